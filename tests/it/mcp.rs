@@ -65,7 +65,12 @@ fn records_are_decoded_unless_their_bytes_are_asked_for() {
         found["data"]["records"][0]["value"],
         crate::schemas::ORDERS.lines().next().unwrap()
     );
-    let newest = session.answer("get_key", json!({"topic": "orders", "key": "1"}));
+    crate::schemas::printed(
+        &node,
+        "produce orders --encode --key-field id",
+        r#"{"id":3,"price":1}"#,
+    );
+    let newest = session.answer("get_key", json!({"topic": "orders", "key": "3"}));
     assert!(newest["data"]["value"].is_object(), "{newest}");
     assert_eq!(
         session.answer("get_key", json!({"topic": "orders", "key": "none"}))["data"]["found"],

@@ -64,7 +64,11 @@ pub const TOOLS: &[Tool] = &[
         effect: Reads,
         parameters: &[
             required("topic", Text, "The topic."),
-            required("key", Text, "The key, exactly."),
+            required(
+                "key",
+                Text,
+                "The key, exactly. One that is stored with a schema is found only by read_records.",
+            ),
             optional("raw", Flag, "Show the bytes, and decode nothing."),
         ],
         action: Command(|given| {

@@ -115,13 +115,11 @@ impl Node {
         let (view, invalid_requests) = (base.view(&cluster, &access), base.invalid_request_log());
         let groups = base.groups(&view, &cluster);
         let explainer = base.explainer(groups.clone(), &invalid_requests, &metrics);
-        base.spawn_maintenance(&partitions, &cluster, store);
-        base.alerter(&cluster, &metrics, &explainer).spawn(&base.root);
+        base.spawn_maintenance(&partitions, &cluster, store, base.alerter(&metrics, &explainer));
         let topics = NodeTopics { partitions: registry.clone(), groups, read_only };
         base.copy_audit(&audit, &topics, &access);
-        let observer = base.observer(explainer, &metrics);
-        let (ends, files) = (base.ends(&cluster, &topics), base.files(&topics, &metrics));
-        let groups = base.consumer_groups(&topics, ends, &metrics);
+        let (observer, files) = (base.observer(explainer, &metrics), base.files(&topics, &metrics));
+        let groups = base.consumer_groups(&topics, base.ends(&cluster, &topics), &metrics);
         let transactions = base.transactions(&topics, &groups, &metrics);
         let context = FrontendContext {
             root: base.root.clone(),
@@ -290,17 +288,19 @@ impl Base {
         Ok(partitions)
     }
 
-    /// Starts what looks after the partitions: housekeeping, and the task that starts and stops them.
+    /// Starts what looks after the partitions: housekeeping, alerts, and the task that starts and stops them.
     fn spawn_maintenance(
         &self,
         partitions: &Partitions,
         cluster: &Cluster,
         store: Option<duramen_store::Store>,
+        alerter: Alerter,
     ) {
         self.spawn_tiering(store, partitions.registry(), &cluster.control);
         housekeeping::spawn(&self.root, partitions.registry().clone(), cluster.home.clone());
         let (control, actor_logger) = (Arc::clone(&cluster.control), self.named("node/planter"));
         reconcile::spawn(&self.root, partitions.clone(), control, actor_logger);
+        alerter.spawn(&self.root);
     }
 
     /// The node's view of its cluster: agreed on with the other nodes, or, for a mirror, read from its source.
@@ -371,17 +371,12 @@ impl Base {
         .spawn(&self.root);
     }
 
-    fn alerter(
-        &self,
-        cluster: &Cluster,
-        metrics: &Arc<NodeMetrics>,
-        explainer: &Arc<NodeExplainer>,
-    ) -> Alerter {
+    fn alerter(&self, metrics: &Arc<NodeMetrics>, explainer: &Arc<NodeExplainer>) -> Alerter {
         Alerter {
             explainer: Arc::clone(explainer),
             settings: self.settings.alerts.clone(),
             metrics: Arc::clone(metrics),
-            control: Arc::clone(&cluster.control),
+            control: Arc::clone(&explainer.groups.view.control),
             clock: Arc::clone(&self.clock),
             logger: self.named("node/alerts"),
         }

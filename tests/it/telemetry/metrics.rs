@@ -64,7 +64,7 @@ fn the_metrics_of_a_live_node_match_the_catalogue_and_count_requests() {
     // This node has no peers, groups, queues, plugins, tables, backup or certificate, is no mirror, and may not have
     // measured its disk yet.
     let of_peers = |family: &Family| {
-        family.labels.contains(&"node")
+        family.labels.contains(&"node") && family.name != "duramen_node_info"
             || family.labels.contains(&"group")
             || family.labels.contains(&"plugin")
             || family.labels.contains(&"namespace")
