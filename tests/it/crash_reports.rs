@@ -179,7 +179,7 @@ fn a_panic_of_a_worker_is_in_its_actors_report_with_a_backtrace() {
             reason["text"].as_str().unwrap().ends_with("thread of the pool: injected"),
             "{reason}"
         );
-        assert!(reason["location"].as_str().unwrap().contains("actors/log/jobs.rs"), "{reason}");
+        assert!(reason["location"].as_str().unwrap().contains("observe/src/recorder"), "{reason}");
         assert!(reason["backtrace"].as_array().unwrap().len() > 1);
         let recorders = reports[0]["recorders"].as_array().unwrap();
         let flush = recorders.iter().find(|recorder| recorder["path"] == worker).unwrap();

@@ -123,6 +123,8 @@ impl<T: TopicsApi> Keys<T> {
                 Ok(records) => {
                     return Ok(records.into_iter().map(|it| state(topic, partition, it)).collect());
                 }
+                // Every replica would wait for it.
+                Err(error) if error.is_in_transaction() => return Err(error.into()),
                 Err(KeyError::Read(error)) if here.leads().is_none() => (error.into(), Vec::new()),
                 Err(error) => return Err(error.into()),
             },
@@ -184,6 +186,12 @@ impl<T: TopicsApi> Keys<T> {
             return Err(Refusal::invalid("producer_id and sequence must not be negative"));
         }
         let topic = self.topic(name, 0, asked.condition.is_some()).await?;
+        if !topic.is_table && topic.partitions > 1 {
+            return Err(Refusal::invalid(format!(
+                "{name} has several partitions and is not a table, so the key may be in any of them: write to \
+                 the right one with `duramen produce --partition`, or use a table (key_index=true)"
+            )));
+        }
         let partition = partition_of_key(key, topic.partitions);
         let condition =
             asked.condition.as_ref().map(|it| condition(it, name, topic, partition)).transpose()?;

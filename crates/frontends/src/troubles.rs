@@ -82,7 +82,7 @@ impl ClusterView {
                 part: Part::Other(format!("node {id}")),
                 sentence: format!("{} is not there: {sign}", id.named_at(name, rpc_addr)),
                 advice: format!(
-                    "start it again; if it is lost for good: duramen node replace {}",
+                    "start it again; if it is lost for good, and a majority runs: duramen node replace {}",
                     catalogue.node_argument(*id)
                 ),
             });

@@ -86,7 +86,9 @@ impl Reads {
 }
 
 fn refuse(answer: ReadAnswer, reason: &str) {
-    let message = format!("{reason}; read again, or without --consistency linearizable");
+    let message = format!(
+        "{reason}; ask again when a majority is there (a read of records also works without --consistency linearizable, and one of keys with --stale)"
+    );
     let _ = answer.send(Err(ReadError::Unavailable { message, retry_after: RETRY_AFTER }));
 }
 

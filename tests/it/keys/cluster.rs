@@ -97,7 +97,19 @@ fn any_node_finds_keys_of_partitions_that_it_does_not_have() {
     create(&cluster.client(1), (6, 1), "").unwrap();
     cluster.until_healthy();
     let topic = keys(cluster.node(1));
-    (0..12).for_each(|key| drop(put(&topic, &key.to_string(), "v", Condition::Always).unwrap()));
+    let refused = block_on(topic.delete("0", Condition::Always)).unwrap_err();
+    assert!(refused.to_string().contains("may be in any of them"), "{refused}");
+    for key in 0..12u32 {
+        let batch = || {
+            let mut batch = duramen::log::batch::BatchBuilder::new();
+            batch.push(&record(&key.to_string(), Some("v"), 1)).unwrap();
+            batch.finish().unwrap().into_bytes()
+        };
+        let target = duramen::wire::client::Target { topic: TOPIC.into(), partition: key % 6 };
+        cluster.until("the key is stored", |cluster| {
+            block_on(cluster.client(1).produce_once(&target, batch())).is_ok()
+        });
+    }
     for (_, node) in cluster.nodes() {
         let client = client(node);
         assert!((0..12).all(|key| read_once(&client, &key.to_string(), false).unwrap().found));

@@ -142,18 +142,23 @@ fn the_caller_decides_whether_a_call_is_traced() {
     assert_eq!((named(&spans, "flush").len(), spans.len()), (2, 10));
     // This node has no peers, groups, queues, plugins or certificate, and is no mirror.
     let shown = CATALOGUE.iter().filter(|family| {
-        !family.labels.contains(&"node")
+        (!family.labels.contains(&"node") || family.name == "duramen_node_info")
             && !family.labels.contains(&"group")
             && !family.labels.contains(&"plugin")
             && !family.labels.contains(&"namespace")
             && !family.name.starts_with("duramen_compaction_")
+            && !family.name.starts_with("duramen_table_")
+            && family.name != "duramen_disk_free_bytes"
             && !family.name.starts_with("duramen_tiering_")
             && family.name != "duramen_backup_age_seconds"
             && !family.name.starts_with("duramen_mirror_")
             && !family.name.starts_with("duramen_tls_certificate_")
     });
     let catalogue: BTreeSet<String> = shown.map(|family| family.name.to_owned()).collect();
-    assert_eq!(collector.metrics(), catalogue, "the collector gets all metrics, too");
+    let mut collected = collector.metrics();
+    // The disk is measured only after some seconds.
+    collected.remove("duramen_disk_free_bytes");
+    assert_eq!(collected, catalogue, "the collector gets all metrics, too");
 }
 
 async fn post_with(addr: std::net::SocketAddr, traceparent: &str) {

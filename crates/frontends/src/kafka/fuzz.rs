@@ -39,6 +39,7 @@ pub async fn converse<T: TopicsApi>(
     let (calls, drained) = (Arc::new(calls), drain.clone());
     let quotas = Quotas::default();
     let app = Arc::new(App {
+        invalid_requests: None,
         topics,
         control,
         groups,

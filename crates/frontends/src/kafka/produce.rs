@@ -324,9 +324,21 @@ impl<T: TopicsApi> Session<T> {
                         here.propose_transactional(batches.clone(), number, may_resume)
                     }
                 };
-                proposed.map_err(|error| NotStored::of_batches(error, &here, batches))
+                let proposed =
+                    proposed.map_err(|error| NotStored::of_batches(error, &here, batches));
+                proposed.inspect_err(|refusal| self.report_misplaced(name, refusal))
             }
             Found::Elsewhere(there) => Err(refusal(Code::NotLeaderOrFollower, there.sentence())),
+        }
+    }
+
+    /// librdkafka shows only the error's code, so the node tells the operator which setting is missing.
+    fn report_misplaced(&self, topic: &str, refusal: &NotStored) {
+        let kind = duramen_state::api::partition::FaultKind::Misplaced;
+        if let Some(log) = &self.app.invalid_requests
+            && refusal.faults.iter().any(|fault| fault.kind == kind)
+        {
+            log.note(self.peer, &format!("{}; its topic is {topic}", kind.sentence()));
         }
     }
 }

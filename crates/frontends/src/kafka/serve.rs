@@ -92,6 +92,7 @@ impl<T: TopicsApi> KafkaFrontend<T> {
         let calls = Arc::new(Calls::new(instruments, &PROTOCOL));
         let (ids, memory) = (TopicIds::default(), RequestMemory::new(limits.request_bytes_max));
         let app = Arc::new(App {
+            invalid_requests: Some(Arc::clone(&invalid_requests)),
             topics,
             control,
             groups,

@@ -100,6 +100,8 @@ pub struct App<T> {
     pub limits: KafkaLimits,
     pub listeners: Vec<Arc<NamedListener>>,
     pub faults: KafkaFaults,
+    /// Shows in the log and in `explain` what a client does not show itself.
+    pub invalid_requests: Option<Arc<duramen_observe::InvalidRequestLog>>,
     /// Counts and traces requests.
     pub calls: Arc<Calls>,
     pub drain: Drain,

@@ -102,7 +102,16 @@ pub enum KeyError {
     TooLarge,
 }
 
+/// Why a key is not read or written yet.
+pub const IN_TRANSACTION: &str = "a transaction has written the key, and it or an older one is still open \
+                                  (`duramen transaction list` shows them)";
+
 impl KeyError {
+    /// Whether a read has waited for a transaction in vain.
+    pub fn is_in_transaction(&self) -> bool {
+        matches!(self, Self::Read(ReadError::Unavailable { message, .. }) if message.starts_with(IN_TRANSACTION))
+    }
+
     pub(super) fn unsupported() -> Self {
         ProduceError::Invalid { message: "this partition has no requests by key".into() }.into()
     }

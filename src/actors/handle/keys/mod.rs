@@ -6,7 +6,7 @@ mod write;
 use super::stored::being_replaced;
 use super::{PartitionHandle, RETRY_AFTER};
 use crate::actors::table::{KeyHash, Lookup, Table};
-use crate::api::keys::{ANSWER_BYTES_MAX, KeyError};
+use crate::api::keys::{ANSWER_BYTES_MAX, IN_TRANSACTION, KeyError};
 use crate::api::partition::{Chunk, Isolation, PartitionApi, ReadError};
 use crate::log::LogError;
 use crate::log::batch::{self, BatchError, BatchLimits, Compression};
@@ -20,9 +20,6 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 const ATTEMPTS_MAX: usize = 4;
 /// Larger batches, and compressed ones, are decoded on the blocking pool.
 const INLINE_BYTES_MAX: usize = 32 << 10;
-
-const IN_TRANSACTION: &str = "a transaction has written the key, and it or an older one is still open \
-                              (`duramen transaction list` shows them)";
 
 impl PartitionHandle {
     pub(super) async fn newest_of(
