@@ -167,12 +167,13 @@ fn a_slow_disk_is_remembered_for_any_request_and_at_every_durability() {
                 pending.await.unwrap();
             }
             scenario.until_line(&["slow flush", "elapsed_us=30"]).await;
-            let explained = scenario.until_explained(Reason::SlowFlush).await;
-            assert!(
-                explained.sentence.contains("in the last minute took 5 min"),
-                "{}",
-                explained.sentence
-            );
+            // The pool may still be finishing the sync that was logged.
+            let is_past = |explained: &Explanation| {
+                explained.reason == Reason::SlowFlush
+                    && explained.sentence.contains("in the last minute took 5 min")
+            };
+            until_async("it is remembered", async || scenario.explanations().iter().any(is_past))
+                .await;
             scenario.end().await;
         });
     }
