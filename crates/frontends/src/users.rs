@@ -31,7 +31,7 @@ pub(crate) async fn change_quota(
     change: QuotaChange,
     time: Duration,
 ) -> Result<(), ControlError> {
-    // What is plainly wrong enters neither the controller's log nor the audit log.
+    // An invalid name or rate enters neither the controller's log nor the audit log.
     change.check()?;
     let what = change.to_string();
     in_force(control, auth, what, control.change_quota(auth.on_behalf(), change), time).await

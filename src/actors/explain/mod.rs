@@ -30,7 +30,7 @@ pub use facts::{
     PartitionFacts, PortFacts, ResultFacts, TransactionNames,
 };
 pub use group::{GroupTrouble, group_trouble};
-pub use outlook::Outlook;
+pub use outlook::{CERTIFICATE_NOTICE, Outlook};
 pub use partition::{CLIENT_STUCK, SLOW_FLUSH};
 pub use quotas::SlowedFacts;
 pub use rules::explain;

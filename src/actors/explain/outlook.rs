@@ -11,7 +11,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 const DAY: Duration = Duration::from_secs(86_400);
-const CERTIFICATE_NOTICE: Duration = Duration::from_secs(14 * 86_400);
+/// A certificate that ends within this time is reported.
+pub const CERTIFICATE_NOTICE: Duration = Duration::from_secs(14 * 86_400);
 /// A certificate that is valid for hours is renewed by a program, which may wait for most of them.
 const LAST_SHARE_OF_VALIDITY: u32 = 10;
 /// Partitions report a full disk at once. A measurement is older, so it counts only for a disk that stays full.
@@ -28,8 +29,8 @@ pub struct Outlook {
     pub full_in: Option<Duration>,
     /// When the node's certificate is valid.
     pub certificate: Option<Range<Timestamp>>,
-    /// The time of the last backup that the node knows of.
-    pub backup: Option<Timestamp>,
+    /// Of the last backup that the node knows of.
+    pub backup_age: Option<Duration>,
     pub backup_age_max: Duration,
 }
 
@@ -87,7 +88,7 @@ fn certificate(facts: &Facts) -> Option<(&'static Kind, Explanation)> {
 }
 
 fn backup(facts: &Facts) -> Option<(&'static Kind, Explanation)> {
-    let age = between(facts.outlook.backup?, facts.wall);
+    let age = facts.outlook.backup_age?;
     let finding = Explanation {
         sentence: format!("the last backup that this node took part in is {} old", time(age)),
         since: Some(age),

@@ -1,6 +1,7 @@
 //! The node's certificates: read at the start, checked every second, and read
 //! again when they have changed or on request.
 
+use crate::actors::explain::CERTIFICATE_NOTICE;
 use crate::guards::tls::{Described, Faults, Generation, Reloaded, Tls, TlsFiles, describe};
 use crate::model::Clock;
 use crate::node::{NodeError, task};
@@ -15,8 +16,6 @@ use tokio::time::MissedTickBehavior;
 
 /// How often the files are looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Certificates that expire within this time are warned of when they are read (unit: milliseconds).
-const SOON: i64 = 14 * 86_400_000;
 
 #[derive(Debug)]
 pub(crate) struct Certificates {
@@ -124,7 +123,7 @@ impl Certificates {
             warn!(logger, "a key can be read by others on this machine"; "error" => key);
         }
         let Some(Described { not_after, .. }) = shown(&now) else { return faults };
-        if (0..SOON).contains(&(not_after.0 - wall.0)) {
+        if (0..CERTIFICATE_NOTICE.as_millis() as i64).contains(&(not_after.0 - wall.0)) {
             warn!(logger, "this node's certificate expires soon: nobody will connect then";
                 "expires" => not_after.rfc3339(), "advice" => "replace it: duramen tls node NAME");
         }

@@ -44,14 +44,9 @@ impl LastBackup {
         stable::write(&*self.disk, &self.path, MAGIC, VERSION, &taken.0.to_be_bytes())
     }
 
-    /// The time of the state that the last backup has.
-    pub fn taken(&self) -> Option<Timestamp> {
-        *self.at.lock()
-    }
-
     /// `None`: there was no backup yet.
     pub fn age_ms(&self) -> Option<u64> {
-        let at = self.taken()?;
+        let at = (*self.at.lock())?;
         Some(self.clock.wall().0.saturating_sub(at.0).max(0).unsigned_abs())
     }
 

@@ -33,6 +33,7 @@ use crate::ops::settings::Settings;
 use crate::supervision::TreeHandle;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Control of the node's own log levels.
 pub(crate) struct OwnLogger(pub LogControl);
@@ -190,7 +191,7 @@ impl NodeExplainer {
             full_for: trend.full_since().map(|since| now.saturating_sub(since)),
             full_in: trend.full_in(),
             certificate: certificate.map(|own| own.not_before..own.not_after),
-            backup: self.backup.taken(),
+            backup_age: self.backup.age_ms().map(Duration::from_millis),
             backup_age_max: self.settings.alerts.backup_age_max,
         }
     }

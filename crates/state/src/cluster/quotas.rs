@@ -135,14 +135,7 @@ impl Catalogue {
     /// # Errors
     /// The cluster speaks an older protocol.
     pub fn check_stores_quotas(&self) -> Result<(), Rejection> {
-        if self.protocol >= QUOTAS_SINCE {
-            return Ok(());
-        }
-        Err(Rejection::new(
-            RejectionKind::NotNow,
-            "quotas cannot be stored before the upgrade is finished: upgrade all nodes, then type \
-             `duramen cluster finish-upgrade`",
-        ))
+        self.check_stores("quotas", QUOTAS_SINCE)
     }
 }
 

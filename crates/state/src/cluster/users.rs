@@ -91,14 +91,19 @@ impl Catalogue {
     /// # Errors
     /// The cluster speaks an older protocol.
     pub fn check_stores_users(&self) -> Result<(), Rejection> {
-        if self.protocol >= USERS_SINCE {
+        self.check_stores("users", USERS_SINCE)
+    }
+
+    /// Whether the cluster speaks the protocol `since` which these can be stored.
+    pub(super) fn check_stores(&self, what: &str, since: u32) -> Result<(), Rejection> {
+        if self.protocol >= since {
             return Ok(());
         }
-        Err(Rejection::new(
-            RejectionKind::NotNow,
-            "users cannot be stored before the upgrade is finished: upgrade all nodes, then type \
-             `duramen cluster finish-upgrade`",
-        ))
+        let message = format!(
+            "{what} cannot be stored before the upgrade is finished: upgrade all nodes, then type \
+             `duramen cluster finish-upgrade`"
+        );
+        Err(Rejection::new(RejectionKind::NotNow, message))
     }
 }
 

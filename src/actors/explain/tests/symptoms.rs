@@ -70,7 +70,7 @@ fn a_certificate_pages_in_its_last_day_and_a_short_one_in_its_last_tenth() {
 fn backups_have_stopped_only_if_there_was_one() {
     for (hours_ago, count) in [(None, 0), (Some(25), 0), (Some(27), 1)] {
         let found = kinds_with(|facts| {
-            facts.outlook.backup = hours_ago.map(|hours| Timestamp(facts.wall.0 - hours * HOUR_MS));
+            facts.outlook.backup_age = hours_ago.map(|hours| Duration::from_secs(hours * 3600));
             facts.outlook.backup_age_max = Duration::from_secs(26 * 3600);
         });
         assert_eq!(found, vec!["backups_stopped"; count]);

@@ -26,8 +26,7 @@ use duramen_observe::metrics::{Protocol, Snapshot};
 use duramen_state::access::{
     Action, AuditCounts, AuditSink, Denied, Gate, KeyFingerprint, Policies, TokenKeys, nameable,
 };
-use duramen_state::cluster::OnBehalf;
-use duramen_state::cluster::Users;
+use duramen_state::cluster::{OnBehalf, Users};
 use http::Extensions;
 use parking_lot::{Mutex, MutexGuard};
 use passwords::{FailedSignIn, Passwords};
