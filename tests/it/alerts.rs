@@ -149,3 +149,13 @@ fn every_kind_has_a_rule_with_its_severity_and_a_runbook_that_exists() {
         assert!(read(page).unwrap().to_lowercase().contains(&heading), "{page} lacks {heading}");
     }
 }
+
+#[test]
+fn the_free_space_of_the_disk_is_a_metric_while_nobody_appends() {
+    let node = TestNode::builder().settings(quick).start();
+    let free_bytes: f64 = node.until_some("the disk is measured", |node| {
+        let (_, text) = http(&node.http_addr().to_string(), "GET", "/metrics", "");
+        text.lines().find_map(|line| line.strip_prefix("duramen_disk_free_bytes ")?.parse().ok())
+    });
+    assert!(free_bytes > 0.0);
+}

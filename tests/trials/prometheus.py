@@ -12,7 +12,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from nodes import Cluster, free_port, wait
+from nodes import Cluster, Node, free_port, wait
 
 from commands import post, run
 
@@ -74,6 +74,14 @@ def paging(prometheus: Prometheus) -> set[str]:
     return {one["metric"]["kind"] for one in first_row(prometheus)["Alerts that page"]}
 
 
+def restart(node: Node, prometheus: Prometheus) -> None:
+    """Returns when Prometheus has seen the new process."""
+    node.kill()
+    started = f'process_start_time_seconds{{instance="{node.addresses["http"]}"}} >= {int(time.time() * 1000) / 1000}'
+    node.start()
+    wait("a scrape of the new process", 60, lambda: prometheus.query(started))
+
+
 def main(duramen: str, directory: Path, disk: Path) -> None:
     with Cluster(duramen, disk, 3) as cluster, watching(cluster, directory) as prometheus:
         first, others = cluster.nodes[0], cluster.nodes[1:]
@@ -100,6 +108,10 @@ def main(duramen: str, directory: Path, disk: Path) -> None:
         prometheus.expect("DuramenBackupOld")
         run(first, "backup", "create", str(directory / "backups"))
         prometheus.expect_none()
+
+        for _ in range(5):
+            restart(first, prometheus)
+        prometheus.expect("DuramenKeepsRestarting")
 
         for node in cluster.nodes:
             node.kill()

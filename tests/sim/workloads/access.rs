@@ -1,5 +1,5 @@
 //! Permissions. Nothing succeeds without a rule, or after a revocation's stated time. A node that does not know a rule
-//! yet never says "no" after that time.
+//! yet never says "no" after that time. A quota that was acknowledged is at every node, also after a restore.
 
 #[path = "../../it/access/raw.rs"]
 #[allow(dead_code, reason = "the other user needs more")]
@@ -9,7 +9,7 @@ use super::{Kind, Restored, Step, Workload};
 use crate::cluster::{ANSWER_MAX, Cluster, connect};
 use crate::node::{self, Port};
 use crate::plan::{pick, up_to};
-use crate::rights::{APPLICATION_RULE, STALE_AFTER, options_of};
+use crate::rights::{APPLICATION_RULE, STALE_AFTER, client_options, options_of};
 use crate::{connection, read, story};
 use duramen::log::batch::{self, BatchBuilder, BatchLimits};
 use duramen::model::{Record, Timestamp};
@@ -28,7 +28,7 @@ pub const KIND: Kind = Kind {
     name: "access",
     fits: |shape| shape.is_secure,
     needs_fixed_members: false,
-    counters: &[DENIED, REVOKED],
+    counters: &[DENIED, REVOKED, QUOTAS_CHECKED],
     create: |cluster, mut chance| {
         let (subjects, served_at) = Default::default();
         Box::new(Access { cluster, seed: chance.next_u64(), subjects, served_at })
@@ -37,8 +37,11 @@ pub const KIND: Kind = Kind {
 
 const DENIED: &str = "requests denied";
 const REVOKED: &str = "requests denied after a revocation";
+const QUOTAS_CHECKED: &str = "lists of quotas checked";
 const WITHOUT_A_RULE: &str = "nothing succeeds without a rule";
 const TOPIC: &str = "guarded";
+/// Counted for every request of [`PERMITTED`], and never reached.
+const QUOTA_BYTES_PER_SECOND: u64 = 1 << 30;
 const REVOKE_AFTER_MAX: Duration = Duration::from_secs(5);
 const HTTP_REQUESTS: [(&str, &str); 5] = [
     ("POST /", r#"{"record":{"value":"MA=="}}"#),
@@ -85,6 +88,11 @@ impl Workload for Access {
                 story::say(format!("{name} is permitted"));
                 self.add_subject(name, (elapsed() + STALE_AFTER, true));
             }
+            let pb::UserQuota { user, write_bytes_per_second, .. } = self.quota();
+            let request =
+                pb::SetQuotaRequest { user, write_bytes_per_second, ..Default::default() };
+            let set = async |mut admin: Admin| admin.set_quota(request.clone()).await;
+            self.cluster.administer("a quota is set", set).await;
         })
     }
 
@@ -120,6 +128,7 @@ impl Workload for Access {
                         .retry("a node decides", async || self.try_once(place, node).await)
                         .await;
                 }
+                self.check_quota(node).await;
             }
         })
     }
@@ -130,7 +139,34 @@ impl Workload for Access {
                 let attempt = async || self.try_once(place, restored.node).await;
                 self.cluster.retry("a restored node decides", attempt).await;
             }
+            self.check_quota(restored.node).await;
         })
+    }
+}
+
+impl Access {
+    fn quota(&self) -> pb::UserQuota {
+        let user = self.subjects.borrow()[PERMITTED].name.clone();
+        pb::UserQuota {
+            user,
+            write_bytes_per_second: Some(QUOTA_BYTES_PER_SECOND),
+            ..Default::default()
+        }
+    }
+
+    async fn check_quota(&self, node: usize) {
+        let list = async || {
+            let mut admin = connect(node, client_options()).await?.admin();
+            admin
+                .list_quotas(pb::ListQuotasRequest {})
+                .await
+                .map_err(|error| format!("n{node}: {error}"))
+        };
+        let quotas = self.cluster.retry("a node lists the quotas", list).await.quotas;
+        if quotas != [self.quota()] {
+            story::broken("a quota is kept", format!("n{node} has {quotas:?}"));
+        }
+        story::count(QUOTAS_CHECKED, 1);
     }
 }
 
