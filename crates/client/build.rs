@@ -4,7 +4,7 @@
 use std::error::Error;
 use std::path::PathBuf;
 
-const FILES: [&str; 11] = [
+const FILES: [&str; 12] = [
     "proto/log/v1/log.proto",
     "proto/duramen/v1/log.proto",
     "proto/duramen/v1/observe.proto",
@@ -14,6 +14,7 @@ const FILES: [&str; 11] = [
     "proto/duramen/v1/transactions.proto",
     "proto/duramen/v1/schemas.proto",
     "proto/duramen/v1/keys.proto",
+    "proto/duramen/v1/restores.proto",
     "proto/duramen/v1/peer.proto",
     "proto/duramen/plugin/v1/plugin.proto",
 ];

@@ -3,22 +3,17 @@
 
 use super::cut::PartitionAt;
 use super::error::{failed, interrupted};
-use super::history::{checksum_at, shared};
-use super::lease::now_ms;
+use super::history::shared;
 use super::nodes::judged;
-use super::reuse::FILE_BYTES;
-use super::unfinished::{Change, Notes};
-use super::{BackupError, Meter, Partition, StoredFile};
+use super::run::Destination;
+use super::writer::Writer;
+use super::{BackupError, Partition};
 use crate::log::batch;
-use crate::log::cold::ColdEncoder;
-use crate::model::{Offset, Timestamp, TopicId};
+use crate::model::{Offset, TopicId};
 use crate::wire::client::{Admin, Chunks, ClientError};
 use crate::wire::pb::duramen::v1 as pb;
 use bytes::Bytes;
-use duramen_store::{Store, StoreError};
-use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 
@@ -27,18 +22,6 @@ const TRIES_MAX: u32 = 60;
 const PAUSE: Duration = Duration::from_millis(500);
 /// How long a node may take for the next batches.
 const READ_MAX: Duration = Duration::from_secs(120);
-/// Room for the batch that fills a file, and for its table.
-const SLACK_BYTES: u64 = 2 << 20;
-
-/// What all partitions of a backup share.
-#[derive(Clone, Copy)]
-pub(super) struct Destination<'a> {
-    pub store: &'a Store,
-    pub name: &'a str,
-    pub meter: &'a Meter,
-    pub notes: &'a Arc<Notes>,
-    pub is_full: bool,
-}
 
 pub(super) async fn copy(
     to: Destination<'_>,
@@ -56,7 +39,7 @@ pub(super) async fn copy(
     let (topic, partition) = (TopicId(cut.topic_id), cut.partition);
     let [start, end, stable] = [cut.start, cut.end, cut.stable].map(Offset);
     let done = Partition { topic, partition, start, end, stable, cut_id: at.cut_id, files };
-    let mut writer = Writer { to, done, open: None, upload: JoinSet::new(), spare: None, noted: 0 };
+    let mut writer = Writer::new(to, done);
     let mut reader = Reader::new(admin, at, from, end);
     while let Some(batches) = reader.next().await? {
         let bytes = (batches.len() as u64).min(cut.size_bytes - counted);
@@ -66,10 +49,9 @@ pub(super) async fn copy(
         to.meter.advance(bytes);
         counted += bytes;
     }
-    writer.close().await?;
-    writer.until_uploaded().await?;
+    let done = writer.finish().await?;
     to.meter.advance(cut.size_bytes - counted);
-    Ok(writer.done)
+    Ok(done)
 }
 
 pub(super) struct Reader {
@@ -116,80 +98,5 @@ impl Reader {
         let chunk = chunks.next().await?.ok_or_else(early)?;
         self.request.from = chunk.next.0;
         Ok(chunk.batches)
-    }
-}
-
-/// Fills one file while the one before is uploaded.
-struct Writer<'a> {
-    to: Destination<'a>,
-    done: Partition,
-    /// With its first offset and its last batch.
-    open: Option<(ColdEncoder, Offset, Bytes)>,
-    upload: JoinSet<Result<Bytes, StoreError>>,
-    /// The memory of a file that is uploaded.
-    spare: Option<Vec<u8>>,
-    /// How many of the files the notes have, or get with the running upload.
-    noted: usize,
-}
-
-impl Writer<'_> {
-    async fn push(&mut self, one: Bytes) -> Result<(), BackupError> {
-        let base = batch::verify_crc(&one).map_err(failed)?.base_offset;
-        let stable = self.done.stable;
-        // A file ends at the stable offset, so that the next backup can share it.
-        let is_due = |(file, first, _): &(ColdEncoder, Offset, Bytes)| {
-            file.bytes() >= FILE_BYTES || *first < stable && stable <= base
-        };
-        if self.open.as_ref().is_some_and(is_due) {
-            self.close().await?;
-        }
-        let capacity = (FILE_BYTES + SLACK_BYTES) as usize;
-        let (file, _, last) = self.open.get_or_insert_with(|| {
-            let buffer = self.spare.take().unwrap_or_else(|| Vec::with_capacity(capacity));
-            (ColdEncoder::in_buffer(base, buffer), base, Bytes::new())
-        });
-        file.push(&one).map_err(failed)?;
-        *last = one;
-        Ok(())
-    }
-
-    async fn close(&mut self) -> Result<(), BackupError> {
-        let Some((file, _, last)) = self.open.take() else { return Ok(()) };
-        let Some((file, bytes)) = file.finish(Offset(0), Timestamp(now_ms())) else {
-            return Ok(());
-        };
-        let file = StoredFile {
-            backup: self.to.name.into(),
-            name: file.name(),
-            base: file.base,
-            end: file.end,
-            records: file.records,
-            bytes: file.bytes,
-            crc: crc32c::crc32c(&bytes),
-            last_crc: checksum_at(last, file.end).unwrap_or(0),
-        };
-        self.until_uploaded().await?;
-        let (store, key) = (self.to.store.clone(), self.done.key(&file));
-        let bytes = Bytes::from(bytes);
-        // Nothing is stored of the records after this file.
-        let stable = self.done.stable.min(file.end);
-        self.done.files.push(file);
-        let kept = std::mem::replace(&mut self.noted, self.done.files.len());
-        let partition = Partition { stable, files: self.done.files[kept..].to_vec(), ..self.done };
-        let notes = Arc::clone(self.to.notes);
-        self.upload.spawn(async move {
-            store.put(&key, bytes.clone()).await?;
-            notes.add(Change { kept, partition });
-            notes.write(false).await.map(|()| bytes)
-        });
-        Ok(())
-    }
-
-    async fn until_uploaded(&mut self) -> Result<(), BackupError> {
-        if let Some(uploaded) = self.upload.join_next().await {
-            let bytes = uploaded.map_err(failed)??;
-            self.spare = bytes.try_into_mut().ok().map(Vec::from);
-        }
-        Ok(())
     }
 }

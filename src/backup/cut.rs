@@ -12,6 +12,7 @@ use super::nodes::{HeldCluster, asking};
 use crate::api::schemas::SERVICE as SCHEMAS;
 use crate::cluster::{Catalogue, CatalogueRecord, Topic, Users};
 use crate::model::{Offset, TopicId};
+use crate::services::groups::SERVICE as GROUPS;
 use crate::wire::pb::duramen::v1 as pb;
 use bytes::Bytes;
 use duramen_state::injected::{InjectedBug, is_injected};
@@ -27,8 +28,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 const REPORTS_MAX: Duration = Duration::from_secs(2);
 /// How many partitions without a leader are named.
 const NAMED_MAX: usize = 5;
-/// The services whose topics have a rule of their own.
-const GROUPS: &str = "groups";
+/// The service whose topic is not restored.
 const TRANSACTIONS: &str = "transactions";
 
 /// A partition at the cut, and where to read it.

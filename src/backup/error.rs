@@ -1,5 +1,7 @@
 //! Why a backup was not made, read or deleted.
 
+use super::kafka::KafkaError;
+use crate::model::TopicName;
 use crate::wire::client::ClientError;
 use duramen_store::StoreError;
 
@@ -13,6 +15,18 @@ pub enum BackupError {
     /// A node refused a request, or none can be reached.
     #[error(transparent)]
     Node(#[from] ClientError),
+    /// Apache Kafka cannot be copied.
+    #[error(transparent)]
+    Kafka(#[from] KafkaError),
+    /// A backup lacks a topic that is to be restored, or has it only as part of a service.
+    #[error("the topic {topic} cannot be restored into a cluster: {why}")]
+    NotRestorable { topic: TopicName, why: &'static str },
+    /// The cluster has a topic of the name that a restored one is to get.
+    #[error("the topic {topic} exists already, and a restore never touches one")]
+    TopicExists { topic: TopicName },
+    /// A standby's disk cannot take the next backup beside the one that it has.
+    #[error("the next backup needs {needed_bytes} more bytes, and the disk has {free_bytes} free")]
+    NoRoom { needed_bytes: u64, free_bytes: u64 },
     /// The store has no complete backup.
     #[error("there is no backup in {place}")]
     NoBackup { place: String },
@@ -29,7 +43,7 @@ pub enum BackupError {
     #[error("{object} was written by a newer version of duramen")]
     Newer { object: String },
     /// A node does not know backups.
-    #[error("the node at {address} is too old for backups")]
+    #[error("the node at {address} is too old for this")]
     OldNode { address: String },
     /// Another attempt may succeed.
     #[error("{reason}")]

@@ -1,9 +1,10 @@
 //! Checks that a partition still has the records of an earlier backup. A cluster that was put back from copies of its
 //! disks has the same id, and may have other records at the same offsets.
 
-use super::copy::{Destination, Reader};
+use super::copy::Reader;
 use super::cut::PartitionAt;
 use super::reuse::{doubtful, reusable};
+use super::run::Destination;
 use super::{BackupError, Partition, StoredFile, load};
 use crate::log::batch::{self, BatchLimits};
 use crate::log::cold::ColdReader;
@@ -79,19 +80,30 @@ async fn has_same_records(
 }
 
 fn digest_of_file(file: &StoredFile, bytes: Bytes, from: Offset) -> Option<u64> {
-    let reader = ColdReader::of_bytes(&file.name, bytes).ok()?;
     let mut digest = Digest { left: from..file.end, hasher: DefaultHasher::new() };
+    read_file(file, bytes, from, &mut |batches| digest.add(batches))?;
+    Some(digest.hasher.finish())
+}
+
+/// Gives out the batches of a loaded file, from an offset on. `None` if it cannot be read.
+pub(super) fn read_file(
+    file: &StoredFile,
+    bytes: Bytes,
+    from: Offset,
+    take: &mut dyn FnMut(Bytes),
+) -> Option<()> {
+    let reader = ColdReader::of_bytes(&file.name, bytes).ok()?;
     let mut next = from.max(file.base);
     while next < file.end {
         match reader.read(next, file.end, READ_BYTES, ReadMode::Blocking).ok()? {
             Some(ReadOutcome::Chunk(chunk)) if chunk.next > next => {
                 next = chunk.next;
-                digest.add(chunk.batches);
+                take(chunk.batches);
             }
             _ => return None,
         }
     }
-    Some(digest.hasher.finish())
+    Some(())
 }
 
 /// A hash of the records in a range of offsets. It does not depend on how they are divided into batches.

@@ -2,7 +2,7 @@
 
 use super::layout::{DATA, is_file_name, is_name};
 use crate::cluster::{Catalogue, CatalogueRecord, Users};
-use crate::model::{Offset, TopicId};
+use crate::model::{Offset, TopicId, TopicName};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -88,6 +88,21 @@ pub struct StoredFile {
     pub last_crc: u32,
 }
 
+/// A group's position that is moved back to the end of its partition, so that the group skips no new record.
+#[derive(Debug, Serialize)]
+pub struct LoweredPosition {
+    /// The group.
+    pub group: String,
+    /// The topic.
+    pub topic: TopicName,
+    /// The partition.
+    pub partition: u32,
+    /// The committed offset.
+    pub from: i64,
+    /// The partition's end.
+    pub to: u64,
+}
+
 /// Why bytes are no manifest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Unreadable {
@@ -132,6 +147,16 @@ impl Manifest {
     /// The records in all its files.
     pub fn records(&self) -> u64 {
         self.files().fold(0, |sum, (_, file)| sum.saturating_add(file.records))
+    }
+
+    /// The same with only the partitions of one topic, for its figures; `None` if the backup lacks the topic.
+    pub fn of_topic(&self, name: &TopicName) -> Option<Self> {
+        let id = self.snapshot().ok()?.0.topics.get(name)?.id;
+        let mut own = self.clone();
+        own.partitions.retain(|partition| partition.topic == id);
+        let added = own.files().filter(|(_, file)| file.backup == own.name);
+        own.added_bytes = added.map(|(_, file)| file.bytes).sum();
+        Some(own)
     }
 
     /// The catalogue and the users.

@@ -1,7 +1,8 @@
 //! Backups of a running cluster in an object store. `docs/formats/backup.md` describes the objects.
 //!
 //! `create` is a client of the nodes: it holds them, takes a consistent cut, copies the records up to it as cold
-//! files, and writes the [`Manifest`] last. A backup exists only once that is stored. All else works on the store alone.
+//! files, and writes the [`Manifest`] last. A backup exists only once that is stored. `kafka/` does the same with Apache
+//! Kafka as the source. `into_cluster/` brings topics back, and `follow.rs` keeps a local copy of the newest backup.
 
 mod base;
 mod check;
@@ -11,23 +12,33 @@ mod create;
 mod cut;
 mod delete;
 mod error;
+mod follow;
 mod history;
 mod index;
+mod into_cluster;
+pub mod kafka;
 mod layout;
 mod lease;
 mod manifest;
+mod meter;
 mod nodes;
 mod reuse;
+mod run;
 #[cfg(all(test, debug_assertions))]
 mod tests;
 pub(crate) mod unfinished;
+mod writer;
 
+pub use crate::frontends::http::serve_metrics;
 pub use check::{Depth, check, load};
 pub use clusters::{OtherCluster, other_clusters};
-pub use create::{Meter, create};
+pub use create::create;
 pub use delete::{Collected, collect, delete, surplus};
 pub use error::BackupError;
+pub use follow::Follower;
+pub use into_cluster::{ClusterTarget, RestoredTopic, RestoredTopics, restore_into_cluster};
 pub use layout::{names, open};
 pub use lease::LEASE;
-pub use manifest::{Manifest, Partition, SettingsAccess, StoredFile, Unreadable};
+pub use manifest::{LoweredPosition, Manifest, Partition, SettingsAccess, StoredFile, Unreadable};
+pub use meter::Meter;
 pub use nodes::Source;

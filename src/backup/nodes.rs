@@ -75,7 +75,7 @@ pub(super) fn judged(address: &str, error: ClientError) -> BackupError {
     }
 }
 
-fn silent(address: &str) -> BackupError {
+pub(super) fn silent(address: &str) -> BackupError {
     interrupted(format!("the node at {address} does not answer"))
 }
 

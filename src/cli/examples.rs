@@ -247,7 +247,10 @@ const EXAMPLES: &[(&str, &str)] = &[
         "restore",
         "\
   duramen restore /mnt/backups --data-dir new           then: duramen serve --data-dir new
-  duramen restore s3://bucket/duramen --data-dir new --topic orders",
+  duramen restore s3://bucket/duramen --data-dir new --topic orders
+  duramen restore /mnt/backups --topic orders --into-cluster
+  duramen restore /mnt/backups --data-dir standby --follow
+  duramen restore --data-dir standby --finish           then a node can start on it",
     ),
     (
         "recover",
@@ -260,7 +263,9 @@ const EXAMPLES: &[(&str, &str)] = &[
         "\
   duramen backup create /mnt/backups --keep 7           stores only what is new
   duramen backup create s3://bucket/duramen             with keys in AWS_* variables
-  duramen backup list /mnt/backups
+  duramen backup create /mnt/backups --every 30s --keep 20
+  duramen backup create move --from-kafka kafka:9092    keeps Kafka's offsets
+  duramen backup list /mnt/backups --topic orders
   duramen backup verify /mnt/backups                    reads all of the newest",
     ),
     (

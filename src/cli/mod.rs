@@ -138,7 +138,7 @@ enum Command {
     Node(cluster::node::NodeArgs),
     /// Create, list, verify and delete backups.
     Backup(Box<backup::BackupArgs>),
-    /// Build the first node of a new cluster from a backup.
+    /// Restore a backup: as a new node, a standby, or single topics.
     Restore(Box<restore::RestoreArgs>),
     /// Build a new cluster from a survivor of a lost majority.
     Recover(Box<restore::RecoverArgs>),

@@ -18,6 +18,7 @@ mod keys;
 mod observe;
 mod produce;
 mod queue;
+mod restores;
 mod schemas;
 mod transactions;
 pub mod wire;
@@ -45,6 +46,8 @@ pub use keys::{KEYS_MAX, Keys};
 pub use observe::{Observer, Tapped};
 pub use produce::{Ack, Acks, Answer, ProducerSink};
 pub use queue::{DequeueStream, Queue};
+#[doc(hidden)]
+pub use restores::Restores;
 pub use transactions::Transactions;
 
 use bearer::AuthChannel;

@@ -1,4 +1,4 @@
-//! What the gRPC port asks of a node for backups.
+//! What the gRPC port asks of a node for backups, and for topics that are restored into its cluster.
 
 pub use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -24,4 +24,17 @@ pub trait BackupApi: Send + Sync + fmt::Debug {
 pub trait HeldNode: Send {
     /// Takes a step. An error ends the hold.
     fn step(&mut self, step: pb::HoldRequest) -> BoxFuture<'_, Result<pb::HoldResponse, Refusal>>;
+}
+
+/// The files of partitions that are being restored. Callable from any thread; the port has checked the client's
+/// permissions.
+pub trait RestoreApi: Send + Sync + fmt::Debug {
+    /// Stores a part of a file.
+    fn upload(&self, request: pb::UploadPartRequest) -> BoxFuture<'_, Result<(), Refusal>>;
+
+    /// Makes the uploaded files ready for a replica, durably. If some are missing, it only returns their names.
+    fn seal(
+        &self,
+        request: pb::FillPartitionRequest,
+    ) -> BoxFuture<'_, Result<Vec<String>, Refusal>>;
 }

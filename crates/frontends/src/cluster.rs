@@ -14,7 +14,7 @@ use duramen_state::api::topics::CATALOGUE_RETRY_AFTER;
 use duramen_state::api::topics::LocalReplicas;
 use duramen_state::cluster::{
     Catalogue, Command, Node, NodeState, Outcome, RejectionKind, Replica, ReplicaState, Topic,
-    controller_group, is_hidden_setting, renamed,
+    being_restored, controller_group, is_hidden_setting, renamed,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -231,6 +231,8 @@ impl ClusterView {
             backup_age_ms: None,
         };
         add_notes(&mut status);
+        let all = self.control.catalogue_with_restoring();
+        status.notes.extend(all.restoring().map(|(name, _, origin)| being_restored(name, origin)));
         status
     }
 

@@ -42,7 +42,7 @@ pub use LogThrottle as Seldom;
 
 /// The newest protocol that this program speaks with other nodes. It covers
 /// the catalogue's records and the messages between replicas.
-pub const PROTOCOL: u32 = 14;
+pub const PROTOCOL: u32 = 15;
 /// The first protocol with cold files: compaction and fixed-length topics.
 pub const COLD_FILES_SINCE: u32 = 8;
 /// The first protocol with users, rules for groups and transactional ids, and Kafka's new group protocol.
@@ -61,6 +61,8 @@ pub const SHARE_GROUPS_SINCE: u32 = 13;
 pub const TABLES_SINCE: u32 = 14;
 /// The first protocol with quotas for users.
 pub const QUOTAS_SINCE: u32 = 14;
+/// The first protocol in which topics can be restored into the running cluster.
+pub const RESTORES_SINCE: u32 = 15;
 /// The oldest that it still speaks.
 pub const PROTOCOL_MIN: u32 = 1;
 
@@ -163,3 +165,12 @@ pub fn with_causes(error: &dyn std::error::Error) -> String {
 /// Terms are Kafka's leader epochs, which stay in batches and committed positions. Clients ignore a leader whose epoch
 /// is below one that they have seen. So the new cluster begins at the next multiple of this.
 pub const TERM_STEP: u64 = 1_000_000;
+
+impl Term {
+    /// The term at which a group begins that is restored from one whose known terms reach this one.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn after_restore(self) -> Self {
+        Self((self.0 / TERM_STEP + 1).saturating_mul(TERM_STEP))
+    }
+}

@@ -36,6 +36,19 @@ impl fmt::Display for StopSignal {
     }
 }
 
+/// Resolves when a signal asks this process to end. For commands; a node has [`Signals`].
+pub async fn stopped() -> StopSignal {
+    let caught = async |kind| match signal(kind) {
+        Ok(mut signal) => drop(signal.recv().await),
+        // The signal ends the process then, as it does by default.
+        Err(_) => std::future::pending().await,
+    };
+    tokio::select! {
+        () = caught(SignalKind::interrupt()) => StopSignal::Interrupt,
+        () = caught(SignalKind::terminate()) => StopSignal::Terminate,
+    }
+}
+
 /// What a signal asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Request {

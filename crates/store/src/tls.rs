@@ -42,26 +42,39 @@ pub(crate) fn connector(
 /// The certificates of a file. Each is a CA, and a server may also present one of them as its own:
 /// `openssl req -x509` marks a self-signed certificate as a CA, which webpki rejects in a server.
 #[derive(Debug)]
-struct Trusted {
+pub struct Trusted {
     certificates: Vec<CertificateDer<'static>>,
     webpki: Arc<WebPkiServerVerifier>,
+    /// Whether the certificate must be for the host that was dialled.
+    pub checks_name: bool,
 }
 
 impl Trusted {
     fn read(file: &Path) -> io::Result<Self> {
-        let failed = |reason: &dyn Error| io::Error::other(format!("{}: {reason}", file.display()));
-        let (mut roots, mut certificates) = (RootCertStore::empty(), Vec::new());
-        for certificate in CertificateDer::pem_file_iter(file).map_err(|error| failed(&error))? {
-            let certificate = certificate.map_err(|error| failed(&error))?;
-            roots.add(certificate.clone()).map_err(|error| failed(&error))?;
-            certificates.push(certificate);
+        let certificates = CertificateDer::pem_file_iter(file).and_then(Iterator::collect);
+        let trusted = certificates.map_err(|error| error.to_string()).and_then(Self::new);
+        trusted.map_err(|why| io::Error::other(format!("{}: {why}", file.display())))
+    }
+
+    /// Trusts these certificates.
+    ///
+    /// # Errors
+    /// There is none, or one cannot be read.
+    pub fn new(certificates: Vec<CertificateDer<'static>>) -> Result<Self, String> {
+        let mut roots = RootCertStore::empty();
+        for certificate in &certificates {
+            roots.add(certificate.clone()).map_err(|error| error.to_string())?;
         }
         if roots.is_empty() {
-            return Err(io::Error::other(format!("{} has no certificate in PEM", file.display())));
+            return Err("it has no certificate in PEM".into());
         }
         let provider = ring::default_provider().into();
         let webpki = WebPkiServerVerifier::builder_with_provider(roots.into(), provider).build();
-        Ok(Self { certificates, webpki: webpki.map_err(|error| failed(&error))? })
+        Ok(Self {
+            certificates,
+            webpki: webpki.map_err(|error| error.to_string())?,
+            checks_name: true,
+        })
     }
 }
 
@@ -79,9 +92,15 @@ impl ServerCertVerifier for Trusted {
             Err(rustls::Error::InvalidCertificate(error))
                 if is_ca(&error) && self.certificates.iter().any(|it| it[..] == own[..]) =>
             {
-                verify_server_name(&ParsedCertificate::try_from(own)?, name)?;
+                if self.checks_name {
+                    verify_server_name(&ParsedCertificate::try_from(own)?, name)?;
+                }
                 Ok(ServerCertVerified::assertion())
             }
+            // webpki checks the name last.
+            Err(rustls::Error::InvalidCertificate(
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+            )) if !self.checks_name => Ok(ServerCertVerified::assertion()),
             verdict => verdict,
         }
     }

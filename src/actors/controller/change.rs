@@ -61,6 +61,8 @@ struct ControlState {
     parts: ControlParts,
     /// The number of this node and its replica of group 0, once there is one.
     replica: watch::Sender<Option<(NodeId, PartitionHandle)>>,
+    /// With the topics that are being restored, and as clients see it.
+    with_restoring: watch::Sender<Arc<Catalogue>>,
     catalogue: watch::Sender<Arc<Catalogue>>,
     users: Mutex<Arc<Users>>,
     /// One past the record applied last.
@@ -93,6 +95,7 @@ impl Control {
         Self(Arc::new(ControlState {
             parts,
             replica: watch::channel(None).0,
+            with_restoring: watch::channel(Arc::default()).0,
             catalogue: watch::channel(Arc::default()).0,
             users: Mutex::default(),
             applied: watch::channel(Offset(0)).0,
@@ -176,21 +179,33 @@ impl Control {
             return;
         }
         if let Some(catalogue) = replay.catalogue() {
-            let catalogue = self.with_own_removal(catalogue);
             let has_other_users = self.users().generation != replay.users().generation;
             if has_other_users {
                 *self.0.users.lock() = Arc::new(replay.users().clone());
             }
-            self.0.catalogue.send_if_modified(|known| {
-                let is_news = **known != *catalogue;
-                if is_news {
-                    *known = Arc::new(catalogue.into_owned());
-                }
-                is_news || has_other_users
+            self.show(has_other_users, |known| {
+                Some(self.with_own_removal(catalogue))
+                    .filter(|new| **new != *known)
+                    .map(Cow::into_owned)
             });
         }
         *self.0.halted.lock() = None;
         self.0.applied.send_replace(replay.next());
+    }
+
+    /// Publishes the catalogue that `change` makes of the known one, if it makes any.
+    fn show(&self, has_other_users: bool, change: impl FnOnce(&Catalogue) -> Option<Catalogue>) {
+        let is_news = self
+            .0
+            .with_restoring
+            .send_if_modified(|known| change(known).map(|new| *known = Arc::new(new)).is_some());
+        self.0.catalogue.send_if_modified(|known| {
+            if is_news {
+                let all = self.catalogue_with_restoring();
+                *known = all.without_restoring().map_or(all, Arc::new);
+            }
+            is_news || has_other_users
+        });
     }
 
     /// The catalogue, with this node marked as removed if a member reported that.
@@ -356,6 +371,14 @@ impl ControlApi for Control {
         self.0.catalogue.subscribe()
     }
 
+    fn catalogue_with_restoring(&self) -> Arc<Catalogue> {
+        self.0.with_restoring.borrow().clone()
+    }
+
+    fn watch_with_restoring(&self) -> watch::Receiver<Arc<Catalogue>> {
+        self.0.with_restoring.subscribe()
+    }
+
     fn node(&self) -> Option<NodeId> {
         self.0.replica.borrow().as_ref().map(|(node, _)| *node)
     }
@@ -416,12 +439,9 @@ impl ControlApi for Control {
 
     fn told_of_removal(&self) {
         self.0.is_removed.store(true, Ordering::Release);
-        self.0.catalogue.send_if_modified(|known| match self.with_own_removal(known) {
-            Cow::Borrowed(_) => false,
-            Cow::Owned(updated) => {
-                *known = Arc::new(updated);
-                true
-            }
+        self.show(false, |known| match self.with_own_removal(known) {
+            Cow::Borrowed(_) => None,
+            Cow::Owned(updated) => Some(updated),
         });
     }
 }

@@ -66,7 +66,7 @@ pub(super) async fn run(
     let _ = control.group().await;
     let mut leaders = control.parts().leadership.changes();
     let mut presence = control.parts().presence.watch();
-    let mut catalogue = control.watch();
+    let mut catalogue = control.watch_with_restoring();
     let (silent, upgrade) = (BTreeMap::new(), UpgradeWait::default());
     let mut maintenance = Maintenance {
         control,
@@ -112,7 +112,7 @@ struct Maintenance {
 
 impl Maintenance {
     async fn look(&mut self, now: Duration, options: &MaintenanceOptions) {
-        let catalogue = self.control.catalogue();
+        let catalogue = self.control.catalogue_with_restoring();
         if !catalogue.is_founded() {
             return;
         }
@@ -200,7 +200,7 @@ impl Maintenance {
             self.balance.usage = usage;
         }
         // The catalogue may have changed meanwhile.
-        plan_with(&self.control.catalogue(), sight, &self.balance, STEPS_MAX)
+        plan_with(&self.control.catalogue_with_restoring(), sight, &self.balance, STEPS_MAX)
     }
 
     fn not_done(&self, what: &'static str, error: &ControlError) {

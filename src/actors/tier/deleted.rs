@@ -29,7 +29,13 @@ impl Tiering {
             due = Instant::now() + SEARCH_INTERVAL;
             let swept = async {
                 self.check_store(cluster).await?;
-                sweep(&self.store, cluster, &self.control.catalogue(), self.clock.wall()).await
+                sweep(
+                    &self.store,
+                    cluster,
+                    &self.control.catalogue_with_restoring(),
+                    self.clock.wall(),
+                )
+                .await
             };
             let step = Step::named("SweepDeletedTopics");
             let swept = swept.await;

@@ -3,6 +3,7 @@
 use super::report::Verdict;
 use crate::cli::{Class, Failure};
 use duramen::backup::BackupError;
+use duramen::backup::kafka::KafkaFault;
 use duramen_store::StoreError;
 
 const DAMAGE_ADVICE: &str = "`duramen backup verify URL --all` shows which backups are whole; make a \
@@ -14,6 +15,16 @@ pub fn of_backup(error: BackupError) -> Failure {
     let (class, advice) = match error {
         BackupError::Node(error) => return error.into(),
         BackupError::Store(error) => return of_store(error),
+        BackupError::Kafka(error) => of_kafka(error.fault),
+        BackupError::NotRestorable { .. } => (
+            Class::BadInput,
+            "restore it into a new node, with --data-dir instead of --into-cluster",
+        ),
+        BackupError::TopicExists { .. } => (
+            Class::Conflict,
+            "give the restored one another name with --as NEW, or delete the existing one first",
+        ),
+        BackupError::NoRoom { .. } => (Class::Io, "make room on the standby's disk"),
         BackupError::NoBackup { .. } | BackupError::Unknown { .. } => {
             (Class::BadInput, "`duramen backup list URL` shows the complete backups")
         }
@@ -28,6 +39,38 @@ pub fn of_backup(error: BackupError) -> Failure {
         BackupError::Failed { .. } => return Failure::new(Class::Runtime, text),
     };
     Failure::new(class, text).advice(advice)
+}
+
+fn of_kafka(fault: KafkaFault) -> (Class, &'static str) {
+    match fault {
+        KafkaFault::Unavailable => (
+            Class::Unavailable,
+            "check that all brokers run, and that this machine reaches their advertised listeners",
+        ),
+        KafkaFault::Denied => (
+            Class::Permission,
+            "check the user in --command-config; it needs Read and DescribeConfigs on the topics, and \
+             Describe on the groups",
+        ),
+        KafkaFault::Misconfigured => {
+            (Class::Config, "check --from-kafka, and the properties in --command-config")
+        }
+        KafkaFault::UnknownTopic => {
+            (Class::BadInput, "check the name, and that the user may describe the topic")
+        }
+        KafkaFault::TooLarge => (
+            Class::Config,
+            "raise log.batch_bytes_max and log.record_bytes_max on the nodes, and give the same values with \
+             --batch-bytes-max and --record-bytes-max; or choose other topics with --topic",
+        ),
+        KafkaFault::Unsupported => {
+            (Class::Config, "choose other topics with --topic, and move the rest with MirrorMaker")
+        }
+        KafkaFault::Changed => (
+            Class::Temporary,
+            "stop Kafka's clients, wait until their transactions have ended, and try again",
+        ),
+    }
 }
 
 fn of_store(mut error: StoreError) -> Failure {
@@ -46,7 +89,7 @@ fn of_store(mut error: StoreError) -> Failure {
     Failure::new(class, error.to_string()).advice(advice)
 }
 
-fn because(what: String, error: BackupError) -> Failure {
+pub fn because(what: String, error: BackupError) -> Failure {
     let failure = of_backup(error);
     let cause = failure.cause.iter().fold(failure.error, |all, cause| format!("{all}: {cause}"));
     Failure { class: failure.class, error: what, cause: Some(cause), advice: failure.advice }

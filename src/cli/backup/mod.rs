@@ -1,22 +1,25 @@
 //! `duramen backup`: creates, lists, verifies and deletes the backups in a directory or a bucket.
 
+mod create;
 pub(super) mod failure;
-mod report;
+pub(super) mod report;
 
 use super::progress::Progress;
 use super::shape::Shape;
 use super::store_flags::{StoreFlags, note};
-use super::{ClusterAddress, Failure, block_on};
+use super::{Failure, block_on};
 use clap::{ArgGroup, Args, Subcommand, value_parser};
-use duramen::backup::{self, BackupError, Depth, LEASE, Manifest, Meter, Source};
+use duramen::backup::{self, BackupError, Depth, LEASE, Meter};
+use duramen::model::TopicName;
 use duramen_store::{Patience, Store};
-use report::{Created, Deleted, Listed, Summary, Verdict, Verified};
+use report::{Deleted, Listed, Summary, Verdict, Verified};
 use std::io::IsTerminal;
 use std::time::Duration;
 
 /// How often the progress is shown on a terminal, and once in how many of these times elsewhere.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 const TICKS_PER_LINE: u64 = 150;
+const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// Arguments of `duramen backup`.
 #[derive(Debug, Args)]
@@ -27,21 +30,16 @@ pub struct BackupArgs {
 
 #[derive(Debug, Subcommand)]
 enum Act {
-    /// Back up a running node or cluster. Stores only what its last backup there lacks.
-    Create {
+    /// Back up a running node or cluster, or Apache Kafka. Stores only what its last backup there lacks.
+    Create(Box<create::CreateArgs>),
+    /// List the complete backups, oldest first.
+    List {
         #[command(flatten)]
         place: Place,
-        /// Afterwards delete all but the newest N backups of this cluster.
-        #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
-        keep: Option<u32>,
-        /// Store all records anew, and share no file with earlier backups.
-        #[arg(long)]
-        full: bool,
-        #[command(flatten)]
-        cluster: Box<ClusterAddress>,
+        /// Only those that have this topic, with the topic's own figures.
+        #[arg(long, value_name = "TOPIC", value_parser = TopicName::new)]
+        topic: Option<TopicName>,
     },
-    /// List the complete backups, oldest first.
-    List(Place),
     /// Read a backup and compare all checksums: exit code 74 if anything is missing or damaged.
     Verify {
         #[command(flatten)]
@@ -94,11 +92,8 @@ impl Place {
 /// Runs the subcommand.
 pub fn run(args: BackupArgs) -> Result<(), Failure> {
     match args.act {
-        Act::Create { place, keep, full, cluster } => {
-            let (addresses, options) = cluster.nodes()?;
-            block_on(create(&place, Source { addresses, options, is_full: full }, keep))
-        }
-        Act::List(place) => block_on(list(&place)),
+        Act::Create(args) => block_on(create::run(*args)),
+        Act::List { place, topic } => block_on(list(&place, topic.as_ref())),
         Act::Verify { place, name, all, quick } => {
             block_on(verify(&place, name, all, if quick { Depth::Sizes } else { Depth::Contents }))
         }
@@ -117,45 +112,29 @@ pub fn run(args: BackupArgs) -> Result<(), Failure> {
     }
 }
 
-async fn create(place: &Place, source: Source, keep: Option<u32>) -> Result<(), Failure> {
-    let (store, meter) = (place.open()?, Meter::default());
-    let progress = Progress::begin(Some(0));
-    let created = tokio::select! {
-        created = Box::pin(backup::create(&store, &source, &meter)) => Some(created),
-        () = show(&meter, &progress) => None,
-    };
-    meter.take_notes().iter().for_each(|note| progress.note(note));
-    progress.end();
-    let manifest = created.expect("the progress never ends").map_err(failure::not_created)?;
-    let pruned = match keep {
-        Some(keep) => Box::pin(prune(&store, &manifest, keep)).await.map(Some),
-        None => Ok(None),
-    };
-    let pruned_if_any = pruned.as_ref().ok().and_then(Option::as_ref);
-    let created = Created { backup: Summary::of(&manifest), pruned: pruned_if_any };
-    place.shape.print(&created, Created::text)?;
-    pruned.map(drop).map_err(|error| failure::not_pruned(&manifest.name, error))
-}
-
-/// Never returns.
-async fn show(meter: &Meter, progress: &Progress) {
-    for tick in 1u64.. {
-        tokio::time::sleep(PROGRESS_INTERVAL).await;
+/// Shows the progress and the notes of `work`. `first`: what it does until it knows its size.
+pub(super) async fn metered<T>(meter: &Meter, first: &str, work: impl Future<Output = T>) -> T {
+    let (progress, mut work, mut tick) = (Progress::begin(Some(0)), Box::pin(work), 0_u64);
+    loop {
+        let outcome = tokio::time::timeout(PROGRESS_INTERVAL, &mut work).await;
         meter.take_notes().iter().for_each(|note| progress.note(note));
+        if let Ok(outcome) = outcome {
+            progress.end();
+            return outcome;
+        }
         let (done, total) = meter.bytes();
-        progress.show(done, total, if total == 0 { "taking the cut" } else { "copying" }.into());
+        progress.show(done, total, if total == 0 { first } else { "copying" }.into());
+        tick += 1;
         if tick.is_multiple_of(TICKS_PER_LINE) && !std::io::stderr().is_terminal() {
             progress.note(&format!("{} of {} done", report::size(done), report::size(total)));
         }
     }
 }
 
-/// Older backups go only if the new one is seen to have all its files.
-async fn prune(store: &Store, new: &Manifest, keep: u32) -> Result<Deleted, BackupError> {
-    if let Some(fault) = backup::check(store, new, Depth::Sizes, &mut |_| {}).await?.pop() {
-        return Err(fault);
-    }
-    delete(store, backup::surplus(store, keep, Some(&new.cluster_id)).await?).await
+/// Reads the time between two runs.
+pub(super) fn interval(text: &str) -> Result<Duration, String> {
+    let time = super::duration::duration(text)?;
+    (time >= INTERVAL_MIN).then_some(time).ok_or_else(|| format!("give at least {INTERVAL_MIN:?}"))
 }
 
 async fn delete(store: &Store, names: Vec<String>) -> Result<Deleted, BackupError> {
@@ -171,19 +150,24 @@ async fn delete(store: &Store, names: Vec<String>) -> Result<Deleted, BackupErro
     Ok(Deleted { deleted: names, removed_files, removed_bytes, running: collected.running })
 }
 
-async fn list(place: &Place) -> Result<(), Failure> {
+async fn list(place: &Place, topic: Option<&TopicName>) -> Result<(), Failure> {
     let (store, mut listed) =
         (place.open()?.with_patience(Patience::short(note)), Listed::default());
     for name in backup::names(&store).await.map_err(failure::of_backup)? {
         match backup::open(&store, Some(&name)).await {
-            Ok(manifest) => listed.backups.push(Summary::of(&manifest)),
+            Ok(manifest) => match topic {
+                Some(topic) => {
+                    listed.backups.extend(manifest.of_topic(topic).as_ref().map(Summary::of))
+                }
+                None => listed.backups.push(Summary::of(&manifest)),
+            },
             // It was deleted since the listing.
             Err(BackupError::Unknown { .. }) => {}
             Err(error) if error.is_of_store() => return Err(failure::of_backup(error)),
             Err(error) => listed.unreadable.push(Verdict { name, faults: vec![error.to_string()] }),
         }
     }
-    place.shape.print(&listed, Listed::text)?;
+    place.shape.print(&listed, |listed| listed.text(topic))?;
     failure::unless_whole(&listed.unreadable)
 }
 

@@ -3,6 +3,7 @@
 use crate::cli::table::align;
 use duramen::backup::Manifest;
 use duramen::model::escape::one_line;
+use duramen::model::{Clock, SystemClock, TopicName};
 use serde::Serialize;
 
 #[derive(Serialize)]
@@ -21,6 +22,12 @@ pub(super) struct Created<'d> {
     pub backup: Summary,
     /// Null without `--keep`.
     pub pruned: Option<&'d Deleted>,
+    /// With `--every`: the age of its cut.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub behind_ms: Option<u64>,
+    /// With `--from-kafka`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub not_copied: Option<Vec<String>>,
 }
 
 #[derive(Serialize, Default)]
@@ -49,7 +56,16 @@ pub(super) struct Deleted {
     pub running: u64,
 }
 
-pub(super) fn size(bytes: u64) -> String {
+/// How long ago a backup was taken, by this machine's clock.
+pub fn age_ms(taken_ms: i64) -> u64 {
+    SystemClock::new().wall().0.saturating_sub(taken_ms).max(0).cast_unsigned()
+}
+
+pub fn behind(age_ms: u64) -> String {
+    format!("{}.{} s behind", age_ms / 1000, age_ms % 1000 / 100)
+}
+
+pub fn size(bytes: u64) -> String {
     indicatif::HumanBytes(bytes).to_string()
 }
 
@@ -68,22 +84,28 @@ impl Summary {
 }
 
 impl Created<'_> {
-    pub fn text(&self) -> String {
+    /// `told`: what an earlier backup of this run has listed as not copied.
+    pub fn text(&self, told: &[String]) -> String {
         let Summary { name, partitions, records, bytes, added_bytes, .. } = &self.backup;
-        format!(
-            "backup {name} is complete: {partitions} partitions, {records} records, {}, of which {} \
-             new\n{}",
+        let mut text = format!(
+            "backup {name} is complete: {partitions} partitions, {records} records, {}, of which {} new{}\n",
             size(*bytes),
             size(*added_bytes),
-            self.pruned.map(Deleted::text).unwrap_or_default()
-        )
+            self.behind_ms.map(|age| format!("; {}", behind(age))).unwrap_or_default()
+        );
+        for what in self.not_copied.iter().flatten().filter(|what| !told.contains(what)) {
+            text += &format!("not copied: {}\n", one_line(what));
+        }
+        text + self.pruned.map(Deleted::text).unwrap_or_default().as_str()
     }
 }
 
 impl Listed {
-    pub fn text(&self) -> String {
+    pub fn text(&self, topic: Option<&TopicName>) -> String {
         if self.backups.is_empty() && self.unreadable.is_empty() {
-            return "no backups; `duramen backup create URL` makes one\n".into();
+            let of_topic = topic.map(|topic| format!("no backup has the topic {topic}\n"));
+            return of_topic
+                .unwrap_or("no backups; `duramen backup create URL` makes one\n".into());
         }
         let head = ["NAME", "CLUSTER", "PARTITIONS", "RECORDS", "SIZE", "NEW"];
         let mut rows = vec![head.map(str::to_owned).to_vec()];

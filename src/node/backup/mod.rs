@@ -3,8 +3,10 @@
 
 mod last;
 mod noted;
+mod restores;
 
 pub(crate) use last::LastBackup;
+pub(in crate::node) use restores::NodeRestores;
 
 use super::partitions::partition::PartitionContext;
 use super::partitions::topics::NodeTopics;

@@ -24,7 +24,9 @@ use super::supervisor;
 use super::task::blocking;
 use crate::actors::handle::PartitionHandle;
 use crate::cluster::{CLEANUP_SINCE, Catalogue, Hosted, Placement, TopicSettings};
-use crate::model::{Disposition, FIRST_TOPIC, GroupId, NodeId, ReplicaId, TopicName};
+use crate::model::{
+    Disposition, FIRST_TOPIC, GroupId, NodeId, RESTORES_SINCE, ReplicaId, TopicName,
+};
 use crate::ops::data_dir::{DataDir, DataDirError, FORMAT_VERSION, ReplicaRecord, ReplicasChange};
 use crate::supervision::{
     Exhausted, Order, Strategy, Supervisor, SupervisorSpec, TreeError, TreeHandle,
@@ -269,7 +271,17 @@ impl Partitions {
         }
         let planned = &self.0.context.groups.planned_incarnation;
         planned.store(catalogue.last_incarnation, Ordering::Release);
-        failed
+        failed.and(self.sweep_uploads(catalogue, me).await)
+    }
+
+    async fn sweep_uploads(&self, catalogue: &Catalogue, me: NodeId) -> Result<(), ReconcileError> {
+        let uploads = Arc::clone(&self.0.context.uploads);
+        if catalogue.protocol < RESTORES_SINCE || !uploads.may_have_any() {
+            return Ok(());
+        }
+        let catalogue = catalogue.clone();
+        let swept = blocking(move || uploads.sweep(&catalogue, me)).await;
+        swept.map_err(|source| ReconcileError::Directory { replica: "a restore".into(), source })
     }
 
     /// Sends a replica the members that its group should have.
@@ -290,13 +302,20 @@ impl Partitions {
         let change = ReplicasChange { seen_incarnation, put, removed: Vec::new() };
         self.record(change, new.clone()).await?;
         *seen = seen_incarnation.max(*seen);
-        let started = new.into_iter().filter_map(|plan| {
+        let mut started = Vec::with_capacity(new.len());
+        for plan in new {
             info!(self.0.logger, "a replica was given to this node"; "partition" => plan.name(),
                 "replica" => %plan.me);
-            let (topic, partition) = plan.place.clone()?;
-            Some((topic, partition, start(&self.0.parent, &self.0.context, plan)))
-        });
-        self.0.registry.put(started.collect());
+            let Some((topic, partition)) = plan.place.clone() else { continue };
+            let inner = Arc::clone(&self.0);
+            let local = match plan.is_filled_here() {
+                // Without its files it must not start empty.
+                true => blocking(move || recover(&inner.parent, &inner.context, plan)).await,
+                false => start(&inner.parent, &inner.context, plan),
+            };
+            started.push((topic, partition, local));
+        }
+        self.0.registry.put(started);
         Ok(())
     }
 

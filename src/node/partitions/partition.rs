@@ -26,6 +26,7 @@ use crate::log::journal::LogKey;
 use crate::log::scrub::Suspects;
 use crate::log::{LogOptions, frame};
 use crate::model::{Clock, Durability, GroupId, ReplicaId, TopicName};
+use crate::node::restore::uploads::Uploads;
 use crate::node::shards::Shards;
 use crate::node::supervisor;
 use crate::observe::Instruments;
@@ -68,6 +69,7 @@ pub(crate) struct PartitionContext {
     /// `None` on a node without a store.
     pub store: Option<Arc<StoreAccess>>,
     pub suspects: Arc<Suspects>,
+    pub(in crate::node) uploads: Arc<Uploads>,
     pub groups: Arc<Groups>,
     pub leadership: Arc<Leadership>,
     pub post: Arc<dyn PeerPost>,
@@ -124,10 +126,18 @@ impl PartitionPlan {
         }
     }
 
+    /// Whether it is the first replica of a partition that is being restored, and starts on uploaded files.
+    pub fn is_filled_here(&self) -> bool {
+        self.settings.restoring().is_some() && self.founders == [self.me]
+    }
+
     /// Marks the directory of a new replica as its own, after deleting what another replica left there. Blocks.
     pub fn prepare(&self, context: &PartitionContext) -> io::Result<()> {
         let (disk, directory) = (&*context.disk, self.directory(&context.settings));
         files::refuse_links(&context.settings.data_dir, &directory)?;
+        if self.is_filled_here() {
+            return context.uploads.of(self.group).adopt(self.me, &directory);
+        }
         let mark = Mark::new(self.group, self.me);
         if Mark::read(disk, &directory)? != Some(mark) {
             files::wipe(disk, &directory)?;

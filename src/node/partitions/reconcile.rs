@@ -27,7 +27,7 @@ pub(crate) fn spawn(
 }
 
 async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Logger) {
-    let mut catalogues = control.watch();
+    let mut catalogues = control.watch_with_restoring();
     let mut before: Option<Arc<Catalogue>> = None;
     loop {
         let catalogue = catalogues.borrow_and_update().clone();

@@ -61,6 +61,11 @@ impl LocalReplica {
         }
     }
 
+    /// Whether its topic is being restored. The replica knows that before its node has read the catalogue.
+    pub fn is_hidden(&self) -> bool {
+        self.plan.settings.restoring().is_some()
+    }
+
     /// Whether the replica should serve soon, without help. One that waits for free file
     /// descriptors or room does not count, because that can take long.
     pub fn is_under_way(&self) -> bool {
@@ -97,10 +102,10 @@ impl Registry {
         local.started().map(|started| started.handle.clone())
     }
 
-    /// As [`Registry::get`], for clients: an internal topic can only be read.
+    /// As [`Registry::get`], for clients: an internal topic can only be read, and one that is being restored is hidden.
     pub fn get_for_clients(&self, topic: &str, partition: u32) -> Option<PartitionHandle> {
         let table = self.0.table.load();
-        let local = table.get(topic)?.get(&partition)?;
+        let local = table.get(topic)?.get(&partition).filter(|local| !local.is_hidden())?;
         let handle = local.started()?.handle.clone();
         if !local.plan.settings.0.contains_key(INTERNAL) {
             return Some(handle);

@@ -156,7 +156,8 @@ impl TopicsApi for NodeTopics {
     }
 
     fn here(&self, topic: &str) -> Result<Vec<(u32, PartitionStatus)>, TopicError> {
-        let here = self.partitions.of_topic(topic);
+        let mut here = self.partitions.of_topic(topic);
+        here.retain(|(_, local)| !local.is_hidden());
         if here.is_empty() {
             self.elsewhere(topic, 0)?;
         }

@@ -6,7 +6,7 @@ use crate::cluster::{
     Catalogue, Command, GroupMembers, Node, NodeState, PROTOCOL, Placement, Replica, ReplicaState,
     Topic,
 };
-use crate::model::{FIRST_TOPIC, NodeId, Offset, ReplicaId, TERM_STEP, Term, TopicName};
+use crate::model::{FIRST_TOPIC, NodeId, Offset, ReplicaId, Term, TopicName};
 use crate::node::services::{groups, transactions};
 use crate::ops::build_info;
 use std::collections::BTreeMap;
@@ -26,8 +26,7 @@ pub(super) fn keeps_records(name: &TopicName, topic: &Topic, chosen: &[TopicName
 /// The term at which all groups begin. `seen`: the highest one that the source knows besides the catalogue.
 pub(super) fn first_term(old: &Catalogue, seen: Term) -> Term {
     let seen = seen.max(old.controller.term);
-    let highest = old.partitions().map(|(.., placement)| placement.term).fold(seen, Term::max);
-    Term((highest.0 / TERM_STEP + 1).saturating_mul(TERM_STEP))
+    old.partitions().map(|(.., placement)| placement.term).fold(seen, Term::max).after_restore()
 }
 
 /// The old topics, with their numbers, settings and wanted replicas, and the old rules, on one new node.

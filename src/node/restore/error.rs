@@ -14,6 +14,8 @@ pub enum RestoreError {
     Directory(#[from] DataDirError),
     #[error("{} is not empty: it holds {example:?}", path.display())]
     NotEmpty { path: PathBuf, example: String },
+    #[error("{} is no standby: {why}", path.display())]
+    NoStandby { path: PathBuf, why: &'static str },
     #[error("another process uses {}", path.display())]
     InUse { path: PathBuf },
     #[error("{} lies inside the survivor's directory, which must stay as it is", path.display())]

@@ -3,10 +3,12 @@
 use super::catalogue::keeps_records;
 use super::node::{NewNode, Origin};
 use super::parallel::in_parallel;
+use super::replica::NewReplica;
 use super::{OnProgress, RestoreError, Restored, check_target};
-use crate::backup::{self, BackupError, Depth, Manifest};
+use crate::backup::{self, BackupError, Depth, Manifest, StoredFile};
 use crate::cluster::{Catalogue, CatalogueRecord};
-use crate::log::cold::ColdReader;
+use crate::log::cold::{ColdFile, ColdReader};
+use crate::log::disk::RealDisk;
 use crate::model::{GroupId, Offset, Term, TopicName, with_causes};
 use duramen_store::Store;
 use std::collections::BTreeSet;
@@ -35,12 +37,23 @@ pub fn end_retention(manifest: &mut Manifest) -> Result<(), RestoreError> {
 /// [`RestoreError`]. Missing objects are found before anything is written.
 pub fn restore(
     (store, runtime): (&Store, &Handle),
-    mut manifest: Manifest,
+    manifest: Manifest,
     chosen: &[TopicName],
     path: &Path,
     on_progress: OnProgress<'_>,
 ) -> Result<Restored, RestoreError> {
     check_target(path)?;
+    build((store, runtime, None), manifest, chosen, path, on_progress)
+}
+
+/// As [`restore`]. `standby`: the directory of the store, if that is a standby's. Its files are then linked.
+pub(super) fn build(
+    (store, runtime, standby): (&Store, &Handle, Option<&Path>),
+    mut manifest: Manifest,
+    chosen: &[TopicName],
+    path: &Path,
+    on_progress: OnProgress<'_>,
+) -> Result<Restored, RestoreError> {
     let (mut catalogue, users) =
         manifest.snapshot().map_err(|reason| RestoreError::Catalogue { reason })?;
     if let Some(name) = chosen.iter().find(|name| !catalogue.topics.contains_key(*name)) {
@@ -63,7 +76,7 @@ pub fn restore(
         bytes,
         settings_access,
     };
-    let node = NewNode::begin(path, origin, on_progress)?;
+    let node = NewNode::begin((path, standby.is_some()), origin, on_progress)?;
     let mut files = Vec::new();
     for partition in &manifest.partitions {
         let replica = node.replica(GroupId::partition_of(partition.topic, partition.partition));
@@ -73,24 +86,35 @@ pub fn restore(
     }
     in_parallel(FILES_AT_ONCE, files.len(), &|number| {
         let (replica, partition, stored) = files[number];
-        let bytes = runtime.block_on(backup::load(store, partition, stored))?;
-        let damaged = |reason| {
-            RestoreError::from(BackupError::Damaged {
-                object: store.name(&partition.key(stored)),
-                reason,
-            })
-        };
-        let reader = ColdReader::of_bytes(&stored.name, bytes.clone())
-            .map_err(|error| damaged(with_causes(&error)))?;
-        let file = reader.file();
-        if file.name() != stored.name || (file.base, file.end) != (stored.base, stored.end) {
-            return Err(damaged("the manifest describes another file".into()));
+        let key = partition.key(stored);
+        // Some file systems have no links.
+        if !standby.is_some_and(|root| link(replica, &root.join(&key), stored)) {
+            let bytes = runtime.block_on(backup::load(store, partition, stored))?;
+            let damaged = |reason| BackupError::Damaged { object: store.name(&key), reason };
+            let reader = ColdReader::of_bytes(&stored.name, bytes.clone())
+                .map_err(|error| damaged(with_causes(&error)))?;
+            if !describes(stored, reader.file()) {
+                return Err(damaged("the manifest describes another file".into()).into());
+            }
+            replica.put(reader.file(), &bytes)?;
         }
-        replica.put(file, &bytes)?;
-        node.advance(file.bytes);
+        node.advance(stored.bytes);
         Ok(())
     })?;
     node.finish()
+}
+
+fn describes(stored: &StoredFile, file: &ColdFile) -> bool {
+    file.name() == stored.name && (file.base, file.end) == (stored.base, stored.end)
+}
+
+/// Gives the replica a file that was checked and synced when it arrived. Returns whether that was possible.
+fn link(replica: &NewReplica, from: &Path, stored: &StoredFile) -> bool {
+    let file = ColdReader::open(&RealDisk, from, None).map(|reader| *reader.file());
+    let is_linked = |file: &ColdFile| {
+        describes(stored, file) && std::fs::hard_link(from, replica.path_of(file)).is_ok()
+    };
+    file.ok().filter(is_linked).map(|file| replica.list(&file)).is_some()
 }
 
 /// Without this, a node that has no store would take the offsets before the first record for those of objects.

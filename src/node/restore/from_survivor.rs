@@ -188,7 +188,7 @@ impl<'s> Survivor<'s> {
         let (term, bytes) = (*self.highest_term.lock(), found.iter().map(|it| it.bytes).sum());
         let settings_access = Some(self.settings_access()?);
         let origin = Origin { catalogue, users, chosen: &[], term, bytes, settings_access };
-        let node = NewNode::begin(path, origin, progress)?;
+        let node = NewNode::begin((path, false), origin, progress)?;
         in_parallel(COPIED_AT_ONCE, found.len(), &|number| self.copy(&found[number], &node))?;
         node.finish()
     }
@@ -354,7 +354,7 @@ fn read_catalogue(
     }
     let catalogue = replay.catalogue().filter(|catalogue| catalogue.is_founded()).cloned();
     let catalogue = catalogue.ok_or_else(|| invalid(&"this node has not received it yet"))?;
-    Ok((catalogue, replay.users().clone(), log.last_term))
+    Ok((catalogue.without_restoring().unwrap_or(catalogue), replay.users().clone(), log.last_term))
 }
 
 /// Keeps nodes out by a shared lock, which needs no write. A copy of a directory may lack the file.

@@ -2,6 +2,7 @@
 //! of a cluster that has lost its majority. Everything here blocks.
 //!
 //! A source gives the old catalogue, and cold files for each partition. `node.rs` does the rest.
+//! `uploads.rs` builds single replicas in the same way on a running node.
 
 mod access;
 mod catalogue;
@@ -14,14 +15,18 @@ mod overlay;
 mod parallel;
 mod positions;
 mod replica;
+mod standby;
 mod target;
+pub(super) mod uploads;
 
+pub use crate::backup::LoweredPosition;
 #[doc(hidden)]
 pub use crate::model::TERM_STEP;
 pub use access::RestoredAccess;
 pub use error::RestoreError;
 pub use from_backup::{end_retention, restore};
 pub use from_survivor::{Findings, FoundPartition, Survivor, Tier};
+pub use standby::Standby;
 pub use target::check_target;
 
 use crate::model::TopicName;
@@ -58,19 +63,4 @@ pub struct RestoredPartition {
     pub start: u64,
     /// The offset of its next record.
     pub end: u64,
-}
-
-/// A group's position that is moved back to the end of its partition, so that the group skips no new record.
-#[derive(Debug, Serialize)]
-pub struct LoweredPosition {
-    /// The group.
-    pub group: String,
-    /// The topic.
-    pub topic: TopicName,
-    /// The partition.
-    pub partition: u32,
-    /// The committed offset.
-    pub from: i64,
-    /// The partition's end.
-    pub to: u64,
 }

@@ -10,6 +10,7 @@ use super::{
 };
 use crate::backup::SettingsAccess;
 use crate::cluster::{Catalogue, CatalogueRecord, INTERNAL, Users};
+use crate::log::disk::{Disk, RealDisk};
 use crate::model::{Clock, GroupId, Offset, Record, ReplicaId, SystemClock, Term, TopicName};
 use crate::node::access::set_mark;
 use crate::node::offline::{CONTROLLER, PARTITIONS};
@@ -18,6 +19,7 @@ use crate::ops::data_dir::{Cluster, DataDir, FORMAT_VERSION, ReplicaRecord, Repl
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Where the controller's log begins. From offset 0, nodes would expect the commands that founded the cluster.
@@ -50,13 +52,13 @@ pub(super) struct NewNode<'n> {
 }
 
 impl<'n> NewNode<'n> {
-    /// Takes the directory, and creates an empty replica of each partition.
+    /// Takes the directory, and creates an empty replica of each partition. A standby's has the records already.
     pub fn begin(
-        path: &Path,
+        (path, is_standby): (&Path, bool),
         origin: Origin<'n>,
         on_progress: OnProgress<'n>,
     ) -> Result<Self, RestoreError> {
-        let target = Target::begin(path, origin.bytes)?;
+        let target = Target::begin(path, if is_standby { 0 } else { origin.bytes }, is_standby)?;
         let data_dir = DataDir::open(&target.staging())?;
         let (cluster_id, term) =
             (uuid::Uuid::new_v4().to_string(), first_term(origin.catalogue, origin.term));
@@ -78,7 +80,8 @@ impl<'n> NewNode<'n> {
             };
             let directory = data_dir.path().join(PARTITIONS).join(topic.as_str());
             let directory = directory.join(hosted.partition.to_string());
-            let replica = NewReplica::create(directory, record, placement.start)?;
+            let replica =
+                NewReplica::create((Arc::new(RealDisk), directory), record, placement.start)?;
             replicas.lock().insert(*group, replica);
             Ok(())
         })?;
@@ -158,6 +161,13 @@ impl<'n> NewNode<'n> {
         let snapshot = CatalogueRecord::Snapshot { catalogue, users, at: CATALOGUE_AT };
         let record = Record::of_value(snapshot.encode(), SystemClock::new().wall());
         let (directory, me) = (self.data_dir.path().join(CONTROLLER), ReplicaId::new(NODE, 1));
-        Ok(write_log((new_log(&directory)?, &directory), me, self.term, CATALOGUE_AT, &[record])?)
+        let disk: Arc<dyn Disk> = Arc::new(RealDisk);
+        Ok(write_log(
+            (new_log(&disk, &directory)?, &*disk, &directory),
+            me,
+            self.term,
+            CATALOGUE_AT,
+            &[record],
+        )?)
     }
 }

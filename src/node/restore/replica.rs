@@ -4,7 +4,7 @@ use super::RestoreError;
 use super::target::at;
 use crate::log::batch::{BatchBuilder, Marker, ValidBatches};
 use crate::log::cold::{ColdEncoder, ColdFile, ColdList, ColdReader, ColdStore};
-use crate::log::disk::{Disk, RealDisk};
+use crate::log::disk::Disk;
 use crate::log::{
     Entry, EntryPayload, Log, LogError, LogOptions, ReadMode, ReadOutcome, ResetTo, stable,
 };
@@ -32,6 +32,7 @@ pub(super) type TakeBatches<'t> = &'t mut dyn FnMut(&Bytes) -> Result<(), LogErr
 #[derive(Debug)]
 pub(super) struct NewReplica {
     pub record: ReplicaRecord,
+    disk: Arc<dyn Disk>,
     directory: PathBuf,
     store: Arc<ColdStore>,
     list: Mutex<ColdList>,
@@ -40,14 +41,14 @@ pub(super) struct NewReplica {
 impl NewReplica {
     /// Creates and marks the directory. `start`: the records before it were deleted.
     pub fn create(
-        directory: PathBuf,
+        (disk, directory): (Arc<dyn Disk>, PathBuf),
         record: ReplicaRecord,
         start: Offset,
     ) -> Result<Self, RestoreError> {
         let mark = Mark::new(record.group, record.replica);
-        mark.write(&RealDisk, &directory).map_err(at(&directory))?;
-        let store = Arc::new(ColdStore::open(Arc::new(RealDisk), &directory)?);
-        let replica = Self { record, directory, store, list: Mutex::default() };
+        mark.write(&*disk, &directory).map_err(at(&directory))?;
+        let store = Arc::new(ColdStore::open(Arc::clone(&disk), &directory)?);
+        let replica = Self { record, disk, directory, store, list: Mutex::default() };
         replica.cover(start..start);
         Ok(replica)
     }
@@ -71,13 +72,23 @@ impl NewReplica {
 
     /// Writes a file whose bytes were checked. No node sees the directory yet, so it needs no temporary name.
     pub fn put(&self, file: &ColdFile, bytes: &[u8]) -> Result<(), RestoreError> {
-        let path = self.directory.join(file.name());
-        let handle = RealDisk.create_new(&path).map_err(at(&path))?;
+        let path = self.path_of(file);
+        let handle = self.disk.create_new(&path).map_err(at(&path))?;
         handle.write_at(&[bytes], 0).and_then(|()| handle.sync_data()).map_err(at(&path))?;
+        self.list(file);
+        Ok(())
+    }
+
+    /// Adds a file that is in the directory under its name, and synced.
+    pub fn list(&self, file: &ColdFile) {
         let mut list = self.list.lock();
         let place = list.files.partition_point(|other| other.base < file.base);
         list.files.insert(place, *file);
-        Ok(())
+    }
+
+    /// Where a file belongs.
+    pub fn path_of(&self, file: &ColdFile) -> PathBuf {
+        self.directory.join(file.name())
     }
 
     /// Adds what the encoder holds, as a file that ends with its last batch.
@@ -106,7 +117,7 @@ impl NewReplica {
 
     /// Notes that the records before its start are in the store, so that a missing object counts as damage.
     pub fn expect_tiered_records(&self) -> Result<(), LogError> {
-        crate::log::tier::save_floor(&RealDisk, &self.directory, Offset(0))
+        crate::log::tier::save_floor(&*self.disk, &self.directory, Offset(0))
     }
 
     /// The error for a failed read of the survivor's replica of this partition.
@@ -129,9 +140,9 @@ impl NewReplica {
         }
         let list = Some(self.list.lock().clone()).filter(|list| !list.is_empty());
         // Opening a log removes a list that was saved ahead.
-        let log = new_log(&self.directory)?;
+        let log = new_log(&self.disk, &self.directory)?;
         self.store.save_ahead(&list.unwrap_or_default())?;
-        write_log((log, &self.directory), self.record.replica, term, end, records)?;
+        write_log((log, &*self.disk, &self.directory), self.record.replica, term, end, records)?;
         // Removes a file that was written again with a marker.
         Ok(self.store.reload()?)
     }
@@ -158,7 +169,7 @@ impl NewReplica {
     }
 
     fn open(&self, file: &ColdFile) -> Result<ColdReader, LogError> {
-        ColdReader::open(&RealDisk, &self.directory.join(file.name()), Some(file))
+        ColdReader::open(&*self.disk, &self.path_of(file), Some(file))
     }
 
     fn read_file(&self, file: &ColdFile, take: TakeBatches<'_>) -> Result<(), LogError> {
@@ -173,14 +184,14 @@ impl NewReplica {
     }
 }
 
-pub(super) fn new_log(directory: &Path) -> Result<Log, LogError> {
-    let (disk, clock) = (Arc::new(RealDisk), Arc::new(SystemClock::new()));
+pub(super) fn new_log(disk: &Arc<dyn Disk>, directory: &Path) -> Result<Log, LogError> {
+    let (disk, clock) = (Arc::clone(disk), Arc::new(SystemClock::new()));
     Ok(Log::open(disk, clock, directory, LogOptions::default(), &mut |_, _| {})?.0)
 }
 
 /// Writes the log and the vote of a group's only voter. The log begins at `offset`, with these records.
 pub(super) fn write_log(
-    (mut log, directory): (Log, &Path),
+    (mut log, disk, directory): (Log, &dyn Disk, &Path),
     me: ReplicaId,
     term: Term,
     offset: Offset,
@@ -196,9 +207,19 @@ pub(super) fn write_log(
             log.append(&[Entry { term, index, payload: EntryPayload::Data(batches) }])?;
         }
     }
-    let vote =
-        HardState { term, commit: log.last_index(), ..HardState::bootstrap(Membership::lone(me)) };
+    let commit = log.last_index();
     log.close()?;
+    write_vote((disk, directory), me, term, commit)
+}
+
+/// Writes the vote of a group's only voter.
+pub(super) fn write_vote(
+    (disk, directory): (&dyn Disk, &Path),
+    me: ReplicaId,
+    term: Term,
+    commit: RaftIndex,
+) -> Result<(), LogError> {
+    let vote = HardState { term, commit, ..HardState::bootstrap(Membership::lone(me)) };
     let path = directory.join(HARD_STATE_FILE);
-    stable::write(&RealDisk, &path, HARD_STATE_MAGIC, HARD_STATE_VERSION, &vote.encode())
+    stable::write(disk, &path, HARD_STATE_MAGIC, HARD_STATE_VERSION, &vote.encode())
 }

@@ -7,7 +7,7 @@ use super::RestoreError;
 use crate::log::disk::{Disk, RealDisk};
 use crate::node::access::MARK;
 use crate::node::offline::{CONTROLLER, PARTITIONS};
-use crate::ops::data_dir::{DataDirError, UNFINISHED, sync_directory};
+use crate::ops::data_dir::{DataDirError, STANDBY, UNFINISHED, sync_directory};
 use rustix::fs::{FlockOperation, flock};
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io;
@@ -15,7 +15,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 pub(super) const LOCK: &str = "LOCK";
-const VERSION: &str = "VERSION";
+pub(super) const VERSION: &str = "VERSION";
 /// What is moved before `VERSION`. Only the mark of access control may be missing.
 const PARTS: [&str; 6] = [PARTITIONS, CONTROLLER, MARK, "NODE", "replicas.json", "CLUSTER"];
 /// Records and users' keys are for the node's user alone.
@@ -33,6 +33,11 @@ pub(super) struct Target {
 /// # Errors
 /// [`RestoreError::NotEmpty`], or it cannot be read.
 pub fn check_target(path: &Path) -> Result<(), RestoreError> {
+    check_entries(path, false)
+}
+
+/// As [`check_target`]. A standby's directory also has its backup.
+pub(super) fn check_entries(path: &Path, is_standby: bool) -> Result<(), RestoreError> {
     let entries = match fs::read_dir(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries.map_err(at(path))?,
@@ -41,7 +46,7 @@ pub fn check_target(path: &Path) -> Result<(), RestoreError> {
     for entry in entries {
         let name = entry.map_err(at(path))?.file_name().to_string_lossy().into_owned();
         let is_leftover = was_begun && (name == UNFINISHED || PARTS.contains(&&*name));
-        if !is_leftover && name != LOCK && name != "lost+found" {
+        if !(is_leftover || name == LOCK || name == "lost+found" || is_standby && name == STANDBY) {
             return Err(RestoreError::NotEmpty { path: path.to_owned(), example: name });
         }
     }
@@ -50,13 +55,9 @@ pub fn check_target(path: &Path) -> Result<(), RestoreError> {
 
 impl Target {
     /// Creates the directory if it is missing, locks it, and removes what an interrupted run has left.
-    pub fn begin(path: &Path, needed_bytes: u64) -> Result<Self, RestoreError> {
-        check_target(path)?;
-        let path = std::path::absolute(path).map_err(at(path))?;
-        if let Some(parent) = path.parent().filter(|_| !path.exists()) {
-            RealDisk.create_dir_all(parent).map_err(at(parent))?;
-            create_own(&path).map_err(at(&path))?;
-        }
+    pub fn begin(path: &Path, needed_bytes: u64, is_standby: bool) -> Result<Self, RestoreError> {
+        check_entries(path, is_standby)?;
+        let path = create_target(path)?;
         let mut options = OpenOptions::new();
         let lock = options.write(true).create(true).truncate(false).open(path.join(LOCK));
         let lock = lock.map_err(at(&path))?;
@@ -64,7 +65,7 @@ impl Target {
             return Err(RestoreError::InUse { path });
         }
         // A node may have taken the directory before the lock.
-        check_target(&path)?;
+        check_entries(&path, is_standby)?;
         let target = Self { path, lock };
         if !target.staging().exists() {
             create_own(&target.staging()).map_err(at(&target.path))?;
@@ -125,7 +126,17 @@ impl Drop for Target {
     }
 }
 
-fn create_own(path: &Path) -> io::Result<()> {
+/// Creates the directory if it is missing, and returns its absolute path.
+pub(super) fn create_target(path: &Path) -> Result<PathBuf, RestoreError> {
+    let path = std::path::absolute(path).map_err(at(path))?;
+    if let Some(parent) = path.parent().filter(|_| !path.exists()) {
+        RealDisk.create_dir_all(parent).map_err(at(parent))?;
+        create_own(&path).map_err(at(&path))?;
+    }
+    Ok(path)
+}
+
+pub(super) fn create_own(path: &Path) -> io::Result<()> {
     DirBuilder::new().mode(OWN_MODE).create(path)?;
     path.parent().map_or(Ok(()), sync_directory)
 }

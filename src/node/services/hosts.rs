@@ -180,7 +180,8 @@ impl<S: Service> Hosts<S> {
         what: &str,
         logger: &Logger,
     ) {
-        let (knows_all, catalogue) = (self.knows_all(), self.topics.control().catalogue());
+        let (knows_all, catalogue) =
+            (self.knows_all(), self.topics.control().catalogue_with_restoring());
         if !knows_all || self.topics_in(&catalogue).next().is_some() {
             return;
         }

@@ -46,6 +46,7 @@ use crate::guards::tls::{ExpectedServer, Tls};
 use crate::guards::{OpenFiles, chance_of_machine};
 use crate::log::disk::Disk;
 use crate::model::Clock;
+use crate::node::restore::uploads::Uploads;
 use crate::observe::metrics::Measure;
 use crate::observe::{CrashSink, Hub, HubLimits, Instruments, InvalidRequestLog, MessageFilter};
 use crate::ops::audit::AuditLog;
@@ -213,6 +214,7 @@ impl Base {
         let leadership = Arc::new(Leadership::new(Arc::clone(&clock)));
         let partition_context = PartitionContext {
             settings: Arc::clone(&settings),
+            uploads: Arc::new(Uploads::new(Arc::clone(&disk), &settings)),
             disk,
             clock: Arc::clone(&clock),
             logger: logger.clone(),

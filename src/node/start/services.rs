@@ -10,7 +10,7 @@ use crate::frontends::grpc::{Backups, GroupParts};
 use crate::frontends::schemas::SchemaRegistry;
 use crate::log::LogError;
 use crate::model::with_causes;
-use crate::node::backup::NodeBackups;
+use crate::node::backup::{NodeBackups, NodeRestores};
 use crate::node::metrics::NodeMetrics;
 use crate::node::partitions::Registry;
 use crate::node::partitions::partition::PartitionContext;
@@ -153,7 +153,9 @@ impl Base {
         let (context, last) = (&self.partition_context, Arc::clone(&metrics.backup));
         let logger = self.named("node/backups");
         let node = NodeBackups::new(context, topics.clone(), transactions.clone(), last, logger);
-        topics.read_only.is_none().then(|| Backups { api: Arc::new(node), drain: None })
+        let control = Arc::clone(&topics.groups.view.control);
+        let restores = Arc::new(NodeRestores { uploads: Arc::clone(&context.uploads), control });
+        topics.read_only.is_none().then(|| Backups { api: Arc::new(node), restores, drain: None })
     }
 
     /// The schema registry; a mirror has none.

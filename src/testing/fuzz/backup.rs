@@ -1,20 +1,60 @@
 //! The manifest and the notes of a backup, and the pages of a listing. They come from a store that others can write to.
 
 use super::{choice, of_kind};
+use crate::backup::kafka::committed::committed;
+use crate::backup::kafka::properties;
 use crate::backup::unfinished::{Change, Note};
 use crate::backup::{Manifest, Partition, StoredFile};
 use crate::cluster::{Catalogue, CatalogueRecord, Command, NodeReport, PROTOCOL, PROTOCOL_MIN};
-use crate::model::{Offset, TopicId};
+use crate::log::batch::{self, BatchBuilder, BatchHeader, BatchLimits};
+use crate::model::{Offset, Record, Timestamp, TopicId};
 use std::path::{Component, Path};
 
-/// Decodes a manifest as it is, or behind a first line that vouches for it; or a note; or a page.
+/// Decodes a manifest as it is, or behind a first line that vouches for it; or a note; or a page; or what a copy
+/// of Kafka reads.
 pub(super) fn run(bytes: &[u8]) {
-    match choice(bytes, 4) {
+    match choice(bytes, 6) {
         Some((0, rest)) => manifest(rest),
         Some((1, rest)) => manifest(&Manifest::sealed(rest)),
         Some((2, rest)) => note(&Note::sealed(rest)),
-        Some((_, rest)) => page(&String::from_utf8_lossy(rest)),
+        Some((3, rest)) => page(&String::from_utf8_lossy(rest)),
+        Some((4, rest)) => kafka_properties(rest),
+        Some((_, rest)) => kafka_records(rest),
         None => {}
+    }
+}
+
+fn kafka_properties(bytes: &[u8]) {
+    for value in properties::parse(bytes).unwrap_or_default().values() {
+        let options = properties::jaas_options(value).unwrap_or_default();
+        assert!(
+            options.values().map(String::len).sum::<usize>() <= value.len(),
+            "nothing is made up"
+        );
+    }
+}
+
+/// The first batch gets the right checksum, so that its records are reached.
+fn kafka_records(bytes: &[u8]) {
+    let mut bytes = bytes.to_vec();
+    if let Some(header) =
+        BatchHeader::parse(&bytes).ok().filter(|it| it.length_bytes <= bytes.len())
+    {
+        // The target `batch` has the codecs.
+        bytes[22] &= !0b111;
+        let crc = crc32c::crc32c(&bytes[batch::PREFIX_BYTES..header.length_bytes]);
+        bytes[17..21].copy_from_slice(&crc.to_be_bytes());
+    }
+    let (wanted, limits) = (Offset(1)..Offset(1 << 40), BatchLimits::default());
+    let Ok(found) = committed(bytes.into(), vec![(0, 7)], wanted.clone(), &limits) else { return };
+    let mut next = wanted.start;
+    for one in found.batches {
+        batch::verify_crc(&one).expect("a kept batch has its checksum");
+        for record in batch::records(one, limits) {
+            let (offset, _) = record.expect("a kept batch can be read");
+            assert!((next..found.next).contains(&offset), "offsets rise");
+            next = offset.next();
+        }
     }
 }
 
@@ -52,12 +92,18 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let note = note.splitn(2, |byte| *byte == b'\n').last().unwrap_or_default();
     let page = "<?xml?><ListBucketResult><Contents><Key>a/&#x1;&amp;</Key></Contents>\
         <CommonPrefixes><Prefix>b/</Prefix></CommonPrefixes></ListBucketResult>";
+    let mut builder = BatchBuilder::new();
+    for time in 0..3 {
+        builder.push(&Record::of_value("value", Timestamp(time))).expect("a small record");
+    }
     vec![
         of_kind(0, &whole),
         of_kind(1, body),
         of_kind(1, "{}\n{}"),
         of_kind(2, note),
         of_kind(3, page),
+        of_kind(4, "# c\na.b = M required \\\n name='\\u00fc' word=x;\r\nc:\\t"),
+        of_kind(5, builder.finish().map(|it| it.into_bytes()).unwrap_or_default()),
     ]
 }
 

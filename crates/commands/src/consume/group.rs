@@ -6,14 +6,13 @@ use super::read::{FOLLOWED_BY_CONNECTION, Part, Reading};
 use crate::Failure;
 use duramen_client::{ClientError, ClusterClient, GroupEvent, GroupMember, Position, Target};
 use duramen_model::Offset;
-use duramen_ops::signals::StopSignal;
+use duramen_ops::signals::{StopSignal, stopped};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::Sender;
 use tokio::sync::watch;
 use tonic::Code;
@@ -232,18 +231,5 @@ fn failed(error: ClientError) -> Failure {
             failure.advice("`duramen group list` and `duramen group describe NAME` show the group")
         }
         _ => failure,
-    }
-}
-
-/// Resolves when a signal asks this process to end.
-async fn stopped() -> StopSignal {
-    let caught = async |kind| match signal(kind) {
-        Ok(mut signal) => drop(signal.recv().await),
-        // The signal ends the process then, as it does by default.
-        Err(_) => std::future::pending().await,
-    };
-    tokio::select! {
-        () = caught(SignalKind::interrupt()) => StopSignal::Interrupt,
-        () = caught(SignalKind::terminate()) => StopSignal::Terminate,
     }
 }

@@ -74,6 +74,12 @@ pub static PROTOCOL: Protocol = Protocol {
         ("schemas", "duramen.v1.Schemas/Send"),
         ("get_keys", "duramen.v1.Keys/GetKeys"),
         ("put_key", "duramen.v1.Keys/PutKey"),
+        ("describe_restore", "duramen.v1.Restores/DescribeRestore"),
+        ("begin_restore", "duramen.v1.Restores/BeginRestore"),
+        ("fill_partition", "duramen.v1.Restores/FillPartition"),
+        ("upload_part", "duramen.v1.Restores/UploadPart"),
+        ("restore_positions", "duramen.v1.Restores/RestorePositions"),
+        ("finish_restore", "duramen.v1.Restores/FinishRestore"),
         // Released labels of metrics: "book" stands for `log.v1`.
         ("book_produce", "log.v1.Log/Produce"),
         ("book_produce_stream", "log.v1.Log/ProduceStream"),
@@ -161,6 +167,12 @@ const TABLE: &[(&str, Needed)] = &[
     ("/duramen.v1.Keys/GetKeys", Topic(Consume)),
     // With a condition it also needs `consume`.
     ("/duramen.v1.Keys/PutKey", Topic(Produce)),
+    ("/duramen.v1.Restores/DescribeRestore", Whole(Admin)),
+    ("/duramen.v1.Restores/BeginRestore", Whole(Admin)),
+    ("/duramen.v1.Restores/FillPartition", Whole(Admin)),
+    ("/duramen.v1.Restores/UploadPart", Whole(Admin)),
+    ("/duramen.v1.Restores/RestorePositions", Whole(Admin)),
+    ("/duramen.v1.Restores/FinishRestore", Whole(Admin)),
     ("/duramen.v1.Observe/Tree", Whole(Observe)),
     ("/duramen.v1.Observe/Tap", Whole(Observe)),
     ("/duramen.v1.Observe/Explain", Whole(Observe)),
@@ -243,10 +255,18 @@ mod tests {
             assert_eq!(name(path), "other", "{path}");
         }
         for (path, _) in TABLE {
-            let has_name =
-                ["Log/", "Admin/", "Groups/", "Queue/", "Transactions/", "Schemas/", "Keys/"]
-                    .iter()
-                    .any(|service| path.contains(service));
+            let has_name = [
+                "Log/",
+                "Admin/",
+                "Groups/",
+                "Queue/",
+                "Transactions/",
+                "Schemas/",
+                "Keys/",
+                "Restores/",
+            ]
+            .iter()
+            .any(|service| path.contains(service));
             assert_eq!(name(path) != "other", has_name, "{path}");
         }
     }

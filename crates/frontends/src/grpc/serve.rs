@@ -1,6 +1,7 @@
 //! Serves the gRPC port on the current thread's runtime, until its last connection is closed.
 
 use super::admin::AdminService;
+use super::admin::RestoresService;
 use super::dispatch::{Client, Dispatch, MESSAGE_BYTES_MAX, PortLimits, ReservedForPeers};
 use super::fetch::FetchLimits;
 use super::groups::{GroupParts, GroupsService};
@@ -32,6 +33,7 @@ use duramen_client::wire::pb::duramen::v1::groups_server::GroupsServer;
 use duramen_client::wire::pb::duramen::v1::keys_server::KeysServer;
 use duramen_client::wire::pb::duramen::v1::observe_server::ObserveServer;
 use duramen_client::wire::pb::duramen::v1::queue_server::QueueServer;
+use duramen_client::wire::pb::duramen::v1::restores_server::RestoresServer;
 use duramen_client::wire::pb::duramen::v1::schemas_server::SchemasServer;
 use duramen_client::wire::pb::duramen::v1::transactions_server::TransactionsServer;
 use duramen_client::wire::peer::FRAME_BYTES_MAX;
@@ -217,10 +219,16 @@ impl<T: TopicsApi> GrpcFrontend<T> {
         self.for_clients(drain)
             .with(Some(health.service()))
             .with(self.transactions())
+            .with(self.restores())
             .with(self.admin.as_ref().map(SchemasService::of).map(SchemasServer::new))
             .with(Some(reflection().build_v1().expect(proven)))
             .with(Some(reflection().build_v1alpha().expect(proven)))
             .with(self.peer.clone().map(|peer| peer.serve(drain.clone())))
+    }
+
+    fn restores(&self) -> Option<RestoresServer<RestoresService>> {
+        let (admin, groups) = (self.admin.clone()?, Arc::clone(&self.groups.as_ref()?.groups));
+        Some(RestoresServer::new(RestoresService { admin, groups }))
     }
 
     fn transactions(&self) -> Option<TransactionsServer<TransactionsService>> {

@@ -16,6 +16,7 @@ mod json;
 mod keys;
 mod log_v1;
 mod measured;
+mod metrics_only;
 mod observe;
 mod openapi;
 mod origin;
@@ -27,6 +28,7 @@ mod serve;
 mod spread;
 
 pub use measured::PROTOCOL;
+pub use metrics_only::serve_metrics;
 pub use origin::HostNames;
 pub use reports::{Report, Reports};
 pub use serve::{HEADER_READ_MAX, HttpFrontend, HttpLimits};

@@ -118,7 +118,9 @@ impl<T: TopicsApi> Session<T> {
     ) -> Result<Created, KafkaError> {
         let name = self.may_change(Action::Create, &asked.name)?;
         self.until_current_within(deadline).await?;
-        let (catalogue, limits) = (self.app.control.catalogue(), &self.app.limits);
+        let (catalogue, limits) = (self.app.control.catalogue_with_restoring(), &self.app.limits);
+        let unused = catalogue.check_not_restoring(&name, RejectionKind::Exists);
+        unused.map_err(|no| (Code::TopicAlreadyExists, no.message))?;
         if catalogue.topics.contains_key(&name) {
             return Err((Code::TopicAlreadyExists, format!("the topic {name} exists already")));
         }

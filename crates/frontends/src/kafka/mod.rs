@@ -54,7 +54,7 @@ mod versions;
 pub use brokers::{
     KAFKA_ADVERTISED_LABEL, KAFKA_LABEL, NamedListener, is_loopback, listener_label,
 };
-pub use configs::TopicDefaults;
+pub use configs::{TopicDefaults, imported_settings};
 pub use faults::KafkaFaults;
 pub use serve::KafkaFrontend;
 pub use session::KafkaLimits;

@@ -123,8 +123,9 @@ impl<T: TopicsApi> Session<T> {
         self.auth.check(Action::Create, name).map_err(|denied| of_denied(&denied))?;
         let KafkaLimits { partitions, replication_factor, .. } = self.app.limits;
         // Before the command becomes a record of the controller's log.
-        let room = self.app.control.catalogue().check_room(partitions);
-        room.map_err(|no| of_control(&no.into()))?;
+        let catalogue = self.app.control.catalogue_with_restoring();
+        catalogue.check_not_restoring(&topic, RejectionKind::Exists).map_err(|_| unknown)?;
+        catalogue.check_room(partitions).map_err(|no| of_control(&no.into()))?;
         let settings = TopicSettings::default();
         let create = Command::CreateTopic { name: topic, partitions, replication_factor, settings };
         self.change(create).await.or_else(|error| match error {

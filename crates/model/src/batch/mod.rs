@@ -20,6 +20,7 @@ mod compression;
 mod cursor;
 mod error;
 mod header;
+mod imported;
 mod producer;
 mod records;
 mod shape;
@@ -32,6 +33,8 @@ pub use builder::BatchBuilder;
 pub use compression::{Compression, UnknownCompressionName};
 pub use error::BatchError;
 pub use header::{BatchHeader, Batches, batches, stamp, verify_crc};
+#[doc(hidden)]
+pub use imported::imported;
 pub use producer::{BatchFacts, Producers, producers_of, sequence_after};
 pub use records::{Records, records};
 #[doc(hidden)]

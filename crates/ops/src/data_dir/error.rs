@@ -153,6 +153,9 @@ impl DataDirError {
                 "use a duramen that reads format version {version} (`duramen version` shows it), \
                  or choose another directory with --data-dir"
             ),
+            Self::Foreign { example, .. } if example == super::STANDBY => {
+                "this is a standby: `duramen restore --finish` with this --data-dir lets a node start".into()
+            }
             Self::Foreign { example, .. } if example == super::UNFINISHED => {
                 "`duramen restore` or `duramen recover` has not finished here: run it again".into()
             }

@@ -48,6 +48,8 @@ const MEMBER_VERSION: u32 = 2;
 
 /// The subdirectory in which `duramen restore` and `duramen recover` build a data directory.
 pub const UNFINISHED: &str = "UNFINISHED";
+/// The folder in which `duramen restore --follow` keeps its backup.
+pub const STANDBY: &str = "STANDBY";
 
 const LOCK: &str = "LOCK";
 const VERSION: &str = "VERSION";
@@ -256,7 +258,7 @@ fn check(path: &Path) -> Result<bool, DataDirError> {
             Ok(true)
         }
         None => {
-            entries.sort_by_key(|name| name != UNFINISHED);
+            entries.sort_by_key(|name| (name != STANDBY, name != UNFINISHED));
             for name in entries {
                 if !HARMLESS.iter().any(|harmless| name == *harmless) {
                     return Err(DataDirError::Foreign {

@@ -21,11 +21,21 @@ pub type Answering<T> = Pin<Box<dyn Future<Output = Result<T, ControlError>> + S
 
 /// Everything that a node may do with the catalogue. Callable from any thread.
 pub trait ControlApi: Send + Sync + fmt::Debug {
-    /// The catalogue as this node has applied it.
+    /// The catalogue as this node has applied it, without the topics that are being restored.
     fn catalogue(&self) -> Arc<Catalogue>;
 
     /// Follows the catalogue as it changes.
     fn watch(&self) -> watch::Receiver<Arc<Catalogue>>;
+
+    /// The catalogue with those topics, for the parts that place and run replicas.
+    fn catalogue_with_restoring(&self) -> Arc<Catalogue> {
+        self.catalogue()
+    }
+
+    /// Follows that one.
+    fn watch_with_restoring(&self) -> watch::Receiver<Arc<Catalogue>> {
+        self.watch()
+    }
 
     /// Whether the catalogue is at least as new as the start of this node. If so,
     /// what is missing from it does not exist, or was created only just now.

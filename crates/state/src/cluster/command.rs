@@ -3,6 +3,7 @@
 use super::access::AccessChange;
 use super::catalogue::TopicSettings;
 use super::record::PROTOCOL_MIN;
+use super::restoring::RestoreStep;
 use super::shards::SHARDS_SINCE;
 use crate::access::{ANYONE, Action};
 use duramen_model::{Disposition, GroupId, NodeId, Offset, ReplicaId, Term, TopicId, TopicName};
@@ -141,6 +142,8 @@ pub enum Command {
     },
     /// Changes access control.
     Access(AccessChange),
+    /// Restores a topic from a backup.
+    Restore(RestoreStep),
 }
 
 /// A leader's report of its group's members; see [`Command::GroupIs`].
@@ -229,6 +232,7 @@ impl Command {
             | Self::PreferLeader { .. }
             | Self::Leave { .. }
             | Self::Remove { .. }
+            | Self::Restore(_)
             | Self::Access(_) => Some((Action::Admin, ANYONE)),
             Self::Found { .. }
             | Self::Register(_)
@@ -243,6 +247,7 @@ impl Command {
     pub fn since(&self) -> u32 {
         match self {
             Self::CreateTopicOn { .. } | Self::AddPartitionsOn { .. } => NAMED_NODES_SINCE,
+            Self::Restore(_) => duramen_model::RESTORES_SINCE,
             Self::DeleteRecords { .. } => DELETE_RECORDS_SINCE,
             Self::ResizeNamespace { .. } | Self::RetireShard { .. } => SHARDS_SINCE,
             Self::Access(AccessChange::Add(policy) | AccessChange::Load(policy))

@@ -14,6 +14,7 @@ mod placement;
 mod quotas;
 mod record;
 mod replay;
+mod restoring;
 mod shards;
 mod tables;
 mod tiering;
@@ -27,8 +28,8 @@ pub use catalogue::{
     ReplicaState, SLOW_DISK_LABEL, Topic, TopicSettings,
 };
 pub use check::{
-    LABELS_MAX, UNLIMITED, is_storable, replication as check_replication,
-    settings as check_settings, topic_setting_names,
+    LABELS_MAX, PARTITIONS_MAX, REPLICATION_MAX, UNLIMITED, is_storable,
+    replication as check_replication, settings as check_settings, topic_setting_names,
 };
 pub use command::{Command, GroupReport, NodeReport, Outcome, Rejection, RejectionKind};
 pub use compaction::{CompactionSettings, MAY_COMPACT, RECORD_BYTES};
@@ -40,6 +41,7 @@ pub use quotas::{
 };
 pub use record::{Answer, CatalogueRecord, PROTOCOL, PROTOCOL_MIN, RecordError};
 pub use replay::{Folded, Replay, ReplayError};
+pub use restoring::{RESTORING, RestoreStep, being_restored};
 pub use shards::{SHARDS_SINCE, Shards};
 pub use tables::KEY_INDEX;
 pub use tiering::{

@@ -5,6 +5,7 @@ use super::catalogue::TopicSettings;
 use super::check::{Kind, UNLIMITED};
 use super::compaction::{MAY_COMPACT, RECORD_BYTES};
 use super::hidden_settings;
+use super::restoring::RESTORING;
 use super::tables::KEY_INDEX;
 use super::tiering::{LOCAL_RETENTION, LOCAL_RETENTION_BYTES};
 use duramen_model::{COLD_FILES_SINCE, TABLES_SINCE, TIERING_SINCE};
@@ -131,7 +132,7 @@ pub fn has_no_effect(name: &str) -> bool {
 
 /// Whether this is one of the settings of this module.
 pub fn is_topic_only(name: &str) -> bool {
-    kind_of(name, COLD_FILES_SINCE).is_some() || name == MAY_COMPACT
+    kind_of(name, COLD_FILES_SINCE).is_some() || name == MAY_COMPACT || name == RESTORING
 }
 
 /// The type of a setting in a cluster that speaks `protocol`, and the first protocol that accepts the setting.

@@ -10,7 +10,7 @@ use crate::api::groups::assigned::{ConsumerAnswering, ConsumerError, ConsumerReq
 use crate::api::groups::share::{Relayed, Relaying, ShareAnswering, ShareRequest};
 use crate::api::groups::{
     Answering, CallerPermissions, GroupAnswer, GroupError, GroupRequest, GroupsApi, ListedGroup,
-    TopicPartition,
+    RestoredPositions, TopicPartition,
 };
 use crate::api::partition::{LeaderHint, PartitionApi};
 use crate::api::topics::TopicsApi;
@@ -23,7 +23,11 @@ use crate::model::{
 use crate::node::metrics::groups::GroupMetrics;
 use crate::node::partitions::topics::NodeTopics;
 use crate::node::task;
-use crate::services::groups::{Answer, Groups, Options, Request, TopicList, Topics, TopicsVersion};
+pub(in crate::node) use crate::services::groups::SERVICE;
+use crate::services::groups::{
+    Answer, Groups, NAMES, Options, PARTITIONS, Request, TopicList, Topics, TopicsVersion,
+    partition_of_group,
+};
 use crate::services::host::{NotServed, ServiceHandle};
 use crate::supervision::Supervisor;
 use futures_util::future::join_all;
@@ -34,12 +38,6 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Names for the internal topic. Users may own the first one, which Kafka's tools know.
-const NAMES: [&str; 2] = ["__consumer_offsets", "__duramen_groups"];
-/// Marks the internal topic as the one of consumer groups.
-pub(in crate::node) const SERVICE: &str = "groups";
-/// Partitions of the internal topic. They decide which group belongs where, so their number never changes.
-const PARTITIONS: u32 = 8;
 /// The first protocol whose nodes read positions with the number of their topic.
 const NUMBERED_SINCE: u32 = 7;
 /// How long a list of groups waits for coordinators that are loading or being elected …
@@ -242,7 +240,7 @@ impl NodeGroups {
             return None;
         };
         let partitions = topic.partitions.len().max(1) as u32;
-        Some((name.clone(), topic.id, crc32c::crc32c(group.as_bytes()) % partitions))
+        Some((name.clone(), topic.id, partition_of_group(group, partitions)))
     }
 
     /// The group's coordinator, if this node may be it.
@@ -344,6 +342,18 @@ impl GroupsApi for NodeGroups {
         })
     }
 
+    fn restore(&self, group: &str, positions: RestoredPositions) -> Answering<()> {
+        let (coordinator, request) =
+            (self.host_of(group), Request::Restore(group.into(), positions));
+        Box::pin(async move {
+            match coordinator?.ask(request).await {
+                Ok(Answer::Group(answer)) => answer.map(drop),
+                Ok(_) | Err(NotServed::NotLeader) => Err(GroupError::NotCoordinator),
+                Err(NotServed::Busy) => Err(GroupError::Loading),
+            }
+        })
+    }
+
     fn positions_hint(&self, group: &str) -> Answering<GroupAnswer> {
         self.ask_coordinator(group, GroupRequest::Fetch(None), None, Confirmation::Skipped)
     }
@@ -431,15 +441,15 @@ fn without_types(listed: Vec<(ListedGroup, GroupType)>) -> Vec<ListedGroup> {
 
 impl Topics for NodeTopics {
     fn list(&self, known: &TopicList) -> Option<TopicList> {
-        known.renewed(&self.control().catalogue())
+        known.renewed(&self.control().catalogue_with_restoring())
     }
 
     fn number(&self, name: &TopicName) -> Option<TopicId> {
-        self.control().catalogue().topics.get(name).map(|topic| topic.id)
+        self.control().catalogue_with_restoring().topics.get(name).map(|topic| topic.id)
     }
 
     fn version(&self) -> TopicsVersion {
-        let catalogue = self.control().catalogue();
+        let catalogue = self.control().catalogue_with_restoring();
         TopicsVersion {
             newest: TopicId(catalogue.last_topic),
             deleted: (catalogue.last_topic as usize).saturating_sub(catalogue.topics.len()),

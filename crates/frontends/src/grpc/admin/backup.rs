@@ -2,7 +2,7 @@
 
 use super::AdminService;
 use super::arguments::{Requester, topic_name};
-use crate::backup::{BackupApi, HeldNode};
+use crate::backup::{BackupApi, HeldNode, RestoreApi};
 use crate::grpc::observe::checked;
 use crate::grpc::{Answer, Answers};
 use crate::net::authenticator::AuthContext;
@@ -24,10 +24,11 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// What the audit log calls it.
 const ACT: &str = "back up all records, rules and users";
 
-/// Serves backups.
+/// Serves backups and restores.
 #[derive(Debug, Clone)]
 pub struct Backups {
     pub api: Arc<dyn BackupApi>,
+    pub restores: Arc<dyn RestoreApi>,
     /// Ends holds when the port closes. The port sets it.
     pub drain: Option<Drain>,
 }
@@ -41,7 +42,7 @@ impl AdminService {
         self
     }
 
-    fn backups(&self) -> Result<&Backups, Refusal> {
+    pub(super) fn backups(&self) -> Result<&Backups, Refusal> {
         let missing = || Refusal::not_now("a mirror has no backups: back up its source");
         self.backups.as_ref().ok_or_else(missing)
     }
@@ -59,7 +60,7 @@ pub(super) async fn hold(
     request: Request<Streaming<pb::HoldRequest>>,
 ) -> Answer<Answers<pb::HoldResponse>> {
     let (Requester { auth, .. }, steps) = admin.acting(request)?;
-    let Backups { api, drain } = admin.backups()?.clone();
+    let Backups { api, drain, .. } = admin.backups()?.clone();
     let catalogue = admin.view.whole_catalogue().await.map_err(Refusal::from)?;
     may_back_up(&auth, &catalogue)?;
     if catalogue.protocol < TIERING_SINCE {

@@ -7,10 +7,12 @@ mod compaction;
 mod nodes;
 mod quotas;
 mod repair;
+mod restores;
 mod topics;
 mod users;
 
 pub use backup::Backups;
+pub(super) use restores::RestoresService;
 
 use super::observe::{checked, from_this_machine};
 use super::{Answer, Answers, deadline, directory};

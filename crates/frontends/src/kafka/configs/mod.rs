@@ -1,12 +1,14 @@
 //! A topic's settings as Kafka's clients see and change them. They read back what they set, and the order of their
 //! changes does not matter. `docs/kafka.md` lists what each setting does.
 
+mod imported;
 mod numbers;
 #[cfg(test)]
 mod tests;
 mod tiering;
 mod types;
 
+pub use imported::imported_settings;
 pub use types::ConfigType;
 
 use super::admin::KafkaError;

@@ -126,12 +126,12 @@ impl Exchange {
     }
 }
 
-fn limited(message: &str) -> Result<&str, ScramError> {
+pub(super) fn limited(message: &str) -> Result<&str, ScramError> {
     if message.len() > MESSAGE_BYTES_MAX { Err(ScramError::Unreadable) } else { Ok(message) }
 }
 
 /// The value of a field that must be there, with this key, and must not be empty.
-fn field<'m>(text: Option<&'m str>, key: &str) -> Result<&'m str, ScramError> {
+pub(super) fn field<'m>(text: Option<&'m str>, key: &str) -> Result<&'m str, ScramError> {
     let value = text.and_then(|text| text.strip_prefix(key));
     value.filter(|value| !value.is_empty()).ok_or(ScramError::Unreadable)
 }

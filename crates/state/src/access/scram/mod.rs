@@ -1,8 +1,10 @@
 //! Passwords as SCRAM stores them (RFC 5802, RFC 7677): salted keys, which verify a password or a client's proof, and
 //! from which neither can be made. Like Kafka, this takes the bytes of a password as they are, without SASLprep.
 
+mod client;
 mod exchange;
 
+pub use client::ScramClient;
 pub use exchange::{ClientFirst, Exchange, ScramError};
 
 use base64::Engine;

@@ -12,7 +12,7 @@ pub mod share;
 use super::transactions::PositionsRequest;
 use crate::access::{Action, Named};
 use assigned::{ConsumerAnswering, ConsumerRequest, GroupType};
-use duramen_model::{NodeId, Payload, TopicName};
+use duramen_model::{NodeId, Payload, TopicId, TopicName};
 use share::{RelayError, Relayed, Relaying, ShareAnswering, ShareRequest};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -25,7 +25,7 @@ use std::time::Duration;
 pub use CallerPermissions as Asker;
 
 /// Longest name of a group (unit: bytes).
-pub(crate) const GROUP_ID_BYTES_MAX: usize = 255;
+pub const GROUP_ID_BYTES_MAX: usize = 255;
 /// Longest id, host or protocol name of a member (unit: bytes).
 pub(crate) const MEMBER_TEXT_BYTES_MAX: usize = 1024;
 /// Protocols that a member may offer.
@@ -119,6 +119,12 @@ pub trait GroupsApi: Send + Sync + fmt::Debug {
     /// The same for another node, whose request is not passed on.
     fn relay_here(&self, _group: &str, _: Relayed) -> Relaying {
         Box::pin(std::future::ready(Err(RelayError::UnknownGroup)))
+    }
+
+    /// Gives a group that this node coordinates its positions in a topic that is being restored, also while it has
+    /// members. Positions that it has there already stay.
+    fn restore(&self, _group: &str, _: RestoredPositions) -> Answering<()> {
+        Box::pin(std::future::ready(Err(GroupError::UnknownGroup)))
     }
 
     /// The node that coordinates a group, whether the group exists or not; `None` while there is none.
@@ -265,6 +271,17 @@ pub struct CommitPositions {
     pub by: Option<Membership>,
     /// The new positions.
     pub positions: Vec<(TopicPartition, Position)>,
+}
+
+/// The positions of a group in one topic, from a backup.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RestoredPositions {
+    /// The topic's new name and number.
+    pub topic: (TopicName, TopicId),
+    /// They are a share group's, each at its first record that was not settled.
+    pub is_share: bool,
+    /// Each with its partition.
+    pub positions: Vec<(u32, Position)>,
 }
 
 /// A partition of a topic.

@@ -55,6 +55,7 @@ impl Catalogue {
             return Err(not_now("there is no cluster yet: its first node is still founding it"));
         }
         self.check_protocol(command)?;
+        self.check_leaves_restores(command)?;
         match command {
             Command::Found { .. } => unreachable!("answered above"),
             Command::Register(node) => self.register(node),
@@ -88,7 +89,23 @@ impl Catalogue {
             Command::Leave { node } => self.leave(*node),
             Command::Remove { node } => self.remove(*node),
             Command::RaiseProtocol { protocol } => self.raise_protocol(*protocol),
+            Command::Restore(step) => self.restore(step),
             Command::Access(change) => self.access.apply(change).map(|()| Outcome::Done),
+        }
+    }
+
+    /// A topic that is being restored can only be deleted.
+    fn check_leaves_restores(&self, command: &Command) -> Result<(), Rejection> {
+        match command {
+            Command::CreateTopic { name, .. } | Command::CreateTopicOn { name, .. } => {
+                self.check_not_restoring(name, RejectionKind::Exists)
+            }
+            Command::AlterTopic { name, .. }
+            | Command::AddPartitionsOn { name, .. }
+            | Command::DeleteRecords { name, .. } => {
+                self.check_not_restoring(name, RejectionKind::NotNow)
+            }
+            _ => Ok(()),
         }
     }
 

@@ -29,7 +29,7 @@ impl Catalogue {
     }
 
     /// The topic with the next number and no partitions yet, if it can be created.
-    pub(super) fn new_topic(
+    pub(in crate::cluster) fn new_topic(
         &self,
         name: &TopicName,
         (partitions, replication_factor): (u32, u32),

@@ -24,6 +24,7 @@ mod permission;
 mod positions;
 mod rebalance;
 mod restored;
+mod restoring;
 mod share;
 mod stored;
 #[cfg(test)]
@@ -33,6 +34,7 @@ mod turn;
 
 pub use consumer::{ListedTopic, TopicList, compile_pattern, reencode_member};
 pub use restored::{Correction, correction};
+pub use restoring::{StoredPosition, partition_of_group};
 pub use share::reencode_share;
 pub use topics::{Topics, TopicsVersion};
 pub use turn::Options;
@@ -44,7 +46,7 @@ use crate::api::groups::share::{
 };
 use crate::api::groups::{
     CallerPermissions, GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupAnswer, GroupError, GroupRequest,
-    ListedGroup, TopicPartition,
+    ListedGroup, RestoredPositions, TopicPartition,
 };
 use crate::api::transactions::PositionsRequest;
 use bytes::Bytes;
@@ -58,6 +60,12 @@ use std::time::Duration;
 use stored::Key;
 use turn::GroupStep;
 
+/// Names for the internal topic. Users may own the first one, which Kafka's tools know.
+pub const NAMES: [&str; 2] = ["__consumer_offsets", "__duramen_groups"];
+/// Marks the internal topic as the one of consumer groups.
+pub const SERVICE: &str = "groups";
+/// Partitions of the internal topic. They decide which group belongs where, so their number never changes.
+pub const PARTITIONS: u32 = 8;
 /// Groups whose timers are handled at a time, so that requests in between do not wait for long.
 const TICKED_MAX: usize = 1_000;
 
@@ -86,6 +94,8 @@ pub enum Request {
     Relayed(String, Relayed),
     /// From a transaction, to the group with this name.
     Transactional(String, PositionsRequest, CallerPermissions),
+    /// From a restore, to the group with this name. Answered with [`Answer::Group`].
+    Restore(String, RestoredPositions),
     /// For all groups of this partition.
     List,
     /// The controller has just confirmed this node's catalogue: all groups are compared with it now.
@@ -394,6 +404,10 @@ impl Service for Groups {
             Request::Transactional(group, request, by) => {
                 let answer = self.ask_transactional(&group, request, &by, &mut turn);
                 turn.step.answers.push((ticket, Answer::Transactional(answer)));
+            }
+            Request::Restore(group, positions) => {
+                let answer = self.restore(&group, positions, &mut turn);
+                turn.answer(ticket, answer.map(|()| GroupAnswer::Done));
             }
             Request::List => {
                 let listed = self.groups.values().map(Group::listed);

@@ -29,6 +29,7 @@ impl Request {
                 PositionsRequest::Mark(_) => ("MarkPositions", group),
                 PositionsRequest::Pending => ("PendingPositions", group),
             },
+            Self::Restore(group, _) => ("RestorePositions", group),
             Self::CleanUp => ("CleanUp", ""),
             Self::List => return None,
         })

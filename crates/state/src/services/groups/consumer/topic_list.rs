@@ -39,7 +39,8 @@ impl TopicList {
         let topics = catalogue.topics.iter().map(|(name, topic)| ListedTopic {
             id: topic.id,
             name: name.clone(),
-            partitions: topic.partitions.len() as u32,
+            // Subscriptions find topics in the order of their numbers, so a hidden one is listed from the start.
+            partitions: topic.settings.restoring().map_or(topic.partitions.len() as u32, |_| 0),
             is_namespace: topic.internal() == Some(queue::SERVICE),
         });
         let list = Self::new(catalogue.last_topic, topics.collect());

@@ -4,6 +4,7 @@ use super::Share;
 use super::deliveries::{Deliveries, Run};
 use super::members::Member;
 use super::stored::{self, Part};
+use crate::api::groups::RestoredPositions;
 use crate::api::groups::share::{
     PARTITIONS_MAX, PROTOCOL_TYPE, RelayError, ShareError, ShareGroup, ShareMember, SharePartition,
     Unsettled,
@@ -145,6 +146,28 @@ impl Share {
         for (key, (topic, start)) in starts {
             self.partitions.insert(key, Deliveries::new(topic, start, turn.now.monotonic));
             self.store_deliveries(key, turn);
+        }
+        Ok(())
+    }
+
+    /// Sets the starts that it lacks in a topic that is being restored. No member reads there yet.
+    pub(super) fn restore_starts(
+        &mut self,
+        RestoredPositions { topic: (name, number), mut positions, .. }: RestoredPositions,
+        turn: &mut GroupStep,
+    ) -> Result<(), GroupError> {
+        positions.retain(|(partition, _)| !self.partitions.contains_key(&(number, *partition)));
+        if self.partitions.len() + positions.len() > PARTITIONS_MAX {
+            return Err(GroupError::TooManyPositions);
+        }
+        if self.epoch.is_none() && !positions.is_empty() {
+            self.next_epoch(turn);
+        }
+        for (partition, position) in positions {
+            let start = u64::try_from(position.offset).unwrap_or(0);
+            let known = Deliveries::new(name.clone(), start, turn.now.monotonic);
+            self.partitions.insert((number, partition), known);
+            self.store_deliveries((number, partition), turn);
         }
         Ok(())
     }

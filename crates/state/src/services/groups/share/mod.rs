@@ -256,3 +256,18 @@ pub(super) fn restored<'k>(
         _ => None,
     }
 }
+
+/// The position that a record of deliveries amounts to.
+pub(super) fn stored_position(key: &[u8], value: &[u8]) -> Option<super::StoredPosition> {
+    use crate::api::groups::{Position, TopicPartition};
+    let (group, Part::Deliveries(topic, partition)) = stored::read_key(key)? else { return None };
+    let known = stored::read_deliveries(value).ok()?;
+    let offset = known.runs.first().map_or(known.next, |run| run.offsets.start).cast_signed();
+    Some(super::StoredPosition {
+        group: group.into(),
+        is_share: true,
+        at: TopicPartition { topic: known.topic, partition },
+        topic: Some(topic),
+        position: Position { offset, leader_epoch: -1, text: String::new() },
+    })
+}

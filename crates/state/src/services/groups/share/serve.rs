@@ -6,6 +6,7 @@ use crate::api::groups::share::{
 };
 use crate::api::groups::{
     GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupAnswer, GroupError, GroupRequest, Permissions,
+    RestoredPositions,
 };
 use crate::services::fold::Ticket;
 use crate::services::groups::Groups;
@@ -64,6 +65,15 @@ impl Groups {
                 }
             })
         })
+    }
+
+    pub(in crate::services::groups) fn restore_share(
+        &mut self,
+        id: &str,
+        restored: RestoredPositions,
+        turn: &mut GroupStep,
+    ) -> Result<(), GroupError> {
+        self.with_share(id, true, turn, |share, turn| share.restore_starts(restored, turn))
     }
 
     /// `None` if it is answered later.

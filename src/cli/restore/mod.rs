@@ -1,141 +1,181 @@
-//! `duramen restore` and `duramen recover`: build the data directory of a new cluster's first node.
+//! `duramen restore`: builds the data directory of a new cluster's first node from a backup, keeps one current, or
+//! brings topics into the running cluster.
+
+mod into_cluster;
+mod recover;
+mod standby;
+
+pub use recover::{RecoverArgs, run_recover};
 
 use super::backup::failure::of_backup;
-use super::cluster::consent::Consent;
 use super::progress::Progress;
 use super::store_flags::StoreFlags;
-use super::{Class, Failure, block_on, path, stdout, table};
-use duramen::backup::{Manifest, other_clusters};
+use super::{Class, ClusterAddress, Failure, block_on, path, stdout};
+use clap::ArgGroup;
+use duramen::backup::{self, Manifest, other_clusters};
 use duramen::model::escape::one_line;
 use duramen::model::{Timestamp, TopicName, with_causes};
 use duramen::node::restore::{
-    Findings, FoundPartition, LoweredPosition, RestoreError, Restored, RestoredAccess, Survivor,
-    check_target, end_retention, restore,
+    LoweredPosition, OnProgress, RestoreError, Restored, RestoredAccess, check_target,
+    end_retention, restore,
 };
+use duramen::ops::data_dir::STANDBY;
 use duramen_store::Store;
 use serde_json::json;
-use std::io::IsTerminal;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use tokio::runtime::Handle;
+
+/// How many backups are searched for a topic that the chosen one lacks, and how many of them are named.
+const SEARCHED_MAX: usize = 1000;
+const NAMED_MAX: usize = 3;
+const INTO_CLUSTER: &str = "Into the running cluster";
+const A_STANDBY: &str = "A standby";
 
 /// The arguments of `duramen restore`.
 #[derive(Debug, clap::Args)]
+#[command(group(ArgGroup::new("target").required(true).args(["data_dir", "into_cluster"])))]
+#[command(group(ArgGroup::new("topics").args(["topic", "all_topics"])))]
+#[command(
+    override_usage = "duramen restore [OPTIONS] <URL> <--data-dir <DIR>|--into-cluster --topic <TOPIC>>"
+)]
 pub struct RestoreArgs {
     /// Where the backups are: a directory, or s3://BUCKET/PREFIX.
-    url: String,
+    #[arg(required_unless_present = "finish")]
+    url: Option<String>,
     /// The data directory of the new node. It must be new or empty.
-    #[arg(long, value_name = "DIR", value_parser = path::path())]
-    data_dir: PathBuf,
+    #[arg(long, value_name = "DIR", value_parser = path::path(), conflicts_with_all = ["addr", "new_name", "all_topics"])]
+    data_dir: Option<PathBuf>,
     /// The backup, as `duramen backup list` names it [default: the newest, of any cluster].
     #[arg(long, value_name = "NAME")]
     backup: Option<String>,
-    /// Restore only this topic; repeatable. Users, rules and the groups' positions in these topics are restored too.
-    /// A namespace of the work queue is restored only if its topic is named.
+    /// Restore only this topic, with the groups' positions in it; repeatable. A new node also gets all users and rules,
+    /// and a namespace of the work queue only if its topic is named.
     #[arg(long, value_name = "TOPIC", value_parser = TopicName::new)]
     topic: Vec<TopicName>,
-    /// Take `delete` out of each topic's setting `cleanup`. Otherwise the node removes the records that are older than
-    /// their retention within seconds of its start.
+    /// Take `delete` out of each topic's setting `cleanup`. Otherwise the nodes remove the records that are older than
+    /// their retention within seconds.
     #[arg(long)]
     no_retention: bool,
     /// Print JSON.
     #[arg(long)]
     json: bool,
+    /// Bring the topics into the cluster at --addr. Clients see them once they are whole and replicated.
+    #[arg(long, requires = "topics", help_heading = INTO_CLUSTER)]
+    into_cluster: bool,
+    /// Give the topic another name.
+    #[arg(long = "as", value_name = "NEW", value_parser = TopicName::new, conflicts_with = "all_topics", help_heading = INTO_CLUSTER)]
+    new_name: Option<TopicName>,
+    /// All topics of the backup, except the internal ones and `log`.
+    #[arg(long, help_heading = INTO_CLUSTER)]
+    all_topics: bool,
+    /// Keep running, and keep the newest backup of one cluster in the directory. --backup chooses that cluster.
+    #[arg(long, conflicts_with_all = ["into_cluster", "topic", "no_retention"], help_heading = A_STANDBY)]
+    follow: bool,
+    /// How often to look for a newer backup [default: 2s].
+    #[arg(long, value_name = "TIME", value_parser = super::backup::interval, requires = "follow", help_heading = A_STANDBY)]
+    every: Option<Duration>,
+    /// Serve /metrics here, with how far behind the standby is.
+    #[arg(long, value_name = "IP:PORT", requires = "follow", help_heading = A_STANDBY)]
+    metrics_addr: Option<SocketAddr>,
+    /// End the following, and let a node start on the directory. Needs no URL; with one, the newest backup is
+    /// fetched first.
+    #[arg(long, conflicts_with_all = ["into_cluster", "follow", "backup"], help_heading = A_STANDBY)]
+    finish: bool,
     #[command(flatten)]
-    flags: StoreFlags,
-}
-
-/// The arguments of `duramen recover`.
-#[derive(Debug, clap::Args)]
-pub struct RecoverArgs {
-    /// The data directory of the surviving node, which must be stopped. It is only read.
-    #[arg(value_name = "OLD_DIR", value_parser = path::path())]
-    survivor: PathBuf,
-    /// The data directory of the new node. It must be new or empty.
-    #[arg(long, value_name = "DIR", value_parser = path::path())]
-    data_dir: PathBuf,
-    /// The old cluster's store.url, if it has tiered topics. Their objects are copied for the new cluster.
-    #[arg(long, value_name = "URL")]
-    store: Option<String>,
-    /// Give up the survivor's records of this partition, because they are damaged; repeatable.
-    #[arg(long, value_name = "TOPIC/NUMBER")]
-    without: Vec<String>,
-    /// Go on without asking.
-    #[arg(long, short)]
-    yes: bool,
-    /// Print JSON.
-    #[arg(long)]
-    json: bool,
+    cluster: ClusterAddress,
     #[command(flatten)]
     flags: StoreFlags,
 }
 
 /// Runs `duramen restore`.
 pub fn run_restore(args: RestoreArgs) -> Result<(), Failure> {
-    check_target(&args.data_dir).map_err(of_restore)?;
-    let store = args.flags.open(&args.url)?;
+    let store = args.url.as_deref().map(|url| args.flags.open(url)).transpose()?;
+    let (store, directory) = match (store, args.data_dir.clone()) {
+        (store, Some(directory)) if args.finish => return standby::finish(args, store, directory),
+        (Some(store), None) => return block_on(into_cluster::run(&args, &store)),
+        (Some(store), Some(directory)) => (store, directory),
+        (None, _) => return Err(Failure::new(Class::BadInput, "give the URL of the backups")),
+    };
+    if args.follow {
+        return block_on(standby::follow(&args, &store, &directory));
+    }
+    check_target(&directory).map_err(of_restore)?;
     beside_runtime(Box::new(move |runtime| {
-        let mut manifest = runtime
-            .block_on(duramen::backup::open(&store, args.backup.as_deref()))
-            .map_err(of_backup)?;
-        if args.backup.is_none() {
-            runtime.block_on(note_other_clusters(&store, &manifest));
+        let manifest = runtime.block_on(args.chosen(&store))?;
+        args.build(manifest, &directory, |manifest, show| {
+            restore((&store, runtime), manifest, &args.topic, &directory, show)
+        })
+    }))
+}
+
+impl RestoreArgs {
+    /// The backup to restore. It has the wanted topics.
+    async fn chosen(&self, store: &Store) -> Result<Manifest, Failure> {
+        let manifest = backup::open(store, self.backup.as_deref()).await.map_err(of_backup)?;
+        if self.backup.is_none() {
+            note_other_clusters(store, &manifest).await;
         }
-        // `restore` reports a catalogue that cannot be read.
+        let known = manifest.snapshot().map(|(catalogue, _)| catalogue.topics).unwrap_or_default();
+        match self.topic.iter().find(|name| !known.contains_key(*name)) {
+            Some(topic) => Err(lacking(store, &manifest, topic).await),
+            None => Ok(manifest),
+        }
+    }
+
+    /// Has `build` make the new node's directory from the manifest, and prints the outcome.
+    fn build(
+        &self,
+        mut manifest: Manifest,
+        directory: &Path,
+        build: impl FnOnce(Manifest, OnProgress<'_>) -> Result<Restored, RestoreError>,
+    ) -> Result<(), Failure> {
+        // `build` reports a catalogue that cannot be read.
         let access = manifest.snapshot().ok();
         let access =
             access.map(|(old, users)| RestoredAccess::of(&old, &users, manifest.settings_access));
-        if args.no_retention {
+        if self.no_retention {
             end_retention(&mut manifest).map_err(of_restore)?;
         }
         let (name, taken) = (manifest.name.clone(), Timestamp(manifest.taken_ms).rfc3339());
         let progress = Progress::begin(Some(manifest.bytes()));
-        let show = |done, total| progress.show(done, total, "restoring".into());
-        let restored = restore((&store, runtime), manifest, &args.topic, &args.data_dir, &show);
+        let restored =
+            build(manifest, &|done, total| progress.show(done, total, "restoring".into()));
         progress.end();
         let restored = restored.map_err(of_restore)?;
         access.into_iter().for_each(note_access);
-        if args.json {
+        if self.json {
             return print_json(&json!({"backup": name, "taken": taken, "restored": restored}));
         }
         let lowered = lowered_text(&restored.lowered_positions);
-        let outcome = outcome_text(&restored, &args.data_dir);
+        let outcome = outcome_text(&restored, directory);
         stdout::write_text(&format!("backup {name}, taken {taken}\n{lowered}{outcome}"))
-    }))
+    }
 }
 
-/// Runs `duramen recover`.
-pub fn run_recover(args: RecoverArgs) -> Result<(), Failure> {
-    Survivor::check_apart(&args.survivor, &args.data_dir).map_err(of_restore)?;
-    check_target(&args.data_dir).map_err(of_restore)?;
-    let store = args.store.as_deref().map(|url| args.flags.open(url)).transpose()?;
-    beside_runtime(Box::new(move |runtime| {
-        let tier = store.as_ref().map(|store| (store, runtime));
-        let survivor = Survivor::open(&args.survivor, &args.without, tier).map_err(of_restore)?;
-        let (found, can_ask) = (&survivor.findings, std::io::stdin().is_terminal());
-        match args.json {
-            false => stdout::write_text(&findings_text(found))?,
-            true if args.yes => {}
-            true if can_ask => eprint!("{}", duramen::model::escape::lines(&findings_text(found))),
-            true => print_json(&json!({"found": found, "restored": null}))?,
+/// The failure for a topic that the chosen backup lacks. It names the newest backups that have it.
+async fn lacking(store: &Store, chosen: &Manifest, topic: &TopicName) -> Failure {
+    let (names, mut found) = (backup::names(store).await.unwrap_or_default(), Vec::new());
+    for name in names.iter().rev().take(SEARCHED_MAX) {
+        let own = backup::open(store, Some(name)).await.ok().and_then(|it| it.of_topic(topic));
+        found.extend(own.map(|own| format!("--backup {name} ({} records)", own.records())));
+        if found.len() == NAMED_MAX {
+            break;
         }
-        if !args.yes && !can_ask {
-            let error = "nothing was done: standard input is no terminal, so nobody can be asked";
-            return Err(Failure::new(Class::BadInput, error).advice("add --yes to go on"));
-        }
-        if !args.yes {
-            let _ = Consent::ask("A new cluster is built from these records.", "yes")?;
-        }
-        let progress = Progress::begin(Some(0));
-        let show = |done, total| progress.show(done, total, "recovering".into());
-        let restored = survivor.recover(&args.data_dir, &show);
-        progress.end();
-        let restored = restored.map_err(of_restore)?;
-        note_access(survivor.access().map_err(of_restore)?);
-        match args.json {
-            true => print_json(&json!({"found": found, "restored": restored})),
-            false => stdout::write_text(&outcome_text(&restored, &args.data_dir)),
-        }
-    }))
+    }
+    let list = format!("`duramen backup list URL --topic {topic}`");
+    let advice = match found.is_empty() {
+        true => format!(
+            "check the name: no other backup with it was found, and {list} searches all; nothing was changed"
+        ),
+        false => format!("choose one that has it: {}; {list} shows all", found.join(", ")),
+    };
+    Failure::new(
+        Class::BadInput,
+        format!("there is no topic {topic} in the backup {}", chosen.name),
+    )
+    .advice(advice)
 }
 
 /// Says which backup is taken, if the newest may not be the wanted one.
@@ -153,7 +193,7 @@ async fn note_other_clusters(store: &Store, chosen: &Manifest) {
     for other in &others {
         eprintln!(
             "note: the newest of the other cluster {} was taken {}, with {} records; to restore it \
-             instead, give an empty --data-dir and --backup {}",
+             instead, start anew with --backup {}",
             one_line(&other.cluster_id),
             Timestamp(other.taken_ms).rfc3339(),
             other.records,
@@ -202,54 +242,6 @@ fn print_json(value: &serde_json::Value) -> Result<(), Failure> {
     stdout::write(format!("{value}\n").as_bytes())
 }
 
-fn findings_text(found: &Findings) -> String {
-    let mut rows = vec![["PARTITION", "START", "END", "MAY BE MISSING"].map(String::from).to_vec()];
-    rows.extend(found.partitions.iter().map(|one| {
-        let name = format!("{}/{}", one.topic, one.partition);
-        vec![name, one.start.to_string(), one.end.to_string(), loss_text(one)]
-    }));
-    format!(
-        "node {} of cluster {} has:\n{}\n{}\
-         Its last records are kept, also if they were never acknowledged. Partitions lag differently, so a \
-         transaction may be torn: kept in one partition and lost in another. Topics, users and rules are as this \
-         node last knew them.\n\n",
-        one_line(&found.node),
-        found.cluster_id,
-        table::align(&rows),
-        lowered_text(&found.lowered_positions),
-    )
-}
-
-fn loss_text(one: &FoundPartition) -> String {
-    let (what, others) = (one.service.as_deref(), one.other_nodes.join(", "));
-    let what = match what {
-        Some("groups") => "positions",
-        Some("queue") => "messages",
-        _ => "records",
-    };
-    let mut text = match one {
-        FoundPartition { is_here: false, tiered_end: Some(1..), .. } => {
-            format!("all {what} that are not in the store: no replica here")
-        }
-        FoundPartition { is_here: false, .. } => format!("ALL {what}: no replica here"),
-        FoundPartition { was_joining: true, .. } => {
-            format!("many later {what}: this replica was still catching up")
-        }
-        _ if others.is_empty() => "nothing: this was the only replica".to_owned(),
-        _ => format!("later {what}"),
-    };
-    if !others.is_empty() {
-        text += &format!(" (replicas on {others})");
-    }
-    if let Some(end) = one.tiered_end.filter(|end| *end < one.start) {
-        text += &format!("; offsets {end} to {} are NOT in this store", one.start - 1);
-    }
-    if one.open_transactions > 0 {
-        text += &format!("; transactions without an outcome, dropped: {}", one.open_transactions);
-    }
-    text
-}
-
 fn lowered_text(positions: &[LoweredPosition]) -> String {
     let line = |LoweredPosition { group, topic, partition, from, to }: &LoweredPosition| {
         let group = one_line(group);
@@ -287,6 +279,13 @@ fn of_restore(error: RestoreError) -> Failure {
         RestoreError::Directory(error) => return error.into(),
         RestoreError::Backup(error) => return of_backup(error),
         RestoreError::Store(error) => return of_backup(error.into()),
+        RestoreError::NotEmpty { example, .. } if example == STANDBY => (
+            Class::CannotCreate,
+            "it is a standby: --follow goes on with it, and --finish lets a node start".into(),
+        ),
+        RestoreError::NoStandby { .. } => {
+            (Class::BadInput, "name the --data-dir of `duramen restore --follow`".into())
+        }
         RestoreError::NotEmpty { .. } | RestoreError::InsideSurvivor { .. } => {
             (Class::CannotCreate, ELSEWHERE.into())
         }

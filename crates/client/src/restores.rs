@@ -1,0 +1,37 @@
+//! The calls that `duramen restore --into-cluster` makes.
+
+use super::bearer::AuthChannel;
+use super::calls::calls;
+use super::{Client, ClientError};
+use crate::wire::pb::duramen::v1 as pb;
+use pb::restores_client::RestoresClient;
+
+/// The client of `duramen.v1.Restores`. It shares the connection of the client that it was made from.
+#[derive(Debug, Clone)]
+pub struct Restores {
+    client: Client,
+    grpc: RestoresClient<AuthChannel>,
+}
+
+impl Client {
+    /// A client for the steps of a restore, on the same connection.
+    #[doc(hidden)]
+    pub fn restores(&self) -> Restores {
+        Restores { client: self.clone(), grpc: RestoresClient::new(self.channel.clone()) }
+    }
+}
+
+calls! { Restores:
+    /// Lists the nodes, and says how far topics are.
+    describe_restore(DescribeRestoreRequest) -> RestoreState;
+    /// Creates a hidden topic.
+    begin_restore(BeginRestoreRequest) -> RestoreStepDone;
+    /// Starts a partition on this node, or learns which files it lacks.
+    fill_partition(FillPartitionRequest) -> FillPartitionResponse;
+    /// Uploads a part of a file.
+    upload_part(UploadPartRequest) -> RestoreStepDone;
+    /// Stores a group's positions in a hidden topic.
+    restore_positions(RestorePositionsRequest) -> RestoreStepDone;
+    /// Shows topics to clients.
+    finish_restore(FinishRestoreRequest) -> RestoreStepDone;
+}

@@ -1,0 +1,89 @@
+//! The settings of a topic that is copied from Apache Kafka.
+
+use super::{
+    CLEANUP_POLICY, DURABILITY, Edit, SOURCE_TOPIC, TopicConfigs, TopicDefaults, names, tiering,
+};
+use duramen_state::cluster::{PROTOCOL, TopicSettings, has_no_effect, kafka_settings};
+
+/// They describe Kafka's own replicas and files.
+const OF_BROKERS: [&str; 6] = [
+    "follower.replication.throttled.replicas",
+    "leader.replication.throttled.replicas",
+    "min.insync.replicas",
+    "unclean.leader.election.enable",
+    "message.downconversion.enable",
+    "message.format.version",
+];
+
+/// A setting as `DescribeConfigs` reports it: name, value, and the code of its source.
+pub type DescribedConfig<'c> = (&'c str, &'c str, i8);
+
+/// The settings with which a topic behaves as it does in Kafka, whether Kafka has the values from the topic, the
+/// broker or its defaults. Also returns the names of those that are set for the topic, and left out.
+///
+/// # Errors
+/// Why the values do not go together here.
+pub fn imported_settings(
+    described: &[DescribedConfig<'_>],
+    batch_bytes_max: u64,
+) -> Result<(TopicSettings, Vec<String>), String> {
+    let defaults =
+        TopicDefaults { batch_bytes_max, segment_bytes: u64::MAX, ..TopicDefaults::default() };
+    let none = TopicSettings::default();
+    let configs =
+        TopicConfigs { stored: &none, replicas: 1, defaults: &defaults, protocol: PROTOCOL };
+    let is_compacted = described
+        .iter()
+        .any(|(name, value, _)| *name == CLEANUP_POLICY && value.contains("compact"));
+    let (mut edits, mut left_out) = (Vec::new(), Vec::new());
+    for &(name, value, source) in described {
+        let is_own = source == SOURCE_TOPIC;
+        let is_default = kafka_settings().any(|known| known == (name, Some(value)));
+        let of_compaction = name.contains("compaction")
+            || name.contains("cleanable")
+            || name == "delete.retention.ms";
+        let matters = name != DURABILITY && (!has_no_effect(name) || is_compacted && of_compaction);
+        let is_carried = names().any(|known| known == name)
+            && !OF_BROKERS.contains(&name)
+            && !tiering::is_setting(name)
+            && !name.starts_with("remote.");
+        if is_carried && (is_own || matters && !is_default) {
+            edits.push((name, Edit::Set(Some(value))));
+        } else if is_own && !is_default {
+            left_out.push(name.to_owned());
+        }
+    }
+    Ok((configs.create(&edits).map_err(|(_, why)| why)?, left_out))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_with_an_effect_are_kept_whatever_their_source() {
+        let described = [
+            ("retention.ms", "604800000", 5),
+            ("retention.bytes", "-1", 5),
+            ("cleanup.policy", "compact,delete", 1),
+            ("delete.retention.ms", "1000", 4),
+            ("min.compaction.lag.ms", "0", 5),
+            ("flush.ms", "5", 4),
+            ("min.insync.replicas", "2", 1),
+            ("remote.storage.enable", "true", 1),
+            ("vendor.tier", "on", 1),
+            ("vendor.other", "off", 5),
+        ];
+        let (settings, left_out) = imported_settings(&described, 16 << 20).unwrap();
+        let stored: Vec<_> =
+            settings.0.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        let expected = [
+            "cleanup=compact,delete",
+            "delete.retention.ms=1000",
+            "retention_age=7d",
+            "retention_bytes=1048576TiB",
+        ];
+        assert_eq!(stored, expected);
+        assert_eq!(left_out, ["min.insync.replicas", "remote.storage.enable", "vendor.tier"]);
+    }
+}

@@ -1,0 +1,58 @@
+//! The client's side of a SCRAM exchange, for signing in at Apache Kafka.
+
+use super::exchange::{field, limited};
+use super::{ITERATIONS, Scram, ScramError};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
+/// More would take minutes.
+const ITERATIONS_MAX: u32 = 1 << 20;
+
+/// An exchange whose first message is sent.
+pub struct ScramClient {
+    mechanism: Scram,
+    nonce: String,
+    /// The first message without its header.
+    bare: String,
+}
+
+impl ScramClient {
+    /// Also returns the first message. `nonce` is random and printable, and has no comma.
+    pub fn begin(mechanism: Scram, name: &str, nonce: String) -> (Self, String) {
+        let bare = format!("n={},r={nonce}", name.replace('=', "=3D").replace(',', "=2C"));
+        let first = format!("n,,{bare}");
+        (Self { mechanism, nonce, bare }, first)
+    }
+
+    /// The last message, and the one by which the server must then prove that it has the password's keys.
+    ///
+    /// # Errors
+    /// The server's first message cannot be read, or asks for too few or too many iterations.
+    pub fn prove(&self, password: &str, challenge: &str) -> Result<(String, String), ScramError> {
+        let mut fields = limited(challenge)?.split(',');
+        let (nonce, salt) = (field(fields.next(), "r=")?, field(fields.next(), "s=")?);
+        let salt = STANDARD.decode(salt).map_err(|_| ScramError::Unreadable)?;
+        let iterations = field(fields.next(), "i=")?.parse().ok();
+        let iterations =
+            iterations.filter(|it| (*ITERATIONS.start()..=ITERATIONS_MAX).contains(it));
+        if !nonce.starts_with(&self.nonce) {
+            return Err(ScramError::OtherExchange);
+        }
+        let scram = self.mechanism;
+        let salted = scram.salted_password(
+            password.as_bytes(),
+            &salt,
+            iterations.ok_or(ScramError::Unreadable)?,
+        );
+        let signed = format!("c=biws,r={nonce}");
+        let transcript = format!("{},{challenge},{signed}", self.bare);
+        let client_key = scram.hmac(&salted, b"Client Key");
+        let signature = scram.hmac(&scram.hash(&client_key), transcript.as_bytes());
+        let proof: Vec<u8> = client_key.iter().zip(signature).map(|(a, b)| a ^ b).collect();
+        let expected = scram.hmac(&scram.hmac(&salted, b"Server Key"), transcript.as_bytes());
+        Ok((
+            format!("{signed},p={}", STANDARD.encode(proof)),
+            format!("v={}", STANDARD.encode(expected)),
+        ))
+    }
+}

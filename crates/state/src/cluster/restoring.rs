@@ -1,0 +1,201 @@
+//! Topics that are being restored into the running cluster. Clients do not see them until they are whole.
+//!
+//! ```text
+//! Begin ──▶ no replica ──Fill──▶ one, joining ──its report──▶ member ──the planner──▶ a majority ──Finish──▶ visible
+//! ```
+//!
+//! A partition has no replica until a node has all its files, because a lone replica would elect itself and be empty.
+
+use super::catalogue::{
+    Catalogue, INTERNAL, NodeState, Placement, Replica, ReplicaState, Topic, TopicSettings,
+};
+use super::command::{Outcome, Rejection, RejectionKind};
+use super::hidden_settings::STORE_MARKER;
+use super::tables::TABLE_PARTITIONS;
+use duramen_model::{NodeId, Offset, ReplicaId, TERM_STEP, Term, TopicId, TopicName};
+use serde::{Deserialize, Serialize};
+
+/// The setting that hides a topic. Its value says where the records come from. No other command can set it.
+pub const RESTORING: &str = "restoring";
+const ORIGIN_BYTES_MAX: usize = 1024;
+/// Terms are Kafka's leader epochs, and elections must go on after the first.
+const TERM_MAX: u64 = i32::MAX as u64 - TERM_STEP;
+
+/// A step of a restore. Each may be repeated.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub enum RestoreStep {
+    /// Creates a hidden topic without replicas.
+    Begin {
+        name: TopicName,
+        /// The backup and its topic, for people. Only the same text continues the restore.
+        origin: String,
+        partitions: u32,
+        replication_factor: u32,
+        /// As the backup has them.
+        settings: TopicSettings,
+        /// The first term of its partitions, above all leader epochs in their records.
+        term: Term,
+    },
+    /// A node has all files of a partition, and gets its first replica.
+    Fill {
+        topic: TopicId,
+        partition: u32,
+        node: NodeId,
+        /// Records before this offset were deleted.
+        start: Offset,
+    },
+    /// Shows these topics to clients, all at once.
+    Finish { topics: Vec<TopicId> },
+}
+
+impl TopicSettings {
+    /// Where the topic is being restored from, if it is.
+    pub fn restoring(&self) -> Option<&str> {
+        self.0.get(RESTORING).map(String::as_str)
+    }
+}
+
+impl Placement {
+    /// Whether a node has the records of this partition of a hidden topic. One that was removed does not count.
+    pub fn is_filled(&self) -> bool {
+        self.staying().next().is_some()
+    }
+}
+
+fn not_now(message: String) -> Rejection {
+    Rejection::new(RejectionKind::NotNow, message)
+}
+
+fn given_up() -> Rejection {
+    let message = "the topic was deleted while it was being restored";
+    Rejection::new(RejectionKind::NotFound, message)
+}
+
+impl Catalogue {
+    /// The hidden topics, each with its origin.
+    pub fn restoring(&self) -> impl Iterator<Item = (&TopicName, &Topic, &str)> {
+        let topics = self.topics.iter();
+        topics.filter_map(|(name, topic)| Some((name, topic, topic.settings.restoring()?)))
+    }
+
+    /// The catalogue as clients and backups see it; `None` if that is this one.
+    pub fn without_restoring(&self) -> Option<Self> {
+        self.restoring().next()?;
+        let mut visible = self.clone();
+        visible.topics.retain(|_, topic| topic.settings.restoring().is_none());
+        Some(visible)
+    }
+
+    /// Whether a majority of the replicas that a partition is to have has its records.
+    pub fn is_replicated(&self, topic: &Topic, placement: &Placement) -> bool {
+        let wanted = self.active_nodes().count().min(topic.replication_factor as usize);
+        placement.replicas.iter().filter(|it| it.state == ReplicaState::Member).count() > wanted / 2
+    }
+
+    /// Checks that no hidden topic has this name.
+    ///
+    /// # Errors
+    /// One has, and the rejection is of this kind.
+    pub fn check_not_restoring(
+        &self,
+        name: &TopicName,
+        kind: RejectionKind,
+    ) -> Result<(), Rejection> {
+        let origin = self.topics.get(name).and_then(|topic| topic.settings.restoring());
+        origin.map_or(Ok(()), |origin| Err(Rejection::new(kind, being_restored(name, origin))))
+    }
+
+    pub(super) fn restore(&mut self, step: &RestoreStep) -> Result<Outcome, Rejection> {
+        match step {
+            RestoreStep::Begin { name, origin, partitions, replication_factor, settings, term } => {
+                let shape = (*partitions, *replication_factor);
+                self.begin_restore((name, origin), shape, settings, *term)
+            }
+            RestoreStep::Fill { topic, partition, node, start } => {
+                self.fill((*topic, *partition), *node, *start)
+            }
+            RestoreStep::Finish { topics } => self.finish_restore(topics),
+        }
+        .map(|()| Outcome::Done)
+    }
+
+    fn begin_restore(
+        &mut self,
+        (name, origin): (&TopicName, &str),
+        (partitions, replication_factor): (u32, u32),
+        settings: &TopicSettings,
+        term: Term,
+    ) -> Result<(), Rejection> {
+        if self.topics.get(name).is_some_and(|it| it.settings.restoring() == Some(origin)) {
+            return Ok(());
+        }
+        self.check_not_restoring(name, RejectionKind::Exists)?;
+        let is_text = !origin.chars().any(char::is_control);
+        if !(1..=ORIGIN_BYTES_MAX).contains(&origin.len()) || !is_text || term.0 > TERM_MAX {
+            return Err(Rejection::invalid("the origin or the term of the restore is not valid"));
+        }
+        if settings.0.contains_key(INTERNAL) {
+            return Err(Rejection::invalid("only the node itself makes a topic internal"));
+        }
+        let mut settings = settings.clone();
+        settings.0.retain(|key, _| key != STORE_MARKER && key != TABLE_PARTITIONS);
+        let mut topic = self.new_topic(name, (partitions, replication_factor), &settings)?;
+        // Not as for a new topic: the settings keep the meaning that they had.
+        topic.settings = settings.with_partitions(partitions);
+        topic.settings.0.insert(RESTORING.into(), origin.into());
+        topic.partitions = vec![Placement { term, ..Placement::default() }; partitions as usize];
+        self.last_topic = topic.id.0;
+        self.topics.insert(name.clone(), topic);
+        Ok(())
+    }
+
+    fn fill(
+        &mut self,
+        (topic, partition): (TopicId, u32),
+        node: NodeId,
+        start: Offset,
+    ) -> Result<(), Rejection> {
+        if self.nodes.get(&node).is_none_or(|known| known.state != NodeState::Active) {
+            return Err(not_now(format!("{} accepts no replicas", self.node_name(node))));
+        }
+        let topic = self.topics.values_mut().find(|it| it.id == topic).ok_or_else(given_up)?;
+        let is_hidden = topic.settings.restoring().is_some();
+        let placement = topic.partitions.get_mut(partition as usize).ok_or_else(given_up)?;
+        if !is_hidden || placement.is_filled() {
+            return Ok(());
+        }
+        let exhausted = || not_now("the cluster has given out all numbers that there are".into());
+        self.last_incarnation = self.last_incarnation.checked_add(1).ok_or_else(exhausted)?;
+        let id = ReplicaId::new(node, self.last_incarnation);
+        // Its own report makes it a member, which proves that it has started on the files.
+        let replicas = vec![Replica { id, state: ReplicaState::Joining }];
+        *placement = Placement { replicas, founders: vec![id], term: placement.term, start };
+        Ok(())
+    }
+
+    fn finish_restore(&mut self, topics: &[TopicId]) -> Result<(), Rejection> {
+        if topics.iter().any(|id| self.topic_name(*id).is_none()) {
+            return Err(given_up());
+        }
+        for (name, topic, _) in self.restoring().filter(|(_, it, _)| topics.contains(&it.id)) {
+            let lacking = topic.partitions.iter().position(|it| !self.is_replicated(topic, it));
+            if let Some(number) = lacking {
+                return Err(not_now(format!("{name}/{number} does not have its replicas yet")));
+            }
+        }
+        for topic in self.topics.values_mut().filter(|topic| topics.contains(&topic.id)) {
+            topic.settings.0.remove(RESTORING);
+        }
+        Ok(())
+    }
+}
+
+/// Tells people of a hidden topic.
+pub fn being_restored(name: &TopicName, origin: &str) -> String {
+    format!(
+        "the topic {name} is being restored ({origin}), and is hidden until it is whole: if that \
+         command has ended, repeat it with these flags, or give it up with `duramen topic delete \
+         {name}`"
+    )
+}

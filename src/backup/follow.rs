@@ -1,0 +1,149 @@
+//! Keeps a copy of one cluster's newest backup in a store of its own. The copy's manifest is written after its files,
+//! and the earlier backup is removed after that. So the newest manifest there is always that of a whole backup.
+
+use super::error::failed;
+use super::layout::{DATA, DELETIONS_MAX, listed_names, manifest_key, names, open};
+use super::run::COPIES_MAX;
+use super::{BackupError, Manifest, Meter, load};
+use crate::cluster::PROTOCOL;
+use crate::model::escape::one_line;
+use duramen_store::Store;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use std::collections::BTreeSet;
+
+/// The copy, and what is known of the store that it follows.
+#[derive(Debug)]
+pub struct Follower {
+    local: Store,
+    held: Option<Manifest>,
+    /// The cluster to follow, once that is chosen.
+    cluster_id: Option<String>,
+    /// Backups that are of other clusters, or cannot be read.
+    passed: BTreeSet<String>,
+    other_clusters: BTreeSet<String>,
+}
+
+impl Follower {
+    /// Goes on with what the local store has.
+    ///
+    /// # Errors
+    /// Its manifest cannot be read.
+    pub async fn open(local: Store) -> Result<Self, BackupError> {
+        let held = match listed_names(&local).await?.last() {
+            Some(name) => Some(open(&local, Some(name)).await?),
+            None => None,
+        };
+        let cluster_id = held.as_ref().map(|held| held.cluster_id.clone());
+        let (passed, other_clusters) = Default::default();
+        Ok(Self { local, held, cluster_id, passed, other_clusters })
+    }
+
+    /// The whole backup that the copy is.
+    pub fn held(&self) -> Option<&Manifest> {
+        self.held.as_ref()
+    }
+
+    /// Follows the cluster of this backup. Otherwise it is that of the first one that is copied.
+    ///
+    /// # Errors
+    /// The copy is of another cluster.
+    pub fn choose(&mut self, backup: &Manifest) -> Result<(), BackupError> {
+        let own = self.cluster_id.get_or_insert_with(|| backup.cluster_id.clone());
+        if *own == backup.cluster_id {
+            return Ok(());
+        }
+        Err(failed(format!(
+            "the standby holds the cluster {own}, and {} is of another: take an empty directory",
+            backup.name
+        )))
+    }
+
+    /// Copies the newest backup, and returns whether that was a new one. `free_bytes`: what the local disk has.
+    ///
+    /// # Errors
+    /// [`BackupError`]. The copy is the backup that it was, and the next call goes on with the files that have come.
+    pub async fn catch_up(
+        &mut self,
+        remote: &Store,
+        free_bytes: &dyn Fn() -> u64,
+        meter: &Meter,
+    ) -> Result<bool, BackupError> {
+        let Some(next) = self.newest(remote, meter).await? else { return Ok(false) };
+        if next.snapshot().map_err(failed)?.0.protocol > PROTOCOL {
+            return Err(BackupError::Newer { object: remote.name(&manifest_key(&next.name)) });
+        }
+        let present = self.keep_only(Some(&next)).await?;
+        let missing: Vec<_> =
+            next.files().filter(|(of, it)| !present.contains(&of.key(it))).collect();
+        let (needed_bytes, free_bytes) = (missing.iter().map(|it| it.1.bytes).sum(), free_bytes());
+        if free_bytes < needed_bytes {
+            return Err(BackupError::NoRoom { needed_bytes, free_bytes });
+        }
+        meter.set(0, needed_bytes);
+        let local = &self.local;
+        let copies = stream::iter(missing).map(|(of, file)| async move {
+            local.put(&of.key(file), load(remote, of, file).await?).await?;
+            meter.advance(file.bytes);
+            Ok::<_, BackupError>(())
+        });
+        copies.buffer_unordered(COPIES_MAX).try_collect::<()>().await?;
+        self.local.put(&manifest_key(&next.name), next.encode()).await?;
+        self.cluster_id = Some(next.cluster_id.clone());
+        self.held = Some(next);
+        // The next call tries again.
+        if let Err(error) = self.keep_only(None).await {
+            meter.note(format!("files of the earlier backup stay for now: {error}"));
+        }
+        Ok(true)
+    }
+
+    /// The newest backup of the cluster, if it is newer than the copy.
+    async fn newest(
+        &mut self,
+        remote: &Store,
+        meter: &Meter,
+    ) -> Result<Option<Manifest>, BackupError> {
+        let mut names = names(remote).await?;
+        if names.is_empty() {
+            return Err(BackupError::NoBackup { place: remote.name("") });
+        }
+        self.passed.retain(|name| names.binary_search(name).is_ok());
+        let held = self.held.as_ref().map(|held| &held.name);
+        names.retain(|name| Some(name) > held && !self.passed.contains(name));
+        for name in names.into_iter().rev() {
+            match open(remote, Some(&name)).await {
+                Ok(it) if self.cluster_id.as_ref().is_none_or(|own| *own == it.cluster_id) => {
+                    return Ok(Some(it));
+                }
+                Ok(other) if self.other_clusters.insert(other.cluster_id.clone()) => {
+                    let cluster = one_line(&other.cluster_id);
+                    meter.note(format!(
+                        "the backups of the other cluster {cluster} are not followed"
+                    ));
+                }
+                Ok(_) | Err(BackupError::Unknown { .. }) => {}
+                Err(error @ BackupError::Damaged { .. }) => meter.note(error.to_string()),
+                Err(error) => return Err(error),
+            }
+            self.passed.insert(name);
+        }
+        Ok(None)
+    }
+
+    /// Removes what neither the copy nor the next backup needs. Returns the keys of the files that stay.
+    async fn keep_only(&self, next: Option<&Manifest>) -> Result<BTreeSet<String>, BackupError> {
+        // Also a newer one, whose upload seemed to fail: its files are about to go.
+        for name in listed_names(&self.local).await? {
+            if self.held.as_ref().is_none_or(|held| held.name != name) {
+                self.local.delete(&manifest_key(&name)).await?;
+            }
+        }
+        let files = self.held.iter().chain(next).flat_map(Manifest::files);
+        let needed: BTreeSet<_> = files.map(|(of, file)| of.key(file)).collect();
+        let keys = self.local.list(DATA).await?.into_iter().map(|object| object.key);
+        let (present, unused): (BTreeSet<_>, _) = keys.partition(|key| needed.contains(key));
+        let deleting = stream::iter(&unused).map(|key| self.local.delete(key));
+        deleting.buffer_unordered(DELETIONS_MAX).try_collect::<()>().await?;
+        Ok(present)
+    }
+}

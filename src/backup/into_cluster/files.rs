@@ -1,0 +1,71 @@
+//! Brings the files of one partition from the store to a node.
+
+use super::Run;
+use super::calls::Node;
+use crate::backup::error::interrupted;
+use crate::backup::{BackupError, Partition, StoredFile, load};
+use crate::cluster::Topic;
+use crate::wire::pb::duramen::v1 as pb;
+use std::collections::BTreeSet;
+use tokio::time::Instant;
+
+/// Well below the limit for a message.
+const PART_BYTES: usize = 1 << 20;
+
+/// Uploads the files that the node lacks, and has it start the partition. `topic_id` is the topic's new number.
+pub(super) async fn fill(
+    run: &Run<'_>,
+    node: &Node,
+    (old, topic_id): (&Topic, u32),
+    partition: &Partition,
+) -> Result<(), BackupError> {
+    let deleted = old.partitions[partition.partition as usize].start;
+    let request = pb::FillPartitionRequest {
+        topic_id,
+        partition: partition.partition,
+        start: partition.start.max(deleted).0,
+        end: partition.end.max(deleted).0,
+        // Otherwise the nodes would take the offsets before the first record for those of objects.
+        deleted_before: if old.settings.is_tiered() {
+            deleted.max(partition.start).0
+        } else {
+            deleted.0
+        },
+        files: partition.files.iter().map(|file| file.name.clone()).collect(),
+    };
+    let ask = async || {
+        let answer = node.call(async |mut it| it.fill_partition(request.clone()).await).await;
+        answer.map(|answer| BTreeSet::from_iter(answer.missing))
+    };
+    let missing = ask().await?;
+    for file in &partition.files {
+        if missing.contains(&file.name) {
+            upload(run, node, topic_id, partition, file).await?;
+            run.advanced_at.set(Instant::now());
+        }
+        run.meter.advance(file.bytes);
+    }
+    if !missing.is_empty() && !ask().await?.is_empty() {
+        return Err(interrupted("a node has lost files that it was sent"));
+    }
+    run.advanced_at.set(Instant::now());
+    Ok(())
+}
+
+async fn upload(
+    run: &Run<'_>,
+    node: &Node,
+    topic_id: u32,
+    of: &Partition,
+    file: &StoredFile,
+) -> Result<(), BackupError> {
+    let (mut rest, mut position) = (load(run.store, of, file).await?, 0);
+    while !rest.is_empty() {
+        let part = rest.split_to(PART_BYTES.min(rest.len()));
+        let (partition, file, is_last) = (of.partition, file.name.clone(), rest.is_empty());
+        let request = pb::UploadPartRequest { topic_id, partition, file, position, part, is_last };
+        position += request.part.len() as u64;
+        node.call(async |mut it| it.upload_part(request).await).await?;
+    }
+    Ok(())
+}

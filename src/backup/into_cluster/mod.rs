@@ -1,0 +1,312 @@
+//! Restores topics into the running cluster. The catalogue remembers how far that is, so each round begins by asking,
+//! and a run that was killed is continued by the next.
+
+mod calls;
+mod files;
+mod positions;
+
+use super::error::{failed, interrupted};
+use super::run::COPIES_MAX;
+use super::{BackupError, Depth, LoweredPosition, Manifest, Meter, Partition, check};
+use crate::cluster::{Catalogue, Topic};
+use crate::model::{Term, TopicName};
+use crate::wire::client::ClientOptions;
+use crate::wire::pb::duramen::v1 as pb;
+use calls::{Nodes, again};
+use duramen_store::Store;
+use futures_util::{StreamExt, stream};
+use positions::Positions;
+use serde::Serialize;
+use std::cell::Cell;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The pause between two rounds while replicas catch up, and after a failure.
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const PAUSE: Duration = Duration::from_millis(500);
+/// How often it says what it waits for.
+const NOTE_INTERVAL: Duration = Duration::from_secs(15);
+/// After so many failed rounds in a row, partitions go to other nodes.
+const ROUNDS_PER_CHOICE: usize = 6;
+
+/// The cluster to restore into, and what.
+#[derive(Debug, Clone)]
+pub struct ClusterTarget {
+    /// Some of its nodes. They name the others.
+    pub addresses: Vec<String>,
+    /// For all connections.
+    pub options: ClientOptions,
+    /// The topics, each with its name in the backup and its new one.
+    pub topics: Vec<(TopicName, TopicName)>,
+    /// Whether `delete` is taken out of their setting `cleanup`.
+    pub ends_retention: bool,
+    /// For how long failures are repeated while nothing is achieved.
+    pub patience: Duration,
+}
+
+/// What the cluster has got.
+#[derive(Debug, Serialize)]
+pub struct RestoredTopics {
+    /// In the order in which they were asked for.
+    pub topics: Vec<RestoredTopic>,
+    /// Positions that lay beyond their partition's end.
+    pub lowered_positions: Vec<LoweredPosition>,
+    /// The groups that took no positions, each with the reason.
+    pub omitted_groups: Vec<String>,
+}
+
+/// A restored topic.
+#[derive(Debug, Serialize)]
+#[allow(missing_docs, reason = "the names say it")]
+pub struct RestoredTopic {
+    pub topic: TopicName,
+    /// Its name in the backup.
+    pub from: TopicName,
+    pub partitions: usize,
+    pub records: u64,
+    pub bytes: u64,
+    /// How many groups had positions in it.
+    pub groups: usize,
+}
+
+/// A topic of the backup.
+struct Wanted<'m> {
+    from: &'m TopicName,
+    name: &'m TopicName,
+    old: &'m Topic,
+    partitions: &'m [Partition],
+}
+
+struct Run<'r> {
+    store: &'r Store,
+    meter: &'r Meter,
+    target: &'r ClusterTarget,
+    backup: &'r str,
+    wanted: Vec<Wanted<'r>>,
+    nodes: Nodes<'r>,
+    /// The new numbers of the topics, once all have begun.
+    ids: Vec<u32>,
+    positions: Positions,
+    /// When a file, a partition or a group was last done.
+    advanced_at: Cell<Instant>,
+    failed_rounds: usize,
+}
+
+/// Restores topics with their offsets, settings and groups' positions. Clients see all of them at once.
+///
+/// # Errors
+/// [`BackupError`]. The topics stay hidden, and the same call continues.
+pub async fn restore_into_cluster(
+    store: &Store,
+    manifest: &Manifest,
+    target: &ClusterTarget,
+    meter: &Meter,
+) -> Result<RestoredTopics, BackupError> {
+    let (catalogue, _) = manifest.snapshot().map_err(failed)?;
+    let wanted =
+        target.topics.iter().map(|(from, name)| Wanted::of(manifest, &catalogue, from, name));
+    let wanted: Vec<_> = wanted.collect::<Result<_, _>>()?;
+    let partitions = wanted.iter().flat_map(|it| it.partitions).cloned().collect();
+    let needed = Manifest { partitions, ..manifest.clone() };
+    if let Some(fault) = check(store, &needed, Depth::Sizes, &mut |_| {}).await?.pop() {
+        return Err(fault);
+    }
+    let positions = Positions::read(store, manifest, &catalogue, &wanted).await?;
+    let (nodes, backup, advanced_at) =
+        (Nodes::new(target), &*manifest.name, Cell::new(Instant::now()));
+    let (ids, failed_rounds) = (Vec::new(), 0);
+    let mut run = Run {
+        store,
+        meter,
+        target,
+        backup,
+        wanted,
+        nodes,
+        ids,
+        positions,
+        advanced_at,
+        failed_rounds,
+    };
+    Box::pin(run.until_visible()).await?;
+    let topics = run.wanted.iter().zip(&run.positions.groups).map(|(it, groups)| {
+        let files = || it.partitions.iter().flat_map(|partition| &partition.files);
+        RestoredTopic {
+            topic: it.name.clone(),
+            from: it.from.clone(),
+            partitions: it.partitions.len(),
+            records: files().map(|file| file.records).sum(),
+            bytes: files().map(|file| file.bytes).sum(),
+            groups: *groups,
+        }
+    });
+    let (topics, Positions { lowered, omitted, .. }) = (topics.collect(), run.positions);
+    Ok(RestoredTopics { topics, lowered_positions: lowered, omitted_groups: omitted })
+}
+
+fn partitions_of<'m>(manifest: &'m Manifest, topic: &Topic) -> &'m [Partition] {
+    let first = manifest.partitions.partition_point(|it| it.topic < topic.id);
+    &manifest.partitions[first..first + topic.partitions.len()]
+}
+
+impl<'m> Wanted<'m> {
+    fn of(
+        manifest: &'m Manifest,
+        catalogue: &'m Catalogue,
+        from: &'m TopicName,
+        name: &'m TopicName,
+    ) -> Result<Self, BackupError> {
+        let why = match catalogue.topics.get(from) {
+            None => "the backup does not have it",
+            Some(old) if old.internal().is_some() => {
+                "it belongs to a service of the nodes, such as the work queue"
+            }
+            Some(old) => {
+                return Ok(Self { from, name, old, partitions: partitions_of(manifest, old) });
+            }
+        };
+        Err(BackupError::NotRestorable { topic: from.clone(), why })
+    }
+
+    fn beginning(&self, backup: &str, ends_retention: bool) -> pb::BeginRestoreRequest {
+        let (mut settings, mut origin) =
+            (self.old.settings.clone(), format!("--backup {backup} --topic {}", self.from));
+        if ends_retention {
+            settings.end_retention();
+            origin += " --no-retention";
+        }
+        let terms = self.old.partitions.iter().map(|placement| placement.term);
+        pb::BeginRestoreRequest {
+            topic: self.name.to_string(),
+            origin,
+            partitions: self.partitions.len() as u32,
+            replication_factor: self.old.replication_factor,
+            settings: settings.0.into_iter().collect(),
+            term: terms.fold(Term(0), Term::max).after_restore().0,
+        }
+    }
+}
+
+impl Run<'_> {
+    async fn until_visible(&mut self) -> Result<(), BackupError> {
+        let mut noted_at = Instant::now();
+        loop {
+            let (waits_for, pause) = match self.round().await {
+                Ok(None) => return Ok(()),
+                Ok(Some(waits_for)) => {
+                    self.advanced_at.set(Instant::now());
+                    self.failed_rounds = 0;
+                    (waits_for, LOOK_INTERVAL)
+                }
+                Err(BackupError::Interrupted { reason })
+                    if self.advanced_at.get().elapsed() < self.target.patience =>
+                {
+                    self.failed_rounds += 1;
+                    (reason, PAUSE)
+                }
+                Err(error) => return Err(error),
+            };
+            if noted_at.elapsed() >= NOTE_INTERVAL {
+                noted_at = Instant::now();
+                self.meter.note(format!("the restore waits: {waits_for}"));
+            }
+            sleep(pause).await;
+        }
+    }
+
+    /// Takes the next step. Returns what is left to do, if anything.
+    async fn round(&mut self) -> Result<Option<String>, BackupError> {
+        let names = self.wanted.iter().map(|it| it.name.to_string()).collect();
+        let state = self.nodes.describe(names).await?;
+        let find =
+            |it: &Wanted<'_>| state.topics.iter().find(|topic| topic.name == it.name.as_str());
+        let found: Vec<_> = self.wanted.iter().map(find).collect();
+        if self.ids.is_empty() && !self.have_begun(&found).await? {
+            return Ok(Some("the topics are created".into()));
+        }
+        let topics: Vec<_> = found.into_iter().flatten().collect();
+        if self.ids.is_empty() {
+            self.ids = topics.iter().map(|topic| topic.id).collect();
+        }
+        if !topics.iter().map(|topic| &topic.id).eq(&self.ids) {
+            return Err(failed("a topic was deleted while it was being restored"));
+        }
+        if topics.iter().all(|topic| topic.origin.is_empty()) {
+            return Ok(None);
+        }
+        if topics.iter().any(|topic| !topic.unfilled.is_empty()) {
+            self.fill(&state, &topics).await?;
+            return Ok(Some("the partitions start".into()));
+        }
+        let lacking = topics.iter().find_map(|it| Some((&it.name, it.unreplicated.first()?)));
+        if let Some((name, partition)) = lacking {
+            return Ok(Some(format!(
+                "{name}/{partition} is not on a majority of its nodes yet; `duramen cluster health` shows whether all run"
+            )));
+        }
+        let nodes = self.nodes.reachable(&state).await;
+        self.positions.store(&nodes, &self.ids, &self.advanced_at).await?;
+        let finish = pb::FinishRestoreRequest { topic_ids: self.ids.clone() };
+        let node = self.nodes.asked()?;
+        node.call(async |mut it| it.finish_restore(finish).await).await.map_err(again)?;
+        Ok(None)
+    }
+
+    /// Begins the topics that have not begun, unless a name is taken. Returns whether there was none.
+    async fn have_begun(&self, found: &[Option<&pb::RestoringTopic>]) -> Result<bool, BackupError> {
+        let mut beginnings = Vec::new();
+        for (wanted, found) in self.wanted.iter().zip(found) {
+            let beginning = wanted.beginning(self.backup, self.target.ends_retention);
+            match found {
+                None => beginnings.push(beginning),
+                Some(topic) if topic.origin == beginning.origin => {}
+                Some(topic) if topic.origin.is_empty() => {
+                    return Err(BackupError::TopicExists { topic: wanted.name.clone() });
+                }
+                Some(topic) => {
+                    return Err(failed(crate::cluster::being_restored(wanted.name, &topic.origin)));
+                }
+            }
+        }
+        let is_none = beginnings.is_empty();
+        for beginning in beginnings {
+            self.nodes.asked()?.call(async |mut it| it.begin_restore(beginning).await).await?;
+        }
+        Ok(is_none)
+    }
+
+    /// Brings each partition that no node has to one. The same nodes get the same partitions in a later run.
+    async fn fill(
+        &self,
+        state: &pb::RestoreState,
+        topics: &[&pb::RestoringTopic],
+    ) -> Result<(), BackupError> {
+        let nodes = self.nodes.reachable(state).await;
+        let mut left = Vec::new();
+        for (wanted, topic) in self.wanted.iter().zip(topics) {
+            let partitions =
+                topic.unfilled.iter().filter_map(|it| wanted.partitions.get(*it as usize));
+            left.extend(partitions.map(|partition| (wanted, topic.id, partition)));
+        }
+        let bytes = |partition: &Partition| partition.files.iter().map(|it| it.bytes).sum::<u64>();
+        let total: u64 = self.wanted.iter().flat_map(|it| it.partitions).map(bytes).sum();
+        self.meter.set(total - left.iter().map(|it| bytes(it.2)).sum::<u64>(), total);
+        let fills = stream::iter(left).map(|(wanted, id, partition)| {
+            let choice =
+                id as usize + partition.partition as usize + self.failed_rounds / ROUNDS_PER_CHOICE;
+            let node = nodes.get(choice % nodes.len().max(1));
+            async move {
+                let node = node.ok_or_else(|| interrupted("no node answers"))?;
+                files::fill(self, node, (wanted.old, id), partition).await.map_err(again)
+            }
+        });
+        // A node that fails does not hold up the partitions of the others.
+        let (mut fills, mut outcome) = (fills.buffer_unordered(COPIES_MAX), Ok(()));
+        while let Some(filled) = fills.next().await {
+            match filled {
+                Err(error @ BackupError::Interrupted { .. }) => outcome = Err(error),
+                filled => filled?,
+            }
+        }
+        outcome
+    }
+}

@@ -1,0 +1,151 @@
+//! Finds the groups' positions in a backup, and brings them to the groups' coordinators.
+
+use super::calls::Node;
+use super::{Wanted, partitions_of};
+use crate::backup::error::interrupted;
+use crate::backup::history::read_file;
+use crate::backup::{BackupError, LoweredPosition, Manifest, load};
+use crate::cluster::Catalogue;
+use crate::log::batch::{self, BatchLimits};
+use crate::model::escape::one_line;
+use crate::services::groups::{SERVICE, StoredPosition};
+use crate::wire::client::ClientError;
+use crate::wire::pb::duramen::v1 as pb;
+use bytes::Bytes;
+use duramen_store::Store;
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use tokio::time::Instant;
+use tonic::Code;
+
+/// Positions in one request. With the longest texts, they are within the limit for a message.
+const POSITIONS_MAX: usize = 500;
+
+/// The positions in the wanted topics.
+#[derive(Default)]
+pub(super) struct Positions {
+    /// The requests that are not answered yet, each with the place of its topic among the wanted ones.
+    left: Vec<(usize, pb::RestorePositionsRequest)>,
+    /// For each wanted topic, how many groups have positions in it.
+    pub groups: Vec<usize>,
+    pub lowered: Vec<LoweredPosition>,
+    pub omitted: Vec<String>,
+}
+
+impl Positions {
+    pub async fn read(
+        store: &Store,
+        manifest: &Manifest,
+        catalogue: &Catalogue,
+        wanted: &[Wanted<'_>],
+    ) -> Result<Self, BackupError> {
+        let places: BTreeMap<_, _> =
+            wanted.iter().enumerate().map(|(at, it)| (it.from, at)).collect();
+        let place_of = |stored: &StoredPosition| {
+            let at = *places.get(&stored.at.topic)?;
+            let is_its = stored.topic.is_none_or(|id| id == wanted[at].old.id);
+            (is_its && (stored.at.partition as usize) < wanted[at].partitions.len()).then_some(at)
+        };
+        let of_groups = catalogue.topics.values().filter(|topic| topic.internal() == Some(SERVICE));
+        let mut newest = BTreeMap::new();
+        for partition in of_groups.flat_map(|topic| partitions_of(manifest, topic)) {
+            for file in &partition.files {
+                let (bytes, mut is_whole) = (load(store, partition, file).await?, true);
+                let read = read_file(file, bytes, partition.start, &mut |batches| {
+                    for record in batch::records(batches, BatchLimits::STORED) {
+                        let Ok((_, record)) = record.inspect_err(|_| is_whole = false) else {
+                            break;
+                        };
+                        let key = record.key.unwrap_or_default();
+                        let stored =
+                            record.value.and_then(|value| StoredPosition::read(&key, &value));
+                        match stored.and_then(|stored| Some((place_of(&stored)?, stored))) {
+                            // A copy, which does not keep the whole file in memory.
+                            Some(found) => newest.insert(Bytes::copy_from_slice(&key), found),
+                            None => newest.remove(&key.0),
+                        };
+                    }
+                });
+                if read.is_none() || !is_whole {
+                    let (object, reason) =
+                        (store.name(&partition.key(file)), "its records cannot be read".into());
+                    return Err(BackupError::Damaged { object, reason });
+                }
+            }
+        }
+        Ok(Self::of(newest.into_values(), wanted))
+    }
+
+    fn of(found: impl Iterator<Item = (usize, StoredPosition)>, wanted: &[Wanted<'_>]) -> Self {
+        let mut all = Self { groups: vec![0; wanted.len()], ..Self::default() };
+        let mut by_group = BTreeMap::<_, Vec<_>>::new();
+        for (place, StoredPosition { group, is_share, at, position, .. }) in found {
+            let (partition, end) =
+                (at.partition, wanted[place].partitions[at.partition as usize].end.0);
+            let offset = position.offset.min(end.cast_signed());
+            if offset < position.offset {
+                let (group, topic) = (group.clone(), wanted[place].name.clone());
+                all.lowered.push(LoweredPosition {
+                    group,
+                    topic,
+                    partition,
+                    from: position.offset,
+                    to: end,
+                });
+            }
+            let position = pb::RestoredPosition { partition, offset, text: position.text };
+            by_group.entry((group, is_share, place)).or_default().push(position);
+        }
+        for ((group, is_share_group, place), positions) in by_group {
+            all.groups[place] += 1;
+            all.left.extend(positions.chunks(POSITIONS_MAX).map(|some| {
+                let (group, positions) = (group.clone(), some.to_vec());
+                (
+                    place,
+                    pb::RestorePositionsRequest { group, is_share_group, topic_id: 0, positions },
+                )
+            }));
+        }
+        all
+    }
+
+    /// Offers each request to one node after the other. `ids`: the new numbers of the wanted topics.
+    pub async fn store(
+        &mut self,
+        nodes: &[Node],
+        ids: &[u32],
+        advanced_at: &Cell<Instant>,
+    ) -> Result<(), BackupError> {
+        let mut first = 0;
+        while let Some((place, request)) = self.left.last() {
+            let request = pb::RestorePositionsRequest { topic_id: ids[*place], ..request.clone() };
+            let mut outcome = Err(interrupted("no node answers"));
+            for at in (first..nodes.len()).chain(0..first) {
+                outcome = nodes[at]
+                    .call(async |mut it| it.restore_positions(request.clone()).await)
+                    .await;
+                if !matches!(outcome, Err(BackupError::Interrupted { .. })) {
+                    first = at;
+                    break;
+                }
+            }
+            match outcome {
+                Ok(_) => {}
+                // Such as a name that a group of the other type has by now. The topic is still needed.
+                Err(BackupError::Node(ClientError::Refused(no)))
+                    if matches!(
+                        no.code,
+                        Code::FailedPrecondition | Code::ResourceExhausted | Code::InvalidArgument
+                    ) =>
+                {
+                    self.omitted.push(format!("{}: {}", one_line(&request.group), no.message));
+                    self.omitted.dedup();
+                }
+                Err(error) => return Err(error),
+            }
+            advanced_at.set(Instant::now());
+            self.left.pop();
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,256 @@
+//! The catalogue of a backup of Kafka, made by ordinary commands, and the records of its topic of groups.
+
+use super::brokers::{Brokers, SourceTopic};
+use super::error::check;
+use super::survey::Survey;
+use super::{KafkaError, KafkaFault};
+use crate::backup::error::failed;
+use crate::backup::lease::now_ms;
+use crate::backup::run::Destination;
+use crate::backup::unfinished::Stored;
+use crate::backup::writer::Writer;
+use crate::backup::{BackupError, Partition};
+use crate::cluster::{
+    Catalogue, CatalogueRecord, Command, INTERNAL, NodeReport, PROTOCOL, PROTOCOL_MIN,
+    REPLICATION_MAX, TopicSettings, Users,
+};
+use crate::frontends::kafka::imported_settings;
+use crate::log::batch::BatchBuilder;
+use crate::model::{FIRST_TOPIC, Offset, Term, Timestamp, TopicId, TopicName};
+use crate::services::groups::{self, StoredPosition, partition_of_group};
+use bytes::Bytes;
+use kafka_protocol::messages::DescribeConfigsRequest;
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::protocol::StrBytes;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The numbers of the topic `log`, which every cluster has, and of the topic of groups.
+const FIRST: TopicId = TopicId(1);
+const GROUPS: TopicId = TopicId(2);
+const GROUPS_REPLICAS: u32 = 3;
+/// Topics in one request for settings, and positions in one batch.
+const TOPICS_MAX: usize = 200;
+const POSITIONS_MAX: usize = 200;
+/// Kafka's code for a topic as a resource, and its default of `delete.retention.ms`.
+const TOPIC: i8 = 2;
+const TOMBSTONES_KEPT: Duration = Duration::from_secs(24 * 60 * 60);
+
+pub(super) struct Layout<'s> {
+    catalogue: Catalogue,
+    pub topics: Vec<CopiedTopic<'s>>,
+}
+
+pub(super) struct CopiedTopic<'s> {
+    pub name: &'s TopicName,
+    pub source: &'s SourceTopic,
+    /// Files are shared only under the same number, so a topic keeps it from one backup to the next.
+    pub id: TopicId,
+    /// Stands for the name and Kafka's id of the topic, and for whether it is compacted. Its partitions have it as
+    /// their `cut_id`.
+    pub identity: u64,
+    /// For a compacted topic: how long Kafka keeps a tombstone.
+    pub tombstones_kept: Option<Duration>,
+    settings: TopicSettings,
+}
+
+fn identity(name: &TopicName, source: &SourceTopic, is_compacted: bool) -> u64 {
+    let text = format!("{name} {:x} {is_compacted}", source.uuid);
+    let digest = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
+    digest.as_ref()[..8].iter().fold(0, |all, byte| all << 8 | u64::from(*byte))
+}
+
+impl<'s> Layout<'s> {
+    /// `stored`: what earlier backups of this Kafka have.
+    pub async fn of(
+        brokers: &Brokers<'_>,
+        survey: &'s Survey,
+        stored: &Stored,
+        not_copied: &mut Vec<String>,
+    ) -> Result<Self, KafkaError> {
+        let known: BTreeMap<_, _> = stored
+            .values()
+            .filter(|it| it.topic > GROUPS)
+            .map(|it| (it.topic, it.cut_id))
+            .collect();
+        let mut last = known.last_key_value().map_or(GROUPS, |(id, _)| *id);
+        let known: BTreeMap<_, _> =
+            known.into_iter().map(|(id, identity)| (identity, id)).collect();
+        let (all, mut topics) = (Vec::from_iter(&survey.topics), Vec::new());
+        let mut left_out = BTreeMap::<String, Vec<&str>>::new();
+        for some in all.chunks(TOPICS_MAX) {
+            let described = brokers.patiently(async || settings(brokers, some).await).await?;
+            for (&(name, source), (settings, others)) in some.iter().zip(described) {
+                others
+                    .into_iter()
+                    .for_each(|setting| left_out.entry(setting).or_default().push(name.as_str()));
+                let tombstones_kept = settings
+                    .for_replica(PROTOCOL)
+                    .compaction()
+                    .map(|it| it.tombstone_retention.unwrap_or(TOMBSTONES_KEPT));
+                let identity = identity(name, source, tombstones_kept.is_some());
+                let id = (name.as_str() == FIRST_TOPIC)
+                    .then_some(FIRST)
+                    .or(known.get(&identity).copied());
+                let id = id.unwrap_or_else(|| {
+                    last = TopicId(last.0.saturating_add(1));
+                    last
+                });
+                topics.push(CopiedTopic { name, source, id, identity, tombstones_kept, settings });
+            }
+        }
+        not_copied.extend(left_out.iter().map(|(setting, topics)| match topics.len() {
+            1 => format!("the setting {setting} of {}", topics[0]),
+            count => {
+                format!("the setting {setting} of {} and {} more topics", topics[0], count - 1)
+            }
+        }));
+        topics.sort_unstable_by_key(|topic| topic.id);
+        let catalogue = catalogue(&brokers.cluster_id, &topics)
+            .map_err(|why| KafkaFault::Unsupported.because(why))?;
+        Ok(Self { catalogue, topics })
+    }
+
+    pub fn encode(self) -> Bytes {
+        CatalogueRecord::Snapshot {
+            catalogue: self.catalogue,
+            users: Users::default(),
+            at: Offset(0),
+        }
+        .encode()
+    }
+
+    /// Writes the partitions that Kafka does not have: those of the groups, and an empty `log`.
+    pub async fn other_partitions(
+        &self,
+        to: Destination<'_>,
+        survey: &Survey,
+    ) -> Result<Vec<Partition>, BackupError> {
+        let empty = |topic, partition| {
+            let (start, end, stable, files) = Default::default();
+            Partition { topic, partition, start, end, stable, cut_id: 0, files }
+        };
+        let (now, mut records) =
+            (Timestamp(now_ms()), vec![Vec::new(); groups::PARTITIONS as usize]);
+        for ((group, at), position) in &survey.positions {
+            let topic = self.catalogue.topics.get(&at.topic).map(|topic| topic.id);
+            let stored = StoredPosition {
+                group: group.clone(),
+                is_share: false,
+                at: at.clone(),
+                topic,
+                position: position.clone(),
+            };
+            records[partition_of_group(group, groups::PARTITIONS) as usize]
+                .push(stored.into_change(now).record(now));
+        }
+        let mut partitions = Vec::new();
+        for (number, records) in (0..).zip(records) {
+            let (mut writer, mut builder) =
+                (Writer::new(to, empty(GROUPS, number)), BatchBuilder::new());
+            writer.extend_to(Offset(records.len() as u64));
+            for (first, some) in (0..).step_by(POSITIONS_MAX).zip(records.chunks(POSITIONS_MAX)) {
+                some.iter().try_for_each(|record| builder.push(record)).map_err(failed)?;
+                let Some(batch) = builder.finish() else { continue };
+                writer.push(batch.stamped(Offset(first), 0).into_bytes()).await?;
+            }
+            partitions.push(writer.finish().await?);
+        }
+        partitions.extend((!survey.topics.contains_key(FIRST_TOPIC)).then(|| empty(FIRST, 0)));
+        Ok(partitions)
+    }
+}
+
+/// For each topic its settings, and the names of those that are left out.
+async fn settings(
+    brokers: &Brokers<'_>,
+    topics: &[(&TopicName, &SourceTopic)],
+) -> Result<Vec<(TopicSettings, Vec<String>)>, KafkaError> {
+    let resources = topics.iter().map(|(name, _)| {
+        let name = StrBytes::from_string(name.to_string());
+        DescribeConfigsResource::default()
+            .with_resource_type(TOPIC)
+            .with_resource_name(name)
+            .with_configuration_keys(None)
+    });
+    let request = DescribeConfigsRequest::default().with_resources(resources.collect());
+    // A broker that runs now: the leaders of the survey may be gone.
+    let leader = brokers.topic(topics[0].0.as_str(), topics[0].1).await?.leaders.swap_remove(0);
+    let answer = brokers.ask(&leader.address, 1..=4, &request).await?;
+    let of_topic = |(name, _): &(&TopicName, _)| {
+        let found = answer.results.iter().find(|it| &*it.resource_name == name.as_str());
+        let found = found.ok_or_else(|| {
+            KafkaFault::Unavailable.because(format!("a broker leaves out the settings of {name}"))
+        })?;
+        check(found.error_code, || format!("the settings of {name} (DescribeConfigs)"))?;
+        let values = found
+            .configs
+            .iter()
+            .filter_map(|it| Some((&*it.name, it.value.as_deref()?, it.config_source)));
+        imported_settings(&values.collect::<Vec<_>>(), brokers.source.limits.batch_bytes_max as u64)
+            .map_err(|why| {
+                KafkaFault::Unsupported
+                    .because(format!("the settings of {name} cannot be copied: {why}"))
+            })
+    };
+    topics.iter().map(of_topic).collect()
+}
+
+/// `topics` are sorted by their numbers.
+fn catalogue(cluster_id: &str, topics: &[CopiedTopic<'_>]) -> Result<Catalogue, String> {
+    let [uuid, name, rpc_addr] = ["kafka"; 3].map(String::from);
+    let (gossip_addr, version, labels) = Default::default();
+    let node = NodeReport {
+        uuid,
+        name,
+        rpc_addr,
+        gossip_addr,
+        version,
+        protocol_min: PROTOCOL_MIN,
+        protocol_max: PROTOCOL,
+        labels,
+    };
+    let mut names = groups::NAMES.iter().filter_map(|name| TopicName::new(name).ok());
+    let name = names
+        .find(|name| topics.iter().all(|topic| topic.name != name))
+        .ok_or("all names for the topic of groups are taken")?;
+    let settings = TopicSettings([(INTERNAL.into(), groups::SERVICE.into())].into());
+    let mut catalogue = Catalogue::default();
+    for command in [
+        Command::Found { cluster_id: cluster_id.into(), node },
+        Command::CreateTopic {
+            name,
+            partitions: groups::PARTITIONS,
+            replication_factor: GROUPS_REPLICAS,
+            settings,
+        },
+    ] {
+        catalogue.apply(&command).map_err(|no| no.message)?;
+    }
+    for topic in topics {
+        let (name, settings, partitions) =
+            (topic.name.clone(), topic.settings.clone(), topic.source.leaders.len() as u32);
+        let replication_factor = (topic.source.replicas as u32).clamp(1, REPLICATION_MAX);
+        let command = if topic.id == FIRST {
+            Command::AlterTopic {
+                name,
+                partitions: Some(partitions),
+                replication_factor: Some(replication_factor),
+                settings,
+            }
+        } else {
+            catalogue.last_topic = topic.id.0 - 1;
+            Command::CreateTopic { name, partitions, replication_factor, settings }
+        };
+        catalogue
+            .apply(&command)
+            .map_err(|no| format!("the topic {} cannot be copied: {no}", topic.name))?;
+        // A restore begins above these, and so above the epochs in the batches.
+        let placements =
+            catalogue.topics.get_mut(topic.name).into_iter().flat_map(|it| &mut it.partitions);
+        for (placement, leader) in placements.zip(&topic.source.leaders) {
+            placement.term = Term(u64::try_from(leader.epoch).unwrap_or(0));
+        }
+    }
+    Ok(catalogue)
+}

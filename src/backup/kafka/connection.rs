@@ -1,0 +1,215 @@
+//! One connection to a broker, with one request at a time.
+
+use super::error::check;
+use super::security::{Login, Security};
+use super::{KafkaError, KafkaFault};
+use crate::access::scram::ScramClient;
+use crate::guards::tls::{failed_handshake, in_words, is_final};
+use bytes::{BufMut, Bytes, BytesMut};
+use kafka_protocol::messages::{
+    ApiVersionsRequest, RequestHeader, ResponseHeader, SaslAuthenticateRequest,
+    SaslHandshakeRequest,
+};
+use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
+use rustls::pki_types::ServerName;
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+/// How long connecting and signing in may take, and how long a broker may be silent after that.
+const OPEN_MAX: Duration = Duration::from_secs(10);
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+/// The largest answer before signing in has ended. Other protocols' first bytes read as a far greater length.
+const GREETING_BYTES_MAX: usize = 64 << 10;
+
+trait Stream: AsyncRead + AsyncWrite + Unpin {}
+impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
+
+pub(super) struct Connection {
+    pub address: String,
+    stream: Box<dyn Stream>,
+    /// By the key of each request.
+    versions: BTreeMap<i16, RangeInclusive<i16>>,
+    correlation: i32,
+}
+
+/// `hint`: what else a closed connection can mean at this step.
+fn lost(address: &str, error: &io::Error, hint: &str) -> KafkaError {
+    match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
+        Some(tls) if is_final(tls) || matches!(tls, rustls::Error::InvalidMessage(_)) => {
+            KafkaFault::Misconfigured
+                .because(format!("TLS with the broker at {address} fails: {}", in_words(tls)))
+        }
+        _ => KafkaFault::Unavailable
+            .because(format!("the broker at {address} does not answer: {error}{hint}")),
+    }
+}
+
+impl Connection {
+    pub async fn open(address: &str, security: &Security) -> Result<Self, KafkaError> {
+        let opening = async {
+            let stream = dial(address, security).await?;
+            let mut connection =
+                Self { address: address.into(), stream, versions: BTreeMap::new(), correlation: 0 };
+            let greeting =
+                connection.ask(&ApiVersionsRequest::default(), 0, GREETING_BYTES_MAX).await;
+            let greeting = greeting.map_err(|error| match error.fault {
+                KafkaFault::TooLarge | KafkaFault::Unsupported => KafkaFault::Misconfigured.because(format!(
+                    "{address} does not answer in Kafka's protocol; if it expects TLS, set security.protocol"
+                )),
+                _ => error,
+            })?;
+            let known =
+                greeting.api_keys.iter().map(|it| (it.api_key, it.min_version..=it.max_version));
+            connection.versions = known.collect();
+            if let Some(login) = &security.login {
+                connection.sign_in(login).await?;
+            }
+            Ok(connection)
+        };
+        let late = |_| Err(lost(address, &io::ErrorKind::TimedOut.into(), ""));
+        timeout(OPEN_MAX, Box::pin(opening)).await.unwrap_or_else(late)
+    }
+
+    /// The newest of these versions of a request that the broker has.
+    pub fn version(&self, key: i16, ours: RangeInclusive<i16>) -> Result<i16, KafkaError> {
+        let newest =
+            self.versions.get(&key).and_then(|theirs| ours.rev().find(|it| theirs.contains(it)));
+        newest.ok_or_else(|| {
+            KafkaFault::Unsupported.because(format!(
+                "the broker at {} lacks the request {key} as Apache Kafka 1.1 to 4 have it",
+                self.address
+            ))
+        })
+    }
+
+    /// After an error the connection is of no further use.
+    pub async fn ask<R: Request>(
+        &mut self,
+        request: &R,
+        version: i16,
+        bytes_max: usize,
+    ) -> Result<R::Response, KafkaError> {
+        self.correlation = self.correlation.wrapping_add(1);
+        let header = RequestHeader::default()
+            .with_request_api_key(R::KEY)
+            .with_request_api_version(version)
+            .with_correlation_id(self.correlation)
+            .with_client_id(Some(StrBytes::from_static_str("duramen-backup")));
+        let mut frame = BytesMut::zeroed(4);
+        let encoded = header.encode(&mut frame, R::header_version(version));
+        let encoded = encoded.and_then(|()| request.encode(&mut frame, version));
+        encoded.map_err(|error| {
+            KafkaFault::Unsupported.because(format!("a request cannot be written: {error}"))
+        })?;
+        let mut answer = self.exchange(frame, bytes_max).await?;
+        let header = ResponseHeader::decode(&mut answer, R::Response::header_version(version));
+        let is_ours = header.is_ok_and(|header| header.correlation_id == self.correlation);
+        is_ours.then(|| R::Response::decode(&mut answer, version).ok()).flatten().ok_or_else(|| {
+            KafkaFault::Unsupported
+                .because(format!("an answer of the broker at {} cannot be read", self.address))
+        })
+    }
+
+    async fn exchange(
+        &mut self,
+        mut frame: BytesMut,
+        bytes_max: usize,
+    ) -> Result<Bytes, KafkaError> {
+        let length = (frame.len() as u32 - 4).to_be_bytes();
+        frame[..4].copy_from_slice(&length);
+        let Self { address, stream, correlation, .. } = self;
+        let hint =
+            if *correlation <= 2 { "; does security.protocol fit its listener?" } else { "" };
+        let sending = async {
+            stream.write_all(&frame).await?;
+            stream.flush().await?;
+            stream.read_u32().await
+        };
+        let length = in_time(sending).await.map_err(|error| lost(address, &error, hint))? as usize;
+        if length > bytes_max {
+            return Err(KafkaFault::TooLarge
+                .because(format!("an answer of the broker at {address} has {length} bytes")));
+        }
+        let mut answer = BytesMut::with_capacity(length).limit(length);
+        while answer.has_remaining_mut() {
+            match in_time(stream.read_buf(&mut answer)).await {
+                Ok(0) => return Err(lost(address, &io::ErrorKind::UnexpectedEof.into(), "")),
+                read => read.map_err(|error| lost(address, &error, ""))?,
+            };
+        }
+        Ok(answer.into_inner().freeze())
+    }
+
+    async fn sign_in(&mut self, Login { scram, name, password }: &Login) -> Result<(), KafkaError> {
+        let mechanism = scram.map_or("PLAIN", |scram| scram.name());
+        let request =
+            SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism));
+        let version = self.version(SaslHandshakeRequest::KEY, 1..=1)?;
+        let answer = self.ask(&request, version, GREETING_BYTES_MAX).await?;
+        if answer.error_code != 0 {
+            let offered: Vec<&str> = answer.mechanisms.iter().map(|it| &**it).collect();
+            let offered = if offered.is_empty() { "no SASL".into() } else { offered.join(", ") };
+            let reason =
+                format!("the broker at {} does not offer {mechanism}, but {offered}", self.address);
+            return Err(KafkaFault::Misconfigured.because(reason));
+        }
+        let Some(scram) = scram else {
+            return self.authenticate(format!("\0{name}\0{password}")).await.map(drop);
+        };
+        let (client, first) =
+            ScramClient::begin(*scram, name, uuid::Uuid::new_v4().simple().to_string());
+        let proof = client.prove(password, &self.authenticate(first).await?);
+        let (last, expected) =
+            proof.map_err(|error| KafkaFault::Unsupported.because(error.to_string()))?;
+        if self.authenticate(last).await?.split(',').next() != Some(&expected) {
+            return Err(KafkaFault::Denied
+                .because(format!("the broker at {} does not know the password", self.address)));
+        }
+        Ok(())
+    }
+
+    async fn authenticate(&mut self, message: String) -> Result<String, KafkaError> {
+        let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
+        let version = self.version(SaslAuthenticateRequest::KEY, 0..=2)?;
+        let answer = self.ask(&request, version, GREETING_BYTES_MAX).await?;
+        check(answer.error_code, || "signing in".into()).map_err(|error| match error.fault {
+            KafkaFault::Denied => KafkaFault::Denied.because(format!(
+                "the broker at {} rejects the name or the password",
+                self.address
+            )),
+            _ => error,
+        })?;
+        Ok(String::from_utf8_lossy(&answer.auth_bytes).into_owned())
+    }
+}
+
+async fn in_time<T>(step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    timeout(SILENCE_MAX, step).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+}
+
+async fn dial(address: &str, security: &Security) -> Result<Box<dyn Stream>, KafkaError> {
+    let host = address.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
+    let name = host
+        .and_then(|(host, _)| ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).ok());
+    let name = name.ok_or_else(|| {
+        KafkaFault::Misconfigured.because(format!("{address:?} is not HOST:PORT"))
+    })?;
+    let stream = TcpStream::connect(address).await.and_then(|it| it.set_nodelay(true).map(|()| it));
+    let stream = stream.map_err(|error| lost(address, &error, ""))?;
+    let Some(config) = security.tls.clone() else { return Ok(Box::new(stream)) };
+    match TlsConnector::from(config).connect(name, stream).await {
+        Ok(stream) => Ok(Box::new(stream)),
+        Err(error) if error.get_ref().is_some_and(|it| it.is::<rustls::Error>()) => {
+            let reason =
+                format!("TLS with the broker at {address} fails: {}", failed_handshake(&error));
+            Err(KafkaError { reason, ..lost(address, &error, "") })
+        }
+        Err(error) => Err(lost(address, &error, "; does its listener speak TLS?")),
+    }
+}

@@ -1,0 +1,96 @@
+//! Reads the files of properties that Kafka's tools take, and the JAAS entries in them. No error quotes a value.
+
+use crate::model::{lines_of, unmarked};
+use std::collections::BTreeMap;
+
+/// Values by key. They may be passwords.
+pub(crate) type Properties = BTreeMap<String, String>;
+
+/// Reads Java's format. Text that is not UTF-8 is Latin-1, as for Java. Values are trimmed, as by Kafka.
+pub(crate) fn parse(bytes: &[u8]) -> Result<Properties, String> {
+    let bytes = unmarked(bytes).map_err(|error| error.to_string())?;
+    if bytes.contains(&0) {
+        return Err("it is not text, or UTF-16 without a byte-order mark: save it as UTF-8".into());
+    }
+    let latin = |_| bytes.iter().copied().map(char::from).collect();
+    let text = std::str::from_utf8(&bytes).map_or_else(latin, str::to_owned);
+    let (mut lines, mut properties) = (lines_of(&text).zip(1..), Properties::new());
+    while let Some((line, number)) = lines.next() {
+        let mut entry = line.trim_start().to_owned();
+        if entry.is_empty() || entry.starts_with(['#', '!']) {
+            continue;
+        }
+        while entry.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1 {
+            entry.pop();
+            entry += lines.next().map_or("", |(next, _)| next.trim_start());
+        }
+        let (key, rest) = entry.split_at(entry.find(['=', ':', ' ', '\t']).unwrap_or(entry.len()));
+        let rest = rest.trim_start();
+        let value = unescaped(rest.strip_prefix(['=', ':']).unwrap_or(rest));
+        let value = value
+            .ok_or_else(|| format!("line {number} has \\u without four hexadecimal digits"))?;
+        properties.insert(key.into(), value.trim().into());
+    }
+    Ok(properties)
+}
+
+fn unescaped(text: &str) -> Option<String> {
+    let (mut units, mut rest) = (Vec::new(), text.chars());
+    while let Some(mut next) = rest.next() {
+        if next == '\\' {
+            next = match rest.next() {
+                Some('u') => {
+                    let mut digits = (0..4).map(|_| rest.next()?.to_digit(16));
+                    units.push(digits.try_fold(0, |unit, digit| Some(unit * 16 + digit? as u16))?);
+                    continue;
+                }
+                other => escaped(other?),
+            };
+        }
+        units.extend_from_slice(next.encode_utf16(&mut [0; 2]));
+    }
+    Some(String::from_utf16_lossy(&units))
+}
+
+/// What a character stands for after a backslash.
+fn escaped(letter: char) -> char {
+    match letter {
+        'n' => '\n',
+        'r' => '\r',
+        't' => '\t',
+        'f' => '\x0c',
+        other => other,
+    }
+}
+
+/// The options in `MODULE required NAME="VALUE" …;`. `None` if it has another form.
+pub(crate) fn jaas_options(entry: &str) -> Option<Properties> {
+    let (mut rest, mut options) = (entry.trim_start(), Properties::new());
+    for _ in 0..2 {
+        rest = rest[rest.find(|c: char| c.is_whitespace() || c == ';')?..].trim_start();
+    }
+    while !rest.is_empty() && !rest.starts_with(';') {
+        let (name, after) = rest.split_once('=')?;
+        let (value, after) = jaas_value(after.trim_start())?;
+        options.insert(name.trim().into(), value);
+        rest = after.trim_start();
+    }
+    Some(options)
+}
+
+/// A word or a text in quotes, and what follows it.
+fn jaas_value(text: &str) -> Option<(String, &str)> {
+    let mut rest = text.chars();
+    let Some(quote) = rest.next().filter(|first| matches!(first, '"' | '\'')) else {
+        let end = text.find(|c: char| c.is_whitespace() || c == ';').unwrap_or(text.len());
+        return Some((text[..end].into(), &text[end..]));
+    };
+    let mut value = String::new();
+    loop {
+        match rest.next()? {
+            '\\' => value.push(escaped(rest.next()?)),
+            next if next == quote => return Some((value, rest.as_str())),
+            next => value.push(next),
+        }
+    }
+}

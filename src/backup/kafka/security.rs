@@ -1,0 +1,174 @@
+//! TLS and SASL for the connections to Kafka, from the properties that Kafka's tools take.
+
+use super::properties::{self, Properties, jaas_options};
+use super::{KafkaError, KafkaFault};
+use crate::access::scram::Scram;
+use crate::model::unmarked;
+use duramen_store::Trusted;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ClientConfig, RootCertStore};
+use std::fmt;
+use std::io::Read;
+use std::path::Path;
+use std::sync::Arc;
+
+/// Larger files are no properties and no certificates.
+const FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// How connections are secured. The default is not at all.
+#[derive(Clone, Default)]
+pub struct Security {
+    pub(super) tls: Option<Arc<ClientConfig>>,
+    pub(super) login: Option<Login>,
+}
+
+#[derive(Clone)]
+pub(super) struct Login {
+    /// `None` for `PLAIN`.
+    pub scram: Option<Scram>,
+    pub name: String,
+    pub password: String,
+}
+
+impl fmt::Debug for Security {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Security(TLS: {}, SASL: {})", self.tls.is_some(), self.login.is_some())
+    }
+}
+
+impl Security {
+    /// Reads a file of properties, and the files that it names. Also returns the keys that have no effect. Blocks.
+    ///
+    /// # Errors
+    /// What cannot be read or used.
+    pub fn read(file: &Path) -> Result<(Self, Vec<String>), KafkaError> {
+        let read = read(file).and_then(|bytes| {
+            let properties = properties::parse(&bytes).and_then(Self::of);
+            properties.map_err(|why| format!("{}: {why}", file.display()))
+        });
+        read.map_err(|why| KafkaFault::Misconfigured.because(why))
+    }
+
+    pub(super) fn of(mut properties: Properties) -> Result<(Self, Vec<String>), String> {
+        let protocol = properties.remove("security.protocol").unwrap_or_default();
+        let (has_tls, has_login) = match &*protocol.to_uppercase() {
+            "" | "PLAINTEXT" => (false, false),
+            "SSL" => (true, false),
+            "SASL_PLAINTEXT" => (false, true),
+            "SASL_SSL" => (true, true),
+            _ => {
+                return Err(
+                    "security.protocol is PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL".into()
+                );
+            }
+        };
+        let tls = has_tls.then(|| tls(&mut properties)).transpose()?.map(Arc::new);
+        let login = has_login.then(|| login(&mut properties)).transpose()?;
+        // Another key may be the rest of a line with a password.
+        let is_key = |key: &String| {
+            key.contains('.') && key.bytes().all(|it| it.is_ascii_lowercase() || it == b'.')
+        };
+        let shown =
+            |key: String| if is_key(&key) { key } else { "a line that is no property".into() };
+        Ok((Self { tls, login }, properties.into_keys().map(shown).collect()))
+    }
+}
+
+#[allow(clippy::disallowed_methods, reason = "files that a person names")]
+fn read(file: &Path) -> Result<Vec<u8>, String> {
+    let mut bytes = Vec::new();
+    match std::fs::File::open(file)
+        .and_then(|it| it.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
+    {
+        Ok(length) if length as u64 <= FILE_BYTES_MAX => Ok(bytes),
+        Ok(_) => Err(format!("{} has more than {FILE_BYTES_MAX} bytes", file.display())),
+        Err(error) => Err(format!("{} cannot be read: {error}", file.display())),
+    }
+}
+
+fn login(properties: &mut Properties) -> Result<Login, String> {
+    let mechanism = properties.remove("sasl.mechanism").unwrap_or_default().to_uppercase();
+    let scram = Scram::ALL.into_iter().find(|scram| scram.name() == mechanism);
+    if scram.is_none() && mechanism != "PLAIN" {
+        return Err("sasl.mechanism must be PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512; Kerberos and OAuth are not supported".into());
+    }
+    let entry = properties.remove("sasl.jaas.config");
+    let mut options = entry.as_deref().and_then(jaas_options).unwrap_or_default();
+    if options.get("tokenauth").is_some_and(|it| it.eq_ignore_ascii_case("true")) {
+        return Err("delegation tokens are not supported: give a user's name and password".into());
+    }
+    // The second names are librdkafka's.
+    let mut take =
+        |name: &str| options.remove(name).or_else(|| properties.remove(&format!("sasl.{name}")));
+    match (take("username"), take("password")) {
+        (Some(name), Some(password)) => Ok(Login { scram, name, password }),
+        _ => Err(r#"sasl.jaas.config must have the form MODULE required username="NAME" password="PASSWORD";"#.into()),
+    }
+}
+
+/// The PEM of a trust store or a key store: from the file that `STORE.location` names, or from the keys `inline`.
+fn pem(
+    properties: &mut Properties,
+    store: &str,
+    inline: &[&str],
+) -> Result<Option<Vec<u8>>, String> {
+    properties.remove(&format!("{store}.type"));
+    let texts: Vec<_> = inline.iter().filter_map(|key| properties.remove(*key)).collect();
+    let Some(file) = properties.remove(&format!("{store}.location")) else {
+        // A value that is continued over lines has lost their ends.
+        let blocks =
+            texts.concat().replace("-----BEGIN", "\n-----BEGIN").replace("-----END", "\n-----END");
+        let blocks = blocks
+            .replace("CERTIFICATE-----", "CERTIFICATE-----\n")
+            .replace("KEY-----", "KEY-----\n");
+        return Ok((!texts.is_empty()).then(|| blocks.into_bytes()));
+    };
+    let bytes = read(Path::new(&file))?;
+    let bytes = unmarked(&bytes).map_err(|error| format!("{file}: {error}"))?;
+    if bytes.windows(10).any(|some| some == b"-----BEGIN") {
+        return Ok(Some(bytes.into_owned()));
+    }
+    let how = match store {
+        "ssl.truststore" => "keytool -list -rfc -keystore FILE > ca.pem",
+        _ => "openssl pkcs12 -noenc -in FILE -out client.pem",
+    };
+    Err(format!(
+        "{file} is not PEM, and JKS and PKCS #12 are not read: convert it with `{how}`, and name that in {store}.location"
+    ))
+}
+
+fn certificates(pem: &[u8], of: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+    CertificateDer::pem_slice_iter(pem)
+        .collect::<Result<_, _>>()
+        .map_err(|_| format!("the PEM of the {of} cannot be read"))
+}
+
+fn tls(properties: &mut Properties) -> Result<ClientConfig, String> {
+    let authorities = match pem(properties, "ssl.truststore", &["ssl.truststore.certificates"])? {
+        Some(pem) => certificates(&pem, "trust store")?,
+        None => {
+            let mut all = rustls_native_certs::load_native_certs().certs;
+            all.retain(|one| RootCertStore::empty().add(one.clone()).is_ok());
+            all
+        }
+    };
+    let mut trusted = Trusted::new(authorities).map_err(|why| {
+        format!("the trust store cannot be used, so name one in ssl.truststore.location: {why}")
+    })?;
+    trusted.checks_name =
+        properties.remove("ssl.endpoint.identification.algorithm").is_none_or(|it| !it.is_empty());
+    let config =
+        ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+    let config = config.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
+    let config = config.dangerous().with_custom_certificate_verifier(Arc::new(trusted));
+    let inline = ["ssl.keystore.key", "ssl.keystore.certificate.chain"];
+    let Some(own) = pem(properties, "ssl.keystore", &inline)? else {
+        return Ok(config.with_no_client_auth());
+    };
+    let key = PrivateKeyDer::from_pem_slice(&own).map_err(|_| {
+        "the key store has no key, or an encrypted one: `openssl pkey` decrypts it".to_owned()
+    })?;
+    let config = config.with_client_auth_cert(certificates(&own, "key store")?, key);
+    config.map_err(|error| format!("the key store cannot be used: {error}"))
+}

@@ -1,0 +1,203 @@
+//! The state of the source: its topics, then the groups' positions, then the offsets of the partitions.
+
+use super::brokers::{Brokers, Listing, SourceTopic, kafka_name};
+use super::error::check;
+use super::groups::Groups;
+use super::{KafkaError, KafkaFault};
+use crate::api::groups::{Position, TopicPartition};
+use crate::model::escape::one_line;
+use crate::model::{Offset, TopicName};
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::{BrokerId, ListOffsetsRequest};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Kafka's timestamps for the first and the next offset.
+const EARLIEST: i64 = -2;
+const LATEST: i64 = -1;
+/// Where Confluent's registry has its schemas.
+const SCHEMAS_TOPIC: &str = "_schemas";
+
+pub(super) struct Survey {
+    pub topics: BTreeMap<TopicName, SourceTopic>,
+    pub positions: BTreeMap<(String, TopicPartition), Position>,
+    pub ends: BTreeMap<TopicName, Vec<Ends>>,
+    pub busy_groups: BTreeSet<String>,
+    pub not_copied: Vec<String>,
+}
+
+/// The offsets of a partition.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Ends {
+    pub start: Offset,
+    /// Where the oldest open transaction begins; else `end`.
+    pub stable: Offset,
+    pub end: Offset,
+}
+
+fn changed(what: String) -> Result<(), KafkaError> {
+    Err(KafkaFault::Changed.because(what))
+}
+
+impl Survey {
+    pub async fn take(brokers: &Brokers<'_>) -> Result<Self, KafkaError> {
+        let attempt = async || {
+            let listing = brokers.listing().await?;
+            let groups = Groups::read(brokers, &listing).await?;
+            let ends = ends(brokers, &listing.topics).await?;
+            let Listing { topics, mut not_copied, .. } = listing;
+            not_copied.extend(groups.not_copied);
+            if topics.contains_key(SCHEMAS_TOPIC) {
+                not_copied.push(format!("schemas, other than as the records of {SCHEMAS_TOPIC}: `duramen schema import` takes them"));
+            }
+            Ok(Self {
+                topics,
+                positions: groups.positions,
+                ends,
+                busy_groups: groups.busy,
+                not_copied,
+            })
+        };
+        Box::pin(brokers.patiently(attempt)).await
+    }
+
+    /// How many offsets there are to copy.
+    pub fn offsets(&self) -> u64 {
+        self.ends.values().flatten().map(|it| it.stable.0 - it.start.0).sum()
+    }
+
+    fn partitions(&self) -> impl Iterator<Item = (&TopicName, usize, &Ends)> {
+        self.ends.iter().flat_map(|(name, all)| {
+            all.iter().enumerate().map(move |(number, it)| (name, number, it))
+        })
+    }
+
+    pub fn check_no_transaction(&self) -> Result<(), KafkaError> {
+        match self.partitions().find(|(.., it)| it.stable < it.end) {
+            Some((name, number, it)) => changed(format!(
+                "{name}/{number} has an open transaction or a running producer, from offset {} on",
+                it.stable
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that no records of another topic of the same name were read.
+    pub fn check_same_topics(&self, now: &Listing) -> Result<(), KafkaError> {
+        let is_other =
+            |name, was: &SourceTopic| now.topics.get(name).is_some_and(|it| it.uuid != was.uuid);
+        match self.topics.iter().find(|(name, was)| is_other(*name, was)) {
+            Some((name, _)) => changed(format!("the topic {name} was deleted and created again")),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that nothing has moved but the starts, which retention moves.
+    pub fn check_same(&self, after: &Self) -> Result<(), KafkaError> {
+        let shape = |of: &Self, name| {
+            of.topics.get(name).map(|it: &SourceTopic| (it.uuid, it.leaders.len()))
+        };
+        let mut names = self.topics.keys().chain(after.topics.keys());
+        if let Some(name) = names.find(|name| shape(self, *name) != shape(after, *name)) {
+            return changed(format!("the topic {name} was created, deleted or enlarged"));
+        }
+        let mut pairs = self.partitions().zip(after.partitions());
+        if let Some(((name, number, was), (.., now))) =
+            pairs.find(|(was, now)| was.2.end != now.2.end)
+        {
+            return changed(format!(
+                "the end of {name}/{number} has moved from {} to {}",
+                was.end, now.end
+            ));
+        }
+        let offset = |of: &Self, key| of.positions.get(key).map(|it: &Position| it.offset);
+        let mut keys = self.positions.keys().chain(after.positions.keys());
+        match keys.find(|key| offset(self, *key) != offset(after, *key)) {
+            Some((group, at)) => changed(format!(
+                "the position of the group {} in {}/{} has moved",
+                one_line(group),
+                at.topic,
+                at.partition
+            )),
+            None => Ok(()),
+        }
+    }
+}
+
+async fn ends(
+    brokers: &Brokers<'_>,
+    topics: &BTreeMap<TopicName, SourceTopic>,
+) -> Result<BTreeMap<TopicName, Vec<Ends>>, KafkaError> {
+    let mut led = BTreeMap::<&str, Vec<(&TopicName, usize)>>::new();
+    for (name, topic) in topics {
+        for (number, leader) in topic.leaders.iter().enumerate() {
+            led.entry(&leader.address).or_default().push((name, number));
+        }
+    }
+    let mut found = BTreeMap::new();
+    for (address, partitions) in led {
+        let starts = offsets(brokers, address, &partitions, (EARLIEST, false)).await?;
+        let stables = offsets(brokers, address, &partitions, (LATEST, true)).await?;
+        let ends = offsets(brokers, address, &partitions, (LATEST, false)).await?;
+        for (at, partition) in partitions.into_iter().enumerate() {
+            found.insert(
+                partition,
+                Ends { start: starts[at], stable: stables[at].max(starts[at]), end: ends[at] },
+            );
+        }
+    }
+    let of_topic = |name, count| (0..count).map(|number| found[&(name, number)]).collect();
+    Ok(topics
+        .iter()
+        .map(|(name, topic)| (name.clone(), of_topic(name, topic.leaders.len())))
+        .collect())
+}
+
+/// Where a partition begins now.
+pub(super) async fn start_of(
+    brokers: &Brokers<'_>,
+    leader: &str,
+    partition: (&TopicName, usize),
+) -> Result<Offset, KafkaError> {
+    Ok(offsets(brokers, leader, &[partition], (EARLIEST, false)).await?[0])
+}
+
+/// One offset for each of the partitions, which are sorted by topic.
+async fn offsets(
+    brokers: &Brokers<'_>,
+    address: &str,
+    partitions: &[(&TopicName, usize)],
+    (timestamp, is_committed): (i64, bool),
+) -> Result<Vec<Offset>, KafkaError> {
+    let asked = |(_, number): &(_, usize)| {
+        ListOffsetsPartition::default()
+            .with_partition_index(*number as i32)
+            .with_timestamp(timestamp)
+    };
+    let topics = partitions.chunk_by(|one, next| one.0 == next.0).map(|some| {
+        ListOffsetsTopic::default()
+            .with_name(kafka_name(some[0].0.as_str()))
+            .with_partitions(some.iter().map(asked).collect())
+    });
+    let request = ListOffsetsRequest::default()
+        .with_replica_id(BrokerId(-1))
+        .with_isolation_level(is_committed.into());
+    let answer = brokers.ask(address, 2..=7, &request.with_topics(topics.collect())).await?;
+    let mut found = BTreeMap::new();
+    for topic in &answer.topics {
+        for one in &topic.partitions {
+            check(one.error_code, || {
+                format!("the offsets of {}/{}", &*topic.name.0, one.partition_index)
+            })?;
+            found.insert((&*topic.name.0, one.partition_index), one.offset);
+        }
+    }
+    let offsets = partitions.iter().map(|(name, number)| {
+        let offset =
+            found.get(&(name.as_str(), *number as i32)).and_then(|it| u64::try_from(*it).ok());
+        offset.map(Offset).ok_or_else(|| {
+            KafkaFault::Unavailable
+                .because(format!("the broker at {address} has no offsets of {name}/{number}"))
+        })
+    });
+    offsets.collect()
+}

@@ -1,0 +1,104 @@
+//! What a backup does whatever its source is: it finds its base, takes a lease, and writes the manifest last.
+
+use super::base::Base;
+use super::error::failed;
+use super::layout::{manifest_key, names, new_name};
+use super::lease::{Lease, TIDYING_MAX, now_ms};
+use super::unfinished::{self, Notes, Stored};
+use super::{BackupError, Manifest, Meter, Partition, index};
+use bytes::Bytes;
+use duramen_store::{READ_BYTES_MAX, Store};
+use std::sync::Arc;
+use tokio::time::timeout;
+
+/// How many partitions are copied at a time. Each has up to two files in memory.
+pub(super) const COPIES_MAX: usize = 4;
+
+/// What all partitions of a backup share.
+#[derive(Clone, Copy)]
+pub(super) struct Destination<'a> {
+    pub store: &'a Store,
+    pub name: &'a str,
+    pub meter: &'a Meter,
+    pub notes: &'a Arc<Notes>,
+    pub is_full: bool,
+}
+
+impl Destination<'_> {
+    pub fn manifest(
+        self,
+        cluster_id: String,
+        taken_ms: i64,
+        mut partitions: Vec<Partition>,
+        catalogue: Bytes,
+    ) -> Manifest {
+        partitions.sort_unstable_by_key(|it| (it.topic, it.partition));
+        let files = partitions.iter().flat_map(|partition| &partition.files);
+        Manifest {
+            name: self.name.into(),
+            cluster_id,
+            taken_ms,
+            version: env!("CARGO_PKG_VERSION").into(),
+            added_bytes: files.filter(|file| file.backup == self.name).map(|file| file.bytes).sum(),
+            settings_access: None,
+            partitions,
+            catalogue,
+        }
+    }
+}
+
+/// `copy` gets the partitions that the store has already. `published` runs as soon as the backup exists.
+pub(super) async fn leased<T>(
+    store: &Store,
+    (cluster_id, is_full): (&str, bool),
+    meter: &Meter,
+    copy: impl AsyncFnOnce(Destination<'_>, Stored) -> Result<(Manifest, T), BackupError>,
+    published: impl AsyncFnOnce(&Manifest, T),
+) -> Result<Manifest, BackupError> {
+    store.create().await?;
+    let mut known = names(store).await?;
+    let name = new_name(now_ms(), known.last().map(String::as_str));
+    let mut base = Box::pin(Base::find(store, &known, (cluster_id, is_full), meter)).await?;
+    let lease = Lease::take(store, &name, base.writers()).await?;
+    let notes = Arc::new(Notes::new(store, &name, cluster_id, is_full));
+    let to = Destination { store, name: &name, meter, notes: &notes, is_full };
+    known.push(name.clone());
+    let copying = async {
+        index::update(store, &known, &[]).await?;
+        let copied = copy(to, base.take_whole(store, &notes, meter).await?).await?;
+        // Again, in case another run has written the index at the same time.
+        index::update(store, std::slice::from_ref(&name), &[]).await?;
+        Ok(copied)
+    };
+    let copied = lease.during(Box::pin(copying)).await;
+    let (manifest, source) = match copied {
+        Ok(copied) => copied,
+        Err(error) => {
+            let _ = timeout(TIDYING_MAX, notes.write(true)).await;
+            lease.end().await;
+            return Err(error);
+        }
+    };
+    if let Err(error) = lease.during(Box::pin(publish(store, &manifest))).await {
+        // The lease stays, because the manifest may yet appear.
+        let _ = timeout(TIDYING_MAX, notes.write(true)).await;
+        return Err(error);
+    }
+    published(&manifest, source).await;
+    // What stays of these goes with the next deletion.
+    let _ = timeout(TIDYING_MAX, notes.remove()).await;
+    if let Some(it) = base.failed {
+        let _ = timeout(TIDYING_MAX, unfinished::remove(store, &it.name, 0..it.notes)).await;
+    }
+    lease.end().await;
+    Ok(manifest)
+}
+
+async fn publish(store: &Store, manifest: &Manifest) -> Result<(), BackupError> {
+    let bytes = manifest.encode();
+    Manifest::decode(&bytes).map_err(|why| failed(format!("the manifest is wrong: {why:?}")))?;
+    if bytes.len() as u64 > READ_BYTES_MAX {
+        return Err(failed("the backup has too many files: its manifest could not be read again"));
+    }
+    Ok(store.put(&manifest_key(&manifest.name), bytes).await?)
+}

@@ -1,0 +1,112 @@
+//! Turns the batches of one partition into cold files in the store.
+
+use super::error::failed;
+use super::history::checksum_at;
+use super::lease::now_ms;
+use super::reuse::FILE_BYTES;
+use super::run::Destination;
+use super::unfinished::Change;
+use super::{BackupError, Partition, StoredFile};
+use crate::log::batch;
+use crate::log::cold::ColdEncoder;
+use crate::model::{Offset, Timestamp};
+use bytes::Bytes;
+use duramen_store::StoreError;
+use std::sync::Arc;
+use tokio::task::JoinSet;
+
+/// Room for the batch that fills a file, and for its table.
+const SLACK_BYTES: u64 = 2 << 20;
+
+/// Fills one file while the one before is uploaded.
+pub(super) struct Writer<'a> {
+    to: Destination<'a>,
+    done: Partition,
+    /// With its first offset and its last batch.
+    open: Option<(ColdEncoder, Offset, Bytes)>,
+    upload: JoinSet<Result<Bytes, StoreError>>,
+    /// The memory of a file that is uploaded.
+    spare: Option<Vec<u8>>,
+    /// How many of the files the notes have, or get with the running upload.
+    noted: usize,
+}
+
+impl<'a> Writer<'a> {
+    /// Goes on after the files that the partition has.
+    pub fn new(to: Destination<'a>, done: Partition) -> Self {
+        Self { to, done, open: None, upload: JoinSet::new(), spare: None, noted: 0 }
+    }
+
+    /// Moves the end of a partition that has no open transactions.
+    pub fn extend_to(&mut self, end: Offset) {
+        (self.done.end, self.done.stable) = (end, end);
+    }
+
+    /// The partition, once all its files are stored.
+    pub async fn finish(mut self) -> Result<Partition, BackupError> {
+        self.close().await?;
+        self.until_uploaded().await?;
+        Ok(self.done)
+    }
+
+    /// Takes the next batch.
+    pub async fn push(&mut self, one: Bytes) -> Result<(), BackupError> {
+        let base = batch::verify_crc(&one).map_err(failed)?.base_offset;
+        let stable = self.done.stable;
+        // A file ends at the stable offset, so that the next backup can share it.
+        let is_due = |(file, first, _): &(ColdEncoder, Offset, Bytes)| {
+            file.bytes() >= FILE_BYTES || *first < stable && stable <= base
+        };
+        if self.open.as_ref().is_some_and(is_due) {
+            self.close().await?;
+        }
+        let capacity = (FILE_BYTES + SLACK_BYTES) as usize;
+        let (file, _, last) = self.open.get_or_insert_with(|| {
+            let buffer = self.spare.take().unwrap_or_else(|| Vec::with_capacity(capacity));
+            (ColdEncoder::in_buffer(base, buffer), base, Bytes::new())
+        });
+        file.push(&one).map_err(failed)?;
+        *last = one;
+        Ok(())
+    }
+
+    async fn close(&mut self) -> Result<(), BackupError> {
+        let Some((file, _, last)) = self.open.take() else { return Ok(()) };
+        let Some((file, bytes)) = file.finish(Offset(0), Timestamp(now_ms())) else {
+            return Ok(());
+        };
+        let file = StoredFile {
+            backup: self.to.name.into(),
+            name: file.name(),
+            base: file.base,
+            end: file.end,
+            records: file.records,
+            bytes: file.bytes,
+            crc: crc32c::crc32c(&bytes),
+            last_crc: checksum_at(last, file.end).unwrap_or(0),
+        };
+        self.until_uploaded().await?;
+        let (store, key) = (self.to.store.clone(), self.done.key(&file));
+        let bytes = Bytes::from(bytes);
+        // Nothing is stored of the records after this file.
+        let stable = self.done.stable.min(file.end);
+        self.done.files.push(file);
+        let kept = std::mem::replace(&mut self.noted, self.done.files.len());
+        let partition = Partition { stable, files: self.done.files[kept..].to_vec(), ..self.done };
+        let notes = Arc::clone(self.to.notes);
+        self.upload.spawn(async move {
+            store.put(&key, bytes.clone()).await?;
+            notes.add(Change { kept, partition });
+            notes.write(false).await.map(|()| bytes)
+        });
+        Ok(())
+    }
+
+    async fn until_uploaded(&mut self) -> Result<(), BackupError> {
+        if let Some(uploaded) = self.upload.join_next().await {
+            let bytes = uploaded.map_err(failed)??;
+            self.spare = bytes.try_into_mut().ok().map(Vec::from);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,197 @@
+//! `duramen backup create`: one backup or one after the other, of a cluster or of Apache Kafka.
+
+use super::report::{Created, Deleted, Summary, age_ms, behind};
+use super::{Place, delete, failure, interval, metered};
+use crate::cli::store_flags::note;
+use crate::cli::{Class, ClusterAddress, Failure, path};
+use clap::{Args, value_parser};
+use duramen::backup::kafka::{self, KafkaSource, Security};
+use duramen::backup::{self, BackupError, Depth, Manifest, Meter, Source};
+use duramen::log::batch::BatchLimits;
+use duramen::ops::settings::ByteSize;
+use duramen::ops::signals::stopped;
+use duramen_store::Store;
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
+
+/// For how long a request to Kafka is repeated. It notices a dead broker within seconds.
+const KAFKA_PATIENCE: Duration = Duration::from_secs(60);
+const KAFKA: &str = "Apache Kafka as the source";
+
+#[derive(Debug, Args)]
+pub(super) struct CreateArgs {
+    #[command(flatten)]
+    place: Place,
+    /// Afterwards delete all but the newest N backups of this cluster.
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
+    keep: Option<u32>,
+    /// Store all records anew, and share no file with earlier backups.
+    #[arg(long)]
+    full: bool,
+    /// Keep running, and begin a backup so often, as for a standby. Ctrl-C ends it.
+    #[arg(long, value_name = "TIME", value_parser = interval, conflicts_with = "full")]
+    every: Option<Duration>,
+    #[command(flatten)]
+    cluster: ClusterAddress,
+    #[command(flatten)]
+    kafka: KafkaArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(about = None, long_about = None)]
+struct KafkaArgs {
+    /// Back up the Kafka with these brokers: committed records at their offsets, settings and positions.
+    #[arg(long, value_name = "HOST:PORT[,HOST:PORT...]", value_delimiter = ',', conflicts_with = "addr", help_heading = KAFKA)]
+    from_kafka: Vec<String>,
+    /// The properties for TLS and SASL, as Kafka's tools take them.
+    #[arg(long, value_name = "FILE", value_parser = path::path(), requires = "from_kafka", help_heading = KAFKA)]
+    command_config: Option<PathBuf>,
+    /// Only this topic, or with `NAME*` those that begin so; repeatable.
+    #[arg(long, value_name = "TOPIC", requires = "from_kafka", help_heading = KAFKA)]
+    topic: Vec<String>,
+    /// Fail if an end or a position moves meanwhile, or a transaction is open.
+    #[arg(long = "final", requires = "from_kafka", conflicts_with = "every", help_heading = KAFKA)]
+    is_final: bool,
+    /// The log.batch_bytes_max of the nodes that will get the records [default: 16MiB].
+    #[arg(long, value_name = "SIZE", value_parser = limit, requires = "from_kafka", help_heading = KAFKA)]
+    batch_bytes_max: Option<usize>,
+    /// Their log.record_bytes_max [default: 8MiB].
+    #[arg(long, value_name = "SIZE", value_parser = limit, requires = "from_kafka", help_heading = KAFKA)]
+    record_bytes_max: Option<usize>,
+}
+
+/// A file with such a batch must still be readable from a store.
+fn limit(text: &str) -> Result<usize, String> {
+    let size = text
+        .parse::<ByteSize>()
+        .ok()
+        .filter(|size| (1..=duramen_store::READ_BYTES_MAX / 2).contains(&size.bytes()));
+    size.map(|size| size.len()).ok_or_else(|| "expected a size with its unit, up to 128MiB".into())
+}
+
+enum Origin {
+    Cluster(Source),
+    Kafka(KafkaSource),
+}
+
+impl CreateArgs {
+    fn origin(&self) -> Result<Origin, Failure> {
+        let (Self { kafka, full: is_full, .. }, defaults) = (self, BatchLimits::default());
+        if kafka.from_kafka.is_empty() {
+            let (addresses, options) = self.cluster.nodes()?;
+            return Ok(Origin::Cluster(Source { addresses, options, is_full: *is_full }));
+        }
+        let read = kafka.command_config.as_deref().map(Security::read).transpose();
+        let (security, unused) =
+            read.map_err(|error| failure::of_backup(error.into()))?.unwrap_or_default();
+        if !unused.is_empty() {
+            note(&format!("these properties have no effect here: {}", unused.join(", ")));
+        }
+        let batch_bytes_max = kafka.batch_bytes_max.unwrap_or(defaults.batch_bytes_max);
+        Ok(Origin::Kafka(KafkaSource {
+            addresses: kafka.from_kafka.clone(),
+            security,
+            topics: kafka.topic.clone(),
+            is_full: *is_full,
+            is_final: kafka.is_final,
+            limits: BatchLimits {
+                batch_bytes_max,
+                record_bytes_max: kafka.record_bytes_max.unwrap_or(defaults.record_bytes_max),
+                decompressed_bytes_max: defaults.decompressed_bytes_max.max(batch_bytes_max),
+            },
+            patience: KAFKA_PATIENCE,
+        }))
+    }
+}
+
+pub(super) async fn run(args: CreateArgs) -> Result<(), Failure> {
+    let (origin, store) = (args.origin()?, args.place.open()?);
+    let mut runs = Runs { args: &args, origin, store, taken_ms: None, not_copied: Vec::new() };
+    let Some(interval) = args.every else { return runs.one().await };
+    if args.keep.is_none() {
+        note("without --keep, no backup is ever deleted");
+    }
+    tokio::select! {
+        _ = stopped() => Ok(()),
+        failure = runs.every(interval) => Err(failure),
+    }
+}
+
+struct Runs<'a> {
+    args: &'a CreateArgs,
+    origin: Origin,
+    store: Store,
+    /// Of the last backup.
+    taken_ms: Option<i64>,
+    not_copied: Vec<String>,
+}
+
+impl Runs<'_> {
+    /// Ends only if the first backup fails in a way that waiting does not mend.
+    async fn every(&mut self, interval: Duration) -> Failure {
+        loop {
+            let began = Instant::now();
+            match (self.one().await, self.taken_ms) {
+                (Ok(()), _) => {}
+                (Err(failure), Some(taken_ms)) => {
+                    eprintln!("{failure}\nnote: the newest backup is {}", behind(age_ms(taken_ms)))
+                }
+                (Err(failure), None)
+                    if matches!(failure.class, Class::Unavailable | Class::Temporary) =>
+                {
+                    eprintln!("{failure}\nnote: no backup was made yet; trying again");
+                }
+                (Err(failure), None) => return failure,
+            }
+            sleep_until(began + interval).await;
+        }
+    }
+
+    async fn one(&mut self) -> Result<(), Failure> {
+        let (meter, store) = (Meter::default(), &self.store);
+        let created = match &self.origin {
+            Origin::Cluster(source) => {
+                metered(&meter, "taking the cut", backup::create(store, source, &meter))
+                    .await
+                    .map(|it| (it, None))
+            }
+            Origin::Kafka(source) => {
+                let created =
+                    metered(&meter, "reading positions", kafka::create(store, source, &meter))
+                        .await;
+                created.map(|(manifest, not_copied)| (manifest, Some(not_copied)))
+            }
+        };
+        let (manifest, not_copied) = created.map_err(failure::not_created)?;
+        if self.taken_ms.replace(manifest.taken_ms).is_none()
+            && not_copied.is_some()
+            && !self.args.kafka.is_final
+        {
+            note(
+                "while Kafka's clients run, a transaction can be torn between partitions: stop them, and copy with --final last",
+            );
+        }
+        let pruned = match self.args.keep {
+            Some(keep) => Box::pin(prune(store, &manifest, keep)).await.map(Some),
+            None => Ok(None),
+        };
+        let created = Created {
+            backup: Summary::of(&manifest),
+            pruned: pruned.as_ref().ok().and_then(Option::as_ref),
+            behind_ms: self.args.every.map(|_| age_ms(manifest.taken_ms)),
+            not_copied,
+        };
+        self.args.place.shape.print(&created, |created| created.text(&self.not_copied))?;
+        self.not_copied = created.not_copied.unwrap_or_default();
+        pruned.map(drop).map_err(|error| failure::not_pruned(&manifest.name, error))
+    }
+}
+
+/// Older backups go only if the new one is seen to have all its files.
+async fn prune(store: &Store, new: &Manifest, keep: u32) -> Result<Deleted, BackupError> {
+    if let Some(fault) = backup::check(store, new, Depth::Sizes, &mut |_| {}).await?.pop() {
+        return Err(fault);
+    }
+    delete(store, backup::surplus(store, keep, Some(&new.cluster_id)).await?).await
+}

@@ -1,0 +1,100 @@
+//! `duramen restore --into-cluster`.
+
+use super::{RestoreArgs, lowered_text, print_json};
+use crate::cli::backup::failure::of_backup;
+use crate::cli::backup::metered;
+use crate::cli::backup::report::size;
+use crate::cli::store_flags::note;
+use crate::cli::{Class, Failure, stdout};
+use duramen::backup::{ClusterTarget, Manifest, Meter, RestoredTopic, restore_into_cluster};
+use duramen::model::escape::one_line;
+use duramen::model::{FIRST_TOPIC, Timestamp, TopicName};
+use duramen_store::Store;
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// For how long failures are repeated while nothing is achieved.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure> {
+    if args.new_name.is_some() && args.topic.len() > 1 {
+        return Err(
+            Failure::new(Class::BadInput, "--as names one topic").advice("give one --topic")
+        );
+    }
+    let ((addresses, options), manifest) = (args.cluster.nodes()?, args.chosen(store).await?);
+    let names =
+        if args.all_topics { of_users(&manifest) } else { args.topic.iter().cloned().collect() };
+    if names.is_empty() {
+        return Err(Failure::new(
+            Class::BadInput,
+            format!("the backup {} has no topic to restore", manifest.name),
+        ));
+    }
+    let topics = names
+        .into_iter()
+        .map(|from| (from.clone(), args.new_name.clone().unwrap_or(from)))
+        .collect();
+    let target = ClusterTarget {
+        addresses,
+        options,
+        topics,
+        ends_retention: args.no_retention,
+        patience: PATIENCE,
+    };
+    let meter = Meter::default();
+    let restored = metered(
+        &meter,
+        "reading positions",
+        restore_into_cluster(store, &manifest, &target, &meter),
+    )
+    .await;
+    let restored = restored.map_err(of_backup).map_err(|failure| match failure.class {
+        Class::Temporary => failure.advice(format!(
+            "`duramen cluster health` lists the problems; the same command with --backup {} then goes on where \
+             this one was",
+            manifest.name
+        )),
+        _ => failure,
+    })?;
+    let (name, taken) = (&manifest.name, Timestamp(manifest.taken_ms).rfc3339());
+    if args.json {
+        return print_json(&json!({"backup": name, "taken": taken, "restored": restored}));
+    }
+    let mut text =
+        format!("backup {name}, taken {taken}\n{}", lowered_text(&restored.lowered_positions));
+    for group in &restored.omitted_groups {
+        text += &format!("no positions for the group {}\n", one_line(group));
+    }
+    for RestoredTopic { topic, from, partitions, records, bytes, groups } in &restored.topics {
+        let name = if topic == from { String::new() } else { format!(" as {topic}") };
+        let size = size(*bytes);
+        text += &format!(
+            "{from} is restored{name}: partitions {partitions}, records {records}, {size}, groups {groups}\n"
+        );
+    }
+    stdout::write_text(&text)
+}
+
+/// The topics of `--all-topics`.
+fn of_users(manifest: &Manifest) -> BTreeSet<TopicName> {
+    let mut topics = manifest.snapshot().map(|(catalogue, _)| catalogue.topics).unwrap_or_default();
+    topics.retain(|name, topic| {
+        let has_records = || manifest.files().any(|(of, _)| of.topic == topic.id);
+        let is_positions = topic.internal() == Some(duramen::services::groups::SERVICE);
+        match topic.internal() {
+            Some(_) if !is_positions && has_records() => {
+                note(&format!("the internal topic {name} is left out"))
+            }
+            Some(_) => {}
+            None if name.as_str() != FIRST_TOPIC => return true,
+            None if has_records() => note(&format!(
+                "{name} is left out, because every cluster has one: restore it with --as"
+            )),
+            None => {}
+        }
+        false
+    });
+    topics.into_keys().collect()
+}

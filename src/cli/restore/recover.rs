@@ -1,0 +1,120 @@
+//! `duramen recover`: builds the data directory of a new cluster's first node from a survivor.
+
+use super::{beside_runtime, lowered_text, note_access, of_restore, outcome_text, print_json};
+use crate::cli::cluster::consent::Consent;
+use crate::cli::progress::Progress;
+use crate::cli::store_flags::StoreFlags;
+use crate::cli::{Class, Failure, path, stdout, table};
+use duramen::model::escape::one_line;
+use duramen::node::restore::{Findings, FoundPartition, Survivor, check_target};
+use serde_json::json;
+use std::io::IsTerminal;
+use std::path::PathBuf;
+
+/// The arguments of `duramen recover`.
+#[derive(Debug, clap::Args)]
+pub struct RecoverArgs {
+    /// The data directory of the surviving node, which must be stopped. It is only read.
+    #[arg(value_name = "OLD_DIR", value_parser = path::path())]
+    survivor: PathBuf,
+    /// The data directory of the new node. It must be new or empty.
+    #[arg(long, value_name = "DIR", value_parser = path::path())]
+    data_dir: PathBuf,
+    /// The old cluster's store.url, if it has tiered topics. Their objects are copied for the new cluster.
+    #[arg(long, value_name = "URL")]
+    store: Option<String>,
+    /// Give up the survivor's records of this partition, because they are damaged; repeatable.
+    #[arg(long, value_name = "TOPIC/NUMBER")]
+    without: Vec<String>,
+    /// Go on without asking.
+    #[arg(long, short)]
+    yes: bool,
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    flags: StoreFlags,
+}
+
+/// Runs `duramen recover`.
+pub fn run_recover(args: RecoverArgs) -> Result<(), Failure> {
+    Survivor::check_apart(&args.survivor, &args.data_dir).map_err(of_restore)?;
+    check_target(&args.data_dir).map_err(of_restore)?;
+    let store = args.store.as_deref().map(|url| args.flags.open(url)).transpose()?;
+    beside_runtime(Box::new(move |runtime| {
+        let tier = store.as_ref().map(|store| (store, runtime));
+        let survivor = Survivor::open(&args.survivor, &args.without, tier).map_err(of_restore)?;
+        let (found, can_ask) = (&survivor.findings, std::io::stdin().is_terminal());
+        match args.json {
+            false => stdout::write_text(&findings_text(found))?,
+            true if args.yes => {}
+            true if can_ask => eprint!("{}", duramen::model::escape::lines(&findings_text(found))),
+            true => print_json(&json!({"found": found, "restored": null}))?,
+        }
+        if !args.yes && !can_ask {
+            let error = "nothing was done: standard input is no terminal, so nobody can be asked";
+            return Err(Failure::new(Class::BadInput, error).advice("add --yes to go on"));
+        }
+        if !args.yes {
+            let _ = Consent::ask("A new cluster is built from these records.", "yes")?;
+        }
+        let progress = Progress::begin(Some(0));
+        let show = |done, total| progress.show(done, total, "recovering".into());
+        let restored = survivor.recover(&args.data_dir, &show);
+        progress.end();
+        let restored = restored.map_err(of_restore)?;
+        note_access(survivor.access().map_err(of_restore)?);
+        match args.json {
+            true => print_json(&json!({"found": found, "restored": restored})),
+            false => stdout::write_text(&outcome_text(&restored, &args.data_dir)),
+        }
+    }))
+}
+
+fn findings_text(found: &Findings) -> String {
+    let mut rows = vec![["PARTITION", "START", "END", "MAY BE MISSING"].map(String::from).to_vec()];
+    rows.extend(found.partitions.iter().map(|one| {
+        let name = format!("{}/{}", one.topic, one.partition);
+        vec![name, one.start.to_string(), one.end.to_string(), loss_text(one)]
+    }));
+    format!(
+        "node {} of cluster {} has:\n{}\n{}\
+         Its last records are kept, also if they were never acknowledged. Partitions lag differently, so a \
+         transaction may be torn: kept in one partition and lost in another. Topics, users and rules are as this \
+         node last knew them.\n\n",
+        one_line(&found.node),
+        found.cluster_id,
+        table::align(&rows),
+        lowered_text(&found.lowered_positions),
+    )
+}
+
+fn loss_text(one: &FoundPartition) -> String {
+    let (what, others) = (one.service.as_deref(), one.other_nodes.join(", "));
+    let what = match what {
+        Some("groups") => "positions",
+        Some("queue") => "messages",
+        _ => "records",
+    };
+    let mut text = match one {
+        FoundPartition { is_here: false, tiered_end: Some(1..), .. } => {
+            format!("all {what} that are not in the store: no replica here")
+        }
+        FoundPartition { is_here: false, .. } => format!("ALL {what}: no replica here"),
+        FoundPartition { was_joining: true, .. } => {
+            format!("many later {what}: this replica was still catching up")
+        }
+        _ if others.is_empty() => "nothing: this was the only replica".to_owned(),
+        _ => format!("later {what}"),
+    };
+    if !others.is_empty() {
+        text += &format!(" (replicas on {others})");
+    }
+    if let Some(end) = one.tiered_end.filter(|end| *end < one.start) {
+        text += &format!("; offsets {end} to {} are NOT in this store", one.start - 1);
+    }
+    if one.open_transactions > 0 {
+        text += &format!("; transactions without an outcome, dropped: {}", one.open_transactions);
+    }
+    text
+}

@@ -1,0 +1,207 @@
+//! `duramen restore --follow` and `--finish`.
+
+use super::{RestoreArgs, beside_runtime, note_other_clusters, of_restore, print_json};
+use crate::cli::backup::failure::{because, of_backup};
+use crate::cli::backup::metered;
+use crate::cli::backup::report::{age_ms, behind, size};
+use crate::cli::store_flags::note;
+use crate::cli::{Class, Failure, stdout};
+use duramen::backup::{self, BackupError, Follower, Manifest, Meter, serve_metrics};
+use duramen::model::Timestamp;
+use duramen::node::restore::Standby;
+use duramen::ops::signals::stopped;
+use duramen_store::Store;
+use serde_json::json;
+use std::cell::Cell;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::net::TcpListener;
+use tokio::time::sleep;
+
+const LOOK_INTERVAL: Duration = Duration::from_secs(2);
+/// The pause doubles with each failure in a row, up to this.
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// How often the follower looks whether it is to end.
+const END_LOOK: Duration = Duration::from_millis(50);
+
+/// What the metrics show.
+#[derive(Default)]
+struct Figures {
+    /// When the backup in the directory was taken, and its size.
+    held: Cell<Option<(i64, u64)>>,
+    failures: Cell<u64>,
+}
+
+impl Figures {
+    fn hold(&self, backup: Option<&Manifest>) {
+        self.held.set(backup.map(|it| (it.taken_ms, it.bytes())));
+    }
+
+    fn text(&self) -> String {
+        let metric = |name: &str, kind: &str, help: &str, value: String| {
+            let name = format!("duramen_standby_{name}");
+            format!("# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n")
+        };
+        let held = self.held.get();
+        let age =
+            held.map_or("+Inf".into(), |(taken_ms, _)| (age_ms(taken_ms) as f64 / 1e3).to_string());
+        [
+            metric("behind_seconds", "gauge", "The age of the backup that the standby holds.", age),
+            metric(
+                "bytes",
+                "gauge",
+                "The size of that backup.",
+                held.map_or(0, |it| it.1).to_string(),
+            ),
+            metric(
+                "failures_total",
+                "counter",
+                "Attempts to catch up that failed.",
+                self.failures.get().to_string(),
+            ),
+        ]
+        .concat()
+    }
+}
+
+pub(super) async fn follow(
+    args: &RestoreArgs,
+    store: &Store,
+    directory: &Path,
+) -> Result<(), Failure> {
+    let standby = Standby::follow(directory).map_err(of_restore)?;
+    let (mut follower, figures) =
+        (Follower::open(standby.store.clone()).await.map_err(of_backup)?, Figures::default());
+    figures.hold(follower.held());
+    let mut socket = None;
+    if let Some(address) = args.metrics_addr {
+        let taken = |error: std::io::Error| {
+            Failure::new(Class::Unavailable, format!("cannot listen on {address}"))
+                .cause(error.to_string())
+        };
+        let listener = socket.insert(TcpListener::bind(address).await.map_err(taken)?);
+        note(&format!("metrics are at http://{}/metrics", listener.local_addr().map_err(taken)?));
+    }
+    let metrics = async {
+        if let Some(socket) = socket {
+            serve_metrics(socket, &|| figures.text()).await;
+        }
+        std::future::pending::<Failure>().await
+    };
+    let asked_to_end = async {
+        while !standby.is_asked_to_end() {
+            sleep(END_LOOK).await;
+        }
+        note("`duramen restore --finish` takes the directory, so the following ends");
+    };
+    tokio::select! {
+        _ = stopped() => Ok(()),
+        () = asked_to_end => Ok(()),
+        failure = metrics => Err(failure),
+        failed = Box::pin(keep_current(args, store, (&standby, &mut follower), &figures)) => failed,
+    }
+}
+
+/// Ends only if there is no backup in the directory, and waiting would not bring one.
+async fn keep_current(
+    args: &RestoreArgs,
+    store: &Store,
+    (standby, follower): (&Standby, &mut Follower),
+    figures: &Figures,
+) -> Result<(), Failure> {
+    match (follower.held().cloned(), backup_named(args, store, follower.held().is_some()).await?) {
+        (_, Some(named)) => follower.choose(&named).map_err(of_backup)?,
+        (None, None) => {
+            if let Ok(newest) = backup::open(store, None).await {
+                note_other_clusters(store, &newest).await;
+            }
+        }
+        (Some(_), None) => {}
+    }
+    follower.held().map_or(Ok(()), |held| print(args, held))?;
+    let interval = args.every.unwrap_or(LOOK_INTERVAL);
+    let mut pause = interval;
+    loop {
+        let outcome = catch_up(store, standby, follower).await;
+        figures.hold(follower.held());
+        pause = if outcome.is_ok() { interval } else { PAUSE_MAX.min(2 * pause).max(interval) };
+        match (outcome, follower.held()) {
+            (Ok(true), Some(held)) => print(args, held)?,
+            (Ok(_), _) => {}
+            (Err(BackupError::NoBackup { place }), None) => {
+                note(&format!("waiting for the first backup in {place}"))
+            }
+            (Err(BackupError::Store(error)), None)
+                if error.is_denied() || error.is_misconfigured() || error.is_missing_store() =>
+            {
+                return Err(of_backup(error.into()));
+            }
+            (Err(error), held) => {
+                figures.failures.update(|count| count + 1);
+                let state = held.map_or("has no whole backup yet".into(), |it| {
+                    format!("stays {}", behind(age_ms(it.taken_ms)))
+                });
+                eprintln!("{}", because(format!("the standby {state}, and tries again"), error));
+            }
+        }
+        sleep(pause).await;
+    }
+}
+
+/// The backup of `--backup`. A standby that `has_one` goes on without it: it may be deleted by now, or the store away.
+async fn backup_named(
+    args: &RestoreArgs,
+    store: &Store,
+    has_one: bool,
+) -> Result<Option<Manifest>, Failure> {
+    let Some(name) = &args.backup else { return Ok(None) };
+    match backup::open(store, Some(name)).await {
+        Err(_) if has_one => Ok(None),
+        opened => opened.map(Some).map_err(of_backup),
+    }
+}
+
+async fn catch_up(
+    store: &Store,
+    standby: &Standby,
+    follower: &mut Follower,
+) -> Result<bool, BackupError> {
+    let meter = Meter::default();
+    metered(&meter, "looking", follower.catch_up(store, &|| standby.free_bytes(), &meter)).await
+}
+
+fn print(args: &RestoreArgs, held: &Manifest) -> Result<(), Failure> {
+    let (name, taken, age_ms) =
+        (&held.name, Timestamp(held.taken_ms).rfc3339(), age_ms(held.taken_ms));
+    if args.json {
+        return print_json(&json!({"backup": name, "taken": taken, "behind_ms": age_ms}));
+    }
+    let (records, size) = (held.records(), size(held.bytes()));
+    stdout::write_text(&format!(
+        "the standby holds {name}: {records} records, {size}; {}\n",
+        behind(age_ms)
+    ))
+}
+
+pub(super) fn finish(
+    args: RestoreArgs,
+    store: Option<Store>,
+    directory: PathBuf,
+) -> Result<(), Failure> {
+    let standby = Standby::stop_following(&directory).map_err(of_restore)?;
+    beside_runtime(Box::new(move |runtime| {
+        let mut follower =
+            runtime.block_on(Follower::open(standby.store.clone())).map_err(of_backup)?;
+        if let Some(store) = &store {
+            runtime.block_on(catch_up(store, &standby, &mut follower)).map_err(|error| {
+                because("the newest backup was not fetched".into(), error)
+                    .advice("without the URL, the standby finishes with the backup that it has")
+            })?;
+        }
+        let none = || of_backup(BackupError::NoBackup { place: standby.store.name("") });
+        let manifest = follower.held().cloned().ok_or_else(none)?;
+        args.build(manifest, &directory, |manifest, show| {
+            standby.finish(runtime, manifest, &args.topic, show)
+        })
+    }))
+}

@@ -1,0 +1,63 @@
+//! A node's part in restoring a topic into its cluster: it takes the files of partitions that no node has yet.
+
+use crate::api::control::ControlApi;
+use crate::frontends::backup::{Refusal, RestoreApi};
+use crate::model::{GroupId, Offset, Term, TopicId, TopicName, with_causes};
+use crate::node::restore::uploads::{PartitionUploads, UploadError, Uploads};
+use crate::node::task::blocking;
+use crate::wire::pb::duramen::v1 as pb;
+use futures_util::future::BoxFuture;
+use std::sync::Arc;
+
+/// Cheap to clone.
+#[derive(Debug, Clone)]
+pub(in crate::node) struct NodeRestores {
+    pub uploads: Arc<Uploads>,
+    pub control: Arc<dyn ControlApi>,
+}
+
+impl NodeRestores {
+    /// Works on the uploads of a partition, with its topic's name and its first term. Does nothing if a node has filled
+    /// it. Blocks.
+    fn unless_filled<T: Default>(
+        &self,
+        (topic, partition): (u32, u32),
+        work: impl FnOnce(&PartitionUploads<'_>, &TopicName, Term) -> Result<T, UploadError>,
+    ) -> Result<T, Refusal> {
+        let unknown = || Refusal::unavailable("this node knows of no restore of the partition");
+        let group = (topic > 0).then(|| GroupId::partition_of(TopicId(topic), partition));
+        let uploads = self.uploads.of(group.ok_or_else(unknown)?);
+        let catalogue = self.control.catalogue_with_restoring();
+        let found = catalogue.restoring().find(|(_, it, _)| it.id.0 == topic);
+        let (name, topic, _) = found.filter(|_| self.control.is_current()).ok_or_else(unknown)?;
+        let placement = topic.partitions.get(partition as usize).ok_or_else(unknown)?;
+        if placement.is_filled() {
+            return Ok(T::default());
+        }
+        work(&uploads, name, placement.term).map_err(|error| match error {
+            UploadError::Invalid(why) => Refusal::invalid(why),
+            other => Refusal::unavailable(with_causes(&other)),
+        })
+    }
+}
+
+impl RestoreApi for NodeRestores {
+    fn upload(&self, asked: pb::UploadPartRequest) -> BoxFuture<'_, Result<(), Refusal>> {
+        let node = self.clone();
+        Box::pin(blocking(move || {
+            node.unless_filled((asked.topic_id, asked.partition), |uploads, _, _| {
+                uploads.write(&asked.file, asked.position, &asked.part)?;
+                if asked.is_last { uploads.complete(&asked.file) } else { Ok(()) }
+            })
+        }))
+    }
+
+    fn seal(&self, asked: pb::FillPartitionRequest) -> BoxFuture<'_, Result<Vec<String>, Refusal>> {
+        let node = self.clone();
+        Box::pin(blocking(move || {
+            node.unless_filled((asked.topic_id, asked.partition), |uploads, topic, term| {
+                uploads.seal(topic, &asked.files, Offset(asked.start)..Offset(asked.end), term)
+            })
+        }))
+    }
+}

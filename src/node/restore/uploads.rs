@@ -1,0 +1,282 @@
+//! The files of partitions that are restored into the running cluster, until a replica starts on them.
+//!
+//! Each partition has a directory in `restoring/`. A file is `NAME.part` while it arrives, and `NAME.upload` once it is
+//! checked and synced. Sealing makes a replica's directory of them, with the vote last. The replica's id is not known
+//! before the catalogue has it, so adopting writes vote and mark again, and then moves the directory into place.
+
+use super::RestoreError;
+use super::replica::{NewReplica, write_vote};
+use super::target::at;
+use crate::cluster::Catalogue;
+use crate::log::cold::{ColdFile, ColdReader};
+use crate::log::disk::Disk;
+use crate::log::{LogError, stable};
+use crate::model::{GroupId, NodeId, Offset, ReplicaId, Term, TopicId, TopicName};
+use crate::node::partitions::files::{self, Mark};
+use crate::ops::data_dir::{ReplicaRecord, remove_empty};
+use crate::ops::settings::Settings;
+use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState};
+use parking_lot::{Mutex, MutexGuard};
+use std::collections::BTreeSet;
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+const DIRECTORY: &str = "restoring";
+const PART: &str = ".part";
+const UPLOAD: &str = ".upload";
+/// What an upload leaves free beyond the log's reserve, so that it stops before appends are rejected.
+const SPARE_BYTES: u64 = 48 << 20;
+
+/// The uploads of a node. Everything blocks, unless it says otherwise.
+#[derive(Debug)]
+pub(in crate::node) struct Uploads {
+    disk: Arc<dyn Disk>,
+    root: PathBuf,
+    free_bytes_min: u64,
+    /// Held while names in the directories change.
+    changing: Mutex<()>,
+    may_have_any: AtomicBool,
+}
+
+/// The directory of one partition, locked.
+pub(in crate::node) struct PartitionUploads<'u> {
+    uploads: &'u Uploads,
+    group: GroupId,
+    directory: PathBuf,
+    _changing: MutexGuard<'u, ()>,
+}
+
+/// Why an upload was not stored.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::node) enum UploadError {
+    #[error("{0}")]
+    Invalid(&'static str),
+    #[error("the file must be sent again from its start: {0}")]
+    Again(String),
+    #[error("the node's disk has {0} bytes free, and needs them for appends: make room on it")]
+    NoRoom(u64),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Replica(#[from] RestoreError),
+}
+
+fn is_file_name(name: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'.';
+    name.len() < 100 && ColdFile::is_name(name) && name.bytes().all(is_plain)
+}
+
+impl Uploads {
+    /// Does not block.
+    pub fn new(disk: Arc<dyn Disk>, settings: &Settings) -> Self {
+        let root = settings.data_dir.join(DIRECTORY);
+        let free_bytes_min = settings.log.reserve_free_bytes.bytes().saturating_add(SPARE_BYTES);
+        Self { disk, root, free_bytes_min, changing: Mutex::new(()), may_have_any: true.into() }
+    }
+
+    /// Locks a partition's directory. Read the catalogue afterwards, so that no file arrives after its sweep.
+    pub fn of(&self, group: GroupId) -> PartitionUploads<'_> {
+        let (topic, partition) = group.partition().unwrap_or((TopicId(0), 0));
+        let directory = self.root.join(format!("{}-{partition}", topic.0));
+        let _changing = self.changing.lock();
+        self.may_have_any.store(true, Relaxed);
+        PartitionUploads { uploads: self, group, directory, _changing }
+    }
+
+    /// Whether a sweep has anything to look at. Does not block.
+    pub fn may_have_any(&self) -> bool {
+        self.may_have_any.load(Relaxed)
+    }
+
+    /// Removes the directories of restores that have ended, and of partitions that another node has filled.
+    pub fn sweep(&self, catalogue: &Catalogue, me: NodeId) -> io::Result<()> {
+        let _changing = self.changing.lock();
+        let mut is_any_kept = false;
+        for name in files::names(&*self.disk, &self.root)? {
+            let numbers =
+                name.split_once('-').and_then(|(a, b)| a.parse().ok().zip(b.parse().ok()));
+            let Some((topic, partition)): Option<(u32, usize)> = numbers else { continue };
+            let hidden = catalogue.restoring().find(|(_, it, _)| it.id.0 == topic);
+            let placement = hidden.and_then(|(_, it, _)| it.partitions.get(partition));
+            let is_needed = placement.is_some_and(|it| {
+                !it.is_filled() || it.founders.iter().any(|founder| founder.node() == me)
+            });
+            if is_needed || topic > catalogue.last_topic {
+                is_any_kept = true;
+                continue;
+            }
+            files::wipe(&*self.disk, &self.root.join(&name))?;
+            remove_empty(&self.root.join(name));
+        }
+        self.may_have_any.store(is_any_kept, Relaxed);
+        Ok(())
+    }
+}
+
+impl PartitionUploads<'_> {
+    fn disk(&self) -> &dyn Disk {
+        &*self.uploads.disk
+    }
+
+    fn path(&self, name: &str, ending: &str) -> PathBuf {
+        self.directory.join(format!("{name}{ending}"))
+    }
+
+    fn is_sealed(&self) -> io::Result<bool> {
+        self.disk().exists(&self.directory.join(HARD_STATE_FILE))
+    }
+
+    /// Appends to a file, which begins anew at position 0.
+    pub fn write(&self, name: &str, position_bytes: u64, bytes: &[u8]) -> Result<(), UploadError> {
+        let (disk, path) = (self.disk(), self.path(name, PART));
+        if !is_file_name(name) {
+            return Err(UploadError::Invalid("that is not the name of a cold file"));
+        }
+        if self.is_sealed()? {
+            return Err(UploadError::Again("the partition has all its files".into()));
+        }
+        disk.create_dir_all(&self.directory)?;
+        let free_bytes = disk.free_bytes(&self.directory)?;
+        if free_bytes < self.uploads.free_bytes_min.saturating_add(bytes.len() as u64) {
+            return Err(UploadError::NoRoom(free_bytes));
+        }
+        let file = match disk.exists(&path)? {
+            true => disk.open(&path)?,
+            false => disk.create_new(&path)?,
+        };
+        if position_bytes == 0 {
+            file.set_len(0)?;
+        } else if file.len()? != position_bytes {
+            return Err(UploadError::Again("an earlier part is missing".into()));
+        }
+        Ok(file.write_at(&[bytes], position_bytes)?)
+    }
+
+    /// Checks a file that has all its parts, and keeps it.
+    pub fn complete(&self, name: &str) -> Result<(), UploadError> {
+        let (disk, path) = (self.disk(), self.path(name, PART));
+        let checked = ColdReader::open(disk, &path, None).and_then(|it| it.verify().map(|()| it));
+        let reader = checked.map_err(|error| UploadError::Again(error.to_string()))?;
+        if reader.file().name() != name {
+            return Err(UploadError::Invalid("the name is that of another file"));
+        }
+        if let Err(error) = disk.open(&path)?.sync_data() {
+            // A second sync would succeed without writing.
+            disk.remove(&path)?;
+            return Err(error.into());
+        }
+        Ok(disk.rename(&path, &self.path(name, UPLOAD))?)
+    }
+
+    /// Writes a replica with these files and offsets. If some files are missing, it only returns their names.
+    pub fn seal(
+        &self,
+        topic: &TopicName,
+        names: &[String],
+        offsets: Range<Offset>,
+        term: Term,
+    ) -> Result<Vec<String>, UploadError> {
+        if self.is_sealed()? {
+            // A kill may have come before that sync.
+            return Ok(self.disk().sync_dir(&self.directory).map(|()| Vec::new())?);
+        }
+        if !names.iter().all(|name| is_file_name(name)) {
+            return Err(UploadError::Invalid("that is not the name of a cold file"));
+        }
+        let present = self.only_uploads(&names.iter().map(String::as_str).collect())?;
+        let missing: Vec<_> = names.iter().filter(|it| !present.contains(*it)).cloned().collect();
+        if !missing.is_empty() {
+            return Ok(missing);
+        }
+        let described = |name: &String| {
+            let reader = ColdReader::open(self.disk(), &self.path(name, UPLOAD), None);
+            reader.map(|reader| *reader.file()).map_err(RestoreError::from)
+        };
+        let mut cold: Vec<ColdFile> = names.iter().map(described).collect::<Result<_, _>>()?;
+        cold.retain(|file| file.end > offsets.start);
+        let is_ordered = cold.is_sorted_by(|one, next| one.end <= next.base)
+            && cold.last().is_none_or(|last| last.end <= offsets.end)
+            && [offsets.start.0, offsets.end.0, i64::MAX as u64].is_sorted();
+        if !is_ordered {
+            return Err(UploadError::Invalid("the files do not fit the partition's offsets"));
+        }
+        self.write_replica(topic, &cold, offsets, term)?;
+        Ok(Vec::new())
+    }
+
+    /// Undoes a sealing that was interrupted, and removes what is not wanted. Returns the names that are there.
+    fn only_uploads(&self, wanted: &BTreeSet<&str>) -> io::Result<BTreeSet<String>> {
+        let (disk, mut present) = (self.disk(), BTreeSet::new());
+        for found in files::names(disk, &self.directory)? {
+            let (path, name) = (self.directory.join(&found), found.trim_end_matches(UPLOAD));
+            if !wanted.contains(name) {
+                disk.remove(&path)?;
+                continue;
+            }
+            if name == found {
+                disk.rename(&path, &self.path(name, UPLOAD))?;
+            }
+            present.insert(name.to_owned());
+        }
+        Ok(present)
+    }
+
+    fn write_replica(
+        &self,
+        topic: &TopicName,
+        cold: &[ColdFile],
+        offsets: Range<Offset>,
+        term: Term,
+    ) -> Result<(), RestoreError> {
+        let record = ReplicaRecord {
+            group: self.group,
+            topic: topic.clone(),
+            partition: self.group.partition().map_or(0, |(_, number)| number),
+            replica: ReplicaId::FIRST,
+            founders: Vec::new(),
+            settings: Default::default(),
+        };
+        let place = (Arc::clone(&self.uploads.disk), self.directory.clone());
+        let replica = NewReplica::create(place, record, offsets.start)?;
+        replica.cover(offsets);
+        for file in cold {
+            let (from, to) = (self.path(&file.name(), UPLOAD), replica.path_of(file));
+            self.disk().rename(&from, &to).map_err(at(&to))?;
+            replica.list(file);
+        }
+        replica.finish(term, &[])
+    }
+
+    /// Moves the sealed directory to `target`, as that of the replica `me`. May be repeated. If there is none,
+    /// `target` stays without a mark, like a replica whose files are gone.
+    pub fn adopt(&self, me: ReplicaId, target: &Path) -> io::Result<()> {
+        let (disk, mark) = (self.disk(), Mark::new(self.group, me));
+        let parent = target.parent().unwrap_or(target);
+        if Mark::read(disk, target)? != Some(mark) {
+            files::wipe(disk, target)?;
+            remove_empty(target);
+            let Some(vote) = self.vote()? else { return Ok(()) };
+            write_vote((disk, &self.directory), me, vote.term, vote.commit)
+                .map_err(io::Error::other)?;
+            mark.write(disk, &self.directory)?;
+            disk.create_dir_all(parent)?;
+            disk.rename(&self.directory, target)?;
+        }
+        disk.sync_dir(parent)?;
+        // Otherwise a power cut could bring back the old name, whose sweep would empty the replica.
+        if disk.exists(&self.uploads.root)? { disk.sync_dir(&self.uploads.root) } else { Ok(()) }
+    }
+
+    /// `None` if it is missing or damaged.
+    fn vote(&self) -> io::Result<Option<HardState>> {
+        let path = self.directory.join(HARD_STATE_FILE);
+        match stable::read(self.disk(), &path, HARD_STATE_MAGIC, HARD_STATE_VERSION) {
+            Ok((version, bytes)) => Ok(HardState::decode(version, ReplicaId::FIRST, &bytes).ok()),
+            Err(LogError::FileMissing { .. } | LogError::FileDamaged { .. }) => Ok(None),
+            Err(error) => Err(io::Error::other(error)),
+        }
+    }
+}
