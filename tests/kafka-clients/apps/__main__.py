@@ -7,7 +7,7 @@ import time
 import traceback
 from pathlib import Path
 
-from apps import connect, flink, migrate, spring, streams
+from apps import connect, flink, migrate, same_offsets, spring, streams
 from apps.java import Java
 from nodes import Cluster
 
@@ -18,6 +18,7 @@ TRIALS = {
     "connect": (connect.run, "kafka", 3),
     "spring": (spring.run, "spring", 1),
     "migrate": (migrate.run, "kafka", 1),
+    "same-offsets": (same_offsets.run, "kafka", 3),
 }
 
 

@@ -17,6 +17,7 @@ class Java:
 
     def __init__(self, folder: str, installed: Path, directory: Path) -> None:
         self.source, self.directory, self.started = HERE / folder, directory, list[Process]()
+        self.installed = installed
         jars, pom = installed / folder, self.source / "pom.xml"
         copied = jars / pom.name
         if not copied.exists() or copied.read_text() != pom.read_text():

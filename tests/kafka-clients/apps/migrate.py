@@ -1,4 +1,4 @@
-"""docs/migrate.md, with its own settings and commands: from Apache Kafka to duramen, and back."""
+"""MirrorMaker as in docs/migrate.md, with its settings and commands: from Apache Kafka to duramen, and back."""
 
 import os
 import re
@@ -15,6 +15,8 @@ from apps.steps import PATIENCE_S, Topics, until
 from nodes import Cluster
 
 PAGE = Path(__file__).parents[3] / "docs/migrate.md"
+# The heading with which this trial's part of the page begins.
+MIRROR_MAKER = "\n## With MirrorMaker\n"
 # The scripts of Kafka's distribution, which Maven does not have, and the classes that they start.
 SCRIPTS = {
     "connect-mirror-maker.sh": "connect.mirror.MirrorMaker",
@@ -30,7 +32,7 @@ class Page:
     """The page's blocks, with the addresses of two clusters."""
 
     def __init__(self, java: Java, old: Topics, new: Topics) -> None:
-        text = PAGE.read_text().replace("kafka.example.net:9092", old.brokers)
+        text = PAGE.read_text().partition(MIRROR_MAKER)[2].replace("kafka.example.net:9092", old.brokers)
         text = text.replace("duramen.example.net:9092", new.brokers)
         blocks = re.findall(r"(?ms)^```\w+\n(.*?)^```", text)
         properties, self.copy, self.old_lag, self.ends, self.new_lag, self.clean_up, self.make_room = blocks
