@@ -154,9 +154,11 @@ impl Connection {
         let answer = self.ask(&request, version, GREETING_BYTES_MAX).await?;
         if answer.error_code != 0 {
             let offered: Vec<&str> = answer.mechanisms.iter().map(|it| &**it).collect();
-            let offered = if offered.is_empty() { "no SASL".into() } else { offered.join(", ") };
-            let reason =
-                format!("the broker at {} does not offer {mechanism}, but {offered}", self.address);
+            let why = match offered.is_empty() {
+                true => "has no SASL on this listener".into(),
+                false => format!("offers {}, and not {mechanism}", offered.join(", ")),
+            };
+            let reason = format!("the broker at {} {why}", self.address);
             return Err(KafkaFault::Misconfigured.because(reason));
         }
         let Some(scram) = scram else {

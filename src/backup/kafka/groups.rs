@@ -9,6 +9,9 @@ use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::{ListGroupsRequest, OffsetFetchRequest};
 use std::collections::{BTreeMap, BTreeSet};
 
+const NO_POSITIONS: &str =
+    "positions of groups: there are none in these topics, or the user may not describe the groups";
+
 #[derive(Default)]
 pub(super) struct Groups {
     pub positions: BTreeMap<(String, TopicPartition), Position>,
@@ -32,6 +35,10 @@ impl Groups {
         // The first use of a group creates their topic.
         if after.coordinators != listing.coordinators || after.brokers != listing.brokers {
             return Err(KafkaFault::Unavailable.because("the coordinators of groups are moving"));
+        }
+        // Kafka hides a group from a client that may not describe it, without an error.
+        if groups.positions.is_empty() {
+            groups.not_copied.insert(NO_POSITIONS.into());
         }
         Ok(groups)
     }
