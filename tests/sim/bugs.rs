@@ -28,4 +28,5 @@ pub const FOUND_WITH: &[(InjectedBug, &str)] = &[
     (AckBeforeCommit, "shares"),
     (IgnoreProposalsInFlight, "keys"),
     (LeaderNotConfirmed, "keys"),
+    (ShowRestoringTopics, "restores"),
 ];

@@ -280,6 +280,22 @@ impl Cluster {
         story::say(format!("topic {name} exists"));
     }
 
+    /// Returns whether the first request has done it, so that no other can come late.
+    pub async fn delete_topic(&self, name: &str) -> bool {
+        let attempts = Cell::new(0);
+        let delete = async |mut admin: Admin| {
+            attempts.set(attempts.get() + 1);
+            match admin.delete_topic(pb::DeleteTopicRequest { name: name.into() }).await {
+                Err(error) if !is_not_found(&error) => Err(error),
+                _ => Ok(()),
+            }
+        };
+        self.beginnings.send_replace(self.any_node());
+        self.administer("a topic is deleted", delete).await;
+        story::say(format!("topic {name} is deleted"));
+        attempts.get() == 1
+    }
+
     /// Waits until every node reports a healthy cluster of just these nodes, in which no replica is missing or moving.
     pub async fn until_whole(&self) -> pb::ClusterStatus {
         let attempt = async || {
@@ -300,6 +316,10 @@ pub fn unless_it_exists<T>(created: Result<T, ClientError>) -> Result<(), Client
         Err(ClientError::Refused(refusal)) if refusal.code == tonic::Code::AlreadyExists => Ok(()),
         created => created.map(drop),
     }
+}
+
+pub fn is_not_found(error: &ClientError) -> bool {
+    matches!(error, ClientError::Refused(refusal) if refusal.code == tonic::Code::NotFound)
 }
 
 pub fn rpc_address(node: usize) -> String {

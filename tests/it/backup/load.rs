@@ -18,20 +18,20 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
 const BACKUPS: usize = 4;
 /// Transfers set the position of the group `billing` in `log`, which has so many records.
-const TRANSFERS_MAX: usize = 5_000;
+pub const TRANSFERS_MAX: usize = 5_000;
 const KEYS: usize = 20;
 
 /// What the clients have had acknowledged.
 #[derive(Default)]
-struct Load {
+pub struct Load {
     is_over: AtomicBool,
-    transfers: AtomicU64,
+    pub transfers: AtomicU64,
     positions: AtomicU64,
     jobs: AtomicU64,
 }
 
 /// Ends the load also if an assertion fails.
-struct Ending<'l>(&'l Load);
+pub struct Ending<'l>(pub &'l Load);
 
 impl Drop for Ending<'_> {
     fn drop(&mut self) {
@@ -39,7 +39,7 @@ impl Drop for Ending<'_> {
     }
 }
 
-fn connect(addresses: &[String]) -> ClusterClient {
+pub fn connect(addresses: &[String]) -> ClusterClient {
     block_on(ClusterClient::connect(addresses, ClusterOptions::default(), None)).unwrap()
 }
 
@@ -57,7 +57,7 @@ impl Load {
     }
 
     /// Each transaction writes its number to two topics and to a position. One in five is aborted.
-    fn transfer(&self, kafka: &[SocketAddr]) {
+    pub fn transfer(&self, kafka: &[SocketAddr]) {
         let mut nodes: Vec<_> = kafka.iter().map(|at| block_on(Kafka::connect(*at))).collect();
         let mut producer = Producer::start(kafka[0], "transfers", 600_000);
         for number in self.numbers() {
@@ -156,7 +156,7 @@ fn assert_consistent(store: &Store, manifest: &Manifest, acknowledged: u64) {
     assert_eq!(keys.collect::<BTreeSet<_>>().len(), KEYS, "each key has a value");
 }
 
-fn consumed(node: &Binary, topic: &str) -> Vec<String> {
+pub fn consumed(node: &Binary, topic: &str) -> Vec<String> {
     let output = run(&["consume", topic, "--addr", &node.rpc], b"");
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).unwrap().lines().map(str::to_owned).collect()

@@ -9,6 +9,7 @@ mod load;
 mod protected;
 mod resumed;
 mod seeded;
+mod standby;
 mod store;
 
 use crate::harness::PATIENCE;

@@ -1,8 +1,10 @@
-//! A new cluster from a backup or from a survivor has the old records at their offsets, and grows again.
+//! What is restored from a backup or a survivor has the old records at their offsets, and grows again.
 
 mod access;
 mod from_backup;
+mod from_kafka;
 mod from_survivor;
+mod into_cluster;
 
 use crate::harness::binary::run;
 use crate::partition_transactions::transactional;

@@ -9,6 +9,7 @@ mod kafka;
 mod keys;
 mod members;
 mod records;
+mod restores;
 mod schemas;
 mod shares;
 mod topics;
@@ -38,6 +39,7 @@ pub static ALL: &[Kind] = &[
     schemas::KIND,
     shares::KIND,
     keys::KIND,
+    restores::KIND,
 ];
 
 /// Shows on small histories that the larger checks can fail.

@@ -2,14 +2,14 @@
 //! with its topic.
 
 use super::{Kind, Step, Workload};
-use crate::cluster::{Cluster, connect, unless_it_exists};
+use crate::cluster::{Cluster, connect, is_not_found, unless_it_exists};
 use crate::kafka::{Answered, Client};
 use crate::rights::client_options;
 use crate::{read, story};
 use duramen::log::batch::BatchBuilder;
 use duramen::model::{Record, Timestamp};
 use duramen::testing::Chance;
-use duramen::wire::client::{Admin, ClientError, Target};
+use duramen::wire::client::{Admin, Target};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen_sim::elapsed;
 use std::cell::Cell;
@@ -80,7 +80,7 @@ impl Topics {
         client.commit(GROUP, NO_MEMBER, partition, 1).await?;
         let describe = async |mut admin: Admin| admin.describe_topic(describing(name)).await;
         let old = self.cluster.administer("a topic is described", describe).await.id;
-        let is_deleted_once = self.delete(name).await;
+        let is_deleted_once = self.cluster.delete_topic(name).await;
         if chance.coin() {
             self.cluster.pause(chance).await;
         }
@@ -98,7 +98,7 @@ impl Topics {
         if found != 2 && is_sure && is_deleted_once {
             story::broken("a confirmed position stays", format!("{name} is at {found}"));
         }
-        self.delete(name).await;
+        self.cluster.delete_topic(name).await;
         Ok(())
     }
 
@@ -127,22 +127,6 @@ impl Topics {
         self.cluster.administer("a topic is created", create).await;
         story::say(format!("topic {name} exists"));
         self.served_at.set(began);
-    }
-
-    /// Returns whether the first request has done it, so that no other can come late.
-    async fn delete(&self, name: &str) -> bool {
-        let attempts = Cell::new(0);
-        let delete = async |mut admin: Admin| {
-            attempts.set(attempts.get() + 1);
-            match admin.delete_topic(pb::DeleteTopicRequest { name: name.into() }).await {
-                Err(error) if !is_not_found(&error) => Err(error),
-                _ => Ok(()),
-            }
-        };
-        self.cluster.beginnings.send_replace(self.cluster.any_node());
-        self.cluster.administer("a topic is deleted", delete).await;
-        story::say(format!("topic {name} is deleted"));
-        attempts.get() == 1
     }
 
     /// Asks any node for a topic that has never been deleted.
@@ -174,8 +158,4 @@ fn group() -> crate::kafka::Target {
 
 fn describing(name: &str) -> pb::DescribeTopicRequest {
     pb::DescribeTopicRequest { name: name.into() }
-}
-
-fn is_not_found(error: &ClientError) -> bool {
-    matches!(error, ClientError::Refused(refusal) if refusal.code == tonic::Code::NotFound)
 }

@@ -12,6 +12,7 @@ use super::catalogue::{
 use super::command::{Outcome, Rejection, RejectionKind};
 use super::hidden_settings::STORE_MARKER;
 use super::tables::TABLE_PARTITIONS;
+use crate::injected::{InjectedBug, is_injected};
 use duramen_model::{NodeId, Offset, ReplicaId, TERM_STEP, Term, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 
@@ -81,7 +82,7 @@ impl Catalogue {
 
     /// The catalogue as clients and backups see it; `None` if that is this one.
     pub fn without_restoring(&self) -> Option<Self> {
-        self.restoring().next()?;
+        self.restoring().next().filter(|_| !is_injected(InjectedBug::ShowRestoringTopics))?;
         let mut visible = self.clone();
         visible.topics.retain(|_, topic| topic.settings.restoring().is_none());
         Some(visible)

@@ -1,5 +1,5 @@
 //! A table, with reads and conditional writes beside transactions and compaction. Some clients stay with one node,
-//! whatever becomes of it; one follows leaders and repeats its writes.
+//! whatever becomes of it; one follows leaders and repeats its writes; others read each new write at every node.
 
 mod history;
 mod transactions;
@@ -18,12 +18,15 @@ use duramen::wire::client::{
 };
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen_sim::elapsed;
-use futures_util::future::{join, join_all, join3};
+use futures_util::StreamExt;
+use futures_util::future::{join, join_all, join4};
+use futures_util::stream::FuturesUnordered;
 use history::{Fate, History, Read, Write};
 use pb::put_key_request::Condition::{IfAbsent, IfVersion};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 pub const KIND: Kind = Kind {
@@ -32,8 +35,8 @@ pub const KIND: Kind = Kind {
     needs_fixed_members: false,
     counters: &[STORED, CONFLICTS, READ, COMMITTED, ABORTED],
     create: |cluster, mut chance| {
-        let (history, served_at) = Default::default();
-        Box::new(Table { cluster, seed: chance.next_u64(), history, served_at })
+        let (history, served_at, written) = Default::default();
+        Box::new(Table { cluster, seed: chance.next_u64(), history, served_at, written })
     },
 };
 
@@ -48,6 +51,7 @@ const CLIENTS: u64 = 3;
 /// Two keys are in use at a time. They move on, so that a key that was deleted stays so.
 const WRITES_PER_KEY: u64 = 25;
 const PASS_ONE_IN: u64 = 15;
+const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
 struct Table {
     cluster: Rc<Cluster>,
@@ -55,6 +59,8 @@ struct Table {
     history: RefCell<History>,
     /// When the last conditional write began that is stored.
     served_at: Cell<Duration>,
+    /// The key of the last acknowledged write.
+    written: watch::Sender<u64>,
 }
 
 fn key_bytes(key: u64) -> Bytes {
@@ -83,8 +89,14 @@ impl Workload for Table {
             let staying =
                 join_all((0..CLIENTS).map(|client| self.stay(client as usize, chance(client))));
             let (mut producer, mut follower) = (chance(CLIENTS), chance(CLIENTS + 1));
-            join3(staying, transactions::produce(self, &mut producer), self.follow(&mut follower))
-                .await;
+            let probing = join_all((0..self.cluster.shape.nodes).map(|place| self.probe(place)));
+            join4(
+                staying,
+                probing,
+                transactions::produce(self, &mut producer),
+                self.follow(&mut follower),
+            )
+            .await;
         })
     }
 
@@ -161,6 +173,7 @@ impl Table {
         match outcome {
             Ok(Written::Stored { offset, .. }) => {
                 (write.fate, write.offset, write.ended) = (Fate::Stored, Some(offset.0), elapsed());
+                self.written.send_replace(write.key);
                 if write.expected.is_some() {
                     story::count(STORED, 1);
                     self.served_at.set(write.began);
@@ -201,6 +214,36 @@ impl Table {
                 }
             }
             self.cluster.pause(&mut chance).await;
+        }
+    }
+
+    /// Reads the key of each new write at one node, also while earlier reads wait: the node may be a leader that is
+    /// paused, and finds these requests before it learns that it is deposed.
+    async fn probe(&self, place: usize) {
+        let mut written = self.written.subscribe();
+        loop {
+            let nodes = self.cluster.nodes();
+            sleep(PROBE_INTERVAL).await;
+            let Ok(client) = connect(nodes[place % nodes.len()], client_options()).await else {
+                continue;
+            };
+            let mut reads = FuturesUnordered::new();
+            loop {
+                let next = async {
+                    sleep(PROBE_INTERVAL).await;
+                    written.changed().await.unwrap();
+                    *written.borrow_and_update()
+                };
+                tokio::select! {
+                    biased;
+                    Some(found) = reads.next() => match found {
+                        Ok(Ok::<Vec<(Read, String)>, _>(mut found)) => self.history.borrow_mut().reads.push(found.remove(0).0),
+                        _ if reads.is_empty() => break,
+                        _ => {}
+                    },
+                    key = next => reads.push(timeout(3 * ANSWER_MAX, read(&client, key..key + 1))),
+                }
+            }
         }
     }
 

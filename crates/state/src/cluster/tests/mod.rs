@@ -7,6 +7,7 @@ mod hidden_settings;
 mod judged;
 mod named;
 mod placement;
+mod restoring;
 
 use super::*;
 use duramen_model::{GroupId, NodeId, ReplicaId, Term, TopicName};

@@ -1,0 +1,55 @@
+use super::*;
+use duramen_model::Offset;
+
+fn begin(origin: &str) -> Command {
+    Command::Restore(RestoreStep::Begin {
+        name: topic("orders"),
+        origin: origin.into(),
+        partitions: 1,
+        replication_factor: 3,
+        settings: TopicSettings::default(),
+        term: Term(1),
+    })
+}
+
+fn kind(catalogue: &mut Catalogue, command: &Command) -> Option<RejectionKind> {
+    catalogue.apply(command).err().map(|rejection| rejection.kind)
+}
+
+#[test]
+fn a_topic_is_hidden_and_holds_its_name_until_a_majority_has_it() {
+    let mut world = World::of(3);
+    world.converge();
+    let catalogue = &mut world.catalogue;
+    assert_eq!([begin("one"), begin("one")].map(|it| kind(catalogue, &it)), [None; 2]);
+    for other in [begin("another"), create("orders", 1, 1)] {
+        assert_eq!(kind(catalogue, &other), Some(RejectionKind::Exists));
+    }
+    assert!(!catalogue.without_restoring().unwrap().topics.contains_key(&topic("orders")));
+    assert_eq!(next_step(catalogue, &world.liveness), None, "an empty replica would elect itself");
+
+    let id = catalogue.topics[&topic("orders")].id;
+    let fill = |node| {
+        Command::Restore(RestoreStep::Fill {
+            topic: id,
+            partition: 0,
+            node: NodeId(node),
+            start: Offset(0),
+        })
+    };
+    let finish = Command::Restore(RestoreStep::Finish { topics: vec![id] });
+    assert_eq!([fill(2), fill(3)].map(|it| kind(catalogue, &it)), [None; 2]);
+    let first = catalogue.topics[&topic("orders")].partitions[0].founders.clone();
+    assert_eq!(first.iter().map(|it| it.node()).collect::<Vec<_>>(), [NodeId(2)]);
+    assert_eq!(kind(catalogue, &finish), Some(RejectionKind::NotNow));
+
+    let (group, ..) =
+        catalogue.partitions().find(|(_, name, ..)| name.as_str() == "orders").unwrap();
+    world.voters.insert(group, first);
+    world.converge();
+    let catalogue = &mut world.catalogue;
+    assert_eq!([&finish, &finish].map(|it| kind(catalogue, it)), [None; 2]);
+    assert_eq!(catalogue.without_restoring(), None);
+    assert_eq!(catalogue.topics[&topic("orders")].partitions[0].replicas.len(), 3);
+    assert_eq!(kind(catalogue, &begin("one")), Some(RejectionKind::Exists));
+}

@@ -1,0 +1,262 @@
+//! A topic that is deleted and restored into the cluster, again and again. To every client it is absent or whole.
+
+use super::{Kind, Step, Workload};
+use crate::cluster::{ANSWER_MAX, Cluster, connect, rpc_address};
+use crate::plan::up_to;
+use crate::rights::client_options;
+use crate::{kafka, read, story};
+use bytes::Bytes;
+use duramen::backup::{self, BackupError, ClusterTarget, Manifest, Meter, Source};
+use duramen::log::batch::{self, BatchBuilder, BatchLimits};
+use duramen::model::{Clock, Record, SystemClock, TopicName};
+use duramen::testing::Chance;
+use duramen::wire::client::{Admin, ClientError, Consistency, FetchOptions, Target};
+use duramen::wire::pb::duramen::v1 as pb;
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+pub const KIND: Kind = Kind {
+    name: "restores",
+    fits: |_| true,
+    needs_fixed_members: false,
+    counters: &[RESTORED, CONTINUED, ABSENT],
+    create: |cluster, mut chance| {
+        let (backup, stored, name, is_last, has_ended) = Default::default();
+        Box::new(Restores {
+            cluster,
+            seed: chance.next_u64(),
+            backup,
+            stored,
+            name,
+            is_last,
+            has_ended,
+        })
+    },
+};
+
+const RESTORED: &str = "topics restored into the cluster";
+const CONTINUED: &str = "restores into the cluster interrupted";
+const ABSENT: &str = "looks at a topic that is being restored";
+const WHOLE: &str = "a restored topic is absent or whole";
+const TOPIC: &str = "comes-back";
+const GROUP: &str = "of-restored-topics";
+const PARTITIONS: u32 = 2;
+const RECORDS: u32 = 12;
+const POSITION: i64 = 3;
+const ABANDON_AFTER_MAX: Duration = Duration::from_millis(1500);
+const LOOK_INTERVAL: Duration = Duration::from_millis(150);
+
+struct Restores {
+    cluster: Rc<Cluster>,
+    seed: u64,
+    backup: OnceCell<Manifest>,
+    /// The acknowledged values, by partition and offset.
+    stored: RefCell<BTreeMap<(u32, u64), Bytes>>,
+    /// The topic's present name.
+    name: RefCell<String>,
+    is_last: Cell<bool>,
+    has_ended: Cell<bool>,
+}
+
+impl Workload for Restores {
+    fn prepare(&self) -> Step<'_> {
+        Box::pin(async {
+            let cluster = &self.cluster;
+            cluster.admit_application().await;
+            cluster.create_topic(TOPIC, PARTITIONS, &[]).await;
+            self.name.replace(TOPIC.into());
+            for number in 0..RECORDS {
+                self.append(TOPIC, number % PARTITIONS, number.to_string().into()).await;
+            }
+            let mut client = kafka::Client::new(cluster);
+            client.commit(GROUP, (-1, ""), (TOPIC, 1), POSITION).await.unwrap();
+            while self.backup.get().is_none() {
+                let source = Source {
+                    addresses: self.addresses(),
+                    options: client_options(),
+                    is_full: false,
+                };
+                match Box::pin(backup::create(&cluster.backups.0, &source, &Meter::default())).await
+                {
+                    Ok(manifest) => drop(self.backup.set(manifest)),
+                    Err(_) => sleep(Duration::from_secs(1)).await,
+                }
+            }
+        })
+    }
+
+    fn load(&self) -> Step<'_> {
+        Box::pin(async {
+            let chance = &mut Chance::new(self.seed);
+            for round in 0.. {
+                let old = self.name.borrow().clone();
+                let old_id = self.id_of(&old).await;
+                // A deletion without an answer may arrive after the restore.
+                if !self.cluster.delete_topic(&old).await || chance.below(4) == 0 {
+                    self.name.replace(format!("{TOPIC}-{round}"));
+                }
+                let name = self.name.borrow().clone();
+                tokio::join!(self.restore(&name, chance), self.until_visible(&name, old_id));
+                story::count(RESTORED, 1);
+                if self.is_last.get() {
+                    break;
+                }
+                self.cluster.pause(chance).await;
+            }
+            self.has_ended.set(true);
+        })
+    }
+
+    /// A restore waits for a node that has the only replica of a partition, so a majority is not enough.
+    fn progress(&self) -> Step<'_> {
+        Box::pin(async {})
+    }
+
+    fn finish(&self) -> Step<'_> {
+        self.is_last.set(true);
+        let attempt = async || self.has_ended.get().then_some(()).ok_or("not yet".into());
+        Box::pin(self.cluster.retry("the last restore ends", attempt))
+    }
+
+    fn check(&self) -> Step<'_> {
+        Box::pin(async {
+            let status = self.cluster.until_whole().await;
+            let name = self.name.borrow().clone();
+            let topic = status.topics.iter().find(|topic| topic.name == name).unwrap();
+            for placement in &topic.partitions {
+                // It must come after the restored records.
+                self.append(&name, placement.partition, "new".into()).await;
+                for replica in &placement.replicas {
+                    let holder = status.nodes.iter().find(|node| node.id == replica.node).unwrap();
+                    let node = holder.name.trim_start_matches('n').parse().unwrap();
+                    let attempt = async || self.judge(node, &name, placement.partition).await;
+                    self.cluster.retry("the restored topic is read", attempt).await;
+                }
+            }
+            self.judge_position(&name).await;
+        })
+    }
+}
+
+impl Restores {
+    fn addresses(&self) -> Vec<String> {
+        self.cluster.nodes().into_iter().map(rpc_address).collect()
+    }
+
+    async fn id_of(&self, name: &str) -> u32 {
+        let describe = async |admin: Admin| describe(admin, name).await;
+        self.cluster.administer("the topic is described", describe).await
+    }
+
+    async fn append(&self, topic: &str, partition: u32, value: Bytes) {
+        let (target, mut builder) =
+            (Target { topic: topic.into(), partition }, BatchBuilder::new());
+        builder.push(&Record::of_value(value.clone(), SystemClock::new().wall())).unwrap();
+        let batch = builder.finish().unwrap().into_bytes();
+        let attempt = async || {
+            let mut client = connect(self.cluster.next_node(), client_options()).await?;
+            client.produce_once(&target, batch.clone()).await.map_err(|error| error.to_string())
+        };
+        let offset = self.cluster.retry("a record is stored", attempt).await.base_offset.0;
+        if self.stored.borrow_mut().insert((partition, offset), value).is_some() {
+            story::broken(WHOLE, format!("{topic}/{partition} has given out {offset} again"));
+        }
+    }
+
+    /// Runs the command until it succeeds, and kills some runs.
+    async fn restore(&self, name: &str, chance: &mut Chance) {
+        let (store, manifest) = (&self.cluster.backups.0, self.backup.get().unwrap());
+        let (waiting, mut has_run) = (story::Waiting::new(format!("the restore of {name}")), false);
+        loop {
+            let target = ClusterTarget {
+                addresses: self.addresses(),
+                options: client_options(),
+                topics: vec![(TopicName::new(TOPIC).unwrap(), TopicName::new(name).unwrap())],
+                ends_retention: false,
+                patience: Duration::from_secs(10),
+            };
+            let is_abandoned = chance.below(3) == 0;
+            let time = if is_abandoned { up_to(chance, ABANDON_AFTER_MAX) } else { Duration::MAX };
+            story::say(format!("a restore of {name} begins"));
+            self.cluster.beginnings.send_replace(self.cluster.any_node());
+            let meter = Meter::default();
+            let restoring =
+                Box::pin(backup::restore_into_cluster(store, manifest, &target, &meter));
+            let error = match timeout(time, restoring).await {
+                Ok(Ok(_)) => return story::say(format!("{name} is restored")),
+                Ok(Err(BackupError::TopicExists { .. })) if has_run => return,
+                Ok(Err(error @ BackupError::TopicExists { .. })) => {
+                    return story::broken("a deleted topic can be restored", error);
+                }
+                Ok(Err(error)) => error.to_string(),
+                Err(_) => "it is killed".into(),
+            };
+            story::say(format!("the restore ends: {error}"));
+            story::count(CONTINUED, 1);
+            waiting.note(error);
+            has_run = true;
+            sleep(Duration::from_millis(300)).await;
+        }
+    }
+
+    /// Asks one node after the other. Once one shows a newer topic than `old_id`, all of it must be there.
+    async fn until_visible(&self, name: &str, old_id: u32) {
+        loop {
+            let node = self.cluster.next_node();
+            let look = async {
+                describe(connect(node, client_options()).await.ok()?.admin(), name).await.ok()
+            };
+            if timeout(ANSWER_MAX, look).await.ok().flatten().is_some_and(|id| id > old_id) {
+                story::say(format!("n{node} shows {name}"));
+                break;
+            }
+            story::count(ABSENT, 1);
+            sleep(LOOK_INTERVAL).await;
+        }
+        self.judge_position(name).await;
+        for partition in 0..PARTITIONS {
+            let attempt = async || self.judge(self.cluster.next_node(), name, partition).await;
+            self.cluster.retry("the restored topic is read", attempt).await;
+        }
+    }
+
+    async fn judge_position(&self, name: &str) {
+        let found = kafka::Client::new(&self.cluster).position(GROUP, (name, 1), false).await;
+        if !matches!(found, Ok((POSITION, _))) {
+            story::broken(WHOLE, format!("the position in {name} is {found:?}"));
+        }
+    }
+
+    /// A linearizable read must have each acknowledged record at its offset.
+    async fn judge(&self, node: usize, name: &str, partition: u32) -> Result<(), String> {
+        let mut client = connect(node, client_options()).await?;
+        let target = Target { topic: name.into(), partition };
+        let options = FetchOptions { consistency: Consistency::Linearizable, ..read::from_start() };
+        let failed = |error: ClientError| format!("n{node}: {error}");
+        let (mut chunks, mut found) =
+            (client.fetch(&target, options).await.map_err(failed)?, BTreeMap::new());
+        while let Some(chunk) = chunks.next().await.map_err(failed)? {
+            let records = batch::records(chunk.batches, BatchLimits::default()).map(Result::unwrap);
+            found.extend(records.map(|(offset, record)| (offset.0, record.value.unwrap().0)));
+        }
+        let stored = self.stored.borrow();
+        let mut own = stored.range((partition, 0)..(partition + 1, 0));
+        if let Some(((_, offset), value)) =
+            own.find(|((_, at), value)| found.get(at) != Some(value))
+        {
+            story::broken(
+                WHOLE,
+                format!("n{node} lacks {value:?} at {offset} of {name}/{partition}"),
+            );
+        }
+        Ok(())
+    }
+}
+
+/// The number of a topic.
+async fn describe(mut admin: Admin, name: &str) -> Result<u32, ClientError> {
+    Ok(admin.describe_topic(pb::DescribeTopicRequest { name: name.into() }).await?.id)
+}
