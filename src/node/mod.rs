@@ -12,7 +12,7 @@
 //! | `ports/` | the front ends |
 //! | `metrics/` | metrics, alerts and explanations |
 //! | `mirror/` | the mirror role |
-//! | `restore/` | offline: builds a data directory from a backup or a survivor |
+//! | `restore/` | builds a data directory from a backup or a survivor, and replicas from uploads |
 //!
 //! ```text
 //! node                         one-for-one, then quarantine; a vital part ends the process
