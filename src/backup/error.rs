@@ -21,9 +21,9 @@ pub enum BackupError {
     /// A backup lacks a topic that is to be restored, or has it only as part of a service.
     #[error("the topic {topic} cannot be restored into a cluster: {why}")]
     NotRestorable { topic: TopicName, why: &'static str },
-    /// The cluster has a topic of the name that a restored one is to get.
-    #[error("the topic {topic} exists already, and a restore never touches one")]
-    TopicExists { topic: TopicName },
+    /// The cluster has topics of the names that restored ones are to get.
+    #[error("a restore never touches an existing topic, and the cluster has {}", .topics.join(", "))]
+    TopicExists { topics: Vec<String> },
     /// A standby's disk cannot take the next backup beside the one that it has.
     #[error("the next backup needs {needed_bytes} more bytes, and the disk has {free_bytes} free")]
     NoRoom { needed_bytes: u64, free_bytes: u64 },

@@ -21,6 +21,8 @@ pub struct Follower {
     /// Backups that are of other clusters, or cannot be read.
     passed: BTreeSet<String>,
     other_clusters: BTreeSet<String>,
+    /// How many files were verified.
+    verified: usize,
 }
 
 impl Follower {
@@ -35,7 +37,7 @@ impl Follower {
         };
         let cluster_id = held.as_ref().map(|held| held.cluster_id.clone());
         let (passed, other_clusters) = Default::default();
-        Ok(Self { local, held, cluster_id, passed, other_clusters })
+        Ok(Self { local, held, cluster_id, passed, other_clusters, verified: 0 })
     }
 
     /// The whole backup that the copy is.
@@ -95,6 +97,25 @@ impl Follower {
             meter.note(format!("files of the earlier backup stay for now: {error}"));
         }
         Ok(true)
+    }
+
+    /// Reads the next file of the copy, and fetches it again if it is bad. Returns what was wrong with it.
+    ///
+    /// # Errors
+    /// It is bad, and the store does not give it. The next call tries the same file.
+    pub async fn verify_next(
+        &mut self,
+        remote: &Store,
+    ) -> Result<Option<BackupError>, BackupError> {
+        let Some(held) = &self.held else { return Ok(None) };
+        let place = self.verified % held.files().count().max(1);
+        let Some((of, file)) = held.files().nth(place) else { return Ok(None) };
+        let fault = load(&self.local, of, file).await.err();
+        if fault.is_some() {
+            self.local.put(&of.key(file), load(remote, of, file).await?).await?;
+        }
+        self.verified = place + 1;
+        Ok(fault)
     }
 
     /// The newest backup of the cluster, if it is newer than the copy.

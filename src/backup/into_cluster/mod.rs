@@ -40,6 +40,8 @@ pub struct ClusterTarget {
     pub topics: Vec<(TopicName, TopicName)>,
     /// Whether `delete` is taken out of their setting `cleanup`.
     pub ends_retention: bool,
+    /// Whether groups get their positions in them.
+    pub has_positions: bool,
     /// For how long failures are repeated while nothing is achieved.
     pub patience: Duration,
 }
@@ -84,7 +86,8 @@ struct Run<'r> {
     backup: &'r str,
     wanted: Vec<Wanted<'r>>,
     nodes: Nodes<'r>,
-    /// The new numbers of the topics, once all have begun.
+    has_begun: bool,
+    /// The new numbers of the topics, once they are known.
     ids: Vec<u32>,
     positions: Positions,
     /// When a file, a partition or a group was last done.
@@ -111,10 +114,13 @@ pub async fn restore_into_cluster(
     if let Some(fault) = check(store, &needed, Depth::Sizes, &mut |_| {}).await?.pop() {
         return Err(fault);
     }
-    let positions = Positions::read(store, manifest, &catalogue, &wanted).await?;
+    let positions = match target.has_positions {
+        true => Positions::read(store, manifest, &catalogue, &wanted).await?,
+        false => Positions::of(std::iter::empty(), &wanted),
+    };
     let (nodes, backup, advanced_at) =
         (Nodes::new(target), &*manifest.name, Cell::new(Instant::now()));
-    let (ids, failed_rounds) = (Vec::new(), 0);
+    let (ids, failed_rounds, has_begun) = (Vec::new(), 0, false);
     let mut run = Run {
         store,
         meter,
@@ -122,6 +128,7 @@ pub async fn restore_into_cluster(
         backup,
         wanted,
         nodes,
+        has_begun,
         ids,
         positions,
         advanced_at,
@@ -220,16 +227,21 @@ impl Run<'_> {
         let find =
             |it: &Wanted<'_>| state.topics.iter().find(|topic| topic.name == it.name.as_str());
         let found: Vec<_> = self.wanted.iter().map(find).collect();
-        if self.ids.is_empty() && !self.have_begun(&found).await? {
+        if !self.has_begun {
+            self.begin(&found).await?;
+            self.has_begun = true;
             return Ok(Some("the topics are created".into()));
         }
+        let ids = |at| self.ids.get(at).copied();
+        let is_same = |at: usize| found[at].is_some_and(|it| ids(at).is_none_or(|id| id == it.id));
+        if let Some(at) = (0..found.len()).find(|at| !is_same(*at)) {
+            let name = self.wanted[at].name;
+            return Err(failed(format!(
+                "{name} was deleted while it was being restored; the same command begins anew"
+            )));
+        }
         let topics: Vec<_> = found.into_iter().flatten().collect();
-        if self.ids.is_empty() {
-            self.ids = topics.iter().map(|topic| topic.id).collect();
-        }
-        if !topics.iter().map(|topic| &topic.id).eq(&self.ids) {
-            return Err(failed("a topic was deleted while it was being restored"));
-        }
+        self.ids = topics.iter().map(|topic| topic.id).collect();
         if topics.iter().all(|topic| topic.origin.is_empty()) {
             return Ok(None);
         }
@@ -240,7 +252,7 @@ impl Run<'_> {
         let lacking = topics.iter().find_map(|it| Some((&it.name, it.unreplicated.first()?)));
         if let Some((name, partition)) = lacking {
             return Ok(Some(format!(
-                "{name}/{partition} is not on a majority of its nodes yet; `duramen cluster health` shows whether all run"
+                "{name}/{partition} is not on a majority of its nodes yet; if `duramen cluster health` names a node that is down, start it, or remove it with `duramen node remove`"
             )));
         }
         let nodes = self.nodes.reachable(&state).await;
@@ -251,27 +263,27 @@ impl Run<'_> {
         Ok(None)
     }
 
-    /// Begins the topics that have not begun, unless a name is taken. Returns whether there was none.
-    async fn have_begun(&self, found: &[Option<&pb::RestoringTopic>]) -> Result<bool, BackupError> {
-        let mut beginnings = Vec::new();
+    /// Begins the topics that have not begun, unless a name is taken.
+    async fn begin(&self, found: &[Option<&pb::RestoringTopic>]) -> Result<(), BackupError> {
+        let (mut beginnings, mut taken) = (Vec::new(), Vec::new());
         for (wanted, found) in self.wanted.iter().zip(found) {
             let beginning = wanted.beginning(self.backup, self.target.ends_retention);
             match found {
                 None => beginnings.push(beginning),
                 Some(topic) if topic.origin == beginning.origin => {}
-                Some(topic) if topic.origin.is_empty() => {
-                    return Err(BackupError::TopicExists { topic: wanted.name.clone() });
-                }
+                Some(topic) if topic.origin.is_empty() => taken.push(topic.name.clone()),
                 Some(topic) => {
                     return Err(failed(crate::cluster::being_restored(wanted.name, &topic.origin)));
                 }
             }
         }
-        let is_none = beginnings.is_empty();
+        if !taken.is_empty() {
+            return Err(BackupError::TopicExists { topics: taken });
+        }
         for beginning in beginnings {
             self.nodes.asked()?.call(async |mut it| it.begin_restore(beginning).await).await?;
         }
-        Ok(is_none)
+        Ok(())
     }
 
     /// Brings each partition that no node has to one. The same nodes get the same partitions in a later run.

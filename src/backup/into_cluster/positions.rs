@@ -76,7 +76,7 @@ impl Positions {
         Ok(Self::of(newest.into_values(), wanted))
     }
 
-    fn of(found: impl Iterator<Item = (usize, StoredPosition)>, wanted: &[Wanted<'_>]) -> Self {
+    pub fn of(found: impl Iterator<Item = (usize, StoredPosition)>, wanted: &[Wanted<'_>]) -> Self {
         let mut all = Self { groups: vec![0; wanted.len()], ..Self::default() };
         let mut by_group = BTreeMap::<_, Vec<_>>::new();
         for (place, StoredPosition { group, is_share, at, position, .. }) in found {

@@ -109,8 +109,11 @@ pub(super) async fn run(args: CreateArgs) -> Result<(), Failure> {
     let (origin, store) = (args.origin()?, args.place.open()?);
     let mut runs = Runs { args: &args, origin, store, taken_ms: None, not_copied: Vec::new() };
     let Some(interval) = args.every else { return runs.one().await };
-    if args.keep.is_none() {
-        note("without --keep, no backup is ever deleted");
+    match args.keep.map(|keep| indicatif::HumanDuration(interval.saturating_mul(keep))) {
+        Some(time) => note(&format!(
+            "--keep deletes all backups of the cluster here that are older than about {time}"
+        )),
+        None => note("without --keep, no backup is ever deleted"),
     }
     tokio::select! {
         _ = stopped() => Ok(()),
@@ -150,6 +153,15 @@ impl Runs<'_> {
 
     async fn one(&mut self) -> Result<(), Failure> {
         let (meter, store) = (Meter::default(), &self.store);
+        if self.taken_ms.is_some()
+            && backup::names(store).await.map_err(failure::not_created)?.is_empty()
+        {
+            let failure =
+                Failure::new(Class::Io, format!("the backups in {} are gone", store.name("")));
+            return Err(failure.advice(
+                "check that its disk is mounted; to begin anew there, start the command again",
+            ));
+        }
         let created = match &self.origin {
             Origin::Cluster(source) => {
                 metered(&meter, "taking the cut", backup::create(store, source, &meter))

@@ -22,7 +22,8 @@ pub fn of_backup(error: BackupError) -> Failure {
         ),
         BackupError::TopicExists { .. } => (
             Class::Conflict,
-            "give the restored one another name with --as NEW, or delete the existing one first",
+            "restore one topic under another name with --as NEW, or delete the existing one first; a client that would \
+             create it again must be stopped, or denied: `duramen acl add USER TOPIC create --deny`",
         ),
         BackupError::NoRoom { .. } => (Class::Io, "make room on the standby's disk"),
         BackupError::NoBackup { .. } | BackupError::Unknown { .. } => {

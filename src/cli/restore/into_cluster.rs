@@ -6,7 +6,9 @@ use crate::cli::backup::metered;
 use crate::cli::backup::report::size;
 use crate::cli::store_flags::note;
 use crate::cli::{Class, Failure, stdout};
+use duramen::access::AUDIT_TOPIC;
 use duramen::backup::{ClusterTarget, Manifest, Meter, RestoredTopic, restore_into_cluster};
+use duramen::cluster::UNLIMITED;
 use duramen::model::escape::one_line;
 use duramen::model::{FIRST_TOPIC, Timestamp, TopicName};
 use duramen_store::Store;
@@ -32,6 +34,9 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
             format!("the backup {} has no topic to restore", manifest.name),
         ));
     }
+    if !args.no_retention {
+        note_retention(&manifest, &names);
+    }
     let topics = names
         .into_iter()
         .map(|from| (from.clone(), args.new_name.clone().unwrap_or(from)))
@@ -41,6 +46,7 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
         options,
         topics,
         ends_retention: args.no_retention,
+        has_positions: !args.no_positions,
         patience: PATIENCE,
     };
     let meter = Meter::default();
@@ -56,6 +62,10 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
              this one was",
             manifest.name
         )),
+        Class::Io => failure.advice(
+            "`duramen backup verify URL --all` shows which backups are whole; before you take another with --backup, \
+             give up what has begun with `duramen topic delete`",
+        ),
         _ => failure,
     })?;
     let (name, taken) = (&manifest.name, Timestamp(manifest.taken_ms).rfc3339());
@@ -77,6 +87,24 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
     stdout::write_text(&text)
 }
 
+fn note_retention(manifest: &Manifest, names: &BTreeSet<TopicName>) {
+    let topics = manifest.snapshot().map(|(catalogue, _)| catalogue.topics).unwrap_or_default();
+    let (setting, unlimited) = UNLIMITED[0];
+    let has_age = |name: &&TopicName| {
+        let settings =
+            topics.get(*name).map(|topic| &topic.settings).filter(|it| it.has_retention());
+        settings.and_then(|it| it.0.get(setting)).is_some_and(|age| age != unlimited)
+    };
+    let limited: Vec<_> = names.iter().filter(has_age).map(TopicName::as_str).collect();
+    if !limited.is_empty() {
+        note(&format!(
+            "records that are older than their topic's retention_age are removed within seconds, unless you \
+             restore with --no-retention: {}",
+            limited.join(", ")
+        ));
+    }
+}
+
 /// The topics of `--all-topics`.
 fn of_users(manifest: &Manifest) -> BTreeSet<TopicName> {
     let mut topics = manifest.snapshot().map(|(catalogue, _)| catalogue.topics).unwrap_or_default();
@@ -88,9 +116,9 @@ fn of_users(manifest: &Manifest) -> BTreeSet<TopicName> {
                 note(&format!("the internal topic {name} is left out"))
             }
             Some(_) => {}
-            None if name.as_str() != FIRST_TOPIC => return true,
+            None if ![FIRST_TOPIC, AUDIT_TOPIC].contains(&name.as_str()) => return true,
             None if has_records() => note(&format!(
-                "{name} is left out, because every cluster has one: restore it with --as"
+                "{name} is left out, because the cluster has its own: restore it with --as"
             )),
             None => {}
         }

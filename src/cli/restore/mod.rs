@@ -45,7 +45,7 @@ pub struct RestoreArgs {
     #[arg(required_unless_present = "finish")]
     url: Option<String>,
     /// The data directory of the new node. It must be new or empty.
-    #[arg(long, value_name = "DIR", value_parser = path::path(), conflicts_with_all = ["addr", "new_name", "all_topics"])]
+    #[arg(long, value_name = "DIR", value_parser = path::path(), conflicts_with_all = ["addr", "new_name", "all_topics", "no_positions"])]
     data_dir: Option<PathBuf>,
     /// The backup, as `duramen backup list` names it [default: the newest, of any cluster].
     #[arg(long, value_name = "NAME")]
@@ -67,9 +67,12 @@ pub struct RestoreArgs {
     /// Give the topic another name.
     #[arg(long = "as", value_name = "NEW", value_parser = TopicName::new, conflicts_with = "all_topics", help_heading = INTO_CLUSTER)]
     new_name: Option<TopicName>,
-    /// All topics of the backup, except the internal ones and `log`.
+    /// All topics of the backup, except the internal ones, `log` and `_audit`.
     #[arg(long, help_heading = INTO_CLUSTER)]
     all_topics: bool,
+    /// Give the groups no positions in the topics, as in a copy that they will not read.
+    #[arg(long, help_heading = INTO_CLUSTER)]
+    no_positions: bool,
     /// Keep running, and keep the newest backup of one cluster in the directory. --backup chooses that cluster.
     #[arg(long, conflicts_with_all = ["into_cluster", "topic", "no_retention"], help_heading = A_STANDBY)]
     follow: bool,
@@ -282,6 +285,10 @@ fn of_restore(error: RestoreError) -> Failure {
         RestoreError::NotEmpty { example, .. } if example == STANDBY => (
             Class::CannotCreate,
             "it is a standby: --follow goes on with it, and --finish lets a node start".into(),
+        ),
+        RestoreError::NoStandby { path, .. } if path.join("VERSION").exists() => (
+            Class::BadInput,
+            format!("start the node: duramen serve --data-dir {}", path.display()),
         ),
         RestoreError::NoStandby { .. } => {
             (Class::BadInput, "name the --data-dir of `duramen restore --follow`".into())

@@ -124,6 +124,21 @@ async fn keep_current(
     loop {
         let outcome = catch_up(store, standby, follower).await;
         figures.hold(follower.held());
+        match follower.verify_next(store).await {
+            Ok(mended) => {
+                mended.iter().for_each(|fault| note(&format!("{fault}; it is fetched again")))
+            }
+            Err(error) => {
+                figures.failures.update(|count| count + 1);
+                eprintln!(
+                    "{}",
+                    because(
+                        "a file of the standby is bad, and was not fetched again".into(),
+                        error
+                    )
+                );
+            }
+        }
         pause = if outcome.is_ok() { interval } else { PAUSE_MAX.min(2 * pause).max(interval) };
         match (outcome, follower.held()) {
             (Ok(true), Some(held)) => print(args, held)?,
@@ -132,7 +147,7 @@ async fn keep_current(
                 note(&format!("waiting for the first backup in {place}"))
             }
             (Err(BackupError::Store(error)), None)
-                if error.is_denied() || error.is_misconfigured() || error.is_missing_store() =>
+                if error.is_denied() || error.is_misconfigured() =>
             {
                 return Err(of_backup(error.into()));
             }
@@ -204,4 +219,7 @@ pub(super) fn finish(
             standby.finish(runtime, manifest, &args.topic, show)
         })
     }))
+    .inspect_err(|_| {
+        note("the directory is still a standby, but nothing follows: start --follow again")
+    })
 }

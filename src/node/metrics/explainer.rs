@@ -80,6 +80,8 @@ impl NodeExplainer {
     /// The partitions that are here, and the controller's group.
     fn here(&self) -> Vec<PartitionFacts> {
         let mut all = self.partitions.all();
+        // No client waits for a topic that is being restored, and the command says what that waits for.
+        all.retain(|(_, _, local)| !local.is_hidden());
         // Of many with the same problem, only the first few are listed.
         all.sort_by_key(|(_, _, local)| local.plan.settings.0.contains_key(INTERNAL));
         let started = all.iter().filter_map(|(_, _, local)| {

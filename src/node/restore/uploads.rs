@@ -69,6 +69,17 @@ fn is_file_name(name: &str) -> bool {
     name.len() < 100 && ColdFile::is_name(name) && name.bytes().all(is_plain)
 }
 
+/// [`Disk::list`] leaves directories out.
+#[allow(clippy::disallowed_methods, reason = "the edge that owns this directory")]
+fn directories(root: &Path) -> io::Result<Vec<String>> {
+    let entries = match std::fs::read_dir(root) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries?,
+    };
+    let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
+    names.collect::<io::Result<BTreeSet<_>>>().map(Vec::from_iter)
+}
+
 impl Uploads {
     /// Does not block.
     pub fn new(disk: Arc<dyn Disk>, settings: &Settings) -> Self {
@@ -95,7 +106,7 @@ impl Uploads {
     pub fn sweep(&self, catalogue: &Catalogue, me: NodeId) -> io::Result<()> {
         let _changing = self.changing.lock();
         let mut is_any_kept = false;
-        for name in files::names(&*self.disk, &self.root)? {
+        for name in directories(&self.root)? {
             let numbers =
                 name.split_once('-').and_then(|(a, b)| a.parse().ok().zip(b.parse().ok()));
             let Some((topic, partition)): Option<(u32, usize)> = numbers else { continue };

@@ -5,9 +5,12 @@ use super::{append, source};
 use crate::harness::binary::{Binary, EXE, http, run};
 use crate::harness::process::Process;
 use crate::harness::{PATIENCE, free_addr};
+use duramen::backup;
 use duramen::testing::{Chance, Cluster, block_on, until};
 use duramen::wire::client::Groups;
+use duramen_store::{Location, Store, StoreOptions};
 use std::io::{BufRead, BufReader};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::Ordering::SeqCst;
@@ -60,6 +63,19 @@ fn typed(arguments: &[&str], directory: &Path) -> (Option<i32>, String) {
     (output.status.code(), String::from_utf8(output.stderr).unwrap())
 }
 
+/// Damages a file of the standby, and waits until the follower has fetched it again.
+fn is_mended(own: &Path) {
+    let store =
+        Store::open(&Location::parse(own.to_str().unwrap()).unwrap(), &StoreOptions::default());
+    let manifest = block_on(backup::open(&store.unwrap(), None)).unwrap();
+    let (of, file) = manifest.files().next().unwrap();
+    let file = std::fs::File::options().write(true).open(own.join(of.key(file))).unwrap();
+    file.write_all_at(b"damage", 70).unwrap();
+    until("it is whole", || {
+        run(&["backup", "verify", own.to_str().unwrap()], b"").status.success()
+    });
+}
+
 #[test]
 fn a_standby_that_was_killed_at_random_starts_with_whole_transactions() {
     let (cluster, directory) = (Cluster::start(3), tempfile::tempdir().unwrap());
@@ -78,6 +94,7 @@ fn a_standby_that_was_killed_at_random_starts_with_whole_transactions() {
         follow_through_kills(&cluster, &load, url, &follow)
     });
     drop(cluster);
+    is_mended(&standby.join("STANDBY"));
     std::fs::remove_dir_all(&store).unwrap();
 
     until("it counts the failure, and keeps its backup", || {

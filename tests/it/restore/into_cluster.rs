@@ -4,7 +4,8 @@ use super::{ask, fill, records, typed};
 use crate::harness::binary::EXE;
 use crate::harness::bucket::{Bucket, Fault};
 use crate::harness::process::Process;
-use duramen::testing::{Cluster, TestNode, until, until_ok};
+use duramen::testing::{Cluster, TestNode, block_on, until, until_ok};
+use duramen::wire::pb::duramen::v1 as pb;
 use std::process::{Command, Stdio};
 
 #[track_caller]
@@ -21,6 +22,7 @@ fn deleted_topics_come_back_with_offsets_settings_and_positions_on_a_majority() 
     fill(&cluster);
     let node = cluster.node(1);
     let before = topics.map(|topic| records(node, topic));
+    ask(node, "topic alter orders --set retention_age=7d");
     ask(node, &format!("backup create {url}"));
     let first = typed(&format!("backup list {url} --topic orders")).1;
     ends(node, &format!("restore {url} --into-cluster --topic orders"), 65, "--as");
@@ -37,7 +39,8 @@ fn deleted_topics_come_back_with_offsets_settings_and_positions_on_a_majority() 
         &format!("--backup {name}"),
     );
     let restore = format!("restore {url} --backup {name} --into-cluster");
-    ends(node, &format!("{restore} --all-topics"), 0, "log is left out");
+    ends(node, &format!("{restore} --all-topics"), 0, "--no-retention: orders");
+    ends(node, &format!("{restore} --all-topics"), 65, "has orders, ticks, users");
     ends(node, &format!("{restore} --topic log --as old-log"), 0, "log is restored as old-log");
     cluster.until_healthy();
     cluster.crash(1);
@@ -50,6 +53,14 @@ fn deleted_topics_come_back_with_offsets_settings_and_positions_on_a_majority() 
     assert_eq!(ask(node, "consume orders --partition 0 -o 3 --format %o%v%n"), "3e\n4f\n");
     ask(node, "produce old-log after");
     assert_eq!(ask(node, "consume old-log --format %o%v%n"), "0transaction-1\n5after\n");
+}
+
+fn upload_part(cluster: &Cluster, topic: &str, file: String) {
+    let mut restores = cluster.client(1).restores();
+    let describe = pb::DescribeRestoreRequest { topics: vec![topic.into()] };
+    let topic_id = block_on(restores.describe_restore(describe)).unwrap().topics[0].id;
+    let part = pb::UploadPartRequest { topic_id, file, part: "half".into(), ..Default::default() };
+    block_on(restores.upload_part(part)).unwrap();
 }
 
 #[test]
@@ -83,6 +94,8 @@ fn a_killed_restore_leaves_a_hidden_topic_which_is_continued_or_given_up() {
         });
     }
     bucket.calm();
+    let file = bucket.keys("p/data/")[0].split_once("/1-0-").unwrap().1.to_owned();
+    upload_part(&cluster, "dropped", file);
     cluster.crash(1);
     cluster.restart(1);
 
@@ -94,11 +107,13 @@ fn a_killed_restore_leaves_a_hidden_topic_which_is_continued_or_given_up() {
     ends(node, &format!("{} --no-retention", restore("kept")), 1, "is being restored");
     ends(node, &restore("kept"), 0, "records 2");
     assert_eq!(ask(node, "consume kept --format %o%v%n"), "0a\n1b\n");
+    let uploads =
+        || std::fs::read_dir(node.data_dir().join("restoring")).map_or(0, Iterator::count);
+    assert_eq!(uploads(), 1);
     ask(node, "topic delete dropped --yes");
     ask(node, "topic create dropped");
     assert_eq!(records(node, "dropped"), "");
-    let uploads = node.data_dir().join("restoring");
-    until("no upload is left", || std::fs::read_dir(&uploads).is_ok_and(|it| it.count() == 0));
+    until("no upload is left", || uploads() == 0);
 }
 
 #[test]
@@ -118,4 +133,10 @@ fn a_table_and_a_share_group_go_on_in_the_restored_topic() {
     assert!(ask(node, "get prices tea").contains('3'));
     ends(node, &format!("restore {url} --into-cluster --topic log --as jobs"), 0, "groups 1");
     ends(node, "group describe work", 0, "jobs");
+    ends(
+        node,
+        &format!("restore {url} --into-cluster --topic log --as copy --no-positions"),
+        0,
+        "groups 0",
+    );
 }

@@ -176,6 +176,7 @@ impl Restores {
                 options: client_options(),
                 topics: vec![(TopicName::new(TOPIC).unwrap(), TopicName::new(name).unwrap())],
                 ends_retention: false,
+                has_positions: true,
                 patience: Duration::from_secs(10),
             };
             let is_abandoned = chance.below(3) == 0;

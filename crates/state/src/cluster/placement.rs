@@ -79,7 +79,9 @@ pub fn lost_without(catalogue: &Catalogue, node: NodeId, alive: &BTreeSet<NodeId
         voters.iter().any(|voter| voter.node() == node) && left.count() < majority(voters.len())
     };
     let controller = is_lost(&catalogue.controller.voters).then_some(GroupId::CONTROLLER);
-    let partitions = catalogue.partitions().filter(|(.., placement)| is_lost(&voters(placement)));
+    // One that is being restored is filled again.
+    let visible = catalogue.partitions().filter(|(_, _, it, _)| it.settings.restoring().is_none());
+    let partitions = visible.filter(|(.., placement)| is_lost(&voters(placement)));
     controller.into_iter().chain(partitions.map(|(group, ..)| group)).collect()
 }
 

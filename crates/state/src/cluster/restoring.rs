@@ -175,6 +175,20 @@ impl Catalogue {
         Ok(())
     }
 
+    /// Hidden partitions that have no majority without this node lose all replicas, and are filled again.
+    pub(super) fn unfill_without(&mut self, node: NodeId) {
+        let hidden = self.topics.values_mut().filter(|it| it.settings.restoring().is_some());
+        for placement in hidden.flat_map(|topic| &mut topic.partitions) {
+            let voters =
+                || placement.replicas.iter().filter(|it| it.state != ReplicaState::Joining);
+            let others = voters().filter(|voter| voter.id.node() != node).count();
+            let is_founder = placement.founders.iter().any(|founder| founder.node() == node);
+            if 2 * others <= voters().count() && (is_founder || others < voters().count()) {
+                *placement = Placement { term: placement.term, ..Placement::default() };
+            }
+        }
+    }
+
     fn finish_restore(&mut self, topics: &[TopicId]) -> Result<(), Rejection> {
         if topics.iter().any(|id| self.topic_name(*id).is_none()) {
             return Err(given_up());

@@ -125,12 +125,15 @@ impl Catalogue {
             let node = self.node_name(node);
             return Err(not_now(format!("{node} is the last node that accepts replicas")));
         }
-        let stranded = self.partitions().find(|(_, _, _, placement)| {
-            let is_member = |replica: &&Replica| replica.state == ReplicaState::Member;
-            let mut members = placement.replicas.iter().filter(is_member).peekable();
-            members.peek().is_some() && members.all(|member| member.id.node() == node)
-        });
-        if let Some((group, ..)) = stranded {
+        let stranded = self
+            .partitions()
+            .filter(|(_, _, it, _)| it.settings.restoring().is_none())
+            .find(|(_, _, _, placement)| {
+                let is_member = |replica: &&Replica| replica.state == ReplicaState::Member;
+                let mut members = placement.replicas.iter().filter(is_member).peekable();
+                members.peek().is_some() && members.all(|member| member.id.node() == node)
+            });
+        if let Some(group) = stranded.map(|(group, ..)| group) {
             let (name, node) = (self.name_of(group), self.node_name(node));
             return Err(not_now(format!(
                 "all that is known to be in partition {name} is on {node}: bring the node \
@@ -140,6 +143,7 @@ impl Catalogue {
         if let Some(known) = self.nodes.get_mut(&node) {
             known.state = NodeState::Removed;
         }
+        self.unfill_without(node);
         let placements = self.topics.values_mut().flat_map(|topic| &mut topic.partitions);
         for replica in placements.flat_map(|placement| &mut placement.replicas) {
             if replica.id.node() == node {

@@ -53,3 +53,25 @@ fn a_topic_is_hidden_and_holds_its_name_until_a_majority_has_it() {
     assert_eq!(catalogue.topics[&topic("orders")].partitions[0].replicas.len(), 3);
     assert_eq!(kind(catalogue, &begin("one")), Some(RejectionKind::Exists));
 }
+
+#[test]
+fn a_partition_whose_only_node_is_removed_is_filled_again() {
+    let mut world = World::of(3);
+    world.converge();
+    let catalogue = &mut world.catalogue;
+    catalogue.apply(&begin("one")).unwrap();
+    let id = catalogue.topics[&topic("orders")].id;
+    let step = RestoreStep::Fill { topic: id, partition: 0, node: NodeId(2), start: Offset(0) };
+    catalogue.apply(&Command::Restore(step)).unwrap();
+    let voters = catalogue.topics[&topic("orders")].partitions[0].founders.clone();
+    let group = GroupId::partition_of(id, 0).raw();
+    catalogue
+        .apply(&Command::GroupIs { group, term: Term(2), voters, learners: Vec::new() })
+        .unwrap();
+
+    world.liveness.alive.remove(&NodeId(2));
+    assert_eq!(lost_without(catalogue, NodeId(2), &world.liveness.alive), []);
+    catalogue.apply(&Command::Remove { node: NodeId(2) }).unwrap();
+    assert_eq!(catalogue.topics[&topic("orders")].partitions[0].replicas, []);
+    assert_eq!(catalogue.fault(), None);
+}
