@@ -102,7 +102,7 @@ fn a_killed_restore_leaves_a_hidden_topic_which_is_continued_or_given_up() {
     let node = cluster.node(1);
     assert!(!ask(node, "topic list").contains("kept"));
     assert_ne!(typed(&format!("produce kept x --addr {}", node.rpc_addr())).0, 0);
-    ends(node, "topic create kept", 65, "is being restored");
+    ends(node, "topic create kept", 64, "is being restored");
     ask(node, &format!("backup create {}", keys.path().join("meanwhile").display()));
     ends(node, &format!("{} --no-retention", restore("kept")), 1, "is being restored");
     ends(node, &restore("kept"), 0, "records 2");
