@@ -103,8 +103,10 @@ async fn run(plan: &Plan, cluster: &Rc<Cluster>, mut chance: Chance) {
         within(PATIENCE, "the operator ends each fault", faults::inject(cluster, &plan.faults))
             .await;
         if let Some(node) = plan.outcast {
-            // Until a repaired replica has its vote, its group needs both others.
-            if plan.faults.iter().any(|fault| fault.kind == faults::FaultKind::Decay) {
+            // Until a repaired replica has its vote, its group needs both others. So does a topic that was restored
+            // while a node was down.
+            let has_decay = plan.faults.iter().any(|fault| fault.kind == faults::FaultKind::Decay);
+            if has_decay || names.contains(&crate::workloads::RESTORES) {
                 within(PATIENCE, "a repaired cluster becomes whole", cluster.until_whole()).await;
             }
             story::say(format!("all is healed, but n{node} is cut off"));

@@ -252,7 +252,7 @@ impl Run<'_> {
         let lacking = topics.iter().find_map(|it| Some((&it.name, it.unreplicated.first()?)));
         if let Some((name, partition)) = lacking {
             return Ok(Some(format!(
-                "{name}/{partition} is not on a majority of its nodes yet; if `duramen cluster health` names a node that is down, start it, or remove it with `duramen node remove`"
+                "{name}/{partition} does not have its replicas yet; if `duramen cluster health` names a node that is down, start it, or remove it with `duramen node remove`"
             )));
         }
         let nodes = self.nodes.reachable(&state).await;

@@ -37,9 +37,7 @@ const A_STANDBY: &str = "A standby";
 #[derive(Debug, clap::Args)]
 #[command(group(ArgGroup::new("target").required(true).args(["data_dir", "into_cluster"])))]
 #[command(group(ArgGroup::new("topics").args(["topic", "all_topics"])))]
-#[command(
-    override_usage = "duramen restore [OPTIONS] <URL> <--data-dir <DIR>|--into-cluster>"
-)]
+#[command(override_usage = "duramen restore [OPTIONS] <URL> <--data-dir <DIR>|--into-cluster>")]
 pub struct RestoreArgs {
     /// Where the backups are: a directory, or s3://BUCKET/PREFIX.
     #[arg(required_unless_present = "finish")]

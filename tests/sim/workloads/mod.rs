@@ -24,6 +24,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 pub const MEMBERS: &str = "members";
+pub const RESTORES: &str = "restores";
 
 pub static ALL: &[Kind] = &[
     records::KIND,

@@ -19,7 +19,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 pub const KIND: Kind = Kind {
-    name: "restores",
+    name: super::RESTORES,
     fits: |_| true,
     needs_fixed_members: false,
     counters: &[RESTORED, CONTINUED, ABSENT],

@@ -15,12 +15,15 @@ use super::tables::TABLE_PARTITIONS;
 use crate::injected::{InjectedBug, is_injected};
 use duramen_model::{NodeId, Offset, ReplicaId, TERM_STEP, Term, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// The setting that hides a topic. Its value says where the records come from. No other command can set it.
 pub const RESTORING: &str = "restoring";
 const ORIGIN_BYTES_MAX: usize = 1024;
 /// Terms are Kafka's leader epochs, and elections must go on after the first.
 const TERM_MAX: u64 = i32::MAX as u64 - TERM_STEP;
+/// When a partition is filled again, so that late reports of its old replicas count for nothing.
+const TERMS_SKIPPED: u64 = 1000;
 
 /// A step of a restore. Each may be repeated.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,6 +95,24 @@ impl Catalogue {
     pub fn is_replicated(&self, topic: &Topic, placement: &Placement) -> bool {
         let wanted = self.active_nodes().count().min(topic.replication_factor as usize);
         placement.replicas.iter().filter(|it| it.state == ReplicaState::Member).count() > wanted / 2
+    }
+
+    /// Whether a partition has all its replicas, or a majority and one on each node that runs. With only a majority it
+    /// would stop at the next failure, so clients should not get it earlier.
+    pub fn has_all_replicas(
+        &self,
+        topic: &Topic,
+        placement: &Placement,
+        alive: &BTreeSet<NodeId>,
+    ) -> bool {
+        let is_member =
+            |node| placement.on(node).is_some_and(|it| it.state == ReplicaState::Member);
+        let (members, others): (Vec<_>, Vec<_>) =
+            self.active_nodes().map(|(node, _)| node).partition(|node| is_member(*node));
+        let wanted = (members.len() + others.len()).min(topic.replication_factor as usize);
+        let running = members.iter().filter(|node| alive.contains(node)).count();
+        members.len() >= wanted
+            || (running > wanted / 2 && !others.iter().any(|node| alive.contains(node)))
     }
 
     /// Checks that no hidden topic has this name.
@@ -184,7 +205,8 @@ impl Catalogue {
             let others = voters().filter(|voter| voter.id.node() != node).count();
             let is_founder = placement.founders.iter().any(|founder| founder.node() == node);
             if 2 * others <= voters().count() && (is_founder || others < voters().count()) {
-                *placement = Placement { term: placement.term, ..Placement::default() };
+                let term = Term(placement.term.0 + TERMS_SKIPPED);
+                *placement = Placement { term, ..Placement::default() };
             }
         }
     }

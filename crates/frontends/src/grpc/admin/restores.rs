@@ -6,13 +6,14 @@ use crate::cluster::CATALOGUE_BEHIND;
 use crate::grpc::{Answer, deadline};
 use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_model::{Offset, Term, TopicId, TopicName};
+use duramen_model::{NodeId, Offset, Term, TopicId, TopicName};
 use duramen_state::api::confirm::is_confirmed;
 use duramen_state::api::groups::{GroupsApi, Position, RestoredPositions};
 use duramen_state::cluster::{
     Catalogue, Command, LOCAL_RETENTION, PARTITIONS_MAX, Placement, RestoreStep, Topic,
     TopicSettings,
 };
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use tonic::{Request, Response};
 
@@ -30,7 +31,12 @@ fn done() -> Answer<pb::RestoreStepDone> {
     Ok(Response::new(pb::RestoreStepDone {}))
 }
 
-fn described(catalogue: &Catalogue, name: &TopicName, topic: &Topic) -> pb::RestoringTopic {
+fn described(
+    catalogue: &Catalogue,
+    alive: &BTreeSet<NodeId>,
+    name: &TopicName,
+    topic: &Topic,
+) -> pb::RestoringTopic {
     let origin = topic.settings.restoring();
     let lacking = |has: &dyn Fn(&Placement) -> bool| {
         let numbered = (0..).zip(&topic.partitions);
@@ -41,7 +47,7 @@ fn described(catalogue: &Catalogue, name: &TopicName, topic: &Topic) -> pb::Rest
         id: topic.id.0,
         origin: origin.unwrap_or_default().into(),
         unfilled: lacking(&Placement::is_filled),
-        unreplicated: lacking(&|placement| catalogue.is_replicated(topic, placement)),
+        unreplicated: lacking(&|placement| catalogue.has_all_replicas(topic, placement, alive)),
     }
 }
 
@@ -58,10 +64,11 @@ impl pb::restores_server::Restores for RestoresService {
             return Err(Refusal::unavailable(CATALOGUE_BEHIND).into());
         }
         let catalogue = control.catalogue_with_restoring();
+        let alive = self.admin.view.alive(&catalogue);
         let found = asked.topics.iter().filter_map(|name| catalogue.topics.get_key_value(&**name));
         Ok(Response::new(pb::RestoreState {
             rpc_addrs: catalogue.active_nodes().map(|(_, node)| node.rpc_addr.clone()).collect(),
-            topics: found.map(|(name, topic)| described(&catalogue, name, topic)).collect(),
+            topics: found.map(|(name, topic)| described(&catalogue, &alive, name, topic)).collect(),
         }))
     }
 

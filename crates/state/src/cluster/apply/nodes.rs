@@ -113,6 +113,7 @@ impl Catalogue {
         if let Some(known) = self.nodes.get_mut(&node) {
             known.state = NodeState::Leaving;
         }
+        self.unfill_without(node);
         Ok(Outcome::Node(node))
     }
 

@@ -75,3 +75,19 @@ fn a_partition_whose_only_node_is_removed_is_filled_again() {
     assert_eq!(catalogue.topics[&topic("orders")].partitions[0].replicas, []);
     assert_eq!(catalogue.fault(), None);
 }
+
+#[test]
+fn a_majority_of_the_replicas_is_enough_only_while_the_other_node_is_down() {
+    let mut world = World::of(3);
+    world.converge();
+    world.catalogue.apply(&create("orders", 1, 3)).unwrap();
+    let (catalogue, topic) = (&world.catalogue, &world.catalogue.topics[&topic("orders")]);
+    let mut placement = topic.partitions[0].clone();
+    let is_ready = |placement: &Placement, alive: &[u32]| {
+        catalogue.has_all_replicas(topic, placement, &alive.iter().copied().map(NodeId).collect())
+    };
+    assert!(is_ready(&placement, &[1, 2]));
+    placement.replicas.retain(|replica| replica.id.node() != NodeId(3));
+    let alive: [&[u32]; 4] = [&[1, 2], &[1, 2, 3], &[1, 3], &[1]];
+    assert_eq!(alive.map(|alive| is_ready(&placement, alive)), [true, false, false, false]);
+}
