@@ -84,8 +84,8 @@ impl Summary {
 }
 
 impl Created<'_> {
-    /// `told`: what an earlier backup of this run has listed as not copied.
-    pub fn text(&self, told: &[String]) -> String {
+    /// `printed`: the entries of `not_copied` that an earlier backup of this run has printed.
+    pub fn text(&self, printed: &[String]) -> String {
         let Summary { name, partitions, records, bytes, added_bytes, .. } = &self.backup;
         let mut text = format!(
             "backup {name} is complete: {partitions} partitions, {records} records, {}, of which {} new{}\n",
@@ -93,7 +93,7 @@ impl Created<'_> {
             size(*added_bytes),
             self.behind_ms.map(|age| format!("; {}", behind(age))).unwrap_or_default()
         );
-        for what in self.not_copied.iter().flatten().filter(|what| !told.contains(what)) {
+        for what in self.not_copied.iter().flatten().filter(|what| !printed.contains(what)) {
             text += &format!("not copied: {}\n", one_line(what));
         }
         text + self.pruned.map(Deleted::text).unwrap_or_default().as_str()

@@ -1,17 +1,10 @@
 //! `duramen backup create --from-kafka`, with duramen's Kafka port as the source. `.ci/kafka-apps` has Apache Kafka.
 
-use super::{ask, cluster_from, fill, records, typed};
+use super::{ask, cluster_from, ends, fill, records, typed};
 use crate::access::Issuer;
 use crate::access::passwords::set_user;
 use crate::harness::free_addr;
 use duramen::testing::{Cluster, TestNode};
-
-#[track_caller]
-fn ends(line: &str, code: i32, words: &str) {
-    let (found, text) = typed(line);
-    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
-    assert!(found == code && text.contains(words), "{line}: {found}: {text}");
-}
 
 #[test]
 fn a_second_run_adds_what_is_new_and_the_restore_has_offsets_and_positions() {

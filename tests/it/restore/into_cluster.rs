@@ -10,9 +10,7 @@ use std::process::{Command, Stdio};
 
 #[track_caller]
 fn ends(node: &TestNode, line: &str, code: i32, words: &str) {
-    let (found, text) = typed(&format!("{line} --addr {}", node.rpc_addr()));
-    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
-    assert!(found == code && text.contains(words), "{line}: {found}: {text}");
+    super::ends(&format!("{line} --addr {}", node.rpc_addr()), code, words);
 }
 
 #[test]

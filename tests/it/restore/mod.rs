@@ -27,6 +27,14 @@ fn typed(line: &str) -> (i32, String) {
     (output.status.code().unwrap(), text)
 }
 
+/// Asserts the exit code of a command, and that it has printed these words.
+#[track_caller]
+fn ends(line: &str, code: i32, words: &str) {
+    let (found, text) = typed(line);
+    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(found == code && text.contains(words), "{line}: {found}: {text}");
+}
+
 /// Runs a client's command, and returns its standard output.
 fn ask(node: &TestNode, line: &str) -> String {
     let line = format!("{line} --addr {}", node.rpc_addr());
