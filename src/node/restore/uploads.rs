@@ -191,6 +191,11 @@ impl PartitionUploads<'_> {
         term: Term,
     ) -> Result<Vec<String>, UploadError> {
         if self.is_sealed()? {
+            // The partition may have lost another node's replica since, which has raised its term.
+            if let Some(vote) = self.vote()?.filter(|vote| vote.term < term) {
+                write_vote((self.disk(), &self.directory), ReplicaId::FIRST, term, vote.commit)
+                    .map_err(RestoreError::from)?;
+            }
             // A kill may have come before that sync.
             return Ok(self.disk().sync_dir(&self.directory).map(|()| Vec::new())?);
         }
@@ -288,6 +293,24 @@ impl PartitionUploads<'_> {
             Ok((version, bytes)) => Ok(HardState::decode(version, ReplicaId::FIRST, &bytes).ok()),
             Err(LogError::FileMissing { .. } | LogError::FileDamaged { .. }) => Ok(None),
             Err(error) => Err(io::Error::other(error)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::disk::RealDisk;
+
+    #[test]
+    fn a_partition_that_is_sealed_again_takes_a_raised_term() {
+        let directory = tempfile::tempdir().unwrap();
+        let settings = Settings { data_dir: directory.path().into(), ..Settings::default() };
+        let uploads = Uploads::new(Arc::new(RealDisk), &settings);
+        let (partition, topic) = (uploads.of(GroupId::LOG), TopicName::new("orders").unwrap());
+        for (asked, stored) in [(5, 5), (1_005, 1_005), (5, 1_005)] {
+            partition.seal(&topic, &[], Offset(0)..Offset(0), Term(asked)).unwrap();
+            assert_eq!(partition.vote().unwrap().unwrap().term, Term(stored));
         }
     }
 }

@@ -85,12 +85,12 @@ pub fn lost_without(catalogue: &Catalogue, node: NodeId, alive: &BTreeSet<NodeId
     controller.into_iter().chain(partitions.map(|(group, ..)| group)).collect()
 }
 
-fn majority(voters: usize) -> usize {
+pub(super) fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 
 /// The replicas that count for a majority now. Leaving ones vote until they are gone.
-fn voters(placement: &Placement) -> Vec<ReplicaId> {
+pub(super) fn voters(placement: &Placement) -> Vec<ReplicaId> {
     let votes = placement.replicas.iter().filter(|r| r.state != ReplicaState::Joining);
     votes.map(|replica| replica.id).collect()
 }

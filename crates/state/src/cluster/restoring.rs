@@ -6,11 +6,13 @@
 //!
 //! A partition has no replica until a node has all its files, because a lone replica would elect itself and be empty.
 
+use super::apply::not_now;
 use super::catalogue::{
     Catalogue, INTERNAL, NodeState, Placement, Replica, ReplicaState, Topic, TopicSettings,
 };
 use super::command::{Outcome, Rejection, RejectionKind};
 use super::hidden_settings::STORE_MARKER;
+use super::placement::{majority, voters};
 use super::tables::TABLE_PARTITIONS;
 use crate::injected::{InjectedBug, is_injected};
 use duramen_model::{NodeId, Offset, ReplicaId, TERM_STEP, Term, TopicId, TopicName};
@@ -65,10 +67,6 @@ impl Placement {
     pub fn is_filled(&self) -> bool {
         self.staying().next().is_some()
     }
-}
-
-fn not_now(message: String) -> Rejection {
-    Rejection::new(RejectionKind::NotNow, message)
 }
 
 fn given_up() -> Rejection {
@@ -187,7 +185,7 @@ impl Catalogue {
         if !is_hidden || placement.is_filled() {
             return Ok(());
         }
-        let exhausted = || not_now("the cluster has given out all numbers that there are".into());
+        let exhausted = || not_now("the cluster has given out all numbers that there are");
         self.last_incarnation = self.last_incarnation.checked_add(1).ok_or_else(exhausted)?;
         let id = ReplicaId::new(node, self.last_incarnation);
         // Its own report makes it a member, which proves that it has started on the files.
@@ -200,11 +198,10 @@ impl Catalogue {
     pub(super) fn unfill_without(&mut self, node: NodeId) {
         let hidden = self.topics.values_mut().filter(|it| it.settings.restoring().is_some());
         for placement in hidden.flat_map(|topic| &mut topic.partitions) {
-            let voters =
-                || placement.replicas.iter().filter(|it| it.state != ReplicaState::Joining);
-            let others = voters().filter(|voter| voter.id.node() != node).count();
+            let voters = voters(placement);
+            let others = voters.iter().filter(|voter| voter.node() != node).count();
             let is_founder = placement.founders.iter().any(|founder| founder.node() == node);
-            if 2 * others <= voters().count() && (is_founder || others < voters().count()) {
+            if others < majority(voters.len()) && (is_founder || others < voters.len()) {
                 let term = Term(placement.term.0 + TERMS_SKIPPED);
                 *placement = Placement { term, ..Placement::default() };
             }

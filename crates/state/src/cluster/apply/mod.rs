@@ -18,7 +18,7 @@ fn not_found(message: impl Into<String>) -> Rejection {
     Rejection::new(RejectionKind::NotFound, message)
 }
 
-fn not_now(message: impl Into<String>) -> Rejection {
+pub(super) fn not_now(message: impl Into<String>) -> Rejection {
     Rejection::new(RejectionKind::NotNow, message)
 }
 
