@@ -344,6 +344,12 @@ impl Log {
                 || relative_end > u64::from(u32::MAX))
     }
 
+    /// True when these entries fill the active segment.
+    pub(crate) fn is_full_for_any(&self, entries: &[Entry]) -> bool {
+        let bytes: u64 = entries.iter().map(|entry| frame::measure(entry).0).sum();
+        self.active.segment.extent().bytes + bytes > self.active_bytes_max()
+    }
+
     /// True when the active segment holds records and has reached its maximum age.
     pub(crate) fn is_aged(&self) -> bool {
         let age_ms = self.clock.wall().0.saturating_sub(self.active.since.0);
@@ -387,7 +393,7 @@ impl Log {
         // index entries without frames are overwritten.
         segment
             .index
-            .write(extent.entries, entries)
+            .append(extent.entries, entries)
             .map_err(|source| self.failed("write", &segment.index.path, source))?;
         self.write_parts(&segment, extent.bytes)?;
         let times = segment.times().expect("the active segment's times are in memory");
@@ -469,7 +475,9 @@ impl Log {
         let same = self.durable.base == segment.base;
         if same {
             // Recovery starts at the mark only if the index up to it is on disk.
-            segment.index.sync().map_err(|source| sync_failed(&segment.index.path, source))?;
+            let index = &segment.index;
+            index.flush().map_err(|source| self.failed("write", &index.path, source))?;
+            index.sync().map_err(|source| sync_failed(&index.path, source))?;
         }
         let relative_end = self.durable.next.0.saturating_sub(segment.base.0);
         let times = segment.times().filter(|_| same).map(|times| times.encode(relative_end));

@@ -1,7 +1,7 @@
 //! The index of a segment: where each Raft entry's frame begins. Entry `i` is the segment's
 //! `i`-th Raft entry: `u32` offset relative to the segment's base, `u64` position in the store.
 //!
-//! Entries are written with `pwrite`, one call for each append, and read through a map. Writing
+//! Entries are written with `pwrite`, a few at a time, and read through a map. Writing
 //! through the map could end in SIGBUS on a full disk: a copy-on-write file system needs new
 //! blocks even where some were reserved. The index is never the only copy of anything: each use
 //! checks the frame that it points at, and a bad index is rebuilt from the store.
@@ -9,10 +9,12 @@
 use super::disk::{DiskFile, Map};
 use super::options::INDEX_ENTRY_BYTES;
 use arc_swap::{ArcSwap, Guard};
+use parking_lot::Mutex;
 use std::fmt;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// One index entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,11 +42,26 @@ impl IndexEntry {
     }
 }
 
+/// An append holds its entries back while they lie in the same part of this size as the end of those in the file. That
+/// saves most small appends one of their two writes, and a later write of them needs no new block.
+const HELD_BYTES_MAX: u64 = 512;
+
+/// The newest entries, which are not in the file yet. A crash loses them, like all after the checkpoint.
+#[derive(Debug, Clone, Default)]
+struct Held {
+    first: u64,
+    bytes: Vec<u8>,
+}
+
 /// An index file. One writer; readers look only at entries published to them.
 pub(super) struct Index {
     pub path: PathBuf,
     file: Arc<dyn DiskFile>,
     map: ArcSwap<Box<dyn Map>>,
+    /// Never locked during a disk call.
+    held: Mutex<Held>,
+    /// The published entries below this one are in the file.
+    written: AtomicU64,
     /// False once the segment was truncated: earlier readers may still look beyond the new end.
     may_trim: bool,
 }
@@ -59,12 +76,19 @@ impl Index {
     /// Opens the file as it is, which takes no space: a log must open on a full disk.
     pub fn open(path: PathBuf, file: Arc<dyn DiskFile>) -> io::Result<Self> {
         let map = ArcSwap::from_pointee(look_at(&file, file.len()?));
-        Ok(Self { path, file, map, may_trim: true })
+        let (held, written) = (Mutex::default(), AtomicU64::new(u64::MAX));
+        Ok(Self { path, file, map, held, written, may_trim: true })
     }
 
     /// The same file for a truncated segment: earlier readers may still look beyond the new end.
     pub fn reopened(&self) -> io::Result<Self> {
-        Ok(Self { may_trim: false, ..Self::open(self.path.clone(), self.file.clone())? })
+        let (held, written) = (Mutex::new(self.held.lock().clone()), self.written().into());
+        Ok(Self {
+            held,
+            written,
+            may_trim: false,
+            ..Self::open(self.path.clone(), self.file.clone())?
+        })
     }
 
     /// Lengthens the file for `entries`, at least to twice its size. Blocks are
@@ -80,6 +104,48 @@ impl Index {
         Ok(())
     }
 
+    /// Adds entries from number `first` on, in place of any that were there. They may be held back until [`Index::flush`].
+    pub fn append(&self, first: u64, entries: impl Iterator<Item = IndexEntry>) -> io::Result<()> {
+        const ENTRY: u64 = INDEX_ENTRY_BYTES as u64;
+        let mut held = self.held.lock();
+        if held.bytes.is_empty() || first < held.first {
+            held.first = first;
+        }
+        let kept_bytes = (first - held.first) * ENTRY;
+        held.bytes.truncate(kept_bytes as usize);
+        entries.for_each(|entry| held.bytes.extend_from_slice(&entry.encode()));
+        let (from, end) = (held.first * ENTRY, held.first * ENTRY + held.bytes.len() as u64);
+        self.written.store(held.first, Ordering::Release);
+        drop(held);
+        let is_held = end <= from.next_multiple_of(HELD_BYTES_MAX);
+        let added =
+            self.reserve(end / ENTRY).and_then(|()| if is_held { Ok(()) } else { self.flush() });
+        added.inspect_err(|_| self.held.lock().bytes.truncate(kept_bytes as usize))
+    }
+
+    /// Writes the entries that are held back. If that fails, they stay.
+    pub fn flush(&self) -> io::Result<()> {
+        let Held { first, bytes } = self.held.lock().clone();
+        if !bytes.is_empty() {
+            self.file.write_at(&[&bytes], first * INDEX_ENTRY_BYTES as u64)?;
+        }
+        self.written.store(u64::MAX, Ordering::Release);
+        *self.held.lock() = Held::default();
+        Ok(())
+    }
+
+    /// The published entries below this one are in the file.
+    pub fn written(&self) -> u64 {
+        self.written.load(Ordering::Acquire)
+    }
+
+    /// An entry that is held back.
+    fn held(&self, number: u64) -> Option<IndexEntry> {
+        let held = self.held.lock();
+        let at = number.checked_sub(held.first)? as usize * INDEX_ENTRY_BYTES;
+        held.bytes.get(at..at + INDEX_ENTRY_BYTES).map(IndexEntry::decode)
+    }
+
     /// Writes entries from number `first` on.
     pub fn write(&self, first: u64, entries: impl Iterator<Item = IndexEntry>) -> io::Result<()> {
         let mut bytes = Vec::with_capacity(entries.size_hint().0 * INDEX_ENTRY_BYTES);
@@ -89,11 +155,11 @@ impl Index {
     }
 
     /// The first `count` entries, for look-ups.
-    pub fn entries(&self, count: u64) -> Entries {
-        Entries { map: self.map.load(), count }
+    pub fn entries(&self, count: u64) -> Entries<'_> {
+        Entries { index: self, written: self.written(), map: self.map.load(), count }
     }
 
-    /// Makes the first entries durable, so that recovery may begin after them.
+    /// Makes the entries in the file durable, so that recovery may begin after them.
     pub fn sync(&self) -> io::Result<()> {
         self.file.sync_data()
     }
@@ -105,6 +171,7 @@ impl Index {
 
     /// Truncates the file to its entries, unless readers may still look beyond them: then the next start does it.
     pub fn seal(&self, count: u64) -> io::Result<()> {
+        self.flush()?;
         if self.may_trim {
             self.file.set_len(count * INDEX_ENTRY_BYTES as u64)?;
         }
@@ -148,16 +215,21 @@ impl Map for Unmapped {
 }
 
 /// A reader's view of an index.
-pub(super) struct Entries {
+pub(super) struct Entries<'i> {
+    index: &'i Index,
+    written: u64,
     map: Guard<Arc<Box<dyn Map>>>,
     count: u64,
 }
 
-impl Entries {
+impl Entries<'_> {
     /// Entry `number`; it must be below the count. Zeros where the file is too short,
     /// because a full disk prevented its repair.
     pub fn get(&self, number: u64) -> IndexEntry {
         assert!(number < self.count, "entry {number} of {}", self.count);
+        if let Some(entry) = (number >= self.written).then(|| self.index.held(number)).flatten() {
+            return entry;
+        }
         let (at, mut bytes) = (number as usize * INDEX_ENTRY_BYTES, [0; INDEX_ENTRY_BYTES]);
         if at + INDEX_ENTRY_BYTES <= self.map.len() {
             self.map.load(at, &mut bytes);
@@ -220,4 +292,38 @@ pub(super) fn partition(mut low: u64, mut high: u64, below: impl Fn(u64) -> bool
         }
     }
     low
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::disk::{Disk, RealDisk};
+
+    #[test]
+    fn entries_are_read_alike_before_and_after_they_reach_the_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("index");
+        let mut index = Index::open(path.clone(), RealDisk.create_new(&path).unwrap()).unwrap();
+        let (mut chance, mut expected) = (crate::model::Chance::new(7), Vec::new());
+        let mut writes = 0;
+        for position_bytes in 0..2_000 {
+            if chance.below(50) == 0 {
+                expected.truncate(expected.len().saturating_sub(chance.below(60) as usize));
+                index = index.reopened().unwrap();
+            }
+            let entry = |relative| IndexEntry { relative, position_bytes };
+            let new = (0..=chance.below(3) as u32).map(entry);
+            index.append(expected.len() as u64, new.clone()).unwrap();
+            expected.extend(new);
+            writes += u32::from(index.written() == u64::MAX);
+            let entries = index.entries(expected.len() as u64);
+            assert!((0..entries.count()).map(|at| entries.get(at)).eq(expected.iter().copied()));
+        }
+        assert!((50..200).contains(&writes), "{writes} writes");
+        index.flush().unwrap();
+        let expected: Vec<u8> = expected.iter().flat_map(|entry| entry.encode()).collect();
+        let mut found = vec![0; expected.len()];
+        index.file.read_at(&mut found, 0).unwrap();
+        assert!(found == expected);
+    }
 }

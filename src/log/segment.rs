@@ -162,7 +162,7 @@ impl Segment {
     }
 
     /// The index as published.
-    pub fn entries(&self) -> Entries {
+    pub fn entries(&self) -> Entries<'_> {
         self.index.entries(self.extent().entries)
     }
 

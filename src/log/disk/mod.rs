@@ -15,6 +15,7 @@ mod page_cache;
 mod patient;
 mod real;
 pub mod sim;
+mod write_behind;
 
 pub use patient::PatientDisk;
 pub use real::RealDisk;

@@ -3,6 +3,7 @@
 use rustix::io::Errno;
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 
 /// Reads what is in the cache, and fails with `AGAIN` instead of waiting for the device. `OPNOTSUPP` or `NOSYS`: the
 /// system cannot tell.
@@ -27,6 +28,21 @@ pub(super) fn evict(file: &File) -> io::Result<()> {
 pub(super) fn evict(_: &File) -> io::Result<()> {
     Ok(())
 }
+
+/// Starts to write a range of a file to the device, and does not wait for it. The next sync reports any failure.
+#[cfg(target_os = "linux")]
+pub(super) fn write_back(file: &File, range: Range<u64>) {
+    use std::os::fd::AsRawFd;
+    let (Ok(from), Ok(bytes)) = (range.start.try_into(), (range.end - range.start).try_into())
+    else {
+        return;
+    };
+    // SAFETY: the call takes no pointer, and the descriptor is open while `file` is borrowed.
+    unsafe { libc::sync_file_range(file.as_raw_fd(), from, bytes, libc::SYNC_FILE_RANGE_WRITE) };
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn write_back(_: &File, _: Range<u64>) {}
 
 #[cfg(target_os = "linux")]
 pub(super) use super::direct::read_at as read_direct;

@@ -1,8 +1,10 @@
 //! The machine's file system. Syncs use the standard library's calls, which on macOS are `F_FULLFSYNC`: a plain `fsync`
 //! leaves the data in the drive's cache there.
 
+use super::write_behind::WriteBehind;
 use super::{Disk, DiskFile, Map, page_cache};
 use crate::model::offers_no_directory_sync;
+use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, OFlags};
 use rustix::io::Errno;
 use std::fs::{self, File, OpenOptions};
@@ -66,13 +68,13 @@ impl Disk for RealDisk {
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         // A symbolic link in place of the file would have another file truncated and overwritten.
         let file = OpenOptions::new().read(true).write(true).custom_flags(NO_LINKS).open(path)?;
-        Ok(Arc::new(RealFile { file }))
+        Ok(Arc::new(RealFile::of(file)))
     }
 
     #[allow(clippy::disallowed_methods, reason = "the real disk is the edge to the file system")]
     fn create_new(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let file = OpenOptions::new().read(true).write(true).create_new(true).open(path)?;
-        Ok(Arc::new(RealFile { file }))
+        Ok(Arc::new(RealFile::of(file)))
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
@@ -111,6 +113,7 @@ impl Disk for RealDisk {
 #[derive(Debug)]
 struct RealFile {
     file: File,
+    behind: Mutex<WriteBehind>,
 }
 
 impl DiskFile for RealFile {
@@ -142,10 +145,17 @@ impl DiskFile for RealFile {
     fn write_at(&self, parts: &[&[u8]], position_bytes: u64) -> io::Result<()> {
         write_all(parts, position_bytes, |parts, position| {
             Ok(rustix::io::pwritev(&self.file, parts, position)?)
-        })
+        })?;
+        let bytes: u64 = parts.iter().map(|part| part.len() as u64).sum();
+        let step = self.behind.lock().wrote(position_bytes..position_bytes + bytes);
+        if let Some(step) = step {
+            page_cache::write_back(&self.file, step);
+        }
+        Ok(())
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        *self.behind.lock() = WriteBehind::default();
         self.file.sync_data()
     }
 
@@ -186,6 +196,10 @@ impl DiskFile for RealFile {
 }
 
 impl RealFile {
+    fn of(file: File) -> Self {
+        Self { file, behind: Mutex::default() }
+    }
+
     /// What `posix_fallocate` does where blocks cannot be reserved (ZFS, some network
     /// file systems): writes zeros after the present end.
     fn allocate_by_writing(&self, len_bytes: u64) -> io::Result<()> {
@@ -369,7 +383,7 @@ mod tests {
     #[test]
     #[allow(clippy::disallowed_methods, reason = "only the system knows which pages are in memory")]
     fn a_map_at_rest_holds_what_was_stored_and_no_page() {
-        let file = RealFile { file: tempfile::tempfile().unwrap() };
+        let file = RealFile::of(tempfile::tempfile().unwrap());
         file.allocate(3 * 4096).unwrap();
         let map = memmap2::MmapOptions::new().len(3 * 4096).map_raw(&file.file).unwrap();
         let map = RealMap { map };
@@ -391,7 +405,7 @@ mod tests {
 
     #[test]
     fn zeros_are_written_where_blocks_cannot_be_reserved() {
-        let file = RealFile { file: tempfile::tempfile().unwrap() };
+        let file = RealFile::of(tempfile::tempfile().unwrap());
         file.write_at(&[b"kept"], 0).unwrap();
         let len_bytes = 2 * ZEROS_BYTES as u64 + 5;
         file.allocate_by_writing(len_bytes).unwrap();

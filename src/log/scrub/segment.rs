@@ -107,8 +107,11 @@ impl SegmentCheck {
         }
     }
 
-    /// Whether the index file does not hold `expected` from entry `first` on.
+    /// Whether the index file does not hold `expected` from entry `first` on, as far as those were written.
     fn index_differs(&self, first: u64, expected: &[u8]) -> bool {
+        let written = self.segment.index.written().saturating_sub(first);
+        let written_bytes = written.saturating_mul(INDEX_ENTRY_BYTES as u64);
+        let expected = &expected[..written_bytes.min(expected.len() as u64) as usize];
         let mut found = vec![0; expected.len()];
         let position_bytes = first * INDEX_ENTRY_BYTES as u64;
         match Uncached::open(&*self.log.disk, &self.segment.index.path) {

@@ -33,7 +33,7 @@ pub(super) unsafe fn serve(number: i64, arguments: Arguments) -> Option<i64> {
         libc::SYS_getcwd => return Some(metadata::working_directory(unsafe { slice_mut(a, b) })),
         // Callers fall back to reads and writes.
         libc::SYS_copy_file_range | libc::SYS_sendfile => return Some(error(libc::ENOSYS)),
-        libc::SYS_fadvise64 => return Some(0),
+        libc::SYS_fadvise64 | libc::SYS_sync_file_range => return Some(0),
         libc::SYS_fallocate if b as c_int == 0 => {
             // SAFETY: the call has no pointer.
             return unsafe { serve(libc::SYS_ftruncate, [a, length_of(a).max(c + d), 0, 0, 0, 0]) };

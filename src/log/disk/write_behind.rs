@@ -1,0 +1,58 @@
+//! Decides when the writing back of a file is started. Pure.
+//!
+//! A sync that finds megabytes in the page cache keeps the device busy, and the syncs of clients' appends wait behind it.
+//! So each file is written back in small steps while it grows. That makes nothing durable.
+
+use std::ops::Range;
+
+/// The device gets this much at a time.
+const STEP_BYTES: u64 = 256 << 10;
+/// The last block of this size stays, because the next append would write to it again.
+const TAIL_BYTES: u64 = 64 << 10;
+
+/// What was written since the last sync or step.
+#[derive(Debug, Default)]
+pub(super) struct WriteBehind {
+    lowest: Option<u64>,
+    bytes: u64,
+}
+
+impl WriteBehind {
+    /// Notes a write. Returns a range of the earlier ones to write back, if it is time. So a write that is synced at once
+    /// costs no further call.
+    pub fn wrote(&mut self, written: Range<u64>) -> Option<Range<u64>> {
+        let end = written.start - written.start % TAIL_BYTES;
+        let step = self.lowest.filter(|lowest| self.bytes >= STEP_BYTES && *lowest < end);
+        if step.is_some() {
+            *self = Self { lowest: Some(end), bytes: 0 };
+        }
+        self.lowest = Some(self.lowest.map_or(written.start, |lowest| lowest.min(written.start)));
+        self.bytes += written.end - written.start;
+        step.map(|lowest| lowest..end)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn appends_are_written_back_in_steps_without_a_gap_or_their_last_block() {
+        let (mut behind, mut started) = (WriteBehind::default(), 100);
+        for at in (100..10_000_000).step_by(3_000) {
+            if let Some(step) = behind.wrote(at..at + 3_000) {
+                assert_eq!(step.start, started);
+                assert!(step.end.is_multiple_of(TAIL_BYTES) && step.end <= at);
+                started = step.end;
+            }
+            assert!(at - started < STEP_BYTES + TAIL_BYTES);
+        }
+    }
+
+    #[test]
+    fn a_single_write_and_writes_within_one_block_start_nothing() {
+        assert_eq!(WriteBehind::default().wrote(0..8 << 20), None);
+        let mut behind = WriteBehind::default();
+        assert!((0..1_000).all(|_| behind.wrote(4_096..8_192).is_none()));
+    }
+}
