@@ -1,6 +1,7 @@
 """duramen beside Apache Kafka: the same client and loads (go/load) on each broker in turn, each alone on the machine.
 
 usage: compare.py DURAMEN LOAD JARS [ROUNDS [WORD…]]    WORDs choose loads and brokers by a part of their names.
+With OLD_DURAMEN in the environment, that program is a broker too. With TIMELINE, loads print their longest times.
 """
 
 import json
@@ -10,14 +11,15 @@ import statistics
 import subprocess
 import sys
 import tempfile
+import urllib.request
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
 from nodes import Cluster, free_port, wait
 
-STEADY = "-shape steady -size 1024 -producers 4"
+STEADY = "-shape steady -size 1024 -producers 4 -duration 30s"
 LOADS = {
     "1 producer that waits, 1 partition": "",
     "64 producers that wait, 1 partition": "-producers 64",
@@ -26,6 +28,8 @@ LOADS = {
     "bulk of 1 KiB, 1 partition": "-shape bulk -size 1024",
     "bulk of 1 KiB, 12 partitions": "-shape bulk -size 1024 -partitions 12",
     "bulk of 1 KiB, 200 partitions": "-shape bulk -size 1024 -partitions 200",
+    "transactions, 1 producer, 4 partitions": "-shape transactions -partitions 4",
+    "transactions, 16 producers, 12 partitions": "-shape transactions -producers 16 -partitions 12",
     "steady, 1 partition": STEADY,
     "steady, 12 partitions": f"{STEADY} -partitions 12",
     "steady, 100 partitions": f"{STEADY} -partitions 100",
@@ -33,7 +37,10 @@ LOADS = {
 }
 # For Java's compiler.
 WARM_UP = ("-producers 16 -partitions 4", "-shape steady -producers 4 -partitions 12", "-shape bulk -partitions 4")
-BROKERS = ("duramen", "kafka-default", "kafka-synced", "three-nodes")
+OLD = os.environ.get("OLD_DURAMEN")
+BROKERS = ("one-node", "three-nodes", "kafka-default", "kafka-synced", *(("old-one", "old-three") if OLD else ()))
+# The load's flags for a broker, and what counts the messages between its nodes.
+Started = tuple[str, Callable[[], float]]
 SETTINGS = """
 process.roles=broker,controller
 node.id=1
@@ -46,15 +53,19 @@ log.dirs={directory}/logs
 
 
 @contextmanager
-def nodes(duramen: str, directory: Path, count: int) -> Iterator[str]:
-    """Gives the load's flags for the nodes."""
+def nodes(duramen: str, directory: Path, count: int) -> Iterator[Started]:
+    def messages() -> float:
+        pages = (urllib.request.urlopen(f"http://{node.addresses['http']}/metrics") for node in cluster.nodes)
+        lines = (line for page in pages for line in page.read().decode().splitlines())
+        return sum(float(line.split()[-1]) for line in lines if line.startswith("duramen_peer_messages_total"))
+
     with Cluster(duramen, directory, count) as cluster:
         pids = ",".join(str(node.process.pid) for node in cluster.nodes)
-        yield f"-brokers {cluster.addresses('kafka')} -pids {pids}"
+        yield f"-brokers {cluster.addresses('kafka')} -pids {pids}", messages
 
 
 @contextmanager
-def kafka(jars: str, directory: Path, syncs: bool) -> Iterator[str]:
+def kafka(jars: str, directory: Path, syncs: bool) -> Iterator[Started]:
     port, settings = free_port(), directory / "server.properties"
     text = SETTINGS.format(port=port, controller=free_port(), directory=directory)
     settings.write_text(text + ("log.flush.interval.messages=1\n" if syncs else ""))
@@ -70,22 +81,26 @@ def kafka(jars: str, directory: Path, syncs: bool) -> Iterator[str]:
         process = subprocess.Popen([*java, "kafka.Kafka", str(settings)], stdout=log, stderr=log)
     try:
         wait("Kafka", 60, listens)
-        yield f"-brokers 127.0.0.1:{port} -pids {process.pid}"
+        yield f"-brokers 127.0.0.1:{port} -pids {process.pid}", lambda: 0
     finally:
         process.kill()
         process.wait()
 
 
-def start(broker: str, duramen: str, jars: str, directory: Path) -> AbstractContextManager[str]:
+def start(broker: str, duramen: str, jars: str, directory: Path) -> AbstractContextManager[Started]:
     if broker.startswith("kafka"):
         return kafka(jars, directory, broker == "kafka-synced")
-    return nodes(duramen, directory, 1 if broker == "duramen" else 3)
+    return nodes(OLD if OLD and broker.startswith("old") else duramen, directory, 3 if "three" in broker else 1)
 
 
-def measure(load: str, flags: str) -> dict[str, float]:
+def measure(load: str, started: Started, flags: str) -> dict[str, float]:
     os.sync()  # or this load would pay for what the one before has left in the page cache
-    figures: dict[str, float] = json.loads(subprocess.check_output([load, *flags.split()]))
-    return figures
+    where, messages = started
+    command = [load, *where.split(), *flags.split(), *(["-timeline"] if "TIMELINE" in os.environ else [])]
+    before = messages()
+    figures: dict[str, float] = json.loads(subprocess.check_output(command))
+    records, sent = figures.pop("records"), messages() - before
+    return figures | ({"messages": sent / records} if sent else {})
 
 
 def main(duramen: str, load: str, jars: str, rounds: str = "3", *words: str) -> None:
@@ -94,18 +109,20 @@ def main(duramen: str, load: str, jars: str, rounds: str = "3", *words: str) -> 
 
     results: dict[str, dict[str, list[dict[str, float]]]] = defaultdict(lambda: defaultdict(list))
     for broker in chosen(BROKERS) * int(rounds):
-        with (
-            tempfile.TemporaryDirectory(dir=".") as directory,
-            start(broker, duramen, jars, Path(directory).resolve()) as where,
-        ):
-            for flags in WARM_UP if broker.startswith("kafka") else ():
-                measure(load, f"{where} {flags}")
-            for name in chosen(LOADS):
-                results[name][broker].append(measure(load, f"{where} {LOADS[name]}"))
+        # Kafka's process must be warm. Nodes start anew, so that no load pays for the checkpoints of the one before.
+        for names in [chosen(LOADS)] if broker.startswith("kafka") else [[name] for name in chosen(LOADS)]:
+            with (
+                tempfile.TemporaryDirectory(dir=".") as directory,
+                start(broker, duramen, jars, Path(directory).resolve()) as started,
+            ):
+                for flags in WARM_UP if broker.startswith("kafka") else ():
+                    measure(load, started, flags)
+                for name in names:
+                    results[name][broker].append(measure(load, started, LOADS[name]))
     for name, by_broker in results.items():
         for broker, runs in by_broker.items():
             medians = (f"{figure} {statistics.median(run[figure] for run in runs):,.2f}" for figure in runs[0])
-            print(f"{name:40}{broker:15}", "  ".join(medians))
+            print(f"{name:43}{broker:15}", "  ".join(medians))
 
 
 if __name__ == "__main__":

@@ -1,7 +1,8 @@
 // The load of compare.py: one client, franz-go, for any broker. It creates a topic, and prints one line of JSON.
 //
 // In the shape "wait" each producer waits for each record, in "bulk" it sends as fast as it can, and in "steady" all
-// together send a fixed rate, which a consumer times from when each record was due.
+// together send a fixed rate, which a consumer times from when each record was due. In "transactions" each commits ten
+// records at a time, and a transaction counts as one.
 package main
 
 import (
@@ -27,12 +28,13 @@ import (
 var (
 	brokers    = flag.String("brokers", "127.0.0.1:9092", "addresses, with commas between them")
 	pids       = flag.String("pids", "", "the brokers' processes, with commas between them")
-	shape      = flag.String("shape", "wait", "wait, bulk or steady")
+	shape      = flag.String("shape", "wait", "wait, bulk, steady or transactions")
 	partitions = flag.Int("partitions", 1, "partitions of the topic")
 	producers  = flag.Int("producers", 1, "clients that produce")
 	size       = flag.Int("size", 100, "bytes of a value; at least 8")
 	duration   = flag.Duration("duration", 3*time.Second, "how long records are sent")
 	rate       = flag.Int("rate", 10000, "records a second, in the shape steady")
+	timeline   = flag.Bool("timeline", false, "print the longest time of each quarter of a second to standard error")
 
 	topic = fmt.Sprint("load", time.Now().UnixNano())
 	noise = make([]byte, 1<<20)
@@ -45,6 +47,9 @@ type result struct {
 	acknowledged atomic.Int64
 	lock         sync.Mutex
 	millis       []float64
+	start        time.Time
+	// The most milliseconds of the records that were due in each quarter of a second.
+	longest []int64
 }
 
 func (r *result) count(_ *kgo.Record, err error) {
@@ -55,7 +60,11 @@ func (r *result) count(_ *kgo.Record, err error) {
 func (r *result) time(since time.Time) {
 	r.lock.Lock()
 	defer r.lock.Unlock()
-	r.millis = append(r.millis, float64(time.Since(since))/1e6)
+	took := time.Since(since)
+	r.millis = append(r.millis, float64(took)/1e6)
+	if quarter := int(4 * since.Sub(r.start).Seconds()); quarter >= 0 && quarter < len(r.longest) {
+		r.longest[quarter] = max(r.longest[quarter], took.Milliseconds())
+	}
 }
 
 func must(err error) {
@@ -124,12 +133,43 @@ func consume(ctx context.Context, r *result) func(int64) {
 	}
 }
 
+func transact(ctx context.Context, c *kgo.Client) {
+	must(c.BeginTransaction())
+	records := make([]*kgo.Record, 10)
+	for n := range records {
+		records[n] = record(0)
+	}
+	must(c.ProduceSync(ctx, records...).FirstErr())
+	must(c.EndTransaction(ctx, kgo.TryCommit))
+}
+
+// A client that has sent its first record.
+func producer(ctx context.Context, number int) *kgo.Client {
+	if *shape == "transactions" {
+		c := client(kgo.TransactionalID(fmt.Sprint(topic, "-", number)))
+		transact(ctx, c)
+		return c
+	}
+	wait := linger
+	if *shape == "wait" {
+		wait = 0
+	}
+	c := client(kgo.ProducerLinger(wait))
+	must(c.ProduceSync(ctx, record(0)).FirstErr())
+	return c
+}
+
 func produce(ctx context.Context, c *kgo.Client, start time.Time, r *result) {
 	for sent := 0; time.Since(start) < *duration; sent++ {
 		switch *shape {
 		case "wait":
 			since := time.Now()
 			r.count(c.ProduceSync(ctx, record(0)).First())
+			r.time(since)
+		case "transactions":
+			since := time.Now()
+			transact(ctx, c)
+			r.count(nil, nil)
 			r.time(since)
 		case "bulk":
 			c.Produce(ctx, record(0), r.count)
@@ -146,7 +186,7 @@ func produce(ctx context.Context, c *kgo.Client, start time.Time, r *result) {
 
 // The processor time of all brokers since their start.
 func processorSeconds() (seconds float64) {
-	for pid := range strings.SplitSeq(*pids, ",") {
+	for pid := range strings.FieldsFuncSeq(*pids, func(c rune) bool { return c == ',' }) {
 		stat, err := os.ReadFile("/proc/" + pid + "/stat")
 		must(err)
 		fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
@@ -167,20 +207,18 @@ func main() {
 	create(ctx)
 	clients := make([]*kgo.Client, *producers)
 	for n := range clients {
-		if *shape == "wait" {
-			clients[n] = client(kgo.ProducerLinger(0))
-		} else {
-			clients[n] = client(kgo.ProducerLinger(linger))
-		}
-		must(clients[n].ProduceSync(ctx, record(0)).FirstErr())
+		clients[n] = producer(ctx, n)
 	}
-	var r result
+	r := result{longest: make([]int64, int(4*duration.Seconds()))}
 	untilRead := func(int64) {}
 	if *shape == "steady" {
 		untilRead = consume(ctx, &r)
 	}
 	var all sync.WaitGroup
 	before, start := processorSeconds(), time.Now()
+	r.lock.Lock()
+	r.start = start
+	r.lock.Unlock()
 	for _, c := range clients {
 		all.Go(func() { produce(ctx, c, start, &r) })
 	}
@@ -188,11 +226,16 @@ func main() {
 	seconds, records := time.Since(start).Seconds(), r.acknowledged.Load()
 	untilRead(records)
 	figures := map[string]float64{
-		"rate":   float64(records) / seconds,
-		"cpu_us": (processorSeconds() - before) * 1e6 / float64(records),
+		"records": float64(records),
+		"rate":    float64(records) / seconds,
+		"cpu_us":  (processorSeconds() - before) * 1e6 / float64(records),
 	}
 	if slices.Sort(r.millis); len(r.millis) > 0 {
 		figures["p50_ms"], figures["p99_ms"] = r.millis[len(r.millis)/2], r.millis[len(r.millis)*99/100]
+		figures["max_ms"] = r.millis[len(r.millis)-1]
+	}
+	if *timeline {
+		fmt.Fprintln(os.Stderr, r.longest)
 	}
 	must(json.NewEncoder(os.Stdout).Encode(figures))
 }
