@@ -2,8 +2,8 @@
 
 pub use crate::api::replicas::Undelivered;
 
-use super::raft::{FromPeer, RaftActor, TargetMembersChanged};
-use crate::model::{GroupId, PeerMessage, ReplicaId};
+use super::raft::{Committed, FromPeer, RaftActor, TargetMembersChanged};
+use crate::model::{CommitNotice, GroupId, PeerMessage, ReplicaId};
 use crate::supervision::ActorRef;
 use arc_swap::ArcSwap;
 use parking_lot::RwLock;
@@ -72,10 +72,18 @@ impl Groups {
     /// # Errors
     /// Why the message was not delivered. It is lost then, as any message between peers may be.
     pub fn deliver(&self, message: PeerMessage) -> Result<(), Undelivered> {
-        let local = self.get(message.group).ok_or(Undelivered::NoReplica)?;
+        let replicas = self.replicas.read();
+        let local = replicas.get(&message.group).ok_or(Undelivered::NoReplica)?;
         if local.replica != message.to {
             return Err(Undelivered::OtherReplica(local.replica));
         }
         local.raft.tell(FromPeer(message)).map_err(|_| Undelivered::Refused)
+    }
+
+    /// The same for a notice. If it is lost, the next heartbeat has the news.
+    pub fn deliver_commit(&self, notice: CommitNotice) {
+        if let Some(local) = self.replicas.read().get(&notice.group) {
+            let _ = local.raft.tell(Committed(notice));
+        }
     }
 }

@@ -2,7 +2,8 @@
 //! consumers that hold a stream and do not read.
 //!
 //! A checkpoint costs several syncs. So logs that have grown only a little take turns: the syncs follow the bytes that
-//! are written, not the number of partitions.
+//! are written, not the number of partitions. The reminders of a round are spread over it, because the syncs of clients'
+//! appends would wait behind many checkpoints at once.
 
 use super::explain::CLIENT_STUCK;
 use super::handle::PartitionHandle;
@@ -45,6 +46,8 @@ const AGE_ROUNDS: u64 = 12;
 const GROWN_BYTES: u64 = 2 << 20;
 /// How many of the other changed logs are reminded in one round.
 const TURNS_MAX: usize = 16;
+/// The longest pause between two reminders.
+const APART_MAX: Duration = Duration::from_millis(250);
 
 /// A partition at its last reminder.
 #[derive(Debug, Clone, Copy, Default)]
@@ -79,10 +82,11 @@ impl HousekeepingActor {
         Self { env, partitions, every, round: 0, reminded, reported }
     }
 
-    fn remind(&mut self, partitions: &[WatchedPartition]) {
+    /// The logs to remind in this round.
+    fn due(&mut self, partitions: &[WatchedPartition]) -> Vec<(ActorRef<LogActor>, Reminded)> {
         self.round += 1;
         let known = std::mem::take(&mut self.reminded);
-        let mut changed = Vec::new();
+        let (mut due, mut changed) = (Vec::new(), Vec::new());
         for (round, partition) in (self.round..).zip(partitions) {
             let WatchedPartition { log, handle, has_age_limit, has_excess } = partition;
             let published = handle.published();
@@ -112,15 +116,26 @@ impl HousekeepingActor {
                 || now.bytes >= before.bytes + GROWN_BYTES
                 || view.is_some_and(|view| unneeded > view.start());
             if is_due || is_changed && has_work {
-                self.tell(log, now);
+                due.push((log.clone(), now));
             } else if is_changed {
                 changed.push((before.round, log, now));
             }
         }
         changed.sort_by_key(|(last_round, ..)| *last_round);
-        for (_, log, now) in changed.into_iter().take(TURNS_MAX) {
-            self.tell(log, now);
-        }
+        due.extend(changed.into_iter().take(TURNS_MAX).map(|(_, log, now)| (log.clone(), now)));
+        due
+    }
+
+    /// Reminds the logs one after another, all before the next round.
+    fn remind(&mut self, partitions: &[WatchedPartition], context: &mut Context<Self>) {
+        let due = self.due(partitions);
+        let apart = (self.every / (due.len() as u32 + 1)).min(APART_MAX);
+        let turns = actix::fut::wrap_stream::<_, Self>(futures_util::stream::iter(due));
+        let reminding = turns.then(move |(log, now), actor, _| {
+            actor.tell(&log, now);
+            tokio::time::sleep(apart).into_actor(actor)
+        });
+        context.spawn(reminding.finish());
     }
 
     fn tell(&mut self, log: &ActorRef<LogActor>, now: Reminded) {
@@ -160,9 +175,9 @@ impl Actor for HousekeepingActor {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Self::Context) {
-        context.run_interval(self.every, |actor, _| {
+        context.run_interval(self.every, |actor, context| {
             let partitions = (actor.partitions)();
-            actor.remind(&partitions);
+            actor.remind(&partitions, context);
             actor.watch_readers(&partitions);
         });
     }

@@ -2,7 +2,7 @@
 //! files erased, and logs changes of the journal's state. The rounds themselves run on the logs' pool, and are
 //! recorded as `journal/rounds`.
 
-use super::log::{IoPool, JournalHost, LogActor, SyncSegment};
+use super::log::{IoPool, JournalHost, LogActor, SyncSegment, Work};
 use crate::log::LogError;
 use crate::log::journal::{JournalTrouble, LogKey};
 use crate::model::with_causes;
@@ -94,7 +94,9 @@ impl JournalActor {
             return;
         }
         self.is_erasing = true;
+        let running = self.io_pool.background().begin(Work::JournalFile);
         let erasing = tokio::task::spawn_blocking(move || {
+            let _running = running;
             (journal.erase_expired(), journal.holders_of_expired())
         });
         context.spawn(erasing.into_actor(self).map(|ended, actor, _| match ended {

@@ -2,7 +2,7 @@
 
 use crate::api::presence::Connections;
 use crate::log::LogView;
-use crate::model::{NodeId, PeerMessage};
+use crate::model::{CommitNotice, NodeId, PeerMessage};
 use std::sync::Arc;
 
 /// A message for a peer. If entries are [`crate::model::PeerPayload::Stored`], the replicator
@@ -19,4 +19,10 @@ pub trait PeerPost: Connections {
     /// Queues messages for a node, in order. False if none was queued, because
     /// the node is unknown or cannot be reached, or too much is waiting for it.
     fn post(&self, to: NodeId, messages: Vec<Outgoing>) -> bool;
+
+    /// The same for one message. It may overtake those of [`PeerPost::post`].
+    fn post_one(&self, outgoing: Outgoing) -> bool;
+
+    /// Adds a notice to the next frame for its node, in place of an earlier one of its group.
+    fn announce(&self, notice: CommitNotice);
 }

@@ -5,6 +5,7 @@
 //! index and term (and a handle of a few bytes); payloads never pass through it.
 
 mod effects;
+mod followers;
 mod hard_state;
 mod membership;
 mod messages;
@@ -12,6 +13,7 @@ mod outbox;
 mod partition;
 mod queries;
 mod reconcile;
+mod starvation;
 mod step;
 mod storage;
 mod suspicion;

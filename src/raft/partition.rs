@@ -12,6 +12,7 @@
 //! - A change of the members is in the hard state before its entry is in the log.
 
 use super::effects::{EntrySizes, Handle, RaftConfig, RaftError, Recovered, Role};
+use super::followers::Followers;
 use super::hard_state::HardState;
 use super::membership::RaftMembership;
 use super::membership::{ChangeError, MemberStep, Membership, MembershipChange};
@@ -51,6 +52,9 @@ pub struct PartitionRaft {
     /// Elections tried so far. Each try draws another timeout.
     pub(super) attempts: u64,
     pub(super) suspicion: Option<Suspicion>,
+    /// Ticks that were not counted in the present silence, because the node was starved.
+    pub(super) postponed_ticks: usize,
+    pub(super) followers: Followers,
     /// For each replica that was sent a snapshot and has not answered: ticks since then.
     snapshot_waits: BTreeMap<u64, usize>,
 }
@@ -117,6 +121,8 @@ impl PartitionRaft {
             installing: None,
             attempts: 0,
             suspicion: None,
+            postponed_ticks: 0,
+            followers: Followers::default(),
             snapshot_waits: BTreeMap::new(),
         };
         started.draw_timeout();
@@ -138,8 +144,13 @@ impl PartitionRaft {
             return;
         }
         self.hurry();
-        if self.engine.tick() && !leads {
-            self.attempts += 1;
+        if !self.is_timeout_due() {
+            self.postponed_ticks = 0;
+        }
+        match (self.engine.tick(), leads) {
+            (true, true) => self.drop_needless_heartbeats(),
+            (true, false) => self.attempts += 1,
+            (false, _) => {}
         }
         self.draw_timeout();
     }
@@ -387,7 +398,7 @@ impl PartitionRaft {
         }
     }
 
-    fn is_installing(&self) -> bool {
+    pub(super) fn is_installing(&self) -> bool {
         self.installing.is_some() || self.engine.snap().is_some()
     }
 

@@ -69,6 +69,13 @@ impl PartitionRaft {
         followers
     }
 
+    /// The first entry that a member lacks which was heard from lately; `None` if this replica does not lead.
+    pub fn first_needed(&self) -> Option<RaftIndex> {
+        let raft = Some(&self.engine.raft).filter(|raft| raft.state == StateRole::Leader)?;
+        let active = raft.prs().iter().filter(|(id, it)| **id == raft.id || it.recent_active);
+        active.map(|(_, progress)| RaftIndex(progress.matched + 1)).min()
+    }
+
     /// Whether the next tick makes this replica start an election.
     pub fn is_about_to_stand(&self) -> bool {
         let raft = &self.engine.raft;

@@ -33,7 +33,10 @@ impl PartitionRaft {
         effects.entries = entries;
         effects.reads = ready.take_read_states().iter().filter_map(|r| self.read(r)).collect();
         let mut made = ready.take_messages();
-        made.extend(ready.take_persisted_messages());
+        match ready.take_persisted_messages() {
+            persisted if made.is_empty() => made = persisted,
+            persisted => made.extend(persisted),
+        }
         let committed = ready.take_committed_entries();
         self.engine.advance_append_async(ready);
         effects.membership_changed = self.apply(&committed) || effects.install.is_some();
@@ -154,6 +157,7 @@ impl PartitionRaft {
 
     fn post(&mut self, made: Vec<Message>) {
         for message in made {
+            self.followers.note(&message);
             let converted = messages::to_peer(self.config.group, self.config.me, message);
             let Some(mut message) = converted else { continue };
             let state = self.storage.0.borrow();

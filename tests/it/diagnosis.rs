@@ -136,8 +136,10 @@ fn a_slow_disk_is_named_while_it_is_slow_and_afterwards() {
             .until_line(&["slow flush", "elapsed_us=", "actor=node/partitions/log/0/log"])
             .await;
         // The pool may still be finishing the sync that was acknowledged.
-        let is_past =
-            |explained: &Explanation| explained.sentence.contains("a write in the last minute");
+        let is_past = |explained: &Explanation| {
+            let says = |words| explained.sentence.contains(words);
+            says("a write in the last minute") && says("waited behind")
+        };
         until_async("it is remembered", async || scenario.explanations().iter().any(is_past)).await;
         scenario.end().await;
     });

@@ -27,7 +27,7 @@ pub use clock::{Clock, ManualClock, SystemClock, Timestamp};
 pub use identity::{GroupId, NodeId, NodeNames, NodeNotFound, ReplicaId, TopicId, find_node};
 pub use key::partition_of_key;
 pub use membership::Membership;
-pub use peer::{PeerEntry, PeerKind, PeerMessage, PeerPayload, PeerSnapshot};
+pub use peer::{CommitNotice, PeerEntry, PeerKind, PeerMessage, PeerPayload, PeerSnapshot};
 pub use record::{Header, Payload, Record};
 pub use text::{lines_of, text_of, unmarked};
 pub use throttle::LogThrottle;

@@ -76,6 +76,36 @@ pub struct PeerMessage {
     pub snapshot: Option<PeerSnapshot>,
 }
 
+/// A leader tells a follower what is committed. It needs no answer, and does not count as a heartbeat.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct CommitNotice {
+    /// The group of both replicas.
+    pub group: GroupId,
+    /// The leader.
+    pub from: ReplicaId,
+    /// The follower.
+    pub to: ReplicaId,
+    /// The leader's term.
+    pub term: Term,
+    /// Never above what the follower has acknowledged in this term: its later entries may be those of an earlier leader.
+    pub commit: RaftIndex,
+}
+
+impl CommitNotice {
+    /// The same news for a node that takes no notices.
+    pub fn to_heartbeat(self) -> PeerMessage {
+        let Self { group, from, to, term, commit } = self;
+        PeerMessage { commit, ..PeerMessage::new(group, PeerKind::Heartbeat, from, to, term) }
+    }
+}
+
+impl fmt::Debug for CommitNotice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { group, from, to, term, commit } = self;
+        write!(f, "Commit({group} {from}->{to} term {term}, commit {commit})")
+    }
+}
+
 /// One entry that is sent to a follower.
 #[derive(Clone, PartialEq, Eq)]
 pub struct PeerEntry {

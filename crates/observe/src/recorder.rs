@@ -346,6 +346,12 @@ impl Recorder {
         self.answered(self.clock.monotonic(), answers);
     }
 
+    /// Whether a tap or the log wants to see messages of this name, or a test has planned a fault.
+    pub fn is_watched(&self, message: &'static str) -> bool {
+        self.has_planned.load(Ordering::Acquire)
+            || self.state.lock().kind(message, &self.hub, &self.text).1.any()
+    }
+
     /// The messages that it still has, the oldest first.
     pub fn ring(&self) -> Vec<Entry> {
         let state = self.state.lock();

@@ -2,7 +2,7 @@
 
 use super::env::Child;
 use super::reply::{Pending, Reply};
-use super::slot::{Permit, Slot};
+use super::slot::{Live, Permit, Slot};
 use super::status::State;
 use super::{ActorPath, Admission, AskError, Envelope, Load, Receives, Refused};
 use actix::prelude::SendError;
@@ -121,6 +121,12 @@ impl<A: Child> ActorRef<A> {
             Ok(outcome) => outcome,
             Err(_) => Err(AskError::Deadline { path: self.path().clone(), after: deadline }),
         }
+    }
+
+    /// Whether anybody would notice if messages of this kind did not pass the actor: see `Recorder::is_watched`.
+    pub fn is_watched<M: Mail>(&self) -> bool {
+        let watched = |live: &Live<A>| Ok(live.mailbox.recorder().is_watched(M::NAME));
+        self.slot.reach(false, watched).unwrap_or(true)
     }
 
     /// The actor's path.

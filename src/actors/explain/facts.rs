@@ -33,6 +33,8 @@ pub struct Facts {
     pub ports: Vec<PortFacts>,
     pub shards: ShardsReport,
     pub journal: JournalStatus,
+    /// The slowest flush of the last minute, if any was slow.
+    pub slowest_flush: Option<crate::actors::log::SlowFlush>,
     pub outlook: super::Outlook,
     /// Clients that sent invalid requests.
     pub invalid_requests: Vec<InvalidRequests>,

@@ -4,8 +4,9 @@ use super::actor::{actor, of_state, visit_tree};
 use super::cluster::{elsewhere, of_cluster};
 use super::partition::{longest_job, partition, partition_at};
 use super::shards::{silent_shards, with_shard};
-use super::wording::{blank, plural};
+use super::wording::{blank, plural, time};
 use super::{Explanation, Facts, Reason, Subject, damage, journal, outlook};
+use crate::actors::log::{SlowFlush, Work};
 use crate::observe::InvalidRequests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,6 +18,25 @@ pub(super) const ALSO_MAX: usize = 5;
 
 /// Explains a subject; `None` if it does not exist.
 pub fn explain(subject: &Subject, facts: &Facts) -> Option<Explanation> {
+    let mut whole = of_subject(subject, facts)?;
+    with_background(&mut whole, facts);
+    whole.also.iter_mut().for_each(|finding| with_background(finding, facts));
+    Some(whole)
+}
+
+/// Adds to a finding of a slow disk what else the node did with it.
+fn with_background(finding: &mut Explanation, facts: &Facts) {
+    let is_slow = finding.reason == Reason::SlowFlush && finding.subject != journal::path(facts);
+    if let Some(SlowFlush { took, behind }) = facts.slowest_flush.filter(|_| is_slow) {
+        finding.sentence += &format!(
+            "; the node's slowest flush of the last minute ({}) waited behind {}",
+            time(took),
+            behind.map_or("none of its background work", Work::words)
+        );
+    }
+}
+
+fn of_subject(subject: &Subject, facts: &Facts) -> Option<Explanation> {
     match subject {
         Subject::Node => Some(super::quotas::with_slowed_clients(node(facts), facts)),
         Subject::Partition(name) => {

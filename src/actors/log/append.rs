@@ -1,5 +1,6 @@
 //! An append: the vote, the reset and the entries are written in this order, made durable, and reported.
 
+use super::background::Work;
 use super::measured::Measured;
 use super::open_log::OpenLog;
 use super::plan::Counted;
@@ -36,6 +37,7 @@ impl OpenLog {
     pub fn append(
         &mut self,
         job: Append,
+        queued_at: Duration,
         counted: Option<Counted>,
         slot: &mut PoolSlot<'_>,
     ) -> Result<(), Stop> {
@@ -50,7 +52,7 @@ impl OpenLog {
         }
         let fence = self.fence.clone();
         let _fenced = fence.enter()?;
-        let measured = Measured::begin(&self.plan, &entries, traces);
+        let measured = Measured::begin(&self.plan, &entries, traces, queued_at);
         let append = Unreported { number, measured, counted };
         let reset_to = install.as_ref().map(|install| install.start.index);
         let appended = match self.write(hard_state.as_ref(), install, &entries) {
@@ -127,6 +129,7 @@ impl OpenLog {
                 "first" => first.index.0, "last" => self.log.last_index().0);
             self.log.truncate_after(RaftIndex(first.index.0 - 1))?;
         }
+        let _running = self.log.is_full_for_any(entries).then(|| self.plan.begin(Work::NewSegment));
         let appended = self.append_entries(entries)?;
         self.plan.metrics.appended_bytes.add(appended.bytes);
         Ok(Some(appended))

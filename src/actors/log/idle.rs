@@ -1,5 +1,6 @@
 //! What a log does without a job: late syncs, watching a full disk, preparing blocks, and freeing memory.
 
+use super::background::Work;
 use super::jobs;
 use super::open_log::OpenLog;
 use super::worker::Stop;
@@ -80,6 +81,7 @@ impl OpenLog {
         }
         let fence = self.fence.clone();
         let _fenced = fence.enter()?;
+        let _running = self.plan.begin(Work::Preparation);
         self.waits(Wait::Prepare);
         match self.log.zero_ahead(PREPARE_BYTES) {
             Ok(more) => Ok(more),
@@ -106,6 +108,7 @@ impl OpenLog {
         let fence = self.fence.clone();
         let _fenced = fence.enter()?;
         let begun = self.plan.clock.monotonic();
+        let _running = self.plan.begin(Work::SegmentSync);
         self.waits(Wait::Sync);
         self.log.release_copies().inspect_err(|_| self.plan.metrics.flush_failures.one())?;
         self.log_if_slow(begun, 0);

@@ -141,6 +141,11 @@ impl QueuedJob {
         (job, handled)
     }
 
+    /// When it was queued (monotonic time).
+    pub fn since(&self) -> Duration {
+        self.stamp.sent_at
+    }
+
     pub fn is_append(&self) -> bool {
         matches!(self.job, Job::Append(_))
     }

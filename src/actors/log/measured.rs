@@ -1,5 +1,6 @@
 //! Measures a flush: its metrics, and its span in the traces of the requests that share it.
 
+use super::background::STALL;
 use super::plan::LogPlan;
 use crate::actors::raft::AppendResult;
 use crate::log::{Entry, LogError};
@@ -9,15 +10,23 @@ use std::time::Duration;
 
 pub(super) struct Measured {
     pub since: Duration,
+    /// It may have waited for other work of its log since then.
+    queued_at: Duration,
     records: u64,
     bytes: u64,
     traces: Vec<TraceContext>,
 }
 
 impl Measured {
-    pub fn begin(plan: &LogPlan, entries: &[Entry], traces: Vec<TraceContext>) -> Self {
+    pub fn begin(
+        plan: &LogPlan,
+        entries: &[Entry],
+        traces: Vec<TraceContext>,
+        queued_at: Duration,
+    ) -> Self {
         let records = entries.iter().map(|entry| entry.payload.records()).sum();
-        Self { since: plan.clock.monotonic(), records, bytes: super::bytes_of(entries), traces }
+        let (since, bytes) = (plan.clock.monotonic(), super::bytes_of(entries));
+        Self { since, queued_at, records, bytes, traces }
     }
 
     pub fn has_records(&self) -> bool {
@@ -27,7 +36,7 @@ impl Measured {
     /// Ends the measurement after the write and its sync, if there is one. Writes
     /// without records (a vote, the first entry of a term) do not count as flushes.
     pub fn end(self, plan: &LogPlan, outcome: &Result<AppendResult, LogError>) {
-        let Self { since, records, bytes, traces } = self;
+        let Self { since, queued_at, records, bytes, traces } = self;
         let (metrics, now) = (&plan.metrics, plan.clock.monotonic());
         match outcome {
             Ok(_) if records == 0 => {}
@@ -36,6 +45,9 @@ impl Measured {
                 metrics.flushes().bytes.observe(bytes);
                 metrics.flushes().records.observe(records);
                 metrics.appended_records.add(records);
+                if now > queued_at + STALL {
+                    plan.io_pool.background().slow_flush(now - queued_at);
+                }
             }
             Err(_) => metrics.flush_failures.one(),
         }

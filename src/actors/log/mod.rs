@@ -3,6 +3,7 @@
 //! runs the state machine for the partition's old records (`history/`).
 
 mod append;
+mod background;
 mod excess;
 mod history;
 mod idle;
@@ -23,6 +24,7 @@ mod timers;
 mod transactions;
 mod worker;
 
+pub use background::{Background, SlowFlush, Work};
 pub use excess::Excess;
 pub(crate) use history::{
     ColdPeers, ColdPlan, HistoryContext, HistoryEvent, Holds, PublishedHistory, RecordsHold,

@@ -210,9 +210,10 @@ impl OpenLog {
             slot.may_block();
         }
         let (recorder, counted) = (Arc::clone(&self.worker.recorder), queued.counted.take());
+        let queued_at = queued.since();
         let (job, _handled) = queued.begin(&recorder);
         match job {
-            Job::Append(append) => self.append(append, counted, slot)?,
+            Job::Append(append) => self.append(append, queued_at, counted, slot)?,
             Job::Wait(_) if is_overtaken => {}
             Job::Wait(_) => self.worker.reports.to_raft(WaitOver),
             Job::Sync => self.sync_segment()?,

@@ -1,5 +1,6 @@
 //! What is needed to open a partition's log, at the start and after each restart.
 
+use super::background::{Running, Work};
 use super::history::ColdPlan;
 use super::pool::IoPool;
 use crate::actors::published::Published;
@@ -104,6 +105,11 @@ impl LogPlan {
     /// Counts a thread as working on the log until the returned value is dropped, after all else of the log.
     pub(super) fn thread(&self) -> Counted {
         Counted::among(&self.shared.threads)
+    }
+
+    /// Counts background work as running until the returned value is dropped.
+    pub(crate) fn begin(&self, work: Work) -> Running {
+        self.io_pool.background().begin(work)
     }
 
     /// Counts the log as open until the returned value is dropped.

@@ -2,6 +2,7 @@
 //!
 //! [`Scheduler`] decides what each of them does.
 
+use super::background::Background;
 use super::opening::Opening;
 use super::queue::Queue;
 use super::rounds::{InRound, JournalHost, Rounds};
@@ -22,6 +23,7 @@ type PoolState = Scheduler<IoTask, InRound, Thread>;
 pub struct IoPool {
     state: Mutex<PoolState>,
     files: Arc<OpenFiles>,
+    background: Arc<Background>,
     pub(super) timers: Arc<Timers>,
     pub(super) rounds: Rounds,
 }
@@ -81,7 +83,13 @@ impl Drop for IoPool {
 impl IoPool {
     /// Opens logs only while the process may open more files.
     pub fn new(files: Arc<OpenFiles>, journal: Arc<Journal>) -> Self {
-        Self { state: Mutex::default(), files, timers: Arc::default(), rounds: Rounds::of(journal) }
+        let (state, background, timers) = Default::default();
+        Self { state, files, background, timers, rounds: Rounds::of(journal) }
+    }
+
+    /// The background work on the node's disk.
+    pub fn background(&self) -> &Arc<Background> {
+        &self.background
     }
 
     /// Counts the open files of the process.
@@ -185,7 +193,7 @@ impl IoPool {
                 }
                 Work::Task(IoTask::Run { queue, rank }) => queue.run(rank, &mut slot),
                 Work::Round(logs) => {
-                    self.rounds.sync(&logs);
+                    self.rounds.sync(&logs, &self.background);
                     self.state.lock().round_ended();
                     logs.into_iter().for_each(InRound::finish);
                 }

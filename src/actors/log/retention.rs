@@ -1,5 +1,6 @@
 //! An open log's housekeeping: saves the table of producers, removes old records, writes a checkpoint.
 
+use super::background::Work;
 use super::jobs::{Report, RetentionDone};
 use super::open_log::OpenLog;
 use super::worker::Stop;
@@ -23,6 +24,7 @@ impl OpenLog {
     ) -> Result<(), Stop> {
         let fence = self.fence.clone();
         let _fenced = fence.enter()?;
+        let _running = self.plan.begin(Work::Checkpoint);
         self.waits(Wait::Tend);
         // Saved first: what producers sent cannot be learnt from records that retention has removed.
         if let Some((upto, table)) = producers {

@@ -1,8 +1,10 @@
 //! The pool's side of the journal: which appends use it, and the logs that wait for its next round.
 
+use super::background::{Background, Work};
 use super::open_log::OpenLog;
 use super::plan::Counted;
 use super::queue::Queue;
+use super::timers;
 use crate::actors::journal::{JournalActor, RoundPanicked, SyncsDue};
 use crate::log::journal::Journal;
 use crate::observe::{MailLoad, Recorder, Stamp};
@@ -11,6 +13,7 @@ use arc_swap::ArcSwapOption;
 use slog::error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
+use std::time::Duration;
 
 /// A larger append syncs its segment: writing it twice would cost more than the sync.
 pub(super) const JOURNAL_BYTES_MAX: u64 = 256 << 10;
@@ -65,7 +68,7 @@ impl Rounds {
     }
 
     /// Writes and syncs the round that these logs wait for. Blocks.
-    pub fn sync(&self, logs: &[InRound]) {
+    pub fn sync(&self, logs: &[InRound], background: &Background) {
         let (Some(journal), host) = (&self.journal, self.host.load_full()) else { return };
         let bytes = logs.iter().map(|waiting| waiting.log.staged_bytes()).sum();
         let load = MailLoad { items: logs.len() as u32, bytes };
@@ -74,11 +77,15 @@ impl Rounds {
             let show = || format!("Sync({} logs, {bytes}B)", logs.len());
             recorder.begin(&Stamp::now(&**recorder.clock()), "Sync", load, show)
         });
+        let (began, files) = (timers::now(), journal.files_begun());
         let due = match crate::supervision::contain(|| journal.sync()) {
             Ok(due) => due,
             // No log is covered, so each syncs its own segment.
             Err(exit) => return self.report_panic(exit, logs),
         };
+        if journal.files_begun() != files {
+            background.note(Work::JournalFile, timers::now() - began, Duration::ZERO);
+        }
         let is_lost = logs.iter().any(|waiting| !waiting.log.log.is_covered());
         if let Some(host) = host.as_ref().filter(|_| is_lost || !due.is_empty()) {
             host.actor.complete(SyncsDue { logs: due });

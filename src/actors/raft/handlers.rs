@@ -6,8 +6,8 @@ use super::replica::PublishedRole;
 use super::sequences::Sequences;
 use super::tail::Tail;
 use super::{
-    FromPeer, ListProducers, LogReady, PeerFound, PeerLost, Persisted, Propose, RaftActor,
-    ReadIndex, RetentionDue, SpaceReturned, TargetMembersChanged, Transfer, WaitOver,
+    Committed, FromPeer, ListProducers, LogReady, PeerFound, PeerLost, Persisted, Propose,
+    RaftActor, ReadIndex, RetentionDue, SpaceReturned, TargetMembersChanged, Transfer, WaitOver,
 };
 use crate::actors::log::{RetentionDone, SaveAndRetain};
 use crate::actors::published::Phase;
@@ -21,8 +21,8 @@ use std::time::Duration;
 const LOOK_FOR_FILES_AFTER: Duration = Duration::from_millis(250);
 
 receives!(
-    RaftActor: Propose, FromPeer, PeerLost, PeerFound, TargetMembersChanged, Transfer, ReadIndex, Pump, LogReady, Persisted,
-    WaitOver, SpaceReturned, RetentionDue, RetentionDone, ListProducers,
+    RaftActor: Propose, FromPeer, Committed, PeerLost, PeerFound, TargetMembersChanged, Transfer, ReadIndex, Pump,
+    LogReady, Persisted, WaitOver, SpaceReturned, RetentionDue, RetentionDone, ListProducers,
 );
 
 impl actix::Handler<Propose> for RaftActor {
@@ -90,6 +90,17 @@ impl actix::Handler<FromPeer> for RaftActor {
         if !self.proposals.is_empty() {
             self.queue_pump(context);
         }
+    }
+}
+
+impl actix::Handler<Committed> for RaftActor {
+    type Result = ();
+
+    fn handle(&mut self, Committed(notice): Committed, context: &mut Self::Context) {
+        let Some(raft) = &mut self.raft else { return };
+        raft.learn_commit(&notice);
+        self.drive();
+        self.update_ticking(context);
     }
 }
 

@@ -11,11 +11,21 @@ use std::sync::atomic::Ordering;
 /// How long the preferred leader must have been able to lead before leadership goes back to it
 /// (unit: election timeouts). After a restart it may still read its log, or soon fail again.
 const HAND_BACK_AFTER_ELECTIONS: u64 = 2;
+/// The partitions of a topic go back in so many turns, and so many ticks apart. A client's first request to a restarted
+/// node fails on its old connection, and franz-go's consumer then waits for a second, or until its next partition moves.
+const HAND_BACK_TURNS: u32 = 7;
+const HAND_BACK_APART_TICKS: u64 = 2;
 
 impl RaftActor {
     /// Whether it is time to hand leadership over to the preferred replica, which is able to lead.
     fn may_hand_back(&mut self, to: ReplicaId) -> bool {
-        let least = HAND_BACK_AFTER_ELECTIONS * self.plan.options.election_ticks as u64;
+        // For up to an election timeout, a replica whose node has stopped still counts as active.
+        if !self.plan.post.reaches(to.node()) {
+            return false;
+        }
+        let turn = self.plan.group.partition().map_or(0, |(_, number)| number % HAND_BACK_TURNS);
+        let least = HAND_BACK_AFTER_ELECTIONS * self.plan.options.election_ticks as u64
+            + u64::from(turn) * HAND_BACK_APART_TICKS;
         let is_to_stay = self.plan.wanted.load().contains(&self.plan.me);
         let known = self.successor.filter(|(known, _)| *known == to);
         let (_, since) = *self.successor.insert(known.unwrap_or((to, self.ticks)));

@@ -7,7 +7,9 @@ use crate::api::partition::{AckSender, ReadError};
 use crate::api::producers::ProducerState;
 use crate::log::batch::ValidBatches;
 use crate::log::{LogView, Placed};
-use crate::model::{Durability, NodeId, Offset, PeerMessage, Record, ReplicaId, Term};
+use crate::model::{
+    CommitNotice, Durability, NodeId, Offset, PeerMessage, Record, ReplicaId, Term,
+};
 use crate::observe::{Mail, MailLoad};
 use crate::raft::{HardState, TermRuns};
 use crate::supervision::{Permit, mail};
@@ -78,6 +80,11 @@ pub(crate) struct IndexChanged;
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct FromPeer(pub PeerMessage);
+
+/// From the group's leader: what is committed.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub(crate) struct Committed(pub CommitNotice);
 
 /// A node cannot be reached, and messages in transit to it are lost.
 #[derive(Debug, Message)]
@@ -189,7 +196,7 @@ pub struct RetentionDue;
 #[rtype(result = "()")]
 pub(super) struct Pump;
 
-mail!(PeerLost, PeerFound, Transfer, ReadIndex, LogReady, WaitOver, SpaceReturned, Pump);
+mail!(Committed, PeerLost, PeerFound, Transfer, ReadIndex, LogReady, WaitOver, SpaceReturned, Pump);
 mail!(ListProducers, IndexChanged);
 mail_named!("Desire", TargetMembersChanged);
 mail_named!("TendDue", RetentionDue);

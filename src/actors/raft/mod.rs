@@ -6,7 +6,6 @@
 //! log actor, and to the peers → `Persisted`, and the peers' answers → committed → published → answered.
 //! One flush is in flight at a time, so a producer waits for at most the current flush and its own.
 
-mod commit_news;
 mod confirm;
 mod handlers;
 mod members;
@@ -17,6 +16,7 @@ mod reads;
 mod receive;
 mod replica;
 mod resets;
+mod send;
 mod sequences;
 pub(crate) mod snapshots;
 mod start;
@@ -33,7 +33,7 @@ pub use messages::{
     PeerLost, Persisted, Propose, ReadIndex, RetentionDue, SpaceReturned, TargetMembersChanged,
     Transfer, WaitOver,
 };
-pub(crate) use messages::{ConditionUnmet, IndexChanged, Precondition, ProposeIf};
+pub(crate) use messages::{Committed, ConditionUnmet, IndexChanged, Precondition, ProposeIf};
 pub use plan::{RaftOptions, RaftPlan};
 pub use sequences::{Claim, ProducersFound};
 
@@ -51,7 +51,6 @@ use crate::raft::{
 };
 use crate::supervision::{ActorEnv, ActorRef, ChildSpec, Receives};
 use actix::prelude::*;
-use commit_news::CommitNews;
 use proposals::{Answers, Gathered, Proposals};
 use reads::Reads;
 use replica::PublishedRole;
@@ -130,7 +129,7 @@ pub struct RaftActor {
     election_permit: Option<(ElectionPermit, u64)>,
     /// The group is idle, so this replica does not tick.
     is_quiet: bool,
-    commit_news: CommitNews,
+    hand_over: Option<Box<send::HeldHandOver>>,
     /// Noted only while the replica has cold files, or makes them.
     followers: Followers,
     pump_queued: bool,
@@ -177,7 +176,7 @@ impl RaftActor {
             idle_at: RaftIndex(0),
             election_permit: None,
             is_quiet: false,
-            commit_news: CommitNews::default(),
+            hand_over: None,
             pump_queued: false,
             wait_asked: false,
             waited: false,
@@ -259,6 +258,7 @@ impl RaftActor {
         // The state machine will never take payloads that it has not taken by now.
         self.staged.clear();
         self.flush();
+        self.release_hand_over();
         self.publish_role();
     }
 
@@ -456,7 +456,7 @@ impl RaftActor {
 
     fn finish_handling(&mut self, result: Result<(), RaftError>, context: &mut Context<Self>) {
         self.update_ticking(context);
-        self.send_commit_soon(context);
+        self.announce_commits();
         if let Err(error) = result {
             let disposition = match error.disposition() {
                 Disposition::TellCaller => Disposition::RebuildActor,

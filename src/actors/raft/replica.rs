@@ -1,20 +1,12 @@
-//! The role of a replica in its group: publishing it, and sending to peers.
+//! The role of a replica in its group, and how it is published.
 
 use super::{Answers, RaftActor};
-use crate::actors::peers::Outgoing;
 use crate::actors::published::{Phase, ReplicaView};
 use crate::api::partition::{LeaderHint, ProduceError, ReplicaProgress, ReplicaRole};
-use crate::log::producers::snapshot_state;
-use crate::model::{NodeId, Offset, PeerKind, PeerMessage, ReplicaId, Term};
+use crate::model::{Offset, ReplicaId, Term};
 use crate::raft::{Membership, PartitionRaft, Role};
-use actix::prelude::*;
 use slog::{debug, info};
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// How long to wait for an entry that informs followers of what is committed, before a heartbeat does.
-const COMMIT_NOTICE_AFTER: Duration = Duration::from_millis(1);
 
 /// The role of a replica, as last published.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -99,13 +91,16 @@ impl RaftActor {
             self.plan.leadership.leads_here(group, term, me, Arc::clone(&members));
         } else {
             if was_leader {
-                self.step_down(leader);
                 // `learn` does not forget a leader within its term.
                 self.plan.leadership.leads_no_more(group, me);
             }
             self.plan.leadership.learn(group, term, leader);
         }
         self.publish_progress();
+        // Last, because whoever gets an answer looks for the next leader.
+        if was_leader && role != Role::Leader {
+            self.step_down(leader);
+        }
         if self.full.is_none() {
             self.plan.published.enter(Phase::Serving);
         }
@@ -151,76 +146,10 @@ impl RaftActor {
         self.record_answers(answers);
     }
 
-    /// Sends messages to peers. Those that cannot be queued are lost, as on any network.
-    pub(super) fn send(&mut self, messages: Vec<PeerMessage>) {
-        let mut by_node: BTreeMap<NodeId, Vec<Outgoing>> = BTreeMap::new();
-        for message in messages {
-            let to = message.to.node();
-            if message.kind == PeerKind::Append {
-                self.commit_news.note(message.commit);
-            }
-            if let Some(outgoing) = self.fill(message) {
-                by_node.entry(to).or_default().push(outgoing);
-            }
-        }
-        for (node, messages) in by_node {
-            let replica = messages[0].message.to;
-            if !self.plan.post.post(node, messages)
-                && let Some(raft) = &mut self.raft
-            {
-                raft.unreachable(replica);
-            }
-        }
-    }
-
-    /// Adds the payloads of a message's entries, as far as they are in memory.
-    fn fill(&self, mut message: PeerMessage) -> Option<Outgoing> {
-        if let Some(snapshot) = &mut message.snapshot {
-            let view = self.view.as_ref()?;
-            // Retention may have removed this entry since. Then the leader makes another snapshot.
-            let offset = view.end_of(snapshot.index)?;
-            let state = snapshot_state(offset, self.sequences.committed());
-            snapshot.state = self.with_cold_files(state, offset);
-        }
-        let tail = self.tail.borrow();
-        let mut is_whole = true;
-        for entry in &mut message.entries {
-            is_whole &= tail.fill(entry);
-        }
-        let log = if is_whole { None } else { self.view.clone() };
-        Some(Outgoing { message, log })
-    }
-
-    /// Makes sure that followers learn what is committed, even if no entry follows. An entry that
-    /// does follow informs them without an extra message, which saves half of the messages under load.
-    pub(super) fn send_commit_soon(&mut self, context: &mut Context<Self>) {
-        if self.published_role.role != Some(Role::Leader)
-            || self.is_alone()
-            || !self.commit_news.wants_look(self.applied, self.proposals.is_idle())
-        {
-            return;
-        }
-        context.run_later(COMMIT_NOTICE_AFTER, |actor, _| {
-            if actor.commit_news.look(actor.applied, actor.proposals.is_idle())
-                && let Some(raft) = &mut actor.raft
-            {
-                raft.ping();
-                actor.drive();
-            }
-        });
-    }
-
     /// Drops entries from memory that are in the log and that no active peer needs.
     pub(super) fn settle(&mut self) {
         let Some(raft) = &self.raft else { return };
-        let behind = self.last_persisted.next();
-        let needed = match raft.role() {
-            Role::Leader => {
-                let active = raft.progress().into_iter().filter(|progress| progress.is_active);
-                active.map(|progress| progress.matched.next()).min().unwrap_or(behind)
-            }
-            _ => behind,
-        };
+        let needed = raft.first_needed().unwrap_or(self.last_persisted.next());
         self.tail.borrow_mut().settle(self.last_persisted, needed);
     }
 }

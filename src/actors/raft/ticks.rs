@@ -1,7 +1,7 @@
 //! A replica's ticks, and the quiet state of an idle group, in which they stop.
 
-use super::RaftActor;
-use crate::model::{PeerKind, PeerMessage, ReplicaId};
+use super::{RaftActor, RaftOptions, RaftPlan};
+use crate::model::{PeerKind, PeerMessage, RaftIndex, ReplicaId, Term};
 use crate::raft::{PartitionRaft, Role};
 use actix::prelude::*;
 use duramen_state::injected::{InjectedBug, is_injected};
@@ -12,6 +12,10 @@ use tokio::time::Instant;
 const RECONCILE_TICKS: u64 = 4;
 /// After how many idle election timeouts a group becomes quiet.
 const QUIET_AFTER_ELECTIONS: usize = 3;
+/// For how many election timeouts a node counts as starved after a late tick.
+const STARVED_ELECTIONS: u32 = 2;
+/// For how many election timeouts only the first founder of a new group stands for election.
+const FOUNDING_ELECTIONS: u64 = 6;
 
 impl RaftActor {
     /// Starts or stops the ticks. They stop while the group is quiet, or its leader is alone and should stay so.
@@ -28,7 +32,7 @@ impl RaftActor {
             }
             (Some(handle), false) => {
                 context.cancel_future(handle);
-                self.ticking = None;
+                (self.ticking, self.ticked) = (None, None);
             }
             _ => {}
         }
@@ -36,16 +40,21 @@ impl RaftActor {
 
     fn tick(&mut self, context: &mut Context<Self>) {
         let now = Instant::now();
-        if is_made_up(self.ticked, now, self.plan.options.tick) {
+        let RaftOptions { tick, election_ticks, .. } = self.plan.options;
+        if is_made_up(self.ticked, now, tick) {
             return;
         }
-        self.ticked = Some(now);
+        if self.ticked.replace(now).is_some_and(|last| now > last + tick + tick / 2) {
+            self.plan.leadership.note_starved(tick * election_ticks as u32 * STARVED_ELECTIONS);
+        }
         self.ticks += 1;
         // With a full disk it must not stand for election.
-        let goes_on = self.full.is_none() && self.may_stand();
+        let goes_on = self.full.is_none() && self.take_founding_turn() && self.may_stand();
         let Some(raft) = &mut self.raft else { return };
-        if goes_on {
-            raft.tick();
+        match (goes_on, self.plan.leadership.is_starved()) {
+            (true, false) => raft.tick(),
+            (true, true) => raft.tick_starved(),
+            (false, _) => {}
         }
         if let Some(read) = self.reads.tick() {
             raft.read_index(read);
@@ -54,6 +63,7 @@ impl RaftActor {
             self.reconcile();
         }
         self.drive();
+        self.announce_commits();
         if self.ticks.is_multiple_of(RECONCILE_TICKS)
             && self.published_role.role == Some(Role::Leader)
         {
@@ -64,6 +74,25 @@ impl RaftActor {
         if !self.proposals.is_empty() {
             self.queue_pump(context); // handing over may have come to nothing
         }
+    }
+
+    /// Lets a new group begin with its preferred leader, whose requests for votes are lost until the other replicas have
+    /// started. So it repeats them, and the others wait for it unless its node is gone. Returns whether this one ticks.
+    fn take_founding_turn(&mut self) -> bool {
+        let RaftPlan { founders, me, options, post, .. } = &*self.plan;
+        let is_early = self.ticks < FOUNDING_ELECTIONS * options.election_ticks as u64;
+        let is_new = |raft: &&mut PartitionRaft| {
+            is_early && raft.last() == RaftIndex(0) && raft.leader().is_none()
+        };
+        let (Some(raft), Some(first)) = (self.raft.as_mut().filter(is_new), founders.first())
+        else {
+            return true;
+        };
+        let is_turn = self.ticks.is_multiple_of(options.heartbeat_ticks as u64);
+        if first == me && raft.term() == Term(0) && is_turn {
+            raft.stand_at_next_tick();
+        }
+        first == me || post.misses(first.node())
     }
 
     /// Whether this replica may tick. It pauses just before an election

@@ -8,12 +8,13 @@ use super::{Connected, ConnectionLost, PeersParts, ReplicatorActor};
 use crate::api::addresses::NodeLocation;
 use crate::api::leadership::Leadership;
 use crate::guards::tls::ExpectedServer;
-use crate::model::{Chance, Clock, GroupId, NodeId, ReplicaId, Term, with_causes};
+use crate::model::{Chance, Clock, CommitNotice, GroupId, NodeId, ReplicaId, Term, with_causes};
 use crate::supervision::InstanceAddr;
 use crate::wire::client::ClientError;
 use crate::wire::pb::duramen::v1 as pb;
 use crate::wire::peer::{
-    Denial, Notices, PROTOCOL_MAX, PROTOCOL_MIN, PeerClient, message_to_pb, wire_bytes,
+    Denial, Notices, PROTOCOL_MAX, PROTOCOL_MIN, PeerClient, commit_to_pb, message_to_pb,
+    wire_bytes,
 };
 use slog::{Logger, warn};
 use std::collections::{BTreeMap, VecDeque};
@@ -67,6 +68,7 @@ struct SendQueue {
     ready_bytes: u64,
     leads: Leads,
     leads_due: bool,
+    commits: BTreeMap<GroupId, CommitNotice>,
 }
 
 /// The groups that this node leads, as last reported to the peer.
@@ -215,7 +217,7 @@ impl Link {
         let mut sent = 0;
         let mut silence = pin!(sleep(options.silence_max));
         loop {
-            let has_work = !queue.ready.is_empty() || queue.leads_due;
+            let has_work = !queue.ready.is_empty() || queue.leads_due || !queue.commits.is_empty();
             tokio::select! {
                 notice = notices.next() => {
                     let Some(count) = notice? else {
@@ -248,7 +250,7 @@ impl Link {
                     if sent == *taken {
                         silence.as_mut().reset(Instant::now() + options.silence_max);
                     }
-                    if let Some(frame) = self.frame(&mut queue, &mut drop_log) {
+                    if let Some(frame) = self.frame(&mut queue, &notices, &mut drop_log) {
                         sent += 1;
                         permit.send(frame);
                     }
@@ -267,8 +269,9 @@ impl Link {
         }
     }
 
-    /// Takes all messages from the outbox.
+    /// Takes all messages and notices from the outbox.
     fn take(&self, queue: &mut SendQueue, filling: &mut Filling) {
+        queue.commits.append(&mut self.outbox.take_commits());
         for outgoing in self.outbox.take() {
             let counted_bytes = wire_bytes(&outgoing.message);
             let held = Held { outgoing, counted_bytes };
@@ -281,13 +284,19 @@ impl Link {
     }
 
     /// The next frame: what fits, but at least one message.
-    fn frame(&self, queue: &mut SendQueue, drop_log: &mut DropLog) -> Option<pb::PeerFrame> {
+    fn frame(
+        &self,
+        queue: &mut SendQueue,
+        peer: &Notices,
+        drop_log: &mut DropLog,
+    ) -> Option<pb::PeerFrame> {
         let counters = &self.outbox.counters;
         let mut frame = pb::PeerFrame::default();
         if std::mem::take(&mut queue.leads_due) {
             frame.leads = queue.leads.news(&self.parts.leadership);
         }
-        let mut bytes = 0;
+        frame.messages.reserve(queue.ready.len());
+        let (mut bytes, mut gone, mut gone_bytes) = (0, 0, 0);
         while let Some(held) = queue.ready.front() {
             let size = wire_bytes(&held.outgoing.message);
             if !frame.messages.is_empty() && bytes + size > self.parts.options.frame_bytes {
@@ -295,7 +304,7 @@ impl Link {
             }
             let Some(held) = queue.ready.pop_front() else { break };
             queue.ready_bytes = queue.ready_bytes.saturating_sub(size);
-            self.outbox.gone(1, held.counted_bytes);
+            (gone, gone_bytes) = (gone + 1, gone_bytes + held.counted_bytes);
             let group = held.outgoing.message.group;
             match message_to_pb(held.outgoing.message) {
                 Ok(message) => {
@@ -308,11 +317,17 @@ impl Link {
                 }
             }
         }
-        if frame.messages.is_empty() && frame.leads.is_empty() {
+        self.outbox.gone(gone, gone_bytes);
+        let commits = std::mem::take(&mut queue.commits).into_values();
+        match peer.takes_commits() {
+            true => frame.commits.extend(commits.map(commit_to_pb)),
+            false => frame.messages.extend(commits.flat_map(|it| message_to_pb(it.to_heartbeat()))),
+        }
+        if frame.messages.is_empty() && frame.leads.is_empty() && frame.commits.is_empty() {
             return None;
         }
         counters.frames.one();
-        counters.messages.add(frame.messages.len() as u64);
+        counters.messages.add(frame.messages.len() as u64 + u64::from(!frame.commits.is_empty()));
         counters.bytes.add(prost::Message::encoded_len(&frame) as u64);
         Some(frame)
     }

@@ -3,6 +3,7 @@
 //!
 //! The path of a message: a raft actor posts it → [`Carry`] → the outbox, which is bounded → a frame
 //! with everything else that waits → the peer's front end → its [`Inbox`] → the raft actor of its group.
+//! The frequent kinds leave out the [`Carry`] unless somebody watches it.
 
 mod fill;
 mod link;
@@ -17,7 +18,7 @@ pub use registry::{PeerEvents, Peers, PeersParts};
 
 use super::groups::{Groups, Undelivered};
 use super::peers::Outgoing;
-use crate::model::{NodeId, PeerMessage};
+use crate::model::{CommitNotice, NodeId, PeerMessage};
 use crate::observe::{Mail, MailLoad};
 use crate::supervision::{ActorEnv, Backoff, ChildSpec, Restart, mail, receives};
 use crate::wire::peer::PeerProof;
@@ -47,6 +48,10 @@ pub fn spec() -> ChildSpec {
 impl Inbox for Groups {
     fn deliver(&self, message: PeerMessage) -> Result<(), Undelivered> {
         Groups::deliver(self, message)
+    }
+
+    fn deliver_commit(&self, notice: CommitNotice) {
+        Groups::deliver_commit(self, notice);
     }
 }
 

@@ -1,13 +1,18 @@
 //! The messages that wait for one peer: limited in number and bytes, and dropped when the connection is lost.
 
 use super::super::peers::Outgoing;
-use crate::model::PeerKind;
+use crate::model::{CommitNotice, GroupId, PeerKind};
 use crate::observe::metrics::Counter;
 use crate::wire::peer::wire_bytes;
 use parking_lot::{Mutex, MutexGuard};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
+
+/// How long notices of commits wait for a frame with messages, before they get one of their own.
+const COMMITS_WAIT: Duration = Duration::from_millis(1);
 
 /// How much may wait for one peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,6 +49,9 @@ struct Waiting {
     /// The peer has accepted the connection.
     connected: bool,
     queue: VecDeque<Outgoing>,
+    /// The newest notice of each group, and when they must leave.
+    commits: BTreeMap<GroupId, CommitNotice>,
+    commits_due: Option<Instant>,
     /// All messages that are not sent yet: before the queue, in it, and in the connection.
     load: Load,
     /// Grows each time the outbox is emptied. A reservation from an earlier era no longer counts.
@@ -106,18 +114,15 @@ impl Outbox {
         self.state.lock()
     }
 
-    /// Reserves room for messages. If there is too little, the oldest heartbeats
-    /// are dropped. If that is not enough, all of the new messages are refused.
-    pub fn room(self: &Arc<Self>, messages: &[Outgoing]) -> Option<OutboxReservation> {
-        let wanted = messages.iter().map(Load::of).fold(Load::default(), Load::plus);
+    /// Counts `wanted` as waiting, if there is room. If there is too little, the oldest heartbeats are dropped first.
+    fn admit(&self, waiting: &mut Waiting, wanted: Load) -> bool {
         let OutboxLimits { messages_max, bytes_max } = self.limits;
-        let mut waiting = self.waiting();
         let fits = |load: Load| {
             load.messages + wanted.messages <= messages_max
                 && (load.messages == 0 || load.bytes + wanted.bytes <= bytes_max)
         };
         if waiting.open && !fits(waiting.load) {
-            let Waiting { queue, load, .. } = &mut *waiting;
+            let Waiting { queue, load, .. } = waiting;
             queue.retain(|outgoing| {
                 let goes = is_heartbeat(outgoing) && !fits(*load);
                 if goes {
@@ -127,15 +132,60 @@ impl Outbox {
                 !goes
             });
         }
-        if !waiting.open || !fits(waiting.load) {
-            drop(waiting);
-            self.counters.dropped.add(messages.len() as u64);
-            return None;
+        let is_admitted = waiting.open && fits(waiting.load);
+        match is_admitted {
+            true => waiting.load = waiting.load.plus(wanted),
+            false => self.counters.dropped.add(wanted.messages as u64),
         }
-        waiting.load = waiting.load.plus(wanted);
-        let era = waiting.era;
+        is_admitted
+    }
+
+    /// Reserves room for all of these messages, or for none.
+    pub fn room(self: &Arc<Self>, messages: &[Outgoing]) -> Option<OutboxReservation> {
+        let load = messages.iter().map(Load::of).fold(Load::default(), Load::plus);
+        let mut waiting = self.waiting();
+        let era = self.admit(&mut waiting, load).then_some(waiting.era)?;
+        Some(OutboxReservation { outbox: Arc::clone(self), load, era })
+    }
+
+    /// Queues a message, if there is room.
+    pub(super) fn push(&self, outgoing: Outgoing) -> bool {
+        let mut waiting = self.waiting();
+        if !self.admit(&mut waiting, Load::of(&outgoing)) {
+            return false;
+        }
+        if outgoing.message.kind == PeerKind::Append {
+            // It has the same news.
+            waiting.commits.remove(&outgoing.message.group);
+        }
+        let is_first = waiting.queue.is_empty();
+        waiting.queue.push_back(outgoing);
         drop(waiting);
-        Some(OutboxReservation { outbox: Arc::clone(self), load: wanted, era })
+        if is_first {
+            self.filled.notify_one();
+        }
+        true
+    }
+
+    /// Keeps a notice for the next frame.
+    pub(super) fn announce(&self, notice: CommitNotice) {
+        let mut waiting = self.waiting();
+        if !waiting.open {
+            return;
+        }
+        waiting.commits.insert(notice.group, notice);
+        if waiting.commits_due.is_none() {
+            waiting.commits_due = Some(Instant::now() + COMMITS_WAIT);
+            drop(waiting);
+            self.filled.notify_one();
+        }
+    }
+
+    /// Takes all notices.
+    pub(super) fn take_commits(&self) -> BTreeMap<GroupId, CommitNotice> {
+        let mut waiting = self.waiting();
+        waiting.commits_due = None;
+        std::mem::take(&mut waiting.commits)
     }
 
     /// Queues messages for which room was reserved.
@@ -165,10 +215,18 @@ impl Outbox {
         waiting.load = waiting.load.minus(Load { messages, bytes });
     }
 
-    /// Waits until something is in the queue.
+    /// Waits until something is in the queue, or notices are due.
     pub async fn filled(&self) {
-        while self.waiting().queue.is_empty() {
-            self.filled.notified().await;
+        loop {
+            let due = match &*self.waiting() {
+                waiting if waiting.queue.is_empty() => waiting.commits_due,
+                _ => return,
+            };
+            match due {
+                None => self.filled.notified().await,
+                Some(due) if timeout_at(due, self.filled.notified()).await.is_err() => return,
+                Some(_) => {}
+            }
         }
     }
 
@@ -213,7 +271,7 @@ impl Outbox {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{GroupId, NodeId, PeerEntry, PeerMessage, PeerPayload};
+    use crate::model::{NodeId, PeerEntry, PeerMessage, PeerPayload};
     use crate::model::{RaftIndex, ReplicaId, Term};
 
     fn message(kind: PeerKind, bytes: usize) -> Outgoing {

@@ -7,7 +7,7 @@ use crate::api::addresses::{Addresses, LocalIdentity};
 use crate::api::leadership::Leadership;
 use crate::api::presence::Connections;
 use crate::guards::tls::ClientTls;
-use crate::model::NodeId;
+use crate::model::{CommitNotice, NodeId, PeerKind};
 use crate::observe::metrics::Snapshot;
 use crate::observe::metrics::catalogue as of;
 use crate::supervision::{ActorRef, ActorThread, Supervisor, TreeError};
@@ -157,6 +157,17 @@ impl Peers {
     }
 }
 
+/// Whether messages of this kind flow all the time. The others stay in the replicator's recorder for a while.
+fn is_frequent(kind: PeerKind) -> bool {
+    use PeerKind::{
+        Append, AppendAnswer, Heartbeat, HeartbeatAnswer, Quiesce, ReadIndex, ReadIndexAnswer,
+    };
+    matches!(
+        kind,
+        Append | AppendAnswer | Heartbeat | HeartbeatAnswer | ReadIndex | ReadIndexAnswer | Quiesce
+    )
+}
+
 impl PeerPost for Peers {
     fn post(&self, to: NodeId, messages: Vec<Outgoing>) -> bool {
         if self.cut.read().contains(&to) {
@@ -170,6 +181,27 @@ impl PeerPost for Peers {
             peer.outbox.counters.dropped.add(count);
         }
         sent.is_ok()
+    }
+
+    fn post_one(&self, outgoing: Outgoing) -> bool {
+        let to = outgoing.message.to.node();
+        if is_frequent(outgoing.message.kind)
+            && !self.cut.read().contains(&to)
+            && let Some(peer) = self.peers.read().get(&to)
+            && !peer.actor.is_watched::<Carry>()
+        {
+            return peer.outbox.push(outgoing);
+        }
+        self.post(to, vec![outgoing])
+    }
+
+    fn announce(&self, notice: CommitNotice) {
+        let to = notice.to.node();
+        if !self.cut.read().contains(&to)
+            && let Some(peer) = self.peers.read().get(&to)
+        {
+            peer.outbox.announce(notice);
+        }
     }
 }
 

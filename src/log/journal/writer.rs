@@ -15,7 +15,7 @@ use crate::model::{RaftIndex, with_causes};
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// A round has at most this many bytes, and at most half of a file.
 const ROUND_BYTES_MAX: u64 = 4 << 20;
@@ -111,6 +111,7 @@ pub struct Journal {
     pub(super) data_dir: PathBuf,
     options: JournalOptions,
     is_allowed: AtomicBool,
+    files_begun: AtomicU64,
     /// Taken before `state`.
     pub(super) writing: Mutex<Writing>,
     pub(super) state: Mutex<State>,
@@ -143,6 +144,7 @@ impl Journal {
             data_dir: data_dir.to_owned(),
             options,
             is_allowed: AtomicBool::new(false),
+            files_begun: AtomicU64::new(0),
             writing: Mutex::default(),
             state: Mutex::new(state),
         })
@@ -160,6 +162,11 @@ impl Journal {
     /// Whether it may hold copies, now or after a round that is under way.
     pub(super) fn may_hold_copies(&self) -> bool {
         self.is_allowed.load(Ordering::SeqCst) || self.state.lock().held.salt.is_some()
+    }
+
+    /// How often a round had to begin the next file.
+    pub(crate) fn files_begun(&self) -> u64 {
+        self.files_begun.load(Ordering::Relaxed)
     }
 
     pub fn status(&self) -> JournalStatus {
@@ -264,6 +271,7 @@ impl Journal {
 
     /// Lists the files that logs still need, and one more for the next rounds.
     fn next_file(&self, writing: &mut Writing) -> Result<Current, JournalTrouble> {
+        self.files_begun.fetch_add(1, Ordering::Relaxed);
         let (mut files, last_salt) = self.needed();
         let is_free = |slot: &usize| files.iter().all(|file| file.listed.slot != *slot);
         let Some(slot) = (0..FILES_MAX).find(is_free) else {

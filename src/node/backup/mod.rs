@@ -13,6 +13,7 @@ use super::partitions::topics::NodeTopics;
 use super::services::transactions::{NodeTransactions, Pause};
 use super::task::blocking;
 use crate::actors::handle::PartitionHandle;
+use crate::actors::log::Work;
 use crate::actors::log::{Holds, RecordsHold};
 use crate::api::confirm::confirm_leadership;
 use crate::api::partition::PartitionApi;
@@ -38,6 +39,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 const CONFIRM_MAX: Duration = Duration::from_secs(10);
 /// About how much one answer of a read holds.
 const READ_BYTES: usize = 1 << 20;
+/// For how long after a read a backup counts as running: the command may store the records on the same disk.
+const STORING_TIME: Duration = Duration::from_secs(1);
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -164,9 +167,11 @@ impl NodeBackups {
         let is_same =
             |group: GroupId| group.partition().is_some_and(|(id, _)| id.0 == cut.topic_id);
         let local = local.filter(|local| is_same(local.plan.group));
-        let replica = local.and_then(|local| Some(local.started()?.handle.with_deleted()));
-        let replica = replica
+        let started = local.as_ref().and_then(|local| local.started());
+        let started = started
             .ok_or_else(|| Refusal::not_found("the topic was deleted, or its replica has moved"))?;
+        started.plan.io_pool.background().note(Work::Backup, Duration::ZERO, STORING_TIME);
+        let replica = started.handle.with_deleted();
         let (from, end) = (Offset(request.from), Offset(cut.end));
         let behind = || Refusal::unavailable("the replica does not have all records of the cut");
         if replica.high_watermark() < end {

@@ -4,6 +4,7 @@ use crate::actors::groups::Groups;
 use crate::actors::raft::Transfer;
 use crate::api::leadership::Leadership;
 use crate::model::GroupId;
+use crate::net::listener::ConnectionCounters;
 use slog::{Logger, info, warn};
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,11 +13,15 @@ use std::time::Duration;
 const HAND_OVER_MAX: Duration = Duration::from_secs(1);
 /// Pause before replicas that still lead are asked again: the chosen successor may not have answered.
 const AGAIN_AFTER: Duration = Duration::from_millis(300);
+/// How long Kafka's clients are still served after a hand-over. They learn of the next leader from the answer to their next
+/// request; one that finds its connection closed waits for its next `Metadata`.
+const REDIRECT_FOR: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub(crate) struct HandOver {
     pub groups: Arc<Groups>,
     pub leadership: Arc<Leadership>,
+    pub kafka_connections: Option<Arc<ConnectionCounters>>,
     pub logger: Logger,
 }
 
@@ -30,16 +35,30 @@ impl HandOver {
         led.filter(|(_, known)| has_others(known)).map(|(group, _)| group).collect()
     }
 
-    /// Transfers every leadership that another node can take. Gives up after `HAND_OVER_MAX`.
+    /// Transfers every leadership that another node can take. Gives up after `HAND_OVER_MAX`. Then lets clients learn
+    /// where to go.
     pub async fn run(&self) {
-        let count = self.led().len();
+        let led = self.led();
+        let count = led.len();
         if count == 0 {
             return;
         }
         info!(self.logger, "hands over what it leads"; "groups" => count);
-        if tokio::time::timeout(HAND_OVER_MAX, self.until_nothing_is_led()).await.is_err() {
+        let handed_over = async {
+            self.until_nothing_is_led().await;
+            // Answers wait for the successors, of which a node that drains would hear nothing.
+            for group in led {
+                self.leadership.until_elected(group).await;
+            }
+        };
+        if tokio::time::timeout(HAND_OVER_MAX, handed_over).await.is_err() {
             warn!(self.logger, "others do not lead yet what this node leads: they will miss it and \
                 hold an election"; "groups" => self.led().len());
+        }
+        let has_clients = self.kafka_connections.as_ref().is_some_and(|them| them.open() > 0);
+        if has_clients && self.led().len() < count {
+            // It always times out.
+            let _ = tokio::time::timeout(REDIRECT_FOR, self.keep_on()).await;
         }
     }
 
@@ -92,8 +111,12 @@ mod tests {
     async fn waits_for_what_others_can_lead() {
         let leadership = Arc::<Leadership>::default();
         let logger = Logger::root(slog::Discard, o!());
-        let hand_over =
-            HandOver { groups: Arc::default(), leadership: Arc::clone(&leadership), logger };
+        let hand_over = HandOver {
+            groups: Arc::default(),
+            leadership: Arc::clone(&leadership),
+            kafka_connections: None,
+            logger,
+        };
         let lone = Arc::new(Membership::lone(replica(1)));
         leadership.leads_here(GroupId::CONTROLLER, Term(1), replica(1), lone);
         hand_over.until_nothing_is_led().await;

@@ -2,6 +2,7 @@
 
 use super::record::Finding;
 use super::{Checker, Target};
+use crate::actors::log::Work;
 use crate::api::partition::PartitionState;
 use crate::log::scrub::{FileCheck, Files, Listed, Step, Verdict};
 use crate::node::task::{self, blocking};
@@ -46,6 +47,8 @@ impl Checker {
             let step = task::Step::begin("CheckFile", || {
                 format!("CheckFile({}, {})", target.name(), file.name)
             });
+            let started = target.local.as_ref().and_then(|local| local.started());
+            let _running = started.map(|started| started.plan.begin(Work::Check));
             let checked = self.check_with_retries(target, file, rate, count).await;
             step.end(checked.is_ok());
             checked

@@ -8,13 +8,13 @@ use crate::actors::explain::{
     ClusterFacts, ElsewhereFacts, Explanation, Facts, Outlook, PartitionFacts, PortFacts,
     SlowedFacts, Subject, explain, symptoms,
 };
-use crate::actors::log::Excess;
+use crate::actors::log::{Excess, IoPool};
 use crate::api::observe::{Explainer, LogLevelControl, ShardsReport};
 use crate::api::partition::PartitionState;
 use crate::cluster::{Catalogue, INTERNAL, NodeState};
 use crate::frontends::cluster::progress;
 use crate::frontends::kafka::{KAFKA_ADVERTISED_LABEL, KAFKA_LABEL, listener_label};
-use crate::log::journal::{Journal, LogKey};
+use crate::log::journal::LogKey;
 use crate::model::GroupId;
 use crate::net::quota::{QuotaClient, Quotas, SlowedClient};
 use crate::node::access::certificates::Certificates;
@@ -69,7 +69,7 @@ pub(crate) struct NodeExplainer {
     pub settings: Arc<Settings>,
     pub ports: Ports,
     pub shards: ShardView,
-    pub journal: Option<Arc<Journal>>,
+    pub io_pool: Arc<IoPool>,
     pub quotas: Quotas,
     pub space: Arc<DiskSpace>,
     pub backup: Arc<LastBackup>,
@@ -103,7 +103,7 @@ impl NodeExplainer {
     }
 
     fn journal_holders(&self) -> Vec<String> {
-        let holders = self.journal.as_ref().map(|it| it.holders_of_expired()).unwrap_or_default();
+        let holders = self.io_pool.journal().map(|it| it.holders_of_expired()).unwrap_or_default();
         let all = self.partitions.all().into_iter().map(|(_, _, local)| local);
         let down = all.filter(|local| {
             holders.contains(&LogKey::new(local.plan.group, local.plan.me))
@@ -218,7 +218,8 @@ impl NodeExplainer {
             cluster: self.cluster(),
             ports: ports.collect(),
             shards: self.shards(),
-            journal: self.journal.as_ref().map(|journal| journal.status()).unwrap_or_default(),
+            journal: self.io_pool.journal().map(|journal| journal.status()).unwrap_or_default(),
+            slowest_flush: self.io_pool.background().slowest(),
             outlook: self.outlook(),
             invalid_requests: self.invalid_requests.list(),
             hang_after: self.settings.supervision.hang_after,

@@ -1,4 +1,4 @@
-//! The metrics of the journal, and of the threads that write it.
+//! The metrics of the journal, of the threads that write it, and of slow flushes.
 
 use crate::actors::log::IoPool;
 use crate::observe::metrics::Snapshot;
@@ -17,5 +17,8 @@ pub(super) fn read(snapshot: &mut Snapshot, io_pool: &IoPool) {
         (&of::JOURNAL_UNUSABLE, status.trouble.is_some().into()),
     ] {
         snapshot.number(family, &[], value as f64);
+    }
+    for (behind, count) in io_pool.background().counts() {
+        snapshot.number(&of::SLOW_FLUSHES, &[behind], count as f64);
     }
 }

@@ -18,6 +18,7 @@ use crate::frontends::links::NodeLinks;
 use crate::frontends::peer_calls::OtherNode;
 use crate::model::{Durability, GroupId, NodeId, Offset, ReplicaId, Term, TopicName};
 use crate::node::cluster::group_health::GroupHealth;
+use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -45,6 +46,14 @@ impl NodeTopics {
         let known = self.control().catalogue().topics.get(topic).map(|topic| topic.id);
         let listed = known.map(|id| GroupId::partition_of(id, partition));
         listed.or_else(|| self.partitions.local(topic, partition).map(|local| local.plan.group))
+    }
+
+    /// Waits a moment if the group has just lost its leader. A node that is cut off would not learn of the next.
+    pub(crate) async fn until_group_elected(&self, group: GroupId) {
+        let leadership = &self.groups.view.leadership;
+        if leadership.leaderless_since(group).is_some() && !self.is_cut_off() {
+            leadership.until_elected(group).await;
+        }
     }
 
     fn leader_of(&self, group: GroupId) -> Option<LeaderHint> {
@@ -178,6 +187,15 @@ impl TopicsApi for NodeTopics {
 
     fn leader(&self, topic: &str, partition: u32) -> Option<LeaderHint> {
         self.leader_of(self.group(topic, partition)?)
+    }
+
+    fn until_elected(&self, topic: &str, partition: u32) -> BoxFuture<'_, ()> {
+        let group = self.group(topic, partition);
+        Box::pin(async move {
+            if let Some(group) = group {
+                self.until_group_elected(group).await;
+            }
+        })
     }
 
     fn topic_id(&self, topic: &str, partition: u32) -> u32 {

@@ -158,6 +158,12 @@ impl Ports {
         self.listening().find(|(port, _)| port.section == section).map(|(_, addr)| addr)
     }
 
+    /// Counts the connections of the port with this section.
+    pub(super) fn connections(&self, section: &str) -> Option<Arc<ConnectionCounters>> {
+        let state = self.0.iter().find(|state| state.port.section == section)?;
+        Some(Arc::clone(&state.counters))
+    }
+
     /// Adds an actor for each socket below `frontends`.
     pub(super) fn serve(
         &self,

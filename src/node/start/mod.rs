@@ -392,6 +392,7 @@ impl Base {
         HandOver {
             groups: Arc::clone(&self.partition_context.groups),
             leadership: Arc::clone(&self.partition_context.leadership),
+            kafka_connections: self.ports.connections("kafka"),
             logger: self.named("node"),
         }
     }
@@ -459,7 +460,7 @@ impl Base {
             settings: Arc::clone(&self.settings),
             ports: self.ports.clone(),
             shards: metrics.shards.clone(),
-            journal: metrics.io_pool.journal().cloned(),
+            io_pool: Arc::clone(&metrics.io_pool),
             quotas: self.limits.quotas.clone(),
             space: Arc::clone(&metrics.space),
             backup: Arc::clone(&metrics.backup),

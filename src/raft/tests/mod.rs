@@ -1,8 +1,11 @@
+mod disk;
+mod followers;
 mod fuzz;
 mod group;
 mod lone;
 mod reconciling;
 mod simulation;
+mod starvation;
 mod suspicion;
 mod world;
 
@@ -71,4 +74,36 @@ pub fn kinds(messages: &[PeerMessage]) -> Vec<PeerKind> {
 
 pub fn message(kind: PeerKind, from: u32, to: u32, term: u64) -> PeerMessage {
     PeerMessage::new(GroupId::LOG, kind, replica(from), replica(to), Term(term))
+}
+
+/// Node 1 in a group of three, as the follower of node 2 in term 1.
+pub fn follower_of_two() -> PartitionRaft {
+    let voters = (1..=3).map(replica).collect();
+    let membership = Membership { voters, ..Membership::default() };
+    let hard = HardState { term: Term(1), ..HardState::bootstrap(membership) };
+    let mut raft = start(1, &[], Some(hard), TermRuns::default());
+    raft.receive(&message(PeerKind::Heartbeat, 2, 1, 1)).expect("fine");
+    settle(&mut raft);
+    raft
+}
+
+/// Tells a leader in term 1 that a follower has the entries up to `index`.
+pub fn acknowledge(raft: &mut PartitionRaft, from: u32, index: u64) -> Vec<PeerMessage> {
+    let answer = message(PeerKind::AppendAnswer, from, 1, 1);
+    raft.receive(&PeerMessage { index: RaftIndex(index), ..answer }).expect("fine");
+    settle(raft)
+}
+
+/// Node 1 as the leader of three in term 1. All have its first entry.
+pub fn leader_of_three() -> PartitionRaft {
+    let mut raft = start(1, &[1, 2, 3].map(replica), None, TermRuns::default());
+    raft.campaign().expect("stands");
+    for kind in [PeerKind::PreVoteAnswer, PeerKind::VoteAnswer] {
+        settle(&mut raft);
+        raft.receive(&message(kind, 2, 1, 1)).expect("fine");
+    }
+    settle(&mut raft);
+    acknowledge(&mut raft, 2, 1);
+    acknowledge(&mut raft, 3, 1);
+    raft
 }

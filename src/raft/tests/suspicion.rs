@@ -4,16 +4,6 @@
 use super::world::{InjectedRaftBug, World};
 use super::*;
 
-fn follower_of_two() -> PartitionRaft {
-    let voters = (1..=3).map(replica).collect();
-    let membership = Membership { voters, ..Membership::default() };
-    let hard = HardState { term: Term(1), ..HardState::bootstrap(membership) };
-    let mut raft = start(1, &[], Some(hard), TermRuns::default());
-    raft.receive(&message(PeerKind::Heartbeat, 2, 1, 1)).expect("fine");
-    settle(&mut raft);
-    raft
-}
-
 fn in_turn(nodes: &[u32]) -> Vec<ReplicaId> {
     nodes.iter().copied().map(replica).collect()
 }

@@ -1,8 +1,9 @@
 //! A simulated group: replicas with slow disks that lose what was not flushed, a network that loses,
 //! duplicates and reorders messages, and a checker that sees everything. One seed determines all of it.
 
+use super::disk::{Disk, Write};
 use super::*;
-use crate::model::{Chance, PeerEntry, PeerPayload};
+use crate::model::{Chance, CommitNotice, PeerEntry, PeerPayload};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -16,66 +17,6 @@ pub enum InjectedRaftBug {
     ForgottenVotes,
     /// Each replica starts with other first voters.
     OwnFounders,
-}
-
-#[derive(Clone)]
-enum Write {
-    Hard(HardState),
-    Start(LogStart),
-    Entry(RaftIndex, Term, PeerPayload),
-    Done(u64),
-}
-
-/// What survives a crash.
-#[derive(Default)]
-struct Disk {
-    hard: Option<HardState>,
-    /// The entry before the first one.
-    before: (u64, u64),
-    log: VecDeque<(u64, PeerPayload)>,
-}
-
-impl Disk {
-    fn last(&self) -> u64 {
-        self.before.0 + self.log.len() as u64
-    }
-
-    fn entry(&self, index: u64) -> Option<&(u64, PeerPayload)> {
-        self.log.get(usize::try_from(index.checked_sub(self.before.0 + 1)?).ok()?)
-    }
-
-    fn terms(&self) -> TermRuns {
-        let mut runs: Vec<(RaftIndex, Term)> = Vec::new();
-        for (index, (term, _)) in (self.before.0 + 1..).zip(&self.log) {
-            if runs.last().is_none_or(|run| run.1.0 != *term) {
-                runs.push((RaftIndex(index), Term(*term)));
-            }
-        }
-        TermRuns::recovered(runs, RaftIndex(self.last())).after(Term(self.before.1))
-    }
-
-    fn write(&mut self, write: Write, bug: InjectedRaftBug) -> Option<u64> {
-        match write {
-            Write::Hard(mut hard) => {
-                if bug == InjectedRaftBug::ForgottenVotes {
-                    let known = self.hard.as_ref().map_or((Term(0), None), |h| (h.term, h.vote));
-                    (hard.term, hard.vote) = known;
-                }
-                self.hard = Some(hard);
-            }
-            Write::Start(start) => {
-                self.before = (start.index.0, start.term.0);
-                self.log.clear();
-            }
-            Write::Entry(index, term, payload) => {
-                assert!(index.0 > self.before.0 && index.0 <= self.last() + 1, "no gap in a log");
-                self.log.truncate(usize::try_from(index.0 - self.before.0 - 1).expect("short"));
-                self.log.push_back((term.0, payload));
-            }
-            Write::Done(number) => return Some(number),
-        }
-        None
-    }
 }
 
 struct Node {
@@ -96,6 +37,7 @@ pub struct World {
     bug: InjectedRaftBug,
     nodes: BTreeMap<ReplicaId, Node>,
     net: Vec<PeerMessage>,
+    notices: Vec<CommitNotice>,
     cut: BTreeSet<(ReplicaId, ReplicaId)>,
     pub loss_percent: u64,
     values: u64,
@@ -149,6 +91,7 @@ impl World {
             bug,
             nodes: wanted.iter().map(|id| (*id, node())).collect(),
             net: Vec::new(),
+            notices: Vec::new(),
             cut: BTreeSet::new(),
             loss_percent: 2,
             values: 0,
@@ -430,17 +373,30 @@ impl World {
     }
 
     fn tick(&mut self, id: ReplicaId) {
+        let is_starved = self.loss_percent > 0 && self.below(2) == 0;
         if let Some(raft) = &mut self.node(id).raft {
-            raft.tick();
+            if is_starved { raft.tick_starved() } else { raft.tick() }
         }
         self.carry_out(id);
+    }
+
+    /// Has a leader announce its commits, and delivers any notice that was ever made.
+    fn announce(&mut self, id: ReplicaId) {
+        if let Some(raft) = &mut self.nodes.get_mut(&id).expect("a node").raft {
+            raft.announce_commits(|notice| self.notices.push(notice));
+        }
+        let back = if self.below(2) == 0 { 0 } else { self.below(self.notices.len() as u64 + 1) };
+        let Some(notice) = self.notices.iter().nth_back(back as usize).copied() else { return };
+        self.node(notice.to).raft.iter_mut().for_each(|raft| raft.learn_commit(&notice));
+        self.carry_out(notice.to);
     }
 
     /// Does something at random.
     pub fn act(&mut self) {
         let id = self.any();
         match self.below(1000) {
-            0..=349 => self.tick(id),
+            0..=329 => self.tick(id),
+            330..=349 => self.announce(id),
             350..=749 if !self.net.is_empty() => {
                 let at = self.below(self.net.len() as u64) as usize;
                 let twice = self.below(20) == 0;

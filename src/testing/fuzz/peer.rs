@@ -10,7 +10,9 @@ use crate::model::{
     RaftIndex, ReplicaId, Term, Timestamp,
 };
 use crate::wire::pb::duramen::v1 as pb;
-use crate::wire::peer::{Bounded, Unbounded, message_from_pb, message_to_pb, wire_bytes};
+use crate::wire::peer::{
+    Bounded, Unbounded, commit_from_pb, commit_to_pb, message_from_pb, message_to_pb, wire_bytes,
+};
 use bytes::Bytes;
 use prost::Message;
 
@@ -47,6 +49,9 @@ fn decoded<M: Bounded + PartialEq + std::fmt::Debug>(bytes: &[u8], first: bool) 
 
 fn frame(bytes: &[u8], first: bool) {
     let Some(frame) = decoded::<pb::PeerFrame>(bytes, first) else { return };
+    for sent in frame.commits {
+        assert!(commit_from_pb(sent).ok().is_none_or(|notice| commit_to_pb(notice) == sent));
+    }
     for sent in frame.messages {
         let Ok(message) = message_from_pb(sent) else { continue };
         assert!(message.len_bytes() <= bytes.len() as u64, "no byte is made up");
@@ -112,6 +117,8 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         sent.iter().map(|one| super::of_kind(0, frame(vec![one.clone()]))).collect();
     let mut whole = pb::PeerFrame { messages: sent.to_vec(), ..Default::default() };
     whole.leads = vec![pb::Leads { group: 1 << 32, term: 2, replica: replica(1).raw() }; 3];
+    let (from, to) = (replica(1).raw(), replica(2).raw());
+    whole.commits = vec![pb::CommitNotice { group: 1 << 32, from, to, term: 2, commit: 7 }; 2];
     seeds.push(super::of_kind(0, whole.encode_to_vec()));
     let introduction = pb::Introduction { uuid: "uuid-1".into(), ..Default::default() };
     let first = pb::PeerFrame { introduction: Some(introduction), ..Default::default() };

@@ -9,6 +9,7 @@ mod health;
 mod identity;
 mod init;
 mod interrupted;
+mod leader_moves;
 mod minority;
 mod names;
 mod orchestrated;

@@ -20,8 +20,8 @@ use duramen::cluster::{
 };
 use duramen::frontends::grpc::{PeerParts, PeerService, RpcLimits};
 use duramen::model::{
-    GroupId, NodeId, Offset, PeerEntry, PeerKind, PeerMessage, PeerPayload, RaftIndex, ReplicaId,
-    SystemClock, Term, TopicId,
+    CommitNotice, GroupId, NodeId, Offset, PeerEntry, PeerKind, PeerMessage, PeerPayload,
+    RaftIndex, ReplicaId, SystemClock, Term, TopicId,
 };
 use duramen::node::peers::spawn_replicators;
 use duramen::observe::metrics::Snapshot;
@@ -132,12 +132,16 @@ pub fn identity(node: NodeId) -> LocalIdentity {
 
 /// The messages that arrived, for replicas of any group.
 #[derive(Debug, Default)]
-pub struct Arrived(pub Mutex<Vec<PeerMessage>>);
+pub struct Arrived(pub Mutex<Vec<PeerMessage>>, pub Mutex<Vec<CommitNotice>>);
 
 impl Inbox for Arrived {
     fn deliver(&self, message: PeerMessage) -> Result<(), Undelivered> {
         self.0.lock().unwrap().push(message);
         Ok(())
+    }
+
+    fn deliver_commit(&self, notice: CommitNotice) {
+        self.1.lock().unwrap().push(notice);
     }
 }
 

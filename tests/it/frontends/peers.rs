@@ -15,8 +15,8 @@ use duramen::log::batch::BatchBuilder;
 use duramen::log::disk::RealDisk;
 use duramen::log::{Entry, EntryPayload, Log, LogOptions};
 use duramen::model::{
-    GroupId, PeerEntry, PeerKind, PeerMessage, PeerPayload, RaftIndex, Record, ReplicaId,
-    SystemClock, Term, Timestamp,
+    CommitNotice, GroupId, PeerEntry, PeerKind, PeerMessage, PeerPayload, RaftIndex, Record,
+    ReplicaId, SystemClock, Term, Timestamp,
 };
 use duramen::raft::Membership;
 use duramen::supervision::Fault;
@@ -83,6 +83,35 @@ fn the_heartbeats_of_a_thousand_groups_are_a_few_frames() {
             until_async("it arrived", async || receiver.arrived.count() > count).await;
         }
         assert_eq!(frames() - before, 20);
+    });
+}
+
+#[test]
+fn commits_travel_as_heartbeats_until_the_peer_says_that_it_reads_lists() {
+    on_system(async {
+        let controller = Controller::of_nodes(&[N1, N2]);
+        let receiver = Receiver::start(identity(N2), &controller);
+        let sender = Sender::start(&controller, quick(), N2).await;
+        let notice = |partition, commit| {
+            let PeerMessage { group, from, to, term, .. } = beat(partition);
+            CommitNotice { group, from, to, term, commit: RaftIndex(commit) }
+        };
+        until_async("it is connected", async || sender.peers.reaches(N2)).await;
+        sender.peers.announce(notice(0, 1));
+        until_async("it arrived", async || receiver.arrived.count() == 1).await;
+        assert_eq!(receiver.arrived.all(), [notice(0, 1).to_heartbeat()]);
+        let has = |wanted| receiver.arrived.1.lock().unwrap().contains(&wanted);
+        until_async("a list arrives", async || {
+            sender.peers.announce(notice(0, 2));
+            has(notice(0, 2))
+        })
+        .await;
+        let messages = || sender.reading("duramen_peer_messages_total", N2);
+        let before = messages();
+        (1..=100)
+            .for_each(|at| [3, 4].into_iter().for_each(|to| sender.peers.announce(notice(at, to))));
+        until_async("all arrived", async || (1..=100).all(|at| has(notice(at, 4)))).await;
+        assert!(messages() - before < 50, "{} messages", messages() - before);
     });
 }
 
@@ -247,6 +276,21 @@ fn a_member_that_speaks_for_another_node_is_cut_off() {
         let Err(ClientError::Refused(refusal)) = notices.next().await else { panic!("taken") };
         assert_eq!(refusal.message, "1 (node 1) sent a message from n3#1 to n2#2");
         assert_eq!(receiver.arrived.count(), 1);
+    });
+}
+
+#[test]
+fn a_member_that_announces_the_commit_of_another_node_is_cut_off() {
+    on_system(async {
+        let receiver = Receiver::start(identity(N2), &Controller::of_nodes(&[N1, N2, N3]));
+        let (from, to) = (ReplicaId::new(N3, 1).raw(), ReplicaId::new(N2, 2).raw());
+        let commits = vec![pb::CommitNotice { from, to, ..Default::default() }];
+        let (frames, mut notices) =
+            introduce(receiver.server.address, introduction()).await.unwrap();
+        frames.send(pb::PeerFrame { commits, ..Default::default() }).await.unwrap();
+        let Err(ClientError::Refused(refusal)) = notices.next().await else { panic!("taken") };
+        assert_eq!(refusal.message, "1 (node 1) sent a commit from n3#1 to n2#2");
+        assert!(receiver.arrived.1.lock().unwrap().is_empty());
     });
 }
 

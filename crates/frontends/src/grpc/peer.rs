@@ -11,7 +11,9 @@ use crate::net::authenticator::{AuthContext, Needed, StreamPass};
 use crate::net::drain::Drain;
 use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_client::wire::peer::{FRAME_BYTES_MAX, PROTOCOL_MAX, PROTOCOL_MIN, message_from_pb};
+use duramen_client::wire::peer::{
+    FRAME_BYTES_MAX, PROTOCOL_MAX, PROTOCOL_MIN, commit_from_pb, message_from_pb,
+};
 use duramen_model::{Caller, Clock, GroupId, NodeId, Offset, ReplicaId, Term, TopicName};
 use duramen_state::api::addresses::{AddressChanges, Addresses, LocalIdentity, MemberState};
 use duramen_state::api::control::{Answered, ControlApi, ControlError, Joined, NodeJoinRequest};
@@ -226,6 +228,13 @@ impl PeerService {
                     "peer_name" => self.parts.addresses.name_of(from), "group" => %group, "to" => %to, "why" => ?why);
             }
         }
+        for notice in frame.commits {
+            let notice = commit_from_pb(notice).map_err(|error| wrong(error.to_string()))?;
+            if (notice.from.node(), notice.to.node()) != (from, me) {
+                return Err(wrong(format!("a commit from {} to {}", notice.from, notice.to)));
+            }
+            self.parts.inbox.deliver_commit(notice);
+        }
         Ok(())
     }
 }
@@ -298,7 +307,7 @@ impl Exchange {
                 () = sleep_until(self.due), if self.acknowledged < self.taken => {
                     self.acknowledged = self.taken;
                     self.due = Instant::now() + NOTICE_INTERVAL;
-                    return Ok(Some(pb::PeerNotice { frames: self.taken }));
+                    return Ok(Some(pb::PeerNotice { frames: self.taken, takes_commits: true }));
                 }
                 () = self.changes.next() => continue,
                 () = self.drain.clone().begun() => return Err(stopping()),

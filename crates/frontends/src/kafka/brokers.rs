@@ -1,9 +1,10 @@
 //! The nodes as Kafka's clients see them: each with an address that the client can reach.
 
-use super::session::Session;
+use super::session::{App, Session};
 use duramen_model::NodeId;
 use duramen_state::api::topics::{NodeAt, TopicsApi};
 use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The label with which nodes announce where they serve Kafka's clients.
@@ -56,6 +57,26 @@ pub fn broker_id(node: NodeId) -> i32 {
     i32::try_from(node.0).unwrap_or(i32::MAX)
 }
 
+/// How a client has reached this node. That decides which addresses it gets.
+pub struct ClientRoute<T> {
+    pub app: Arc<App<T>>,
+    /// The address that it used.
+    pub local: SocketAddr,
+    /// The listener with that address; `None`: it is that of `kafka.addr`.
+    listener: Option<Arc<NamedListener>>,
+    /// Whether the client is on this machine.
+    pub is_here: bool,
+}
+
+impl<T> ClientRoute<T> {
+    pub fn new(app: Arc<App<T>>, peer: SocketAddr, local: SocketAddr) -> Self {
+        let listener = app.listeners.iter().find(|named| named.accepts_at(local)).cloned();
+        let peer = peer.ip().to_canonical();
+        let is_here = peer.is_loopback() || peer == local.ip().to_canonical();
+        Self { app, local, listener, is_here }
+    }
+}
+
 impl<T: TopicsApi> Session<T> {
     /// This node's number; -1 until it has one.
     pub fn own_id(&self) -> i32 {
@@ -64,7 +85,7 @@ impl<T: TopicsApi> Session<T> {
 
     /// The nodes that this client can reach.
     pub fn brokers(&self) -> Vec<Broker> {
-        self.as_brokers(self.app.topics.nodes_for_clients())
+        self.route.brokers(self.app.topics.nodes_for_clients())
     }
 
     /// The same with the nodes that were lost a moment ago, for `Metadata`.
@@ -74,10 +95,13 @@ impl<T: TopicsApi> Session<T> {
         let is_recent = |id| topics.absent_for(id).is_some_and(|time| time < ABSENT_NAMED_FOR);
         let mut nodes = topics.nodes();
         nodes.retain(|node| named.iter().any(|it| it.id == node.id) || is_recent(node.id));
-        self.as_brokers(nodes)
+        self.route.brokers(nodes)
     }
+}
 
-    fn as_brokers(&self, nodes: Vec<NodeAt>) -> Vec<Broker> {
+impl<T: TopicsApi> ClientRoute<T> {
+    /// Those of the nodes that have an address for this client.
+    pub fn brokers(&self, nodes: Vec<NodeAt>) -> Vec<Broker> {
         let catalogue = self.app.control.catalogue();
         let me = self.app.control.node();
         let brokers = nodes.into_iter().filter_map(|node| {
@@ -104,7 +128,7 @@ impl<T: TopicsApi> Session<T> {
 
     /// Whether the address on which another node listens leads there. A loopback address does so only on that node's machine.
     fn reaches(&self, address: &str, node: &NodeAt) -> bool {
-        !is_loopback(address) || self.is_here() && is_loopback(&node.rpc_addr)
+        !is_loopback(address) || self.is_here && is_loopback(&node.rpc_addr)
     }
 }
 

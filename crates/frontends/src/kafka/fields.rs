@@ -246,6 +246,17 @@ impl Writer {
         }
     }
 
+    /// The end of a struct in a flexible version, with one tagged field.
+    pub fn end_with(&mut self, tag: u32, write: impl FnOnce(&mut Self)) {
+        let mut field = Self::new(true);
+        write(&mut field);
+        let field = field.finish().concat();
+        for number in [1, tag, field.len() as u32] {
+            self.varint(number);
+        }
+        self.bytes(&field);
+    }
+
     /// The message, in pieces.
     pub fn finish(mut self) -> Vec<Bytes> {
         if !self.last.is_empty() {

@@ -136,7 +136,10 @@ impl<S: AsyncRead + Unpin> Frames<S> {
                 true => (0, missing),
                 false => (READ_BYTES / 2, UNRESERVED_BYTES_MAX),
             };
-            self.buffer.reserve(missing.min(RESERVED_BYTES_MAX.max(self.buffer.len())).max(least));
+            // Growing in steps would copy a large request several times.
+            let is_trusted = self.reservation.is_some() && self.buffer.len() >= RESERVED_BYTES_MAX;
+            let step = if is_trusted { missing } else { RESERVED_BYTES_MAX.max(self.buffer.len()) };
+            self.buffer.reserve(missing.min(step).max(least));
             match poll_read_buf(Pin::new(&mut self.stream), cx, &mut (&mut self.buffer).limit(most))
             {
                 Poll::Ready(Ok(0)) if self.buffer.is_empty() => return Poll::Ready(Ok(None)),

@@ -38,6 +38,7 @@ mod produce;
 mod producer_id;
 mod producers;
 mod racks;
+mod redirect;
 mod refusal;
 mod sasl;
 mod serve;

@@ -18,7 +18,7 @@ fn bits<const N: usize>(operations: [(Operation, bool); N]) -> i32 {
 impl<T: TopicsApi> Session<T> {
     /// Whether the client may change nothing, because access control is off and it is on another machine.
     pub(super) fn is_stranger(&self) -> bool {
-        let is_unknown = self.auth.caller().proof == Proof::None && !self.is_here();
+        let is_unknown = self.auth.caller().proof == Proof::None && !self.route.is_here;
         is_unknown && !self.auth.is_judged() && !self.app.limits.anyone_may_act
     }
 

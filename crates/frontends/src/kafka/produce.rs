@@ -5,12 +5,14 @@
 //! While a partition has too many requests in progress, its batches wait and the connection is not read. The
 //! batches for the other partitions of the request do not wait for it.
 
+use super::brokers::ClientRoute;
 use super::errors::{Code, OK, of_denied, of_topic};
 use super::faults::{Injected, RequestKind};
 use super::fields::{Unanswerable, Writer};
 use super::frame::{Answer, Request};
 use super::memory::UNRESERVED_BYTES_MAX;
 use super::pipelines::Unanswered;
+use super::redirect::{CurrentLeader, Redirects};
 use super::refusal::NotStored;
 use super::session::Session;
 use super::table::{Answering, Api, Beginning};
@@ -27,11 +29,14 @@ use kafka_protocol::protocol::StrBytes;
 use std::collections::HashMap;
 use std::future::{poll_fn, ready};
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 /// The oldest version with record batches of the only format that is stored.
 const VERSION_MIN: i16 = 3;
+/// From this version on, an answer can name the leader.
+const NAMES_LEADER: i16 = 10;
 /// From this version on, the request adds its partitions to its transaction.
 const ADDS_PARTITIONS: i16 = 12;
 /// The first version that names topics by id.
@@ -142,7 +147,10 @@ async fn propose_all<T: TopicsApi>(
     }
     let answering: Answering<'static> = match acks {
         ACKS_NONE => Box::pin(no_answer(topics, bytes > UNRESERVED_BYTES_MAX, until)),
-        _ => Box::pin(answer(request, is_flexible, topics, until, throttle_ms)),
+        _ => {
+            let route = Arc::clone(&session.route);
+            Box::pin(answer(route, request, is_flexible, topics, until, throttle_ms))
+        }
     };
     match injected.loses_answer {
         true => Box::pin(async move { injected.deliver(answering.await?) }),
@@ -241,7 +249,7 @@ impl<T: TopicsApi> Session<T> {
                         waiting.push((part, participant.is_some()));
                         participants.extend(participant);
                     }
-                    Err(code) => part.refuse(NotStored::new(code, code.to_string())),
+                    Err(code) => part.refuse(NotStored::of_permitted(code, code.to_string())),
                 }
             }
         }
@@ -328,7 +336,9 @@ impl<T: TopicsApi> Session<T> {
                     proposed.map_err(|error| NotStored::of_batches(error, &here, batches));
                 proposed.inspect_err(|refusal| self.report_misplaced(name, refusal))
             }
-            Found::Elsewhere(there) => Err(refusal(Code::NotLeaderOrFollower, there.sentence())),
+            Found::Elsewhere(there) => {
+                Err(NotStored::of_permitted(Code::NotLeaderOrFollower, there.sentence()))
+            }
         }
     }
 
@@ -398,7 +408,8 @@ async fn no_answer(
     Ok(None)
 }
 
-async fn answer(
+async fn answer<T: TopicsApi>(
+    route: Arc<ClientRoute<T>>,
     request: Request,
     is_flexible: bool,
     topics: Vec<(Topic, Vec<Part>)>,
@@ -406,7 +417,7 @@ async fn answer(
     throttle_ms: i32,
 ) -> Result<Option<Answer>, Unanswerable> {
     let (mut answer, mut outcome) = (Writer::new(is_flexible), Outcome::Ok);
-    let mut deadline = pin!(sleep_until(until));
+    let (mut deadline, mut redirects) = (pin!(sleep_until(until)), Redirects::default());
     answer.list(Some(topics.len()));
     for (topic, parts) in topics {
         topic.write(&mut answer);
@@ -417,8 +428,13 @@ async fn answer(
                 Ok(ack) => (OK, None, ack.base_offset.0 as i64),
                 Err(refusal) => (refusal.code.code(), Some(&*refusal.message), -1),
             };
+            let mut leader = None;
             if let Err(refusal) = &stored {
                 outcome = refusal.outcome();
+                if let (true, Ok(name)) = (refusal.is_misdirected, topic.name()) {
+                    // Older clients gain from the wait too: their next `Metadata` has the leader.
+                    leader = Box::pin(redirects.leader(&route, name, index)).await;
+                }
             }
             answer.i32(index);
             answer.i16(code);
@@ -438,11 +454,15 @@ async fn answer(
                 }
                 answer.text(message);
             }
-            answer.end();
+            CurrentLeader::end(leader.filter(|_| request.version >= NAMES_LEADER), &mut answer, 0);
         }
         answer.end();
     }
     answer.i32(throttle_ms);
-    answer.end();
+    if request.version >= NAMES_LEADER {
+        redirects.end(&mut answer)
+    } else {
+        answer.end()
+    }
     Ok(Some(Answer::new(&request, is_flexible, answer.finish()).with(outcome)))
 }

@@ -16,6 +16,8 @@ pub struct NotStored {
     pub room_after: Option<Duration>,
     /// Clients give the records that are not listed another error. If none is listed, all get the code.
     pub faults: Vec<RecordFault>,
+    /// The client may write to the partition, but this node does not lead it.
+    pub is_misdirected: bool,
 }
 
 impl NotStored {
@@ -23,7 +25,12 @@ impl NotStored {
     pub const UNTRIED: Self = Self::new(Code::RequestTimedOut, String::new());
 
     pub const fn new(code: Code, message: String) -> Self {
-        Self { code, message, room_after: None, faults: Vec::new() }
+        Self { code, message, room_after: None, faults: Vec::new(), is_misdirected: false }
+    }
+
+    /// For an error of a client whose permission was checked.
+    pub fn of_permitted(code: Code, message: String) -> Self {
+        Self { is_misdirected: code == Code::NotLeaderOrFollower, ..Self::new(code, message) }
     }
 
     /// For batches that a partition has rejected when they were proposed.
@@ -65,7 +72,7 @@ impl From<ProduceError> for NotStored {
     fn from(error: ProduceError) -> Self {
         let is_overload = matches!(error, ProduceError::Overloaded { .. });
         let room_after = error.retry_after().filter(|_| is_overload);
-        Self { room_after, ..Self::new(of_produce(&error), error.to_string()) }
+        Self { room_after, ..Self::of_permitted(of_produce(&error), error.to_string()) }
     }
 }
 

@@ -1,6 +1,6 @@
 //! A connection's client, and what the requests on all connections share.
 
-use super::brokers::{NamedListener, broker_id};
+use super::brokers::{ClientRoute, NamedListener, broker_id};
 use super::configs::TopicDefaults;
 use super::errors::Code;
 use super::faults::KafkaFaults;
@@ -112,10 +112,7 @@ pub struct Session<T> {
     pub app: Arc<App<T>>,
     /// The client's address.
     pub peer: SocketAddr,
-    /// The address by which it reached this node.
-    pub local: SocketAddr,
-    /// The listener with that address; `None`: it is that of `kafka.addr`.
-    pub listener: Option<Arc<NamedListener>>,
+    pub route: Arc<ClientRoute<T>>,
     /// The client as its connection alone proves it.
     pub connection: AuthContext,
     /// How far its sign-in is.
@@ -149,11 +146,10 @@ pub struct Session<T> {
 impl<T> Session<T> {
     pub fn new(app: Arc<App<T>>, peer: SocketAddr, local: SocketAddr, auth: AuthContext) -> Self {
         Self {
-            listener: app.listeners.iter().find(|named| named.accepts_at(local)).cloned(),
+            route: Arc::new(ClientRoute::new(Arc::clone(&app), peer, local)),
             shares: OpenedSessions::new(app.shares.clone()),
             app,
             peer,
-            local,
             connection: auth.clone(),
             sasl: Sasl::default(),
             pass: auth.pass(false),
@@ -189,12 +185,6 @@ impl<T> Session<T> {
             self.paused_until = self.paused_until.max(Some(Instant::now() + pause));
         }
         i32::try_from(pause.as_millis()).unwrap_or(i32::MAX)
-    }
-
-    /// Whether the client is on this machine.
-    pub fn is_here(&self) -> bool {
-        let peer = self.peer.ip().to_canonical();
-        peer.is_loopback() || peer == self.local.ip().to_canonical()
     }
 }
 

@@ -49,7 +49,7 @@ fn refused(error: ControlError) -> KafkaError {
 impl<T: TopicsApi> Session<T> {
     /// Without access control only this machine's clients may, unless the node's settings say otherwise.
     fn may_manage_users(&self) -> Result<(), KafkaError> {
-        let is_stranger = self.auth.caller().proof == Proof::None && !self.is_here();
+        let is_stranger = self.auth.caller().proof == Proof::None && !self.route.is_here;
         if is_stranger && !self.auth.is_judged() && !self.app.limits.anyone_may_act {
             let message = "users can be managed from the node's own machine, or with a certificate";
             return Err((Code::ClusterAuthorizationFailed, message.into()));

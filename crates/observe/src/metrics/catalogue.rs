@@ -91,6 +91,8 @@ catalogue! {
         "Logs with entries that are durable only in the journal.";
     JOURNAL_UNUSABLE = "duramen_journal_unusable" Gauge "1" []
         "1 while logs sync by themselves because the journal has failed or has no room.";
+    SLOW_FLUSHES = "duramen_slow_flushes_total" Counter "{flush}" ["behind"]
+        "Flushes of records that took more than 50 ms, by the background work that ran meanwhile.";
 
     LOG_START_OFFSET = "duramen_log_start_offset" Gauge "{record}" ["topic", "partition"]
         "The oldest offset that can be read.";
@@ -300,7 +302,8 @@ catalogue! {
     PEER_FRAMES = "duramen_peer_frames_total" Counter "{frame}" ["node"]
         "Frames sent to another node.";
     PEER_MESSAGES = "duramen_peer_messages_total" Counter "{message}" ["node"]
-        "Messages between replicas sent to another node, for all partitions.";
+        "Messages between replicas sent to another node, for all partitions. A list of commits counts as \
+         one.";
     PEER_BYTES = "duramen_peer_sent_bytes_total" Counter "By" ["node"]
         "Bytes of the frames sent to another node.";
     PEER_DROPPED = "duramen_peer_dropped_messages_total" Counter "{message}" ["node"]

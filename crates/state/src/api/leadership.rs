@@ -6,7 +6,7 @@ use duramen_model::{Clock, GroupId, Membership, ReplicaId, SystemClock, Term};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -20,6 +20,9 @@ pub use KnownLeader as Known;
 /// once would slow each other down until every election times out and starts again.
 const STANDING_MAX: usize = 32;
 
+/// For how long after the loss of a leader an answer waits for the next one, so that it can name it.
+pub const ELECTION_WAIT_MAX: Duration = Duration::from_secs(1);
+
 /// Shared; callable from any thread.
 #[derive(Debug)]
 pub struct Leadership {
@@ -30,6 +33,8 @@ pub struct Leadership {
     /// Counts changes.
     changes: watch::Sender<u64>,
     standing: Arc<AtomicUsize>,
+    /// Until when the node counts as starved (monotonic time, in milliseconds).
+    starved_until_ms: AtomicU64,
     names: Names,
 }
 
@@ -63,8 +68,9 @@ impl Default for Leadership {
 impl Leadership {
     /// For a node that knows no group yet.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
-        let (known, leaderless, standing, names) = Default::default();
-        Self { known, leaderless, clock, changes: watch::channel(0).0, standing, names }
+        let (known, leaderless, standing, starved_until_ms, names) = Default::default();
+        let changes = watch::channel(0).0;
+        Self { known, leaderless, clock, changes, standing, starved_until_ms, names }
     }
 
     /// The names of the nodes that lead and follow.
@@ -86,6 +92,28 @@ impl Leadership {
     /// Since when a group has had no known leader (monotonic time); `None` if it has one, or is not known at all.
     pub fn leaderless_since(&self, group: GroupId) -> Option<Duration> {
         self.leaderless.lock().get(&group).copied()
+    }
+
+    /// Waits for the group's next leader, if it has lost the last one less than [`ELECTION_WAIT_MAX`] ago.
+    pub async fn until_elected(&self, group: GroupId) {
+        let Some(since) = self.leaderless_since(group) else { return };
+        let left = (since + ELECTION_WAIT_MAX).saturating_sub(self.clock.monotonic());
+        let mut changes = self.changes();
+        let elected = changes.wait_for(|_| self.of(group).is_none_or(|it| it.leader.is_some()));
+        if !left.is_zero() {
+            drop(tokio::time::timeout(left, elected).await);
+        }
+    }
+
+    /// Records that a timer of this node was late: for `time`, it may also be late with other nodes' messages.
+    pub fn note_starved(&self, time: Duration) {
+        let until = self.clock.monotonic() + time;
+        self.starved_until_ms.fetch_max(until.as_millis() as u64, Ordering::Relaxed);
+    }
+
+    /// See [`Leadership::note_starved`].
+    pub fn is_starved(&self) -> bool {
+        (self.clock.monotonic().as_millis() as u64) < self.starved_until_ms.load(Ordering::Relaxed)
     }
 
     fn known(&self) -> MutexGuard<'_, BTreeMap<GroupId, KnownLeader>> {

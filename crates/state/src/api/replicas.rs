@@ -2,7 +2,7 @@
 
 use super::control::Answering;
 use crate::cluster::Usage;
-use duramen_model::{GroupId, PeerMessage, ReplicaId};
+use duramen_model::{CommitNotice, GroupId, PeerMessage, ReplicaId};
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -17,6 +17,11 @@ pub trait Inbox: Send + Sync + fmt::Debug {
     /// # Errors
     /// Why the message was not delivered. It is lost then, as any message between peers may be.
     fn deliver(&self, message: PeerMessage) -> Result<(), Undelivered>;
+
+    /// The same for a notice. If it is lost, the next heartbeat has the news.
+    fn deliver_commit(&self, notice: CommitNotice) {
+        let _ = self.deliver(notice.to_heartbeat());
+    }
 }
 
 /// Why a peer's message was not delivered.

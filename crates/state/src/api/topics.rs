@@ -35,6 +35,15 @@ pub trait TopicsApi: Clone + Send + Sync + Unpin + 'static {
     /// The leader of a partition, as far as this node knows.
     fn leader(&self, topic: &str, partition: u32) -> Option<LeaderHint>;
 
+    /// Waits a moment if the partition has just lost its leader, until the next one is known.
+    fn until_elected(
+        &self,
+        _topic: &str,
+        _partition: u32,
+    ) -> std::pin::Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+        Box::pin(std::future::ready(()))
+    }
+
     /// The number of the topic that a partition here belongs to; 0 where that is not known. A topic
     /// that is deleted and created again under the same name has another number.
     fn topic_id(&self, _topic: &str, _partition: u32) -> u32 {

@@ -48,6 +48,7 @@ fn calm() -> Facts {
     let workers = [FLUSH, RAFT, "node/partitions/log/0/log"];
     Facts {
         journal: Default::default(),
+        slowest_flush: None,
         outlook: Default::default(),
         now: NOW,
         wall: Timestamp(1_000_000),

@@ -1,6 +1,7 @@
 //! Copies the cold files that a leader's snapshot names. A copy that is interrupted goes on where it was.
 
 use super::{ColdPeers, Session};
+use crate::actors::log::Work;
 use crate::history::{ColdSource, CopyOutcome, Event};
 use crate::log::LogError;
 use crate::log::cold::ColdFile;
@@ -51,6 +52,7 @@ impl CopyTask {
     }
 
     async fn copy(&self) {
+        let _running = self.session.worker.plan.begin(Work::Copy);
         let outcome = match self.copy_missing().await {
             Ok(()) => CopyOutcome::Copied(Arc::clone(&self.source)),
             Err(Interrupted::Unwanted) => CopyOutcome::Cancelled,

@@ -1,6 +1,7 @@
 //! Runs one pass of a replica on the compactor's thread.
 
 use super::Session;
+use crate::actors::log::Work;
 use crate::actors::log::jobs::Report;
 use crate::actors::log::worker::Stop;
 use crate::history::{Event, PassOutcome};
@@ -53,7 +54,7 @@ impl PassTask {
 
     fn run_inside(&self) -> PassOutcome {
         let (plan, before) = (&self.session.worker.plan, self.extent());
-        let begun = plan.clock.monotonic();
+        let (begun, _running) = (plan.clock.monotonic(), plan.begin(Work::Compaction));
         let outcome = if self.is_wanted() { self.steps() } else { Ok(false) };
         let has_changed = self.extent() != before;
         match if self.is_wanted() { outcome } else { Ok(false) } {

@@ -160,6 +160,11 @@ impl Proposals {
         self.is_empty() && self.in_flight.is_empty()
     }
 
+    /// Whether proposals are part of entries that are not committed.
+    pub fn has_in_flight(&self) -> bool {
+        !self.in_flight.is_empty()
+    }
+
     /// The longest wait for further proposals.
     pub fn wait_max(&self) -> Duration {
         self.gather.wait_max()

@@ -278,6 +278,14 @@ impl NodeGroups {
         self.host_of(group)
     }
 
+    /// The error for a group that this node does not coordinate, once it is known which node does.
+    async fn not_coordinator(&self, group: &str) -> GroupError {
+        if let Some((_, topic, partition)) = self.partition_of(group) {
+            self.0.hosts.until_elected(topic, partition).await;
+        }
+        GroupError::NotCoordinator
+    }
+
     fn ask_coordinator(
         &self,
         group: &str,
@@ -293,9 +301,10 @@ impl NodeGroups {
             if let Some(confirmed) = confirmed {
                 let _ = timeout(CONFIRM_MAX, confirmed).await;
             }
-            match confirmation.ask(&coordinator, Request::Group { group, request, by }).await {
+            let request = Request::Group { group: group.clone(), request, by };
+            match confirmation.ask(&coordinator, request).await {
                 Ok(Answer::Group(answer)) => answer,
-                Ok(_) | Err(NotServed::NotLeader) => Err(GroupError::NotCoordinator),
+                Ok(_) | Err(NotServed::NotLeader) => Err(this.not_coordinator(&group).await),
                 Err(NotServed::Busy) => Err(GroupError::Loading),
             }
         })
@@ -374,7 +383,8 @@ impl GroupsApi for NodeGroups {
             by.as_ref().map_or(Ok(()), |by| by.check_named(action, Named::Group, group));
         let coordinator = permitted.and_then(|()| self.host_of(group));
         let is_early = is_heartbeat && self.0.topics.control().catalogue().protocol < USERS_SINCE;
-        let request = Request::Consumer { group: group.to_owned(), request, by };
+        let (this, group) = (self.clone(), group.to_owned());
+        let request = Request::Consumer { group: group.clone(), request, by };
         Box::pin(async move {
             let coordinator = coordinator?;
             if is_early {
@@ -382,7 +392,7 @@ impl GroupsApi for NodeGroups {
             }
             match coordinator.ask(request).await {
                 Ok(Answer::Consumer(answer)) => answer,
-                Ok(_) | Err(NotServed::NotLeader) => Err(GroupError::NotCoordinator.into()),
+                Ok(_) | Err(NotServed::NotLeader) => Err(this.not_coordinator(&group).await.into()),
                 Err(NotServed::Busy) => Err(GroupError::Loading.into()),
             }
         })

@@ -9,6 +9,8 @@ pub(crate) use pause::Pause;
 
 use super::hosts::{Hosts, LOOK_INTERVAL};
 use crate::api::groups::GroupsApi;
+use crate::api::leadership::ELECTION_WAIT_MAX;
+use crate::api::topics::TopicsApi;
 use crate::api::transactions::{
     Answering, Described, Enlist, Filter, Granted, Marking, Participant, Requester, Scope,
     TransactionError, TransactionRequest, TransactionsApi,
@@ -161,15 +163,15 @@ impl NodeTransactions {
     }
 
     async fn ask_here(
-        self,
-        id: String,
+        &self,
+        id: &str,
         request: TransactionRequest,
         by: Requester,
     ) -> Result<Granted, TransactionError> {
-        let shard = self.shard_of(&id)?;
+        let shard = self.shard_of(id)?;
         // The first round may only finish the transaction before.
         for _ in 0..2 {
-            let asked = Request::Id(id.clone(), request.clone(), by.clone());
+            let asked = Request::Id(id.to_owned(), request.clone(), by.clone());
             let is_commit = matches!(request, TransactionRequest::End(end) if end.is_commit);
             let deciding = if is_commit { Some(self.0.commits.read().await) } else { None };
             let answer = self.ask_host(shard, asked).await?;
@@ -188,6 +190,18 @@ impl NodeTransactions {
             }
         }
         Err(TransactionError::Ending)
+    }
+
+    async fn enlist_once(
+        &self,
+        id: &str,
+        enlist: Enlist,
+        by: Requester,
+    ) -> Result<u32, TransactionError> {
+        match self.elsewhere(self.shard_of(id)?)? {
+            Some(node) => self.other(node).enlist(id.into(), enlist, by).await,
+            None => Ok(self.ask_here(id, TransactionRequest::Enlist(enlist), by).await?.number),
+        }
     }
 
     /// The ids of one partition of the internal topic. A list of this node's ids has none of it, if another node
@@ -261,15 +275,32 @@ impl TransactionsApi for NodeTransactions {
     }
 
     fn ask(&self, id: &str, request: TransactionRequest, by: Requester) -> Answering<Granted> {
-        Box::pin(self.clone().ask_here(id.into(), request, by))
+        let (this, id) = (self.clone(), id.to_owned());
+        Box::pin(async move {
+            let answer = this.ask_here(&id, request, by).await;
+            if let (Err(TransactionError::NotCoordinator), Some((_, topic))) =
+                (&answer, this.topic())
+            {
+                this.0.hosts.until_elected(topic, partition_of(&id)).await;
+            }
+            answer
+        })
     }
 
     fn enlist(&self, id: &str, enlist: Enlist, by: Requester) -> Answering<u32> {
         let (this, id) = (self.clone(), id.to_owned());
         Box::pin(async move {
-            match this.elsewhere(this.shard_of(&id)?)? {
-                Some(node) => this.other(node).enlist(id, enlist, by).await,
-                None => Ok(this.ask(&id, TransactionRequest::Enlist(enlist), by).await?.number),
+            // No answer to a batch can send its producer to another coordinator, so this node follows a hand-over.
+            let mut until = None;
+            loop {
+                match this.enlist_once(&id, enlist.clone(), by.clone()).await {
+                    Err(TransactionError::NotCoordinator | TransactionError::Loading)
+                        if Instant::now()
+                            < *until.get_or_insert(Instant::now() + ELECTION_WAIT_MAX)
+                            && !this.0.topics.is_cut_off() => {}
+                    answer => return answer,
+                }
+                sleep(2 * LOOK_INTERVAL).await;
             }
         })
     }

@@ -113,7 +113,7 @@ impl Bounded for pb::PeerFrame {
     /// The numbers are those of the fields in `peer.proto`.
     fn check(bytes: &[u8], first: bool) -> Result<(), Unbounded> {
         at_most(bytes, if first { INTRODUCTION_BYTES_MAX } else { FRAME_BYTES_MAX })?;
-        let (mut messages, mut leads, mut entries) = (0, 0, 0);
+        let (mut messages, mut leads, mut commits, mut entries) = (0, 0, 0, 0);
         fields(bytes, |number, field| match number {
             2 => {
                 count(&mut messages, "messages", MESSAGES_MAX)?;
@@ -131,6 +131,7 @@ impl Bounded for pb::PeerFrame {
                 })
             }
             3 => count(&mut leads, "leaders", LEADS_MAX),
+            4 => count(&mut commits, "commits", MESSAGES_MAX),
             _ => Ok(()),
         })
     }

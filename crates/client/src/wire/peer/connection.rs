@@ -31,6 +31,7 @@ pub struct PeerClient {
 pub struct Notices {
     address: String,
     notices: Streaming<pb::PeerNotice>,
+    takes_commits: bool,
 }
 
 /// Why a node refused [`PeerClient::join`] or [`PeerClient::change`].
@@ -150,7 +151,7 @@ impl PeerClient {
         let call = self.request(frames);
         let call = self.grpc.exchange(call);
         let notices = answered(self.timeout, &self.address, call).await?.into_inner();
-        Ok(Notices { address: self.address.clone(), notices })
+        Ok(Notices { address: self.address.clone(), notices, takes_commits: false })
     }
 }
 
@@ -176,6 +177,12 @@ impl Notices {
     pub async fn next(&mut self) -> Result<Option<u64>, ClientError> {
         let notice = self.notices.message().await;
         let notice = notice.map_err(|status| ClientError::of(status, &self.address))?;
+        self.takes_commits |= notice.is_some_and(|notice| notice.takes_commits);
         Ok(notice.map(|notice| notice.frames))
+    }
+
+    /// Whether the other node has said that it reads the lists of commits in frames.
+    pub fn takes_commits(&self) -> bool {
+        self.takes_commits
     }
 }

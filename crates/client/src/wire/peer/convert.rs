@@ -3,8 +3,8 @@
 
 use crate::wire::pb::duramen::v1 as pb;
 use duramen_model::{
-    GroupId, PeerEntry, PeerKind, PeerMessage, PeerPayload, PeerSnapshot, RaftIndex, ReplicaId,
-    Term,
+    CommitNotice, GroupId, PeerEntry, PeerKind, PeerMessage, PeerPayload, PeerSnapshot, RaftIndex,
+    ReplicaId, Term,
 };
 
 /// Largest payload of one message (unit: bytes).
@@ -184,6 +184,28 @@ pub fn message_from_pb(message: pb::GroupMessage) -> Result<PeerMessage, PeerWir
     };
     check_size(&message)?;
     Ok(message)
+}
+
+/// Converts a notice to send it.
+pub fn commit_to_pb(notice: CommitNotice) -> pb::CommitNotice {
+    let CommitNotice { group, from, to, term: Term(term), commit: RaftIndex(commit) } = notice;
+    pb::CommitNotice { group: group.raw(), from: from.raw(), to: to.raw(), term, commit }
+}
+
+/// Checks and converts a received notice.
+///
+/// # Errors
+/// It names no group, or no replica.
+pub fn commit_from_pb(notice: pb::CommitNotice) -> Result<CommitNotice, PeerWireError> {
+    let pb::CommitNotice { group, from, to, term, commit } = notice;
+    let replica = |raw| ReplicaId::from_raw(raw).ok_or(PeerWireError::Replica { raw });
+    Ok(CommitNotice {
+        group: GroupId::from_raw(group).ok_or(PeerWireError::Group { raw: group })?,
+        from: replica(from)?,
+        to: replica(to)?,
+        term: Term(term),
+        commit: RaftIndex(commit),
+    })
 }
 
 fn check_size(message: &PeerMessage) -> Result<(), PeerWireError> {

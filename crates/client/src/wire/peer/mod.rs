@@ -8,8 +8,8 @@ mod proof;
 pub use bounded::{Bounded, BoundedDecoder, ENDS_MAX, PeerCodec, Unbounded};
 pub use connection::{Denial, Notices, PeerClient};
 pub use convert::{
-    ENTRIES_MAX, FRAME_BYTES_MAX, MESSAGE_BYTES_MAX, PeerWireError, message_from_pb, message_to_pb,
-    wire_bytes,
+    ENTRIES_MAX, FRAME_BYTES_MAX, MESSAGE_BYTES_MAX, PeerWireError, commit_from_pb, commit_to_pb,
+    message_from_pb, message_to_pb, wire_bytes,
 };
 
 pub use proof::PeerProof;

@@ -4,6 +4,7 @@
 
 use super::request::{TopicKey, Wanted};
 use crate::kafka::errors::OK;
+use crate::kafka::redirect::CurrentLeader;
 use bytes::Bytes;
 use duramen_model::Offset;
 use duramen_state::api::changes::ChangeSet;
@@ -80,6 +81,8 @@ pub struct Found {
     pub has_more: bool,
     /// The node in its rack at which the consumer should read instead.
     pub nearer: Option<i32>,
+    /// Set if the client has asked the wrong node, or with an old epoch.
+    pub leader: Option<CurrentLeader>,
 }
 
 impl Default for Terms {
@@ -94,7 +97,8 @@ impl Ends {
 
 impl Found {
     pub fn nothing(next: Offset) -> Self {
-        Self { next, batches: Vec::new(), bytes: 0, code: OK, has_more: false, nearer: None }
+        let (batches, nearer, leader) = (Vec::new(), None, None);
+        Self { next, batches, bytes: 0, code: OK, has_more: false, nearer, leader }
     }
 
     fn must_be_sent(&self) -> bool {

@@ -85,7 +85,7 @@ pub async fn answer<T: TopicsApi>(
     }
     session.app.fetches.metrics().reads.add(progress.reads);
     let throttle_ms = session.throttle(Flow::Read, || progress.bytes);
-    let answer = response::write(&request, is_flexible, &fetch, throttle_ms);
+    let answer = response::write(&request, is_flexible, &fetch, &progress.redirects, throttle_ms);
     session.fetch.end(&session.app.fetches, fetch);
     injected.deliver(Some(answer))
 }

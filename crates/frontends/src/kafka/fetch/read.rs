@@ -4,8 +4,10 @@ use super::listing::{Ends, FetchedPartitions, Found, Part, Terms};
 use super::request::TopicKey;
 use crate::kafka::errors::{Code, OK, of_read};
 use crate::kafka::leader::{NO_EPOCH, check_leads, confirmed_end};
+use crate::kafka::redirect::Redirects;
 use crate::kafka::session::Session;
 use duramen_model::{Offset, Timestamp};
+use duramen_state::access::Action;
 use duramen_state::api::changes::ChangeSet;
 use duramen_state::api::partition::{Isolation, PartitionApi, ReadError};
 use duramen_state::api::producers::Marker;
@@ -25,6 +27,7 @@ pub struct Progress {
     pub bytes: usize,
     /// How often a partition was looked at.
     pub reads: u64,
+    pub redirects: Redirects,
     bytes_min: usize,
     bytes_max: usize,
     misfits: u32,
@@ -71,6 +74,13 @@ impl<T: TopicsApi> Session<T> {
             progress.bytes -= part.found.bytes;
             part.found = Found { code: code.code(), ..Found::nothing(part.wanted.offset) };
             (part.attached, progress.is_urgent) = (None, true);
+            if matches!(code, Code::NotLeaderOrFollower | Code::FencedLeaderEpoch)
+                && let Some(name) = self.name_of(&part.topic)
+                && self.auth.may(Action::Consume, &name)
+            {
+                let leader = progress.redirects.leader(&self.route, &name, part.wanted.index);
+                part.found.leader = Box::pin(leader).await;
+            }
         }
     }
 

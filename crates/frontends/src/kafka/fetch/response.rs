@@ -6,11 +6,21 @@ use super::sessions::Fetch;
 use crate::kafka::errors::{Code, OK, outcome_of};
 use crate::kafka::fields::Writer;
 use crate::kafka::frame::{Answer, Request};
+use crate::kafka::redirect::{CurrentLeader, Redirects};
 use duramen_observe::metrics::Outcome;
 use duramen_state::api::partition::Isolation;
 
+/// From this version on, an answer can name the leader, with its address.
+const NAMES_LEADER: i16 = 16;
+
 /// The answer with what was found.
-pub fn write(request: &Request, is_flexible: bool, fetch: &Fetch, throttle_ms: i32) -> Answer {
+pub fn write(
+    request: &Request,
+    is_flexible: bool,
+    fetch: &Fetch,
+    redirects: &Redirects,
+    throttle_ms: i32,
+) -> Answer {
     let mut answer = Writer::new(is_flexible);
     answer.i32(throttle_ms);
     if request.version >= SESSIONS_SINCE {
@@ -32,7 +42,11 @@ pub fn write(request: &Request, is_flexible: bool, fetch: &Fetch, throttle_ms: i
         }
         answer.end();
     }
-    answer.end();
+    if request.version >= NAMES_LEADER {
+        redirects.end(&mut answer)
+    } else {
+        answer.end()
+    }
     let failed = parts.iter().map(|part| part.found.code).rfind(|code| *code != OK);
     Answer::new(request, is_flexible, answer.finish()).with(failed.map_or(Outcome::Ok, outcome_of))
 }
@@ -61,5 +75,5 @@ fn write_part(answer: &mut Writer, version: i16, part: &Part, is_committed: bool
         answer.i32(part.found.nearer.unwrap_or(-1));
     }
     answer.blob(&part.found.batches);
-    answer.end();
+    CurrentLeader::end(part.found.leader.filter(|_| version >= NAMES_LEADER), answer, 1);
 }

@@ -49,13 +49,13 @@ impl<T: TopicsApi> Session<T> {
         let (id, limits) = (self.own_id(), &self.app.limits);
         let scheme = if limits.has_tls { "SSL" } else { "PLAINTEXT" };
         let mut all = vec![
-            ("advertised.listeners", List, format!("{scheme}://{}", self.own_address())),
+            ("advertised.listeners", List, format!("{scheme}://{}", self.route.own_address())),
             ("auto.create.topics.enable", Boolean, limits.creates_topics.to_string()),
             ("auto.leader.rebalance.enable", Boolean, true.to_string()),
             ("broker.id", Int, id.to_string()),
             ("default.replication.factor", Int, limits.replication_factor.to_string()),
             ("delete.topic.enable", Boolean, true.to_string()),
-            ("listeners", List, format!("{scheme}://{}", self.local)),
+            ("listeners", List, format!("{scheme}://{}", self.route.local)),
             ("log.cleaner.enable", Boolean, true.to_string()),
             ("log.dirs", List, limits.data_dir.clone()),
             ("max.connections", Int, limits.connections_max.to_string()),

@@ -17,6 +17,7 @@ use crate::kafka::errors::{Code, of_denied, of_read};
 use crate::kafka::fields::Unanswerable;
 use crate::kafka::frame::{Answer, Request};
 use crate::kafka::leader::{NO_EPOCH, check_leads};
+use crate::kafka::redirect::{CurrentLeader, Redirects};
 use crate::kafka::session::Session;
 use bytes::Bytes;
 use duramen_model::{NodeId, Offset, Timestamp, TopicId, TopicName};
@@ -48,6 +49,8 @@ pub struct Part {
     pub acked: Option<Result<(), KafkaError>>,
     pub batches: Vec<Bytes>,
     pub acquired: Vec<Acquired>,
+    /// Set if the client has asked the wrong node.
+    pub leader: Option<CurrentLeader>,
     /// What the next exchange is to say of it; `None` if the client may not ask.
     pending: Option<PartitionExchange>,
     is_fetched: bool,
@@ -82,12 +85,22 @@ pub async fn answer<T: TopicsApi>(
 ) -> Result<Option<Answer>, Unanswerable> {
     let is_fetch = request.key == ApiKey::ShareFetch as i16;
     let asked = ShareRequest::read(request.message(true)?, request.version, is_fetch)?;
-    let (outcome, lock, parts) = match session.serve_share(asked).await {
+    let (outcome, lock, mut parts) = match session.serve_share(asked).await {
         Ok((terms, parts)) => (Ok(()), terms.lock, parts),
         Err(refusal) => (Err(refusal), Default::default(), Vec::new()),
     };
+    let mut redirects = Redirects::default();
+    for part in &mut parts {
+        if matches!(part.fetched, Err((Code::NotLeaderOrFollower, _)))
+            && let Some(name) = session.app.name(part.place.0)
+            && session.auth.may(Action::Consume, &name)
+        {
+            part.leader = redirects.leader(&session.route, &name, part.place.1).await;
+        }
+    }
     let bytes = || parts.iter().flat_map(|part| &part.batches).map(Bytes::len).sum();
-    let head = Head { is_fetch, throttle_ms: session.throttle(Flow::Read, bytes), outcome, lock };
+    let throttle_ms = session.throttle(Flow::Read, bytes);
+    let head = Head { is_fetch, throttle_ms, outcome, lock, redirects };
     Ok(Some(response::write(&request, &head, parts)))
 }
 
@@ -152,7 +165,8 @@ impl<T: TopicsApi> Session<T> {
             };
             let fetched = found.as_ref().err().filter(|_| is_fetched).cloned().map_or(Ok(()), Err);
             let (batches, acquired, pending) = (Vec::new(), Vec::new(), found.ok());
-            Part { place, fetched, acked, batches, acquired, pending, is_fetched, begin: None }
+            let (leader, begin) = (None, None);
+            Part { place, fetched, acked, batches, acquired, leader, pending, is_fetched, begin }
         });
         parts.collect()
     }

@@ -6,6 +6,7 @@ use crate::kafka::admin::{KafkaError, code_and_text};
 use crate::kafka::errors::{Code, outcome_of};
 use crate::kafka::fields::Writer;
 use crate::kafka::frame::{Answer, Request};
+use crate::kafka::redirect::{CurrentLeader, Redirects};
 use duramen_state::api::groups::share::Acquired;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ pub struct Head {
     pub throttle_ms: i32,
     pub outcome: Result<(), KafkaError>,
     pub lock: Duration,
+    pub redirects: Redirects,
 }
 
 fn write_outcome(answer: &mut Writer, outcome: &Result<(), KafkaError>) -> i16 {
@@ -41,8 +43,7 @@ pub fn write(request: &Request, head: &Head, mut parts: Vec<Part>) -> Answer {
         codes.extend(same.iter().map(|part| write_partition(&mut answer, part, head.is_fetch)));
         answer.end();
     }
-    // No addresses of new leaders: clients ask `Metadata`.
-    answer.list(Some(0));
+    head.redirects.write(&mut answer);
     answer.end();
     let code = codes.into_iter().find(|code| *code != 0).unwrap_or(0);
     Answer::new(request, true, answer.finish()).with(outcome_of(code))
@@ -54,9 +55,15 @@ fn write_partition(answer: &mut Writer, part: &Part, is_fetch: bool) -> i16 {
     let fetched = if is_fetch { write_outcome(answer, &part.fetched) } else { 0 };
     let acked = write_outcome(answer, part.acked.as_ref().unwrap_or(&Ok(())));
     let code = if fetched == 0 { acked } else { fetched };
-    // The leader and its epoch. Clients look at them only if this node is not the leader.
-    answer.i64(if code == Code::NotLeaderOrFollower.code() { -1 } else { 0 });
-    answer.end();
+    // Clients look at the leader only if it is not this node. Otherwise Kafka writes zeros.
+    match part.leader {
+        Some(leader) => leader.write(answer),
+        None if code == Code::NotLeaderOrFollower.code() => CurrentLeader::UNKNOWN.write(answer),
+        None => {
+            answer.i64(0);
+            answer.end();
+        }
+    }
     if is_fetch {
         answer.blob(&part.batches);
         answer.list(Some(part.acquired.len()));

@@ -1,0 +1,172 @@
+//! The node's background work on its disk, so that a slow flush can be attributed to what ran meanwhile.
+
+use super::timers;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// A flush that takes longer is counted.
+pub(super) const STALL: Duration = Duration::from_millis(50);
+/// For how long the slowest flush is remembered.
+const REMEMBERED: Duration = Duration::from_secs(60);
+/// Work counts for a flush if it ran for at least this part of it.
+const OVERLAP_DIVISOR: u32 = 4;
+
+/// A kind of work. If several ran during a flush, the first counts: the later ones last long, or only read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Work {
+    NewSegment,
+    JournalFile,
+    Checkpoint,
+    SegmentSync,
+    Preparation,
+    Compaction,
+    Copy,
+    Backup,
+    Check,
+}
+
+/// Each kind with its label in metrics, and its words for people.
+const KINDS: [(Work, &str, &str); 9] = [
+    (Work::NewSegment, "new_segment", "the start of a new segment"),
+    (Work::JournalFile, "journal_file", "the start or the erasure of a file of the journal"),
+    (Work::Checkpoint, "checkpoint", "a checkpoint, or retention"),
+    (Work::SegmentSync, "segment_sync", "the sync of a segment, which frees the journal"),
+    (Work::Preparation, "preparation", "the preparation of blocks"),
+    (Work::Compaction, "compaction", "compaction"),
+    (Work::Copy, "copy", "a copy of cold files from another node"),
+    (Work::Backup, "backup", "a backup"),
+    (Work::Check, "check", "the check of stored files"),
+];
+
+impl Work {
+    /// For people.
+    pub fn words(self) -> &'static str {
+        KINDS[self as usize].2
+    }
+}
+
+/// A flush that took longer than [`STALL`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SlowFlush {
+    pub took: Duration,
+    /// `None`: no background work ran.
+    pub behind: Option<Work>,
+}
+
+/// Shared by all logs of a node.
+#[derive(Debug, Default)]
+pub struct Background(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    busy: [Busy; KINDS.len()],
+    /// Slow flushes by kind; the last are those behind nothing.
+    counts: [u64; KINDS.len() + 1],
+    slowest: Option<(Instant, SlowFlush)>,
+}
+
+/// The latest time without a pause in which work of one kind ran.
+#[derive(Debug, Default)]
+struct Busy {
+    running: usize,
+    span: Option<(Instant, Instant)>,
+}
+
+/// Work in progress, until it is dropped.
+#[derive(Debug)]
+pub struct Running(Arc<Background>, Work);
+
+impl Busy {
+    fn extend(&mut self, from: Instant, until: Instant) {
+        self.span = Some(match self.span {
+            Some((began, ended)) if self.running > 0 || from <= ended => (began, ended.max(until)),
+            _ => (from, until),
+        });
+    }
+
+    fn overlap(&self, from: Instant, now: Instant) -> Duration {
+        let Some((began, ended)) = self.span else { return Duration::ZERO };
+        let ended = if self.running > 0 { now } else { ended.min(now) };
+        ended.saturating_duration_since(began.max(from))
+    }
+}
+
+impl State {
+    fn slow_flush(&mut self, took: Duration, now: Instant) {
+        let from = now.checked_sub(took).unwrap_or(now);
+        let ran = |busy: &Busy| busy.overlap(from, now) >= took / OVERLAP_DIVISOR;
+        let place = self.busy.iter().position(ran);
+        self.counts[place.unwrap_or(KINDS.len())] += 1;
+        if self.slowest(now).is_none_or(|slowest| slowest.took < took) {
+            self.slowest = Some((now, SlowFlush { took, behind: place.map(|at| KINDS[at].0) }));
+        }
+    }
+
+    fn slowest(&self, now: Instant) -> Option<SlowFlush> {
+        self.slowest.filter(|(at, _)| now < *at + REMEMBERED).map(|(_, flush)| flush)
+    }
+}
+
+impl Background {
+    pub fn begin(self: &Arc<Self>, work: Work) -> Running {
+        let (busy, now) = (&mut self.0.lock().busy[work as usize], timers::now());
+        busy.extend(now, now);
+        busy.running += 1;
+        Running(Arc::clone(self), work)
+    }
+
+    /// Notes work that is known only afterwards, or that another process goes on with.
+    pub fn note(&self, work: Work, ago: Duration, ahead: Duration) {
+        let now = timers::now();
+        self.0.lock().busy[work as usize].extend(now.checked_sub(ago).unwrap_or(now), now + ahead);
+    }
+
+    /// Counts a flush that has ended now.
+    pub(super) fn slow_flush(&self, took: Duration) {
+        self.0.lock().slow_flush(took, timers::now());
+    }
+
+    /// The slowest flush of about the last minute, if any was slow.
+    pub fn slowest(&self) -> Option<SlowFlush> {
+        self.0.lock().slowest(timers::now())
+    }
+
+    /// How many flushes were slow, by the label of the work.
+    pub fn counts(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
+        KINDS.iter().map(|(_, label, _)| *label).chain(["nothing"]).zip(self.0.lock().counts)
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let (busy, now) = (&mut self.0.0.lock().busy[self.1 as usize], timers::now());
+        busy.extend(now, now);
+        busy.running -= 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_flush_is_attributed_to_the_first_kind_that_ran_for_a_good_part_of_it() {
+        assert!(KINDS.iter().enumerate().all(|(place, (work, ..))| *work as usize == place));
+        let start = timers::now();
+        let at = |ms| start + Duration::from_millis(ms);
+        let mut state = State::default();
+        state.busy[Work::Check as usize].extend(at(0), at(2_000));
+        state.busy[Work::Checkpoint as usize].extend(at(950), at(1_050));
+        let mut behind = |from, until| {
+            state.slowest = None;
+            state.slow_flush(at(until) - at(from), at(until));
+            state.slowest(at(until)).unwrap().behind
+        };
+        assert_eq!(behind(1_000, 1_100), Some(Work::Checkpoint));
+        assert_eq!(behind(1_040, 1_140), Some(Work::Check));
+        assert_eq!(behind(3_000, 3_100), None);
+        assert_eq!(state.counts, [0, 0, 1, 0, 0, 0, 0, 0, 1, 1]);
+        assert_eq!(state.slowest(at(3_100) + REMEMBERED), None);
+    }
+}

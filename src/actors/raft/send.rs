@@ -1,0 +1,74 @@
+//! Sends a replica's messages to its peers. Those that cannot be queued are lost, as on any network.
+
+use super::RaftActor;
+use crate::actors::peers::Outgoing;
+use crate::log::producers::snapshot_state;
+use crate::model::{PeerKind, PeerMessage};
+
+/// For how many ticks a hand-over waits for entries to be committed. A leader with a slow disk must still hand over.
+const SETTLE_TICKS_MAX: u64 = 2;
+
+/// The message that starts the successor's election, while it is held back: the producers of entries that this leader
+/// has not seen committed would be told that their outcome is unknown.
+#[derive(Debug)]
+pub(super) struct HeldHandOver {
+    message: PeerMessage,
+    since_tick: u64,
+}
+
+impl RaftActor {
+    pub(super) fn send(&mut self, messages: Vec<PeerMessage>) {
+        for message in messages {
+            if message.kind == PeerKind::TimeoutNow {
+                let since_tick = self.hand_over.as_ref().map_or(self.ticks, |held| held.since_tick);
+                self.hand_over = Some(Box::new(HeldHandOver { message, since_tick }));
+            } else {
+                self.post(message);
+            }
+        }
+    }
+
+    /// Sends the [`HeldHandOver`], if it is time.
+    pub(super) fn release_hand_over(&mut self) {
+        let is_due = |held: &mut Box<HeldHandOver>| {
+            !self.proposals.has_in_flight() || self.ticks >= held.since_tick + SETTLE_TICKS_MAX
+        };
+        if let Some(held) = self.hand_over.take_if(is_due) {
+            self.post(held.message);
+        }
+    }
+
+    /// Tells followers what is committed, unless an entry is about to do that.
+    pub(super) fn announce_commits(&mut self) {
+        if let Some(raft) = self.raft.as_mut().filter(|_| self.proposals.is_idle()) {
+            raft.announce_commits(|notice| self.plan.post.announce(notice));
+        }
+    }
+
+    fn post(&mut self, message: PeerMessage) {
+        let to = message.to;
+        if self.fill(message).is_some_and(|outgoing| !self.plan.post.post_one(outgoing))
+            && let Some(raft) = &mut self.raft
+        {
+            raft.unreachable(to);
+        }
+    }
+
+    /// Adds the payloads of a message's entries, as far as they are in memory.
+    fn fill(&self, mut message: PeerMessage) -> Option<Outgoing> {
+        if let Some(snapshot) = &mut message.snapshot {
+            let view = self.view.as_ref()?;
+            // Retention may have removed this entry since. Then the leader makes another snapshot.
+            let offset = view.end_of(snapshot.index)?;
+            let state = snapshot_state(offset, self.sequences.committed());
+            snapshot.state = self.with_cold_files(state, offset);
+        }
+        let tail = self.tail.borrow();
+        let mut is_whole = true;
+        for entry in &mut message.entries {
+            is_whole &= tail.fill(entry);
+        }
+        let log = if is_whole { None } else { self.view.clone() };
+        Some(Outgoing { message, log })
+    }
+}

@@ -1,0 +1,105 @@
+//! What a leader has told each follower, so that it sends no more than they need.
+//!
+//! A commit is announced by the next entry, or else by a notice that is not answered. A heartbeat is left out while
+//! entries and their answers flow, because these show the same.
+
+use super::partition::PartitionRaft;
+use crate::model::{CommitNotice, RaftIndex, ReplicaId, Term};
+use raft::StateRole;
+use raft::prelude::{Message, MessageType};
+
+/// With fewer heartbeats in an election timeout, none is left out: that can double the time between two messages.
+const HEARTBEATS_MIN: usize = 4;
+
+#[derive(Debug, Default)]
+pub(super) struct Followers {
+    term: u64,
+    each: Vec<Follower>,
+}
+
+#[derive(Debug, Default)]
+struct Follower {
+    id: u64,
+    /// The highest commit index that it was told.
+    commit: u64,
+    /// Whether it was sent entries since the last heartbeat was due, and what it had acknowledged then.
+    has_entries: bool,
+    matched: u64,
+}
+
+impl Followers {
+    fn of(&mut self, term: u64, id: u64) -> &mut Follower {
+        if std::mem::replace(&mut self.term, term) != term {
+            self.each.clear();
+        }
+        let place = self.each.iter().position(|known| known.id == id).unwrap_or_else(|| {
+            self.each.push(Follower { id, ..Follower::default() });
+            self.each.len() - 1
+        });
+        &mut self.each[place]
+    }
+
+    /// Notes a message that is sent.
+    pub fn note(&mut self, message: &Message) {
+        let commit = match message.get_msg_type() {
+            MessageType::MsgAppend => {
+                message.commit.min(message.index + message.entries.len() as u64)
+            }
+            MessageType::MsgHeartbeat => message.commit,
+            _ => return,
+        };
+        let follower = self.of(message.term, message.to);
+        follower.commit = follower.commit.max(commit);
+        follower.has_entries |= !message.entries.is_empty();
+    }
+}
+
+impl PartitionRaft {
+    /// As a leader, makes a notice for each follower that has committed entries and does not know it.
+    pub fn announce_commits(&mut self, mut send: impl FnMut(CommitNotice)) {
+        let raft = &self.engine.raft;
+        if raft.state != StateRole::Leader {
+            return;
+        }
+        for (id, progress) in raft.prs().iter().filter(|(id, _)| **id != raft.id) {
+            let commit = progress.matched.min(raft.raft_log.committed);
+            let told = &mut self.followers.of(raft.term, *id).commit;
+            if let Some(to) = ReplicaId::from_raw(*id).filter(|_| *told < commit) {
+                *told = commit;
+                let (group, from, term) = (self.config.group, self.config.me, Term(raft.term));
+                send(CommitNotice { group, from, to, term, commit: RaftIndex(commit) });
+            }
+        }
+    }
+
+    /// As a follower, takes a notice of its leader. Any other has no effect.
+    pub fn learn_commit(&mut self, notice: &CommitNotice) {
+        let (is_installing, raft) = (self.is_installing(), &mut self.engine.raft);
+        let is_of_leader = raft.state == StateRole::Follower
+            && (notice.from.raw(), notice.term.0) == (raft.leader_id, raft.term)
+            && (notice.group, notice.to) == (self.config.group, self.config.me);
+        if is_of_leader && !is_installing && notice.commit.0 <= raft.raft_log.last_index() {
+            raft.raft_log.commit_to(notice.commit.0);
+        }
+    }
+
+    /// After a leader's tick: removes the heartbeats to followers that were sent entries since the last one was due, and
+    /// have acknowledged some. A heartbeat that confirms a read stays.
+    pub(super) fn drop_needless_heartbeats(&mut self) {
+        if self.config.election_ticks < HEARTBEATS_MIN * self.config.heartbeat_ticks {
+            return;
+        }
+        let mut messages = std::mem::take(&mut self.engine.raft.msgs);
+        let members = self.engine.raft.prs();
+        self.followers.each.retain(|follower| members.get(follower.id).is_some());
+        messages.retain(|message| {
+            let is_plain =
+                message.get_msg_type() == MessageType::MsgHeartbeat && message.context.is_empty();
+            let Some(progress) = members.get(message.to).filter(|_| is_plain) else { return true };
+            let follower = self.followers.of(message.term, message.to);
+            let before = std::mem::replace(&mut follower.matched, progress.matched);
+            !(std::mem::take(&mut follower.has_entries) && before < progress.matched)
+        });
+        self.engine.raft.msgs = messages;
+    }
+}

@@ -1,0 +1,66 @@
+//! The disk of a replica in the simulated group.
+
+use super::world::InjectedRaftBug;
+use super::*;
+use crate::model::PeerPayload;
+use std::collections::VecDeque;
+
+#[derive(Clone)]
+pub enum Write {
+    Hard(HardState),
+    Start(LogStart),
+    Entry(RaftIndex, Term, PeerPayload),
+    Done(u64),
+}
+
+/// What survives a crash.
+#[derive(Default)]
+pub struct Disk {
+    pub hard: Option<HardState>,
+    /// The entry before the first one.
+    pub before: (u64, u64),
+    pub log: VecDeque<(u64, PeerPayload)>,
+}
+
+impl Disk {
+    fn last(&self) -> u64 {
+        self.before.0 + self.log.len() as u64
+    }
+
+    pub fn entry(&self, index: u64) -> Option<&(u64, PeerPayload)> {
+        self.log.get(usize::try_from(index.checked_sub(self.before.0 + 1)?).ok()?)
+    }
+
+    pub fn terms(&self) -> TermRuns {
+        let mut runs: Vec<(RaftIndex, Term)> = Vec::new();
+        for (index, (term, _)) in (self.before.0 + 1..).zip(&self.log) {
+            if runs.last().is_none_or(|run| run.1.0 != *term) {
+                runs.push((RaftIndex(index), Term(*term)));
+            }
+        }
+        TermRuns::recovered(runs, RaftIndex(self.last())).after(Term(self.before.1))
+    }
+
+    pub fn write(&mut self, write: Write, bug: InjectedRaftBug) -> Option<u64> {
+        match write {
+            Write::Hard(mut hard) => {
+                if bug == InjectedRaftBug::ForgottenVotes {
+                    let known = self.hard.as_ref().map_or((Term(0), None), |h| (h.term, h.vote));
+                    (hard.term, hard.vote) = known;
+                }
+                self.hard = Some(hard);
+            }
+            Write::Start(start) => {
+                self.before = (start.index.0, start.term.0);
+                self.log.clear();
+            }
+            Write::Entry(index, term, payload) => {
+                assert!(index.0 > self.before.0 && index.0 <= self.last() + 1, "no gap in a log");
+                self.log.truncate(usize::try_from(index.0 - self.before.0 - 1).expect("short"));
+                self.log.push_back((term.0, payload));
+            }
+            Write::Done(number) => return Some(number),
+        }
+        None
+    }
+}

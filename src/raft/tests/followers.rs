@@ -1,0 +1,68 @@
+//! Notices of commits, and heartbeats that are left out.
+
+use super::*;
+use crate::model::{CommitNotice, PeerEntry, PeerPayload};
+
+fn propose(raft: &mut PartitionRaft) {
+    raft.propose(Handle { records: 1, bytes: 8 }).expect("it leads");
+    settle(raft);
+}
+
+/// The receivers' nodes, and what each is told.
+fn notices(raft: &mut PartitionRaft) -> Vec<(u32, u64)> {
+    let mut told = Vec::new();
+    raft.announce_commits(|notice| told.push((notice.to.node().0, notice.commit.0)));
+    told.sort_unstable();
+    told
+}
+
+#[test]
+fn each_follower_is_told_once_and_no_more_than_it_has() {
+    let mut raft = leader_of_three();
+    propose(&mut raft);
+    assert_eq!(notices(&mut raft), [], "the entry has told of the first commit");
+    acknowledge(&mut raft, 2, 2);
+    assert_eq!(notices(&mut raft), [(2, 2)]);
+    acknowledge(&mut raft, 3, 2);
+    assert_eq!(notices(&mut raft), [(3, 2)]);
+    assert_eq!(notices(&mut raft), []);
+}
+
+#[test]
+fn only_a_notice_of_the_present_leader_commits_and_it_is_not_answered() {
+    let mut raft = follower_of_two();
+    let payload = PeerPayload::Internal(Default::default());
+    let entries = vec![PeerEntry { term: Term(1), index: RaftIndex(1), payload }];
+    raft.receive(&PeerMessage { entries, ..message(PeerKind::Append, 2, 1, 1) }).expect("fine");
+    settle(&mut raft);
+    let (group, from, to) = (GroupId::LOG, replica(2), replica(1));
+    let right = CommitNotice { group, from, to, term: Term(1), commit: RaftIndex(1) };
+    for wrong in [
+        CommitNotice { from: replica(3), ..right },
+        CommitNotice { to: replica(4), ..right },
+        CommitNotice { term: Term(2), ..right },
+        CommitNotice { commit: RaftIndex(2), ..right },
+    ] {
+        raft.learn_commit(&wrong);
+        assert_eq!(raft.commit(), RaftIndex(0), "{wrong:?}");
+    }
+    raft.learn_commit(&right);
+    assert_eq!((raft.commit(), settle(&mut raft)), (RaftIndex(1), Vec::new()));
+}
+
+#[test]
+fn a_heartbeat_is_left_out_only_while_entries_are_sent_and_acknowledged() {
+    let beats = |raft: &mut PartitionRaft| {
+        (0..2).for_each(|_| raft.tick());
+        let mut nodes: Vec<_> = settle(raft).iter().map(|beat| beat.to.node().0).collect();
+        nodes.sort_unstable();
+        nodes
+    };
+    let mut raft = leader_of_three();
+    beats(&mut raft);
+    propose(&mut raft);
+    acknowledge(&mut raft, 2, 2);
+    assert_eq!(beats(&mut raft), [3], "its entry may be lost");
+    acknowledge(&mut raft, 3, 2);
+    assert_eq!(beats(&mut raft), [2, 3], "they were sent nothing");
+}
