@@ -43,9 +43,9 @@ readme:
     cargo build --release --locked
     bash .ci/readme target/release/duramen
 
-# What CI does at night: each fuzz target for a minute, hostile clients.
-nightly:
-    bash .ci/nightly
+# The long checks, or the named ones; `--list` names them.
+nightly *PARTS:
+    bash .ci/nightly {{PARTS}}
 
 # All that CI does, from a clean clone.
 ci:
