@@ -131,9 +131,11 @@ impl HousekeepingActor {
         let due = self.due(partitions);
         let apart = (self.every / (due.len() as u32 + 1)).min(APART_MAX);
         let turns = actix::fut::wrap_stream::<_, Self>(futures_util::stream::iter(due));
+        let mut next = tokio::time::Instant::now();
         let reminding = turns.then(move |(log, now), actor, _| {
             actor.tell(&log, now);
-            tokio::time::sleep(apart).into_actor(actor)
+            next += apart;
+            tokio::time::sleep_until(next).into_actor(actor)
         });
         context.spawn(reminding.finish());
     }

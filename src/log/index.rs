@@ -45,6 +45,7 @@ impl IndexEntry {
 /// An append holds its entries back while they lie in the same part of this size as the end of those in the file. That
 /// saves most small appends one of their two writes, and a later write of them needs no new block.
 const HELD_BYTES_MAX: u64 = 512;
+pub(super) const HELD_ENTRIES_MAX: usize = HELD_BYTES_MAX as usize / INDEX_ENTRY_BYTES;
 
 /// The newest entries, which are not in the file yet. A crash loses them, like all after the checkpoint.
 #[derive(Debug, Clone, Default)]

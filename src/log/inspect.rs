@@ -308,10 +308,14 @@ fn report(
     })
 }
 
-/// Compares the index file with the frames.
+/// Compares the index file with the frames, but for the newest after the checkpoint, whose entries are held back.
 fn index_is_right(disk: &dyn Disk, store: &Path, base: Offset, scan: &Scan) -> bool {
     let path = store.with_file_name(Part::Index.name(base));
-    let mut held = vec![0; scan.frames.len() * INDEX_ENTRY_BYTES];
+    let checkpoint = store.parent().and_then(|folder| Checkpoint::read(disk, folder).ok()?);
+    let covered = checkpoint.map_or(RaftIndex(0), |found| found.mark.index);
+    let newest = scan.frames.iter().rev().take(super::index::HELD_ENTRIES_MAX);
+    let unwritten = newest.take_while(|found| found.header.index > covered).count();
+    let mut held = vec![0; (scan.frames.len() - unwritten) * INDEX_ENTRY_BYTES];
     let read = disk.open(&path).and_then(|file| file.read_at(&mut held, 0));
     read.is_ok()
         && held.chunks_exact(INDEX_ENTRY_BYTES).zip(&scan.frames).all(|(held, found)| {

@@ -84,7 +84,8 @@ impl PartitionRaft {
     }
 
     /// After a leader's tick: removes the heartbeats to followers that were sent entries since the last one was due, and
-    /// have acknowledged some. A heartbeat that confirms a read stays.
+    /// have acknowledged some. A heartbeat that confirms a read stays. So does the first of an election timeout: the engine
+    /// has just forgotten who is active.
     pub(super) fn drop_needless_heartbeats(&mut self) {
         if self.config.election_ticks < HEARTBEATS_MIN * self.config.heartbeat_ticks {
             return;
@@ -98,7 +99,8 @@ impl PartitionRaft {
             let Some(progress) = members.get(message.to).filter(|_| is_plain) else { return true };
             let follower = self.followers.of(message.term, message.to);
             let before = std::mem::replace(&mut follower.matched, progress.matched);
-            !(std::mem::take(&mut follower.has_entries) && before < progress.matched)
+            let is_flowing = std::mem::take(&mut follower.has_entries) && before < progress.matched;
+            !(is_flowing && progress.recent_active)
         });
         self.engine.raft.msgs = messages;
     }

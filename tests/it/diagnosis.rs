@@ -138,7 +138,7 @@ fn a_slow_disk_is_named_while_it_is_slow_and_afterwards() {
         // The pool may still be finishing the sync that was acknowledged.
         let is_past = |explained: &Explanation| {
             let says = |words| explained.sentence.contains(words);
-            says("a write in the last minute") && says("waited behind")
+            says("a write in the last minute") && says("background work during")
         };
         until_async("it is remembered", async || scenario.explanations().iter().any(is_past)).await;
         scenario.end().await;

@@ -29,9 +29,9 @@ fn with_background(finding: &mut Explanation, facts: &Facts) {
     let is_slow = finding.reason == Reason::SlowFlush && finding.subject != journal::path(facts);
     if let Some(SlowFlush { took, behind }) = facts.slowest_flush.filter(|_| is_slow) {
         finding.sentence += &format!(
-            "; the node's slowest flush of the last minute ({}) waited behind {}",
+            "; background work during the node's slowest flush of the last minute ({}): {}",
             time(took),
-            behind.map_or("none of its background work", Work::words)
+            behind.map_or("none", Work::words)
         );
     }
 }

@@ -61,6 +61,23 @@ fn the_worked_example_of_the_format_document_is_what_the_log_writes() {
 }
 
 #[test]
+fn verify_expects_index_entries_in_the_file_only_up_to_the_checkpoint() {
+    let disk = SimDisk::new();
+    let (mut log, _) = open(&disk, &small()).unwrap();
+    let is_right = || inspect::verify(&disk, directory()).unwrap()[0].index_is_right;
+    for index in 1..=3 {
+        let payload = EntryPayload::Internal(Default::default());
+        log.append(&[Entry { term: Term(1), index: RaftIndex(index), payload }]).unwrap();
+        let _synced = log.sync().unwrap();
+        assert!(is_right(), "after {index}");
+    }
+    log.checkpoint().unwrap();
+    assert!(is_right());
+    disk.flip_bit(store_path(0).with_extension("index"), 35, 0);
+    assert!(!is_right());
+}
+
+#[test]
 fn verify_counts_what_is_whole_and_names_the_first_bad_place() {
     let disk = example();
     let reports = inspect::verify(&disk, directory()).unwrap();

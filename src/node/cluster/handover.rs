@@ -51,7 +51,8 @@ impl HandOver {
                 self.leadership.until_elected(group).await;
             }
         };
-        if tokio::time::timeout(HAND_OVER_MAX, handed_over).await.is_err() {
+        if tokio::time::timeout(HAND_OVER_MAX, handed_over).await.is_err() && !self.led().is_empty()
+        {
             warn!(self.logger, "others do not lead yet what this node leads: they will miss it and \
                 hold an election"; "groups" => self.led().len());
         }

@@ -48,14 +48,6 @@ impl NodeTopics {
         listed.or_else(|| self.partitions.local(topic, partition).map(|local| local.plan.group))
     }
 
-    /// Waits a moment if the group has just lost its leader. A node that is cut off would not learn of the next.
-    pub(crate) async fn until_group_elected(&self, group: GroupId) {
-        let leadership = &self.groups.view.leadership;
-        if leadership.leaderless_since(group).is_some() && !self.is_cut_off() {
-            leadership.until_elected(group).await;
-        }
-    }
-
     fn leader_of(&self, group: GroupId) -> Option<LeaderHint> {
         let (node, term) = self.known_leader(group)?;
         Some(LeaderHint { node, rpc_addr: self.address_of(node), term })
@@ -193,7 +185,7 @@ impl TopicsApi for NodeTopics {
         let group = self.group(topic, partition);
         Box::pin(async move {
             if let Some(group) = group {
-                self.until_group_elected(group).await;
+                self.groups.view.leadership.until_elected(group).await;
             }
         })
     }

@@ -118,7 +118,12 @@ impl<S: Service> Hosts<S> {
     /// For a request that this node has rejected because it does not lead the partition. Waits until the next leader is
     /// known, so that the client finds that one when it asks.
     pub async fn until_elected(&self, topic: TopicId, partition: u32) {
-        self.topics.until_group_elected(GroupId::partition_of(topic, partition)).await;
+        self.topics
+            .groups
+            .view
+            .leadership
+            .until_elected(GroupId::partition_of(topic, partition))
+            .await;
     }
 
     /// The service on all partitions that have a replica here.

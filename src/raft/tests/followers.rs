@@ -66,3 +66,14 @@ fn a_heartbeat_is_left_out_only_while_entries_are_sent_and_acknowledged() {
     acknowledge(&mut raft, 3, 2);
     assert_eq!(beats(&mut raft), [2, 3], "they were sent nothing");
 }
+
+#[test]
+fn a_follower_that_counts_as_inactive_gets_its_heartbeat() {
+    let mut raft = leader_of_three();
+    for tick in 1..=20 {
+        propose(&mut raft);
+        [2, 3].into_iter().for_each(|node| drop(acknowledge(&mut raft, node, tick + 1)));
+        raft.tick();
+        assert_eq!(settle(&mut raft).len(), if tick % 10 == 0 { 2 } else { 0 }, "tick {tick}");
+    }
+}

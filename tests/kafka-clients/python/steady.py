@@ -23,8 +23,9 @@ def write(producer: Producer, records: int) -> None:
 
 
 def main(nodes: str, seconds: str) -> None:
-    producer = Producer({"bootstrap.servers": nodes})
-    consumer = Consumer({"bootstrap.servers": nodes, "group.id": TOPIC, "auto.offset.reset": "earliest"})
+    quiet = {"bootstrap.servers": nodes, "log_level": 3}
+    producer = Producer(quiet)
+    consumer = Consumer(quiet | {"group.id": TOPIC, "auto.offset.reset": "earliest"})
     consumer.subscribe([TOPIC])
     for partition in range(PARTITIONS):
         producer.produce(TOPIC, "0", partition=partition)

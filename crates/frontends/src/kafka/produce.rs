@@ -31,7 +31,7 @@ use std::future::{poll_fn, ready};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, Sleep, sleep_until};
+use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
 
 /// The oldest version with record batches of the only format that is stored.
 const VERSION_MIN: i16 = 3;
@@ -433,7 +433,8 @@ async fn answer<T: TopicsApi>(
                 outcome = refusal.outcome();
                 if let (true, Ok(name)) = (refusal.is_misdirected, topic.name()) {
                     // Older clients gain from the wait too: their next `Metadata` has the leader.
-                    leader = Box::pin(redirects.leader(&route, name, index)).await;
+                    let found = timeout_at(until, redirects.leader(&route, name, index));
+                    leader = Box::pin(found).await.ok().flatten();
                 }
             }
             answer.i32(index);

@@ -20,7 +20,7 @@ pub use KnownLeader as Known;
 /// once would slow each other down until every election times out and starts again.
 const STANDING_MAX: usize = 32;
 
-/// For how long after the loss of a leader an answer waits for the next one, so that it can name it.
+/// For how long after the beginning of an election an answer waits for the winner, so that it can name it.
 pub const ELECTION_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Shared; callable from any thread.
@@ -29,6 +29,8 @@ pub struct Leadership {
     known: Mutex<BTreeMap<GroupId, KnownLeader>>,
     /// Groups whose replicas hear no leader, and since when (monotonic time). Locked after `known`.
     leaderless: Mutex<BTreeMap<GroupId, Duration>>,
+    /// Groups whose term has risen without a leader, and since when. Locked after `known`.
+    elections: Mutex<BTreeMap<GroupId, Duration>>,
     clock: Arc<dyn Clock>,
     /// Counts changes.
     changes: watch::Sender<u64>,
@@ -68,9 +70,9 @@ impl Default for Leadership {
 impl Leadership {
     /// For a node that knows no group yet.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
-        let (known, leaderless, standing, starved_until_ms, names) = Default::default();
+        let (known, leaderless, elections, standing, starved_until_ms, names) = Default::default();
         let changes = watch::channel(0).0;
-        Self { known, leaderless, clock, changes, standing, starved_until_ms, names }
+        Self { known, leaderless, elections, clock, changes, standing, starved_until_ms, names }
     }
 
     /// The names of the nodes that lead and follow.
@@ -94,9 +96,10 @@ impl Leadership {
         self.leaderless.lock().get(&group).copied()
     }
 
-    /// Waits for the group's next leader, if it has lost the last one less than [`ELECTION_WAIT_MAX`] ago.
+    /// Waits for the group's next leader, if its election began less than [`ELECTION_WAIT_MAX`] ago. A group without a
+    /// majority has none: only a pre-vote raises the term.
     pub async fn until_elected(&self, group: GroupId) {
-        let Some(since) = self.leaderless_since(group) else { return };
+        let Some(since) = self.elections.lock().get(&group).copied() else { return };
         let left = (since + ELECTION_WAIT_MAX).saturating_sub(self.clock.monotonic());
         let mut changes = self.changes();
         let elected = changes.wait_for(|_| self.of(group).is_none_or(|it| it.leader.is_some()));
@@ -151,6 +154,11 @@ impl Leadership {
             new.term > old.term || new.term == old.term && says_more && new != *old
         });
         if is_news {
+            if new.leader.is_some() {
+                self.elections.lock().remove(&group);
+            } else if known.get(&group).is_some_and(|old| old.term < new.term) {
+                self.elections.lock().insert(group, self.clock.monotonic());
+            }
             known.insert(group, new);
             drop(known);
             self.changes.send_modify(|count| *count += 1);
@@ -181,6 +189,7 @@ impl Leadership {
     /// Forgets a group that is gone.
     pub fn forget(&self, group: GroupId) {
         self.known().remove(&group);
+        self.elections.lock().remove(&group);
         self.is_led(group, true);
     }
 
@@ -233,6 +242,23 @@ mod tests {
         table.leads_no_more(GroupId::LOG, two);
         assert_eq!(table.of(GroupId::LOG).and_then(|known| known.leader), None);
         assert!(table.led_here().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_an_election_is_waited_for_and_not_for_long() {
+        let table = Leadership::new(Arc::new(ManualClock::default()));
+        let one = ReplicaId::new(NodeId(1), 1);
+        let waited = async |meanwhile: &dyn Fn()| {
+            let began = tokio::time::Instant::now();
+            tokio::join!(table.until_elected(GroupId::LOG), async { meanwhile() });
+            began.elapsed()
+        };
+        table.learn(GroupId::LOG, Term(1), Some(one));
+        table.leads_no_more(GroupId::LOG, one);
+        assert_eq!(waited(&|| {}).await, Duration::ZERO, "it has lost its majority");
+        table.learn(GroupId::LOG, Term(2), None);
+        assert!((1..=1_001).contains(&waited(&|| {}).await.as_millis()));
+        assert_eq!(waited(&|| table.learn(GroupId::LOG, Term(2), Some(one))).await, Duration::ZERO);
     }
 
     #[test]

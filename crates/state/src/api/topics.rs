@@ -35,7 +35,7 @@ pub trait TopicsApi: Clone + Send + Sync + Unpin + 'static {
     /// The leader of a partition, as far as this node knows.
     fn leader(&self, topic: &str, partition: u32) -> Option<LeaderHint>;
 
-    /// Waits a moment if the partition has just lost its leader, until the next one is known.
+    /// Waits a moment if the partition is electing a leader, until that is known.
     fn until_elected(
         &self,
         _topic: &str,
