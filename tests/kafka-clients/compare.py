@@ -36,7 +36,12 @@ LOADS = {
     "steady, 1,000 partitions": f"{STEADY} -partitions 1000",
 }
 # For Java's compiler.
-WARM_UP = ("-producers 16 -partitions 4", "-shape steady -producers 4 -partitions 12", "-shape bulk -partitions 4")
+WARM_UP = (
+    "-producers 16 -partitions 4",
+    "-shape steady -producers 4 -partitions 12",
+    "-shape bulk -partitions 4",
+    "-shape transactions -producers 4 -partitions 4",
+)
 OLD = os.environ.get("OLD_DURAMEN")
 BROKERS = ("one-node", "three-nodes", "kafka-default", "kafka-synced", *(("old-one", "old-three") if OLD else ()))
 # The load's flags for a broker, and what counts the messages between its nodes.
@@ -49,6 +54,8 @@ listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}
 advertised.listeners=PLAINTEXT://127.0.0.1:{port}
 controller.listener.names=CONTROLLER
 log.dirs={directory}/logs
+transaction.state.log.replication.factor=1
+transaction.state.log.min.isr=1
 """
 
 
