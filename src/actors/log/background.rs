@@ -46,7 +46,7 @@ impl Work {
     }
 }
 
-/// A flush that took longer than [`STALL`].
+/// A flush that took longer than `STALL`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SlowFlush {
     pub took: Duration,
