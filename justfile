@@ -18,6 +18,10 @@ run:
 test:
     cargo test --locked
 
+# The share of each crate's lines that the tests execute.
+coverage *ARGS:
+    bash .ci/coverage {{ARGS}}
+
 # Checks that the protos compile with protoc. The build compiles them by itself.
 compile-proto:
     bash .ci/protos

@@ -318,11 +318,13 @@ impl Log {
 
     fn append_runs(&mut self, entries: &[Entry], out: &mut Appended) -> Result<(), LogError> {
         let mut rest = entries;
-        while let Some(first) = rest.first() {
-            if self.is_full_for(first, self.active.segment.extent()) || self.is_aged() {
+        while !rest.is_empty() {
+            let mut count = self.fitting(rest);
+            if count == 0 {
                 self.roll()?;
+                count = self.fitting(rest).max(1);
             }
-            let count = self.encode_run(rest);
+            self.encode_run(&rest[..count]);
             self.write_run(out)?;
             self.last_term = rest[count - 1].term;
             rest = &rest[count..];
@@ -332,8 +334,7 @@ impl Log {
 
     /// True when an entry needs a new segment. A segment without records accepts any
     /// entry: the new one would begin at the same offset, and have the same name.
-    fn is_full_for(&self, entry: &Entry, extent: Extent) -> bool {
-        let (frame_bytes, records) = frame::measure(entry);
+    fn is_full_for(&self, frame_bytes: u64, records: u64, extent: Extent) -> bool {
         let relative_end = extent.next.0 + records - self.active.segment.base.0;
         // Only records close a segment early, or an election could leave the log without any.
         let bytes_max =
@@ -344,10 +345,21 @@ impl Log {
                 || relative_end > u64::from(u32::MAX))
     }
 
-    /// True when these entries fill the active segment.
-    pub(crate) fn is_full_for_any(&self, entries: &[Entry]) -> bool {
-        let bytes: u64 = entries.iter().map(|entry| frame::measure(entry).0).sum();
-        self.active.segment.extent().bytes + bytes > self.active_bytes_max()
+    /// How many of the entries the active segment takes before a new one begins.
+    pub(crate) fn fitting(&self, entries: &[Entry]) -> usize {
+        if self.is_aged() {
+            return 0;
+        }
+        let mut extent = self.active.segment.extent();
+        let fitting = entries.iter().take_while(|entry| {
+            let (frame_bytes, records) = frame::measure(entry);
+            let fits = !self.is_full_for(frame_bytes, records, extent);
+            extent.bytes += frame_bytes;
+            extent.entries += 1;
+            extent.next = extent.next.plus(records);
+            fits
+        });
+        fitting.count()
     }
 
     /// True when the active segment holds records and has reached its maximum age.
@@ -358,24 +370,14 @@ impl Log {
         holds_records && self.options.closing_age().is_some_and(too_old)
     }
 
-    /// Encodes as many entries as fit the active segment, at least one.
-    fn encode_run(&mut self, entries: &[Entry]) -> usize {
+    /// Encodes entries that fit the active segment.
+    fn encode_run(&mut self, entries: &[Entry]) {
         self.encoder.clear();
-        let durable = self.durable.index;
-        let mut extent = self.active.segment.extent();
-        let mut count = 0;
+        let mut next = self.next_offset();
         for entry in entries {
-            if count > 0 && self.is_full_for(entry, extent) {
-                break;
-            }
-            self.encoder.push(entry, extent.next, durable);
-            let (frame_bytes, records) = frame::measure(entry);
-            extent.bytes += frame_bytes;
-            extent.entries += 1;
-            extent.next = extent.next.plus(records);
-            count += 1;
+            self.encoder.push(entry, next, self.durable.index);
+            next = next.plus(frame::measure(entry).1);
         }
-        count
     }
 
     /// Appends the encoded run to the active segment, and publishes it to readers.

@@ -78,7 +78,9 @@ pub fn verify(disk: &dyn Disk, path: &Path) -> Result<Vec<StoreReport>, LogError
             durable: durable.unwrap_or_default(),
             identity: None,
         };
-        let mut report = report(disk, *base, store, from)?;
+        let is_open = place + 1 == stores.len();
+        let written = is_open.then(|| covered(disk, store));
+        let mut report = report(disk, *base, store, from, written)?;
         if let Some((next, _)) = stores.get(place + 1) {
             let reason = match &report.tail {
                 Tail::Torn { reason } => Some(reason.clone()),
@@ -286,6 +288,7 @@ fn report(
     base: Offset,
     path: &Path,
     from: scan::From,
+    written: Option<RaftIndex>,
 ) -> Result<StoreReport, LogError> {
     let (file, file_bytes) = open(disk, path)?;
     let scan = scan::scan(file.as_ref(), file_bytes, from, &mut |_| {}).map_err(|source| {
@@ -303,18 +306,29 @@ fn report(
         records: scan.frames.iter().map(|found| u64::from(found.header.records)).sum(),
         entries: first.zip(last),
         next: scan.frames.last().map_or(base, |found| found.header.next_offset()),
-        index_is_right: index_is_right(disk, path, base, &scan),
+        index_is_right: index_is_right(disk, path, base, &scan, written),
         tail: scan.tail,
     })
 }
 
-/// Compares the index file with the frames, but for the newest after the checkpoint, whose entries are held back.
-fn index_is_right(disk: &dyn Disk, store: &Path, base: Offset, scan: &Scan) -> bool {
-    let path = store.with_file_name(Part::Index.name(base));
+/// The last entry that the checkpoint beside a store covers.
+fn covered(disk: &dyn Disk, store: &Path) -> RaftIndex {
     let checkpoint = store.parent().and_then(|folder| Checkpoint::read(disk, folder).ok()?);
-    let covered = checkpoint.map_or(RaftIndex(0), |found| found.mark.index);
+    checkpoint.map_or(RaftIndex(0), |found| found.mark.index)
+}
+
+/// Compares the index file with the frames. In the open segment, the newest entries after `written` may be held back.
+fn index_is_right(
+    disk: &dyn Disk,
+    store: &Path,
+    base: Offset,
+    scan: &Scan,
+    written: Option<RaftIndex>,
+) -> bool {
+    let path = store.with_file_name(Part::Index.name(base));
     let newest = scan.frames.iter().rev().take(super::index::HELD_ENTRIES_MAX);
-    let unwritten = newest.take_while(|found| found.header.index > covered).count();
+    let unwritten =
+        newest.take_while(|found| written.is_some_and(|it| found.header.index > it)).count();
     let mut held = vec![0; (scan.frames.len() - unwritten) * INDEX_ENTRY_BYTES];
     let read = disk.open(&path).and_then(|file| file.read_at(&mut held, 0));
     read.is_ok()

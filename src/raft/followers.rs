@@ -1,4 +1,4 @@
-//! What a leader has told each follower, so that it sends no more than they need.
+//! What a leader has sent each follower, so that it sends no more than they need.
 //!
 //! A commit is announced by the next entry, or else by a notice that is not answered. A heartbeat is left out while
 //! entries and their answers flow, because these show the same.
@@ -20,7 +20,7 @@ pub(super) struct Followers {
 #[derive(Debug, Default)]
 struct Follower {
     id: u64,
-    /// The highest commit index that it was told.
+    /// The highest commit index that it was sent.
     commit: u64,
     /// Whether it was sent entries since the last heartbeat was due, and what it had acknowledged then.
     has_entries: bool,
@@ -63,9 +63,9 @@ impl PartitionRaft {
         }
         for (id, progress) in raft.prs().iter().filter(|(id, _)| **id != raft.id) {
             let commit = progress.matched.min(raft.raft_log.committed);
-            let told = &mut self.followers.of(raft.term, *id).commit;
-            if let Some(to) = ReplicaId::from_raw(*id).filter(|_| *told < commit) {
-                *told = commit;
+            let announced = &mut self.followers.of(raft.term, *id).commit;
+            if let Some(to) = ReplicaId::from_raw(*id).filter(|_| *announced < commit) {
+                *announced = commit;
                 let (group, from, term) = (self.config.group, self.config.me, Term(raft.term));
                 send(CommitNotice { group, from, to, term, commit: RaftIndex(commit) });
             }

@@ -129,7 +129,8 @@ impl OpenLog {
                 "first" => first.index.0, "last" => self.log.last_index().0);
             self.log.truncate_after(RaftIndex(first.index.0 - 1))?;
         }
-        let _running = self.log.is_full_for_any(entries).then(|| self.plan.begin(Work::NewSegment));
+        let rolls = self.log.fitting(entries) < entries.len();
+        let _running = rolls.then(|| self.plan.begin(Work::NewSegment));
         let appended = self.append_entries(entries)?;
         self.plan.metrics.appended_bytes.add(appended.bytes);
         Ok(Some(appended))

@@ -9,7 +9,7 @@ use crate::model::{PeerKind, PeerMessage};
 const SETTLE_TICKS_MAX: u64 = 2;
 
 /// The message that starts the successor's election, while it is held back: the producers of entries that this leader
-/// has not seen committed would be told that their outcome is unknown.
+/// has not seen committed would get an unknown outcome.
 #[derive(Debug)]
 pub(super) struct HeldHandOver {
     message: PeerMessage,
@@ -38,7 +38,7 @@ impl RaftActor {
         }
     }
 
-    /// Tells followers what is committed, unless an entry is about to do that.
+    /// Announces the commit index to followers, unless an entry is about to do that.
     pub(super) fn announce_commits(&mut self) {
         if let Some(raft) = self.raft.as_mut().filter(|_| self.proposals.is_idle()) {
             raft.announce_commits(|notice| self.plan.post.announce(notice));

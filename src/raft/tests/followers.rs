@@ -8,19 +8,19 @@ fn propose(raft: &mut PartitionRaft) {
     settle(raft);
 }
 
-/// The receivers' nodes, and what each is told.
+/// The receivers' nodes, and the commit index in each notice.
 fn notices(raft: &mut PartitionRaft) -> Vec<(u32, u64)> {
-    let mut told = Vec::new();
-    raft.announce_commits(|notice| told.push((notice.to.node().0, notice.commit.0)));
-    told.sort_unstable();
-    told
+    let mut notices = Vec::new();
+    raft.announce_commits(|notice| notices.push((notice.to.node().0, notice.commit.0)));
+    notices.sort_unstable();
+    notices
 }
 
 #[test]
-fn each_follower_is_told_once_and_no_more_than_it_has() {
+fn each_follower_gets_one_notice_for_no_more_than_it_has() {
     let mut raft = leader_of_three();
     propose(&mut raft);
-    assert_eq!(notices(&mut raft), [], "the entry has told of the first commit");
+    assert_eq!(notices(&mut raft), [], "the entry has announced the first commit");
     acknowledge(&mut raft, 2, 2);
     assert_eq!(notices(&mut raft), [(2, 2)]);
     acknowledge(&mut raft, 3, 2);

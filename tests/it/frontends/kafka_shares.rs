@@ -243,6 +243,23 @@ fn any_node_takes_settings_and_acknowledgements() {
 }
 
 #[test]
+fn a_fetch_at_a_follower_names_the_leader() {
+    duramen_sim::simulate(|| {
+        let cluster = Cluster::start(3);
+        cluster.until_healthy();
+        let leader = cluster.leader_of("log", 0);
+        let nodes = [1, 2, 0].map(|ahead| cluster.node((leader - 1 + ahead) % 3 + 1));
+        let mut member = Member::join(&nodes, "a");
+        let request = member.request(&[]);
+        let answer = block_on(member.client.ask(1, &request));
+        let (part, named) = (&answer.responses[0].partitions[0], &answer.node_endpoints[0]);
+        assert_eq!(part.error_code, Code::NotLeaderOrFollower.code());
+        assert_eq!(part.current_leader.leader_id, named.node_id.0);
+        assert_eq!(named.port, i32::from(nodes[2].kafka_addr().port()));
+    });
+}
+
+#[test]
 fn operators_see_what_is_in_flight_and_dropped_and_can_reset_and_delete_the_group() {
     let node = TestNode::start();
     let mut member = fill(&node);

@@ -4,6 +4,7 @@
 mod interrupted;
 mod kafka;
 mod library;
+mod library_0_3_0;
 mod library_765f2046;
 mod paths;
 mod storage;
@@ -125,6 +126,8 @@ fn verify_finds_the_directories_of_all_releases_whole() {
         ("3a22a1c/cluster", 3),
         ("765f2046/alone", 1),
         ("765f2046/cluster", 3),
+        ("0.3.0/alone", 1),
+        ("0.3.0/cluster", 3),
     ] {
         let fixture = fixture(name);
         for node in 0..nodes {

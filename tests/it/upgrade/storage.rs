@@ -1,5 +1,5 @@
-// Directories, stores and backups of 765f2046 (tests/fixtures/make-storage): killed with entries in the journal, with
-// compacted, fixed-length and tiered topics, transactions, users and rules.
+// Directories, stores and backups of 765f2046 and later releases (tests/fixtures/make-storage): killed with entries in
+// the journal, with compacted, fixed-length and tiered topics, transactions, users and rules.
 
 use super::{ask, expected, fixture, lines, numbers, protocols, records, start_cluster_in};
 use crate::harness::binary::{Binary, EXE, run};
@@ -56,10 +56,10 @@ fn assert_access_is_kept(node: &Binary, fixture: &Path) {
 }
 
 /// Each kind of topic takes further records after the upgrade.
-fn assert_it_continues(nodes: &[Binary], fixture: &Path) {
+fn assert_it_continues(nodes: &[Binary], fixture: &Path, protocol: u64) {
     nodes.iter().for_each(|node| assert_whole(node, fixture));
     let node = &nodes[0];
-    assert_eq!(protocols(node), (11, u64::from(PROTOCOL)));
+    assert_eq!(protocols(node), (protocol, u64::from(PROTOCOL)));
     ask(node, &["cluster", "finish-upgrade"]);
     ask(node, &["produce", "users", "--key-separator", "=", "ada=3"]);
     ask(node, &["topic", "compact", "users"]);
@@ -78,26 +78,60 @@ fn assert_it_continues(nodes: &[Binary], fixture: &Path) {
     assert_access_is_kept(node, fixture);
 }
 
+/// What 0.3.0 added: a schema, a table, a quota, a share group and a topic that was restored into the cluster.
+fn assert_services_are_kept(node: &Binary, fixture: &Path) {
+    assert_eq!(ask(node, &["consume", "orders", "--decode"]), b"{\"id\":1}\n");
+    assert_eq!(ask(node, &["get", "counters", "hits"]), b"7\n");
+    assert_eq!(lines(&ask(node, &["quota", "list", "--json"]))[0], file(fixture, "quotas.json"));
+    let workers = lines(&ask(node, &["group", "describe", "workers", "--json"])).remove(0);
+    assert_eq!(workers["partitions"][0]["position"], 1, "{workers}");
+    assert_eq!(records(node, "ticks-again", 0), expected(fixture, "ticks", 0));
+}
+
+fn start_alone(release: &str, fixture: &Path) -> Binary {
+    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
+    let config = fixtures.join(release).join("node.toml");
+    let flags = ["--node-name", "node-0", "--config", config.to_str().unwrap()];
+    Binary::start_in(&fixture.join("n0"), &flags, ("DURAMEN_STORE_URL", &store(fixture)))
+}
+
+fn start_cluster(fixture: &Path) -> Vec<Binary> {
+    start_cluster_in(fixture, &[("DURAMEN_STORE_URL", &store(fixture))])
+}
+
 #[test]
 fn a_node_of_765f2046_opens_whole_with_its_configuration_and_store() {
     let fixture = fixture("765f2046/alone");
-    let config = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/765f2046/node.toml");
-    let flags = ["--node-name", "node-0", "--config", config.to_str().unwrap()];
-    let store = store(fixture.path());
-    let node = Binary::start_in(&fixture.path().join("n0"), &flags, ("DURAMEN_STORE_URL", &store));
-    assert_it_continues(&[node], fixture.path());
+    assert_it_continues(&[start_alone("765f2046", fixture.path())], fixture.path(), 11);
 }
 
 #[test]
 fn a_cluster_of_765f2046_opens_whole_with_its_store() {
     let fixture = fixture("765f2046/cluster");
-    let nodes = start_cluster_in(fixture.path(), &[("DURAMEN_STORE_URL", &store(fixture.path()))]);
-    assert_it_continues(&nodes, fixture.path());
+    assert_it_continues(&start_cluster(fixture.path()), fixture.path(), 11);
 }
 
 #[test]
-fn backups_of_765f2046_are_restored_whole() {
-    for name in ["765f2046/alone", "765f2046/cluster"] {
+fn a_node_of_0_3_0_opens_whole_and_a_keys_version_still_holds() {
+    let fixture = fixture("0.3.0/alone");
+    let node = start_alone("0.3.0", fixture.path());
+    assert_services_are_kept(&node, fixture.path());
+    let version = std::fs::read_to_string(fixture.path().join("expected/version")).unwrap();
+    ask(&node, &["put", "counters", "hits", "8", "--if-version", version.trim()]);
+    assert_it_continues(&[node], fixture.path(), 15);
+}
+
+#[test]
+fn a_cluster_of_0_3_0_opens_whole() {
+    let fixture = fixture("0.3.0/cluster");
+    let nodes = start_cluster(fixture.path());
+    assert_services_are_kept(&nodes[1], fixture.path());
+    assert_it_continues(&nodes, fixture.path(), 15);
+}
+
+#[test]
+fn backups_of_the_releases_are_restored_whole() {
+    for name in ["765f2046/alone", "765f2046/cluster", "0.3.0/cluster"] {
         let fixture = fixture(name);
         let (backup, new) = (fixture.path().join("backup"), fixture.path().join("restored"));
         let (backup, directory) = (backup.to_str().unwrap(), new.to_str().unwrap());
@@ -109,6 +143,9 @@ fn backups_of_765f2046_are_restored_whole() {
         }
         let node = Binary::start_in(&new, &[], ("DURAMEN_STORE_URL", &store(fixture.path())));
         TOPICS.iter().for_each(|topic| assert_kept(&node, fixture.path(), topic, 0));
+        if name.starts_with("0.3.0") {
+            assert_services_are_kept(&node, fixture.path());
+        }
         assert_access_is_kept(&node, fixture.path());
     }
 }

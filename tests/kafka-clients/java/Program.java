@@ -2,6 +2,7 @@ import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStreamReader;
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -52,8 +53,14 @@ public class Program {
     }
 
     static void transact(String nodes, String topic, String group) throws IOException, InterruptedException {
-        Map<String, Object> settings =
-                Map.of("bootstrap.servers", nodes, "transactional.id", topic, "transaction.timeout.ms", 300_000);
+        var settings = new HashMap<String, Object>(
+                Map.of("bootstrap.servers", nodes, "transactional.id", topic, "transaction.timeout.ms", 300_000));
+        // A PEM file with a client's key and certificate, and one with the CA.
+        if (System.getenv("TLS_IDENTITY") != null) {
+            settings.putAll(Map.of("security.protocol", "SSL", "ssl.keystore.type", "PEM", "ssl.truststore.type", "PEM"));
+            settings.put("ssl.keystore.location", System.getenv("TLS_IDENTITY"));
+            settings.put("ssl.truststore.location", System.getenv("TLS_CA"));
+        }
         var producer = new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer());
         var member = consumer(Map.of("bootstrap.servers", nodes, "group.id", group)).groupMetadata();
         var lines = new BufferedReader(new InputStreamReader(System.in));

@@ -44,6 +44,11 @@ pub struct Redirects {
 }
 
 impl Redirects {
+    /// For an answer that must not wait, because it has records whose permission is not checked again.
+    pub fn without_wait() -> Self {
+        Self { until: Some(Instant::now()), ..Self::default() }
+    }
+
     /// The leader of a partition that the client has a permission for, if the client can reach it.
     pub async fn leader<T: TopicsApi>(
         &mut self,

@@ -89,7 +89,8 @@ pub async fn answer<T: TopicsApi>(
         Ok((terms, parts)) => (Ok(()), terms.lock, parts),
         Err(refusal) => (Err(refusal), Default::default(), Vec::new()),
     };
-    let mut redirects = Redirects::default();
+    let has_records = parts.iter().any(|part| !part.batches.is_empty());
+    let mut redirects = if has_records { Redirects::without_wait() } else { Redirects::default() };
     for part in &mut parts {
         if matches!(part.fetched, Err((Code::NotLeaderOrFollower, _)))
             && let Some(name) = session.app.name(part.place.0)

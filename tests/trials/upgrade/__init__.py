@@ -1,0 +1,1 @@
+"""The upgrade of a cluster with TLS and access control, under load."""
