@@ -188,3 +188,27 @@ fn of_transactions_all_read_the_committed_records_and_a_group_at_the_markers_has
     assert_eq!(offsets(&[block_on(followed.message()).unwrap().unwrap()]), [9, 10]);
     assert_eq!(offsets(&[block_on(current).unwrap().unwrap().into_inner()]), [9, 10]);
 }
+
+#[test]
+fn a_linearizable_read_names_the_open_transaction_that_it_waits_for() {
+    use duramen::wire::client::{self, ClusterClient, Consistency, FetchOptions, Target};
+    duramen_sim::simulate(|| {
+        let node = TestNode::start();
+        begin(&node, 1, 1);
+        node.append("behind it").unwrap();
+        let addresses = [node.rpc_addr().to_string()];
+        let cluster =
+            block_on(ClusterClient::connect(&addresses, Default::default(), None)).unwrap();
+        let options = FetchOptions {
+            position: client::Position::Start,
+            chunk_bytes_max: 0,
+            records_max: None,
+            follow: false,
+            consistency: Consistency::Linearizable,
+        };
+        let (target, patience) =
+            (Target { topic: "log".into(), partition: 0 }, std::time::Duration::from_secs(8));
+        let error = block_on(cluster.fetch(&target, options, patience)).unwrap_err();
+        assert!(error.to_string().contains("open transaction"), "{error}");
+    });
+}

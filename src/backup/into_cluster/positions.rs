@@ -8,7 +8,7 @@ use crate::backup::{BackupError, LoweredPosition, Manifest, load};
 use crate::cluster::Catalogue;
 use crate::log::batch::{self, BatchLimits};
 use crate::model::escape::one_line;
-use crate::services::groups::{SERVICE, StoredPosition};
+use crate::services::groups::{SERVICE, StoredPosition, stored_share_settings};
 use crate::wire::client::ClientError;
 use crate::wire::pb::duramen::v1 as pb;
 use bytes::Bytes;
@@ -47,7 +47,7 @@ impl Positions {
             (is_its && (stored.at.partition as usize) < wanted[at].partitions.len()).then_some(at)
         };
         let of_groups = catalogue.topics.values().filter(|topic| topic.internal() == Some(SERVICE));
-        let mut newest = BTreeMap::new();
+        let (mut newest, mut settings) = (BTreeMap::new(), BTreeMap::new());
         for partition in of_groups.flat_map(|topic| partitions_of(manifest, topic)) {
             for file in &partition.files {
                 let (bytes, mut is_whole) = (load(store, partition, file).await?, true);
@@ -57,8 +57,12 @@ impl Positions {
                             break;
                         };
                         let key = record.key.unwrap_or_default();
-                        let stored =
-                            record.value.and_then(|value| StoredPosition::read(&key, &value));
+                        let value = record.value.as_ref();
+                        match value.and_then(|value| stored_share_settings(&key, value)) {
+                            Some(found) => settings.insert(Bytes::copy_from_slice(&key), found),
+                            None => settings.remove(&key.0),
+                        };
+                        let stored = value.and_then(|value| StoredPosition::read(&key, value));
                         match stored.and_then(|stored| Some((place_of(&stored)?, stored))) {
                             // A copy, which does not keep the whole file in memory.
                             Some(found) => newest.insert(Bytes::copy_from_slice(&key), found),
@@ -73,7 +77,13 @@ impl Positions {
                 }
             }
         }
-        Ok(Self::of(newest.into_values(), wanted))
+        let mut all = Self::of(newest.into_values(), wanted);
+        let settings: BTreeMap<_, _> = settings.into_values().collect();
+        for (_, request) in all.left.iter_mut().filter(|(_, it)| it.is_share_group) {
+            let own = settings.get(&request.group).cloned().unwrap_or_default();
+            request.share_settings = own.0.into_iter().collect();
+        }
+        Ok(all)
     }
 
     pub fn of(found: impl Iterator<Item = (usize, StoredPosition)>, wanted: &[Wanted<'_>]) -> Self {
@@ -102,7 +112,12 @@ impl Positions {
                 let (group, positions) = (group.clone(), some.to_vec());
                 (
                     place,
-                    pb::RestorePositionsRequest { group, is_share_group, topic_id: 0, positions },
+                    pb::RestorePositionsRequest {
+                        group,
+                        is_share_group,
+                        positions,
+                        ..Default::default()
+                    },
                 )
             }));
         }

@@ -55,7 +55,7 @@ impl Groups {
             .iter()
             .any(|it| it.eq_ignore_ascii_case("share"))
         {
-            self.not_copied.insert(format!("the share group {shown}"));
+            self.not_copied.insert(format!("the positions and settings of the share group {shown}: it will skip the records that wait, unless you set its share.auto.offset.reset"));
             return Ok(());
         }
         let request =

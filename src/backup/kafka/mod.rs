@@ -18,6 +18,7 @@ mod tests;
 
 pub use error::{KafkaError, KafkaFault};
 pub use security::Security;
+pub use survey::SCHEMAS_TOPIC;
 
 use super::lease::now_ms;
 use super::run::{COPIES_MAX, Destination, leased};

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
 /// Where Confluent's registry has its schemas.
-const SCHEMAS_TOPIC: &str = "_schemas";
+pub const SCHEMAS_TOPIC: &str = "_schemas";
 
 pub(super) struct Survey {
     pub topics: BTreeMap<TopicName, SourceTopic>,

@@ -12,7 +12,9 @@ use super::progress::Progress;
 use super::store_flags::StoreFlags;
 use super::{Class, ClusterAddress, Failure, block_on, path, stdout};
 use clap::ArgGroup;
+use duramen::backup::kafka::SCHEMAS_TOPIC;
 use duramen::backup::{self, Manifest, other_clusters};
+use duramen::cluster::Topic;
 use duramen::model::escape::one_line;
 use duramen::model::{Timestamp, TopicName, with_causes};
 use duramen::node::restore::{
@@ -119,10 +121,13 @@ impl RestoreArgs {
             note_other_clusters(store, &manifest).await;
         }
         let known = manifest.snapshot().map(|(catalogue, _)| catalogue.topics).unwrap_or_default();
-        match self.topic.iter().find(|name| !known.contains_key(*name)) {
-            Some(topic) => Err(lacking(store, &manifest, topic).await),
-            None => Ok(manifest),
+        if let Some(topic) = self.topic.iter().find(|name| !known.contains_key(*name)) {
+            return Err(lacking(store, &manifest, topic).await);
         }
+        let wanted =
+            known.iter().filter(|(name, _)| self.topic.is_empty() || self.topic.contains(name));
+        note_moved(wanted.collect());
+        Ok(manifest)
     }
 
     /// Has `build` make the new node's directory from the manifest, and prints the outcome.
@@ -205,6 +210,24 @@ async fn note_other_clusters(store: &Store, chosen: &Manifest) {
         eprintln!(
             "note: an older backup may be of another cluster: {}",
             one_line(&with_causes(&fault))
+        );
+    }
+}
+
+/// Says what is left to do for topics that have come from Kafka.
+fn note_moved(topics: Vec<(&TopicName, &Topic)>) {
+    if topics.iter().any(|(name, _)| name.as_str() == SCHEMAS_TOPIC) {
+        eprintln!(
+            "note: the registry does not read the topic {SCHEMAS_TOPIC}. Unless that is done, run `duramen schema \
+             import --from URL` before any producer starts, or a new schema gets the id of old records"
+        );
+    }
+    let single = topics.iter().filter(|(_, topic)| topic.replication_factor == 1);
+    let single: Vec<_> = single.map(|(name, _)| name.as_str()).collect();
+    if !single.is_empty() {
+        eprintln!(
+            "note: these topics have one replica, until `duramen topic alter NAME --replication-factor 3`: {}",
+            single.join(", ")
         );
     }
 }

@@ -27,6 +27,7 @@ fn too_few_nodes_are_a_note_and_can_be_waited_for() {
     assert!(code == 75 && text.contains("has 1 of the 3 nodes"), "{text}");
     cluster.add();
     cluster.add();
+    crate::schemas::printed(cluster.node(1), "schema add log-value -", "\"string\"");
     let (code, text) = ask(&cluster, &["health", "--exit-when-healthy", "--nodes", "3"]);
     assert!(code == 0 && text.lines().last() == Some("healthy"), "{text}");
 }

@@ -45,6 +45,16 @@ fn configure(client: &mut Client, settings: &[(&'static str, &'static str)]) {
     });
 }
 
+/// The value of a setting of the group `work`.
+pub fn setting(node: &TestNode, name: &str) -> String {
+    let group = describe_configs_request::DescribeConfigsResource::default().with_resource_type(32);
+    let group = group.with_resource_name("work".into()).with_configuration_keys(None);
+    let request = DescribeConfigsRequest::default().with_resources(vec![group]);
+    let answer = block_on(block_on(Client::connect(node.kafka_addr())).ask(4, &request));
+    let found = answer.results[0].configs.iter().find(|it| it.name.as_str() == name);
+    found.unwrap().value.as_deref().unwrap().to_owned()
+}
+
 pub fn joining(name: &str, member: &'static str, reads: &str) -> ShareGroupHeartbeatRequest {
     let request = ShareGroupHeartbeatRequest::default().with_group_id(group(name));
     request.with_member_id(member.into()).with_subscribed_topic_names(Some(vec![topic(reads)]))

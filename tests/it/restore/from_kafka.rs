@@ -10,9 +10,21 @@ use duramen::testing::{Cluster, TestNode};
 fn a_second_run_adds_what_is_new_and_the_restore_has_offsets_and_positions() {
     let (old, directory) = (Cluster::start(1), tempfile::tempdir().unwrap());
     fill(&old);
-    let (node, url) = (old.node(1), directory.path().display());
+    let url = directory.path().join("backups");
+    let (node, url) = (old.node(1), url.display());
     let create = format!("backup create {url} --from-kafka {}", node.kafka_addr());
+    ask(node, "topic create _schemas --replication-factor 1");
     ends(&create, 0, "--final");
+    let notes = typed(&format!(
+        "restore {url} --data-dir {}",
+        directory.path().join("rehearsal").display()
+    ))
+    .1;
+    assert!(
+        notes.contains("duramen schema import")
+            && notes.contains("--replication-factor 3`: _schemas, "),
+        "{notes}"
+    );
     ask(node, "produce orders --partition 1 later");
     ends(&format!("{create} --final"), 75, "transaction");
     ends(&format!("{create} --final --topic orders --topic user*"), 0, "added_bytes");

@@ -1,6 +1,7 @@
 //! `duramen restore --into-cluster`.
 
 use super::{ask, fill, records, typed};
+use crate::frontends::kafka_shares;
 use crate::harness::binary::EXE;
 use crate::harness::bucket::{Bucket, Fault};
 use crate::harness::process::Process;
@@ -118,7 +119,7 @@ fn a_killed_restore_leaves_a_hidden_topic_which_is_continued_or_given_up() {
 fn a_table_and_a_share_group_go_on_in_the_restored_topic() {
     let (cluster, directory) = (Cluster::start(1), tempfile::tempdir().unwrap());
     let (node, url) = (cluster.node(1), directory.path().display());
-    let _holder = crate::frontends::kafka_shares::fill(node);
+    let _holder = kafka_shares::fill(node);
     ask(node, "topic create prices --partitions 2 --set cleanup=compact --set key_index=true");
     ask(node, "put prices tea 3");
     ask(node, &format!("backup create {url}"));
@@ -137,4 +138,25 @@ fn a_table_and_a_share_group_go_on_in_the_restored_topic() {
         0,
         "groups 0",
     );
+}
+
+#[test]
+fn a_share_group_brings_its_settings_unless_the_cluster_knows_it() {
+    let (old, directory) = (TestNode::start(), tempfile::tempdir().unwrap());
+    let url = directory.path().display();
+    let _holder = kafka_shares::fill(&old);
+    ask(&old, &format!("backup create {url}"));
+    let restore = format!("restore {url} --into-cluster --topic log --as jobs");
+    let new = TestNode::start();
+    ends(&new, &restore, 0, "groups 1");
+    assert_eq!(kafka_shares::setting(&new, "share.auto.offset.reset"), "earliest");
+
+    let known = TestNode::start();
+    let _member = kafka_shares::Member::join(&[&known], "a");
+    ends(&known, &restore, 0, "groups 1");
+    assert_eq!(kafka_shares::setting(&known, "share.auto.offset.reset"), "latest");
+
+    let taken = TestNode::start();
+    ask(&taken, "group reset work --topic log --to 0");
+    ends(&taken, &restore, 0, "the other has it here");
 }

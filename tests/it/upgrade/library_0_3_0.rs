@@ -26,7 +26,7 @@ fn a_table_is_read_and_written_by_key() {
     let cluster = block_on(ClusterClient::connect(&addresses, ClusterOptions::default(), None));
     let keys: TopicKeys = cluster.unwrap().keys("counters", PATIENCE);
     let entry = block_on(keys.get("hits")).unwrap().unwrap();
-    assert_eq!(&entry.value()[..], b"7");
+    assert_eq!(entry.value(), b"7");
     let Entry { record: _, partition: _, offset: _, version, other_partitions: _, .. } = entry;
     for condition in [Condition::Version(version), Condition::Absent, Condition::Present] {
         let expected = match condition {

@@ -17,6 +17,8 @@ use tonic::Code;
 
 /// How long a replica may take to start its answer.
 pub(super) const OPEN_MAX: Duration = Duration::from_secs(5);
+/// How long it may then take to show that it is alive.
+const PROBE_MAX: Duration = Duration::from_secs(1);
 /// How long to ask for the log's newest end. Without a leader it is unknown, and the end of one replica is used.
 const NEWEST_MAX: Duration = Duration::from_secs(2);
 /// How long replicas may lack records that were read or located on another one.
@@ -205,8 +207,31 @@ impl ClusterChunks {
         let mut client = self.replica().await?;
         let address = client.address().to_owned();
         let asked = fetch::locate(&mut client, &self.target, position, consistency);
-        let answered = tokio::time::timeout(OPEN_MAX, asked).await;
-        self.heard(&address, answered.unwrap_or_else(|_| Err(silent(&address))))
+        let answered = match tokio::time::timeout(OPEN_MAX, asked).await {
+            Ok(answered) => answered,
+            Err(_) => Err(self.unanswered(client, consistency).await),
+        };
+        self.heard(&address, answered)
+    }
+
+    /// Why a replica has not begun to answer. A healthy one lets a linearizable read wait.
+    async fn unanswered(&self, mut client: Client, consistency: Consistency) -> ClientError {
+        let address = client.address().to_owned();
+        let probe = fetch::locate(&mut client, &self.target, Position::End, Consistency::Committed);
+        if consistency != Consistency::Linearizable
+            || !matches!(tokio::time::timeout(PROBE_MAX, probe).await, Ok(Ok(_)))
+        {
+            return silent(&address);
+        }
+        ClientError::Refused(Refusal {
+            code: Code::Unavailable,
+            message: "the linearizable read waits for an open transaction (`duramen transaction list` shows it), or \
+                      for the leader: ask again, or read without asking for linearizable answers"
+                .into(),
+            retry_after: Some(Duration::ZERO),
+            definite: true,
+            leader: None,
+        })
     }
 
     /// The next chunk; `None` at the end of a read that does not follow. Dropping the future loses nothing.
@@ -312,8 +337,11 @@ impl ClusterChunks {
         let address = client.address().to_owned();
         let opening =
             fetch::open(&mut client, &self.target, options, self.topic_id, &self.selection);
-        let opened = tokio::time::timeout(OPEN_MAX, opening).await;
-        let chunks = self.heard(&address, opened.unwrap_or_else(|_| Err(silent(&address))))?;
+        let opened = match tokio::time::timeout(OPEN_MAX, opening).await {
+            Ok(opened) => opened,
+            Err(_) => Err(self.unanswered(client, options.consistency).await),
+        };
+        let chunks = self.heard(&address, opened)?;
         Ok((address, chunks))
     }
 

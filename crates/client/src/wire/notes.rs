@@ -29,7 +29,12 @@ fn mixed_versions(status: &pb::ClusterStatus) -> Option<String> {
 
 fn too_few_nodes(status: &pb::ClusterStatus) -> Option<String> {
     let nodes = status.nodes.iter().filter(|node| node.state == "active").count();
-    let wanted = status.topics.iter().map(|topic| topic.replication_factor as usize).max()?;
+    // The schemas' topic asks for a replica on as many nodes as there may be.
+    let is_internal = |topic: &&pb::TopicDescription| {
+        topic.settings.as_ref().is_some_and(|settings| settings.values.contains_key("internal"))
+    };
+    let of_users = status.topics.iter().filter(|topic| !is_internal(topic));
+    let wanted = of_users.map(|topic| topic.replication_factor as usize).max()?;
     (nodes < wanted).then(|| {
         format!(
             "partitions have only {nodes} of {wanted} replicas, because the cluster has no more \

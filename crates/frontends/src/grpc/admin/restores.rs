@@ -8,7 +8,8 @@ use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{NodeId, Offset, Term, TopicId, TopicName};
 use duramen_state::api::confirm::is_confirmed;
-use duramen_state::api::groups::{GroupsApi, Position, RestoredPositions};
+use duramen_state::api::groups::share::ShareSettings;
+use duramen_state::api::groups::{GroupError, GroupsApi, Position, RestoredPositions};
 use duramen_state::cluster::{
     Catalogue, Command, LOCAL_RETENTION, PARTITIONS_MAX, Placement, RestoreStep, Topic,
     TopicSettings,
@@ -19,6 +20,8 @@ use tonic::{Request, Response};
 
 /// The size of the settings of one topic.
 const SETTINGS_BYTES_MAX: usize = 64 << 10;
+const OTHER_TYPE: &str =
+    "a consumer group and a share group cannot have one name, and the other has it here";
 
 /// Serves `duramen.v1.Restores`.
 #[derive(Debug, Clone)]
@@ -141,8 +144,16 @@ impl pb::restores_server::Restores for RestoresService {
             (it.partition, Position { offset: it.offset, leader_epoch: -1, text: it.text })
         });
         let (topic, is_share) = ((name.clone(), topic.id), asked.is_share_group);
-        let restored = RestoredPositions { topic, is_share, positions: positions.collect() };
-        let stored = async { Ok::<_, Refusal>(self.groups.restore(&asked.group, restored).await?) };
+        let settings = ShareSettings(asked.share_settings.into_iter().collect());
+        settings.terms().map_err(Refusal::invalid)?;
+        let restored =
+            RestoredPositions { topic, is_share, positions: positions.collect(), settings };
+        let stored = async {
+            self.groups.restore(&asked.group, restored).await.map_err(|error| match error {
+                GroupError::InconsistentProtocol => Refusal::invalid(OTHER_TYPE),
+                error => error.into(),
+            })
+        };
         let time = deadline::at_most(self.admin.wait_max, &by.metadata);
         deadline::within(time, stored, Refusal::action_deadline).await?;
         done()

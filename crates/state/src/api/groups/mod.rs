@@ -282,6 +282,8 @@ pub struct RestoredPositions {
     pub is_share: bool,
     /// Each with its partition.
     pub positions: Vec<(u32, Position)>,
+    /// Those of a share group, which must be valid. They count only if nothing is known of the group.
+    pub settings: share::ShareSettings,
 }
 
 /// A partition of a topic.

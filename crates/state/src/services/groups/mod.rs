@@ -35,7 +35,7 @@ mod turn;
 pub use consumer::{ListedTopic, TopicList, compile_pattern, reencode_member};
 pub use restored::{Correction, correction};
 pub use restoring::{StoredPosition, partition_of_group};
-pub use share::reencode_share;
+pub use share::{reencode_share, stored_share_settings};
 pub use topics::{Topics, TopicsVersion};
 pub use turn::Options;
 

@@ -150,10 +150,11 @@ impl Share {
         Ok(())
     }
 
-    /// Sets the starts that it lacks in a topic that is being restored. No member reads there yet.
+    /// Sets the starts that it lacks in a topic that is being restored. No member reads there yet. A new group gets its
+    /// settings too: with the defaults it would skip the partitions that it had not begun.
     pub(super) fn restore_starts(
         &mut self,
-        RestoredPositions { topic: (name, number), mut positions, .. }: RestoredPositions,
+        RestoredPositions { topic: (name, number), mut positions, settings, .. }: RestoredPositions,
         turn: &mut GroupStep,
     ) -> Result<(), GroupError> {
         positions.retain(|(partition, _)| !self.partitions.contains_key(&(number, *partition)));
@@ -161,6 +162,16 @@ impl Share {
             return Err(GroupError::TooManyPositions);
         }
         if self.epoch.is_none() && !positions.is_empty() {
+            if self.settings.0.is_empty()
+                && !settings.0.is_empty()
+                && let Ok(terms) = settings.terms()
+            {
+                turn.change(
+                    stored::key(&self.id, Part::Settings),
+                    Some(stored::settings(&settings)),
+                );
+                (self.settings, self.terms) = (settings, terms);
+            }
             self.next_epoch(turn);
         }
         for (partition, position) in positions {

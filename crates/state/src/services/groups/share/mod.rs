@@ -271,3 +271,9 @@ pub(super) fn stored_position(key: &[u8], value: &[u8]) -> Option<super::StoredP
         position: Position { offset, leader_epoch: -1, text: String::new() },
     })
 }
+
+/// The group and its settings, if a record of the internal topic has them.
+pub fn stored_share_settings(key: &[u8], value: &[u8]) -> Option<(String, ShareSettings)> {
+    let (group, Part::Settings) = stored::read_key(key)? else { return None };
+    Some((group.into(), stored::read_settings(value).ok()?))
+}
