@@ -93,7 +93,13 @@ fn numbers(told: &Value) -> Vec<(Value, Value, Value, Vec<Value>)> {
     topics
         .map(|topic| {
             let partitions = topic["partitions"].as_array().unwrap().iter();
-            let replicas = partitions.map(|partition| partition["replicas"].clone()).collect();
+            let replicas = partitions.map(|partition| {
+                // Their order changes when leaders are balanced.
+                let mut replicas = partition["replicas"].as_array().unwrap().clone();
+                replicas.sort_by_key(|replica| replica["node"].as_u64());
+                Value::from(replicas)
+            });
+            let replicas = replicas.collect();
             (topic["name"].clone(), topic["id"].clone(), topic["settings"].clone(), replicas)
         })
         .collect()
