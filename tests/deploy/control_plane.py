@@ -63,6 +63,7 @@ def start_control_plane(pods_know_zones: bool) -> None:
         api("POST", "/api/v1/persistentvolumes", {"metadata": {"name": f"disk{number}"}, "spec": spec})
     define("cert-manager.io", "Certificate")
     define("monitoring.coreos.com", "ServiceMonitor")
+    define("monitoring.coreos.com", "PrometheusRule")
 
 
 def define(group: str, kind: str) -> None:

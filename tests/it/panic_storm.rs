@@ -24,8 +24,9 @@ const HOUSEKEEPING: &str = "node/housekeeping";
 const ACTORS: [&str; 5] = [LOG, RAFT, GRPC, HTTP, HOUSEKEEPING];
 const VICTIMS: [&str; 6] = [LOG, RAFT, FLUSH, GRPC, HTTP, HOUSEKEEPING];
 
-/// How much memory may differ: the load's ledgers take some, and malloc keeps some.
-const MEMORY_SLACK_KIB: u64 = 16 << 10;
+/// How much memory may differ, and how much more for each crash, whose events and backtrace the test's node keeps.
+const MEMORY_SLACK_KIB: u64 = 8 << 10;
+const HISTORY_KIB: u64 = 10;
 /// The warm-up ends when a crash of each victim adds less memory than this.
 const WARM_KIB: u64 = 2 << 10;
 /// If memory still grows after this many warm-ups, it leaks.
@@ -236,8 +237,21 @@ fn process() -> Process {
     Process {
         threads: field("Threads:"),
         files: std::fs::read_dir("/proc/self/fd").unwrap().count() as u64,
-        memory_kib: field("RssAnon:"),
+        memory_kib: allocated_kib().unwrap_or_else(|| field("RssAnon:")),
     }
+}
+
+/// What is allocated, without the freed memory that glibc keeps for each thread.
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+fn allocated_kib() -> Option<u64> {
+    // SAFETY: it takes no argument, and reads the allocator's counters under its locks.
+    let counters = unsafe { libc::mallinfo2() };
+    Some((counters.uordblks + counters.hblkhd) as u64 >> 10)
+}
+
+#[cfg(not(all(target_os = "linux", target_env = "gnu")))]
+fn allocated_kib() -> Option<u64> {
+    None
 }
 
 /// From this many crashes on, at least one must affect a client.
@@ -374,6 +388,7 @@ fn a_panic_storm_loses_no_record_affects_no_other_actor_and_leaks_nothing() {
     let baseline = process();
     for victim in VICTIMS {
         let seen = round(&node, Some(victim), count);
+        println!("  {:?}", process());
         for ((onlooker, storm), (_, calm)) in seen.iter().zip(&calm) {
             let (p99, calm_p99) = (storm.percentile_us(0.99), calm.percentile_us(0.99));
             println!(
@@ -395,6 +410,7 @@ fn a_panic_storm_loses_no_record_affects_no_other_actor_and_leaks_nothing() {
     let after = process();
     println!("process before the storm {baseline:?}, after it {after:?}");
     let growth = after.memory_kib.saturating_sub(baseline.memory_kib);
-    assert!(growth < MEMORY_SLACK_KIB, "memory grew by {growth} KiB");
+    let history = HISTORY_KIB * u64::from(count) * VICTIMS.len() as u64;
+    assert!(growth < MEMORY_SLACK_KIB + history, "memory grew by {growth} KiB");
     node.stop().assert_nothing_left();
 }

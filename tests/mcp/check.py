@@ -189,6 +189,7 @@ async def every_tool_answers(cluster: Cluster, reader: Tools) -> None:
     await until_led_by(reader, "n2")
     [record] = await reader.entries("read_records", "records", topic="orders", key="ada", pattern="^pa")
     assert (record["value"], record["headers"]) == ("paid", [{"key": "by", "value": "agent"}])
+    assert "paid" in str(await reader.call("get_key", topic="orders", key="ada"))
     [position] = await reader.entries("describe_group", "partitions", group="reports")
     assert position["position"] == 2
     [job] = await reader.entries("peek_queue", "messages", queue="mail/welcome")

@@ -97,6 +97,8 @@ class Registry:
 
 
 def with_many(duramen: str, directory: Path) -> None:
+    # The nodes inherit it. Otherwise the one that shares a processor with this program answers at another speed.
+    os.sched_setaffinity(0, [min(os.sched_getaffinity(0))])
     places = [Path(tempfile.mkdtemp(dir=directory)) for _ in range(2)]
     with Cluster(duramen, places[0], 1) as one, Cluster(duramen, places[1], 1) as other:
         small, large = Registry(one.nodes[0]), Registry(other.nodes[0])

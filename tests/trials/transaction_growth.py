@@ -1,5 +1,7 @@
-"""What a node keeps of transactions that are over: each id aborts one transaction, then eight days pass. Memory and
-the time to restart after 100,000 must be within 20 % of those after 10,000. Run by .ci/transaction-growth."""
+"""What a node keeps of transactions that are over: each id aborts one transaction, then eight days pass. The ids'
+memory must be returned, and a restart after 100,000 cost at most 20 % more than after 10,000.
+Run by .ci/transaction-growth.
+"""
 
 import asyncio
 import os
@@ -19,6 +21,8 @@ from commands import command, run
 TOPIC = "orders"
 CONNECTIONS = 100
 GROWTH_MAX = 1.2
+# Of the memory that the further ids took. Pages that are still partly used stay, and how many differs from run to run.
+KEPT_SHARE_MAX = 0.2
 # A partition with more aborted transactions gets a pass.
 ABORTED_MAX = 10_000
 MIB = 1 << 20
@@ -109,8 +113,8 @@ def restart_later(node: Node, faketime: str) -> float:
     return time.monotonic() - began
 
 
-def measure(node: Node, count: int, faketime: str) -> tuple[float, float, float]:
-    """Resident bytes after the ids have expired and after a restart, and the seconds of the quickest restart."""
+def measure(node: Node, count: int, faketime: str) -> tuple[float, float, float, float]:
+    """Resident bytes with the ids, after their expiry and after a restart, and the seconds of the quickest restart."""
 
     async def fill() -> None:
         port = int(node.addresses["kafka"].split(":")[1])
@@ -121,6 +125,7 @@ def measure(node: Node, count: int, faketime: str) -> tuple[float, float, float]
     wait("all ids", 60, lambda: metric(node, "duramen_transactional_ids") == count)
     # The end of a transaction is stored after a second. One that is stored after the restart is not eight days old.
     time.sleep(3)
+    full_bytes = metric(node, "process_resident_memory_bytes")
     restart_later(node, faketime)
     wait("the ids expire", 120, lambda: metric(node, "duramen_transactional_ids") == 0)
     wait("a pass", 120, lambda: metric(node, "duramen_log_transactions_aborted") <= ABORTED_MAX)
@@ -129,8 +134,9 @@ def measure(node: Node, count: int, faketime: str) -> tuple[float, float, float]
     expired_bytes = metric(node, "process_resident_memory_bytes")
     seconds = min(restart_later(node, faketime) for _ in range(9))
     restarted_bytes = metric(node, "process_resident_memory_bytes")
-    print(f"{count}: {expired_bytes / MIB:.1f} MiB; {restarted_bytes / MIB:.1f} MiB after a restart of {seconds:.3f} s")
-    return expired_bytes, restarted_bytes, seconds
+    print(f"{count}: {full_bytes / MIB:.1f} MiB with the ids, {expired_bytes / MIB:.1f} MiB after their expiry")
+    print(f"  {restarted_bytes / MIB:.1f} MiB after a restart of {seconds:.3f} s")
+    return full_bytes, expired_bytes, restarted_bytes, seconds
 
 
 def main(duramen: str, faketime: str) -> None:
@@ -138,7 +144,9 @@ def main(duramen: str, faketime: str) -> None:
     for count in (10_000, 100_000):
         with tempfile.TemporaryDirectory() as directory, Cluster(duramen, Path(directory), 1) as cluster:
             figures.append(measure(cluster.nodes[0], count, faketime))
-    assert all(many <= GROWTH_MAX * few for few, many in zip(*figures, strict=True)), figures
+    full, expired, *restarted = zip(*figures, strict=True)
+    assert expired[1] - expired[0] <= KEPT_SHARE_MAX * (full[1] - full[0]), figures
+    assert all(many <= GROWTH_MAX * few for few, many in restarted), figures
 
 
 if __name__ == "__main__":
