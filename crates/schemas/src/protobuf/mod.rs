@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 
 /// The name of the schema's own file, as in Confluent's registry.
 const ROOT: &str = "default";
+const SYNTAXES: &str = "; only proto2 and proto3 are supported";
 
 #[derive(Debug)]
 pub struct Protobuf {
@@ -64,6 +65,12 @@ fn of_descriptor(bytes: &[u8]) -> Result<File, Error> {
     let mut descriptor = reflected(bytes)?;
     descriptor.clear_field_by_name("source_code_info");
     nesting::check_descriptor(&descriptor, 0)?;
+    // The library panics at any other syntax, also at an empty one, which means proto2.
+    match descriptor.get_field_by_name("syntax").as_deref().and_then(Value::as_str) {
+        Some("proto2" | "proto3") => {}
+        Some("") | None => descriptor.clear_field_by_name("syntax"),
+        Some(other) => return Err(Error::new(format!("its syntax is {other:?}{SYNTAXES}"))),
+    }
     descriptor.set_field_by_name("name", Value::String(ROOT.into()));
     File::decode_file_descriptor_proto(descriptor.encode_to_vec().as_slice()).map_err(Error::new)
 }
@@ -87,7 +94,7 @@ fn explained(error: protox::Error) -> Error {
     }
     let advice = match () {
         () if error.is_file_not_found() => "; register it, and add a reference with this name",
-        () if text.contains("edition") => "; only proto2 and proto3 are supported",
+        () if text.contains("edition") => SYNTAXES,
         () => "",
     };
     Error::new(text + advice)

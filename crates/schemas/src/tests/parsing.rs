@@ -1,6 +1,10 @@
 use super::{schema, with_imports};
 use crate::Format::{Avro, Json, Protobuf};
 use crate::Schema;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use prost::Message;
+use prost_reflect::prost_types::FileDescriptorProto;
 
 const RICH: &str = r#"syntax = "proto2"; package shop.v1;
     import "confluent/meta.proto"; import public "google/type/money.proto";
@@ -39,6 +43,21 @@ fn protobuf_as_source_and_as_descriptor_is_the_same_schema() {
         "stream .shop",
     ] {
         assert!(descriptor.text.contains(part), "{part} in {}", descriptor.text);
+    }
+}
+
+#[test]
+fn a_descriptor_must_be_of_proto2_or_proto3() {
+    let parse = |syntax: &str| {
+        let file = FileDescriptorProto { syntax: Some(syntax.into()), ..Default::default() };
+        Schema::parse(Protobuf, &STANDARD.encode(file.encode_to_vec()), &[])
+    };
+    for (syntax, meant) in [("", "proto2"), ("proto2", "proto2"), ("proto3", "proto3")] {
+        assert_eq!(parse(syntax).unwrap().text, format!("syntax = \"{meant}\";\n"));
+    }
+    for syntax in ["editions", "proto4"] {
+        let error = parse(syntax).unwrap_err().to_string();
+        assert!(error.contains(syntax) && error.contains("only proto2 and proto3"), "{error}");
     }
 }
 
