@@ -71,6 +71,15 @@ fn forged(bytes: &[u8]) {
     }
 }
 
+/// A node skips other claims without decoding them, so they may hold invalid text.
+#[derive(serde::Deserialize)]
+struct Claims {
+    sub: Value,
+    iss: Value,
+    aud: Value,
+    exp: Value,
+}
+
 /// Signs arbitrary claims: name, issuer, audience and expiry must still be checked.
 fn signed(bytes: &[u8]) {
     let header = r#"{"alg":"HS256","typ":"JWT","kid":"k1"}"#;
@@ -79,15 +88,14 @@ fn signed(bytes: &[u8]) {
     let key = hmac::Key::new(hmac::HMAC_SHA256, &SECRET);
     let token = format!("{content}.{}", encode(hmac::sign(&key, content.as_bytes()).as_ref()));
     let Ok(VerifiedToken { subject, until, .. }) = verified(&token) else { return };
-    let claims: Value = serde_json::from_slice(bytes).expect("what was taken are claims");
+    let Claims { sub, iss, aud, exp } = serde_json::from_slice(bytes).expect("they are claims");
     let terms = TokenTerms::default();
-    assert_eq!(claims["sub"].as_str(), Some(&*subject), "the name that it has");
-    assert_eq!(claims["iss"].as_str(), Some(terms.issuer.as_str()), "of the issuer");
-    let aud = &claims["aud"];
+    assert_eq!(sub.as_str(), Some(&*subject), "the name that it has");
+    assert_eq!(iss.as_str(), Some(terms.issuer.as_str()), "of the issuer");
     let is_for_us = |one: &Value| one.as_str() == Some(terms.audience.as_str());
     let one_of_many = || aud.as_array().is_some_and(|many| many.iter().any(is_for_us));
-    assert!(is_for_us(aud) || one_of_many(), "for the audience");
-    let expires = (claims["exp"].as_f64().expect("a number of seconds") * 1000.0) as i64;
+    assert!(is_for_us(&aud) || one_of_many(), "for the audience");
+    let expires = (exp.as_f64().expect("a number of seconds") * 1000.0) as i64;
     assert_eq!(until.0, expires.saturating_add(30_000), "and no longer");
 }
 
