@@ -72,7 +72,7 @@ class Upgrade:
 
     def back_up(self, program: Program, name: str) -> None:
         """Takes a backup, and checks a node of the new version that is restored from it."""
-        steps = [load.done for load in self.loads]
+        steps = [load.stored() for load in self.loads]
         backup, node = str(self.home / name), Node(self.home, "n1", f"{name}-restored")
         replace(self.root, program=program).run("backup", "create", backup)
         for words in (["backup", "verify", backup], ["restore", backup, f"--data-dir={node.directory}"]):
@@ -82,6 +82,7 @@ class Upgrade:
         reader = replace(self.root, nodes=[node])
         reader.run("cluster", "health", "--exit-when-healthy")
         self.assert_guarded(node)
+        assert replace(reader, name="app").read("lines"), "the rule that permits this is only in the backup"
         for load, done in zip(self.loads, steps, strict=True):
             load.check(reader, done)
         node.stop()

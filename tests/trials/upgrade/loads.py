@@ -44,6 +44,10 @@ class Load(ABC, threading.Thread):
         wait(f"{self.name} goes on from step {self.done}", 120, lambda: self.done >= steps or not self.is_alive())
         assert self.is_alive(), f"{self.name} has failed"
 
+    def stored(self) -> int:
+        """The steps that a backup which starts now must have."""
+        return self.done
+
     def create(self, topic: str, *flags: str) -> None:
         self.root.run("topic", "create", topic, *flags)
 
@@ -83,9 +87,12 @@ class Pipe(Load):
         self.process.communicate(timeout=60)
         assert self.process.returncode == 0
 
+    def stored(self) -> int:
+        # The command reports acknowledgements only at its end.
+        return len(self.root.read("lines"))
+
     def check(self, reader: Client, steps: int) -> None:
-        # Which lines are acknowledged is known only at the end.
-        assert_counts(reader.read("lines"), steps if self.has_finished else 1)
+        assert_counts(reader.read("lines"), steps)
 
 
 class Tiered(Load):
