@@ -241,7 +241,7 @@ fn process() -> Process {
     }
 }
 
-/// What is allocated, without the freed memory that glibc keeps for each thread.
+/// The heap in use. Unlike resident memory, it excludes freed blocks in glibc's arenas.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 fn allocated_kib() -> Option<u64> {
     // SAFETY: it takes no argument, and reads the allocator's counters under its locks.

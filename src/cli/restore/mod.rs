@@ -214,7 +214,7 @@ async fn note_other_clusters(store: &Store, chosen: &Manifest) {
     }
 }
 
-/// Says what is left to do for topics that have come from Kafka.
+/// Prints the remaining steps for topics from a Kafka cluster: importing schemas, adding replicas.
 fn note_moved(topics: Vec<(&TopicName, &Topic)>) {
     if topics.iter().any(|(name, _)| name.as_str() == SCHEMAS_TOPIC) {
         eprintln!(
