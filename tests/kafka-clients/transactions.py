@@ -90,7 +90,9 @@ class Trial:
                 self.do(producer, end)
             else:
                 answer = producer.ask(end)
-                assert "coordinator is loading" in answer, f"`{end}` on a new connection: {answer}"
+                # In a cluster, coordinators move for some seconds after a restart. `run` checks what was committed.
+                has_moved = "," in self.nodes and "not the correct coordinator" in answer
+                assert has_moved or "coordinator is loading" in answer, f"`{end}` on a new connection: {answer}"
                 producer = self.producer()
 
     def fence(self) -> Running:
