@@ -114,7 +114,8 @@ fn listing(directory: &Path) -> BTreeMap<PathBuf, u64> {
             if about.is_dir() {
                 left.push(entry.path());
             }
-            found.insert(entry.path(), about.len());
+            // On tmpfs, the size of a directory grows with every file, also with a skipped one.
+            found.insert(entry.path(), if about.is_dir() { 0 } else { about.len() });
         }
     }
     found
@@ -308,6 +309,7 @@ fn a_node_writes_below_its_data_directory_only_and_reads_only_configured_files()
         .arg(EXE)
         .args(serve(&guarded.data_dir(), &[]).get_args())
         .args(&guarded.flags)
+        .env("LLVM_PROFILE_FILE", "/dev/null") // or a build for coverage writes its counters
         .stdin(Stdio::null())
         .stderr(Stdio::null());
     let node = Binary::start_as(&guarded.data_dir(), &mut strace);

@@ -216,6 +216,7 @@ fn no_call_of_the_system_leads_out_of_the_data_directory() {
     let mut strace = Command::new("strace");
     strace.args(["-f", "-qq", "-s", "4096", "-e", "trace=%file", "-o"]).arg(&trace);
     strace.arg(EXE).args(serve.get_args()).stdin(Stdio::null()).stderr(Stdio::null());
+    strace.env("LLVM_PROFILE_FILE", "/dev/null"); // or a build for coverage writes its counters
     let node = Binary::start_as(&data, &mut strace);
     let (rpc, http) = (node.rpc.as_str(), node.http.as_str());
     for name in no_names() {

@@ -169,6 +169,7 @@ def state(topics: Topics, names: dict[str, int]) -> State:
     consumer.close()
     for group in GROUPS:
         found["positions", group] = positions(topics, group, places)
+        assert found["positions", group], f"{group} has no positions"
     return found
 
 
@@ -176,12 +177,11 @@ def checksum(value: bytes | None) -> int | None:
     return None if value is None else zlib.crc32(value)
 
 
-def positions(topics: Topics, group: str, places: list[TopicPartition]) -> list[object]:
+def positions(topics: Topics, group: str, places: list[TopicPartition]) -> list[tuple[str, int, int]]:
     consumer = Consumer(topics.settings | {"group.id": group})
     wait(f"a coordinator for {group}", PATIENCE_S, lambda: has_coordinator(consumer, places))
     stored = [one for one in consumer.committed(places, PATIENCE_S) if one.offset >= 0]
     consumer.close()
-    assert stored, f"{group} has no positions"
     return [(one.topic, one.partition, one.offset) for one in stored]
 
 
@@ -223,6 +223,9 @@ def catch_up(topics: Topics, flink: Java, tally: Process, count: int) -> None:
     # Earlier checkpoints hold transactions, which only this cluster could commit again.
     last, _ = newest(checkpoints)
     until("a checkpoint without output", lambda: newest(checkpoints)[0] > last + 1, job)
+    # Flink stores them some time after a checkpoint.
+    places = [TopicPartition("numbers", number) for number in range(2)]
+    until("Flink's positions", lambda: sum(one[2] for one in positions(topics, "copy", places)) == count, job)
     until("the counts", lambda: counted(topics) >= count, tally)
     for process in (job, tally):
         process.kill()
