@@ -129,11 +129,12 @@ impl DiskFile for RealFile {
         match read_cached(buffer, position_bytes, |rest, position| {
             page_cache::read_cached(&self.file, rest, position)
         }) {
-            // The file system or kernel does not know the flag (some FUSE and network
+            // The file system or kernel does not know the flag (tmpfs, some FUSE and network
             // file systems). Read anyway: always answering "cold" would be slower.
-            Err(Errno::OPNOTSUPP | Errno::NOSYS) => {
-                self.file.read_exact_at(buffer, position_bytes).map(|()| true)
-            }
+            Err(Errno::OPNOTSUPP | Errno::NOSYS) => match self.read_at(buffer, position_bytes) {
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
+                outcome => outcome.map(|()| true),
+            },
             outcome => Ok(outcome?),
         }
     }

@@ -103,11 +103,7 @@ fn a_read_behind_the_end_is_an_unexpected_end() {
         file.write_at(&[b"four"], 0).unwrap();
         let mut buffer = [0; 3];
         assert_eq!(file.read_at(&mut buffer, 2).unwrap_err().kind(), ErrorKind::UnexpectedEof);
-        match file.read_cached_at(&mut buffer, 4) {
-            Ok(is_read) => assert!(!is_read, "the read that may wait knows"),
-            // Where every read may wait, as on tmpfs.
-            Err(error) => assert_eq!(error.kind(), ErrorKind::UnexpectedEof),
-        }
+        assert!(!file.read_cached_at(&mut buffer, 4).unwrap(), "the read that may wait knows");
     });
 }
 
