@@ -107,7 +107,10 @@ impl DataDir {
         // Another node may have taken the directory between the check and the lock.
         let known = if known { true } else { check(path)? };
         let node_id = node_id(path)?;
-        if !known {
+        if known {
+            // A node that was killed may not have synced the name of a file that this one relies on.
+            sync_directory(path).map_err(|source| DataDirError::at(path.to_owned(), source))?;
+        } else {
             write_version(path, MEMBER_VERSION)?;
         }
         let cluster = cluster::stored(path)?.map_or_else(OnceLock::new, OnceLock::from);
