@@ -63,6 +63,12 @@ pub static ALL: &[Regression] = &[
         script: |cluster, step| Box::pin(power_cut_while_the_first_node_joins(cluster, step)),
     },
     Regression {
+        name: "power-cut-after-a-kill-at-the-first-start",
+        nodes: 1,
+        seeds: 1..=25,
+        script: |cluster, _| Box::pin(power_cut_after_a_kill_at_the_first_start(cluster)),
+    },
+    Regression {
         name: "full-disk-while-joining",
         nodes: 1,
         seeds: 7..=17,
@@ -91,6 +97,12 @@ pub static ALL: &[Regression] = &[
         nodes: 2,
         seeds: 1..=3,
         script: |cluster, _| Box::pin(retention_of_an_uncommitted_entry(cluster)),
+    },
+    Regression {
+        name: "retention-after-a-full-disk",
+        nodes: 3,
+        seeds: 1..=2,
+        script: |cluster, _| Box::pin(retention_after_a_full_disk(cluster)),
     },
     Regression {
         name: "leader-with-an-old-catalogue",
@@ -182,6 +194,20 @@ async fn power_cut_while_the_first_node_joins(cluster: &Cluster, step: u32) {
     until_paused(1).await;
     Machine::new(1).cut_power(PowerCut::Lost);
     restart(cluster, 1);
+}
+
+/// The killed process has not synced the name `VERSION`. What the next one creates must not outlive that file.
+async fn power_cut_after_a_kill_at_the_first_start(cluster: &Cluster) {
+    cluster.retire(1);
+    let machine = Machine::new(cluster.add(|_| {}));
+    machine.pause_after_rename(2);
+    until_paused(2).await;
+    assert!(machine.directory().join("data/VERSION").exists());
+    restart(cluster, 2);
+    machine.pause_at_disk_step(1);
+    until_paused(2).await;
+    machine.cut_power(PowerCut::Torn);
+    restart(cluster, 2);
 }
 
 /// The node must become a member once the disk has room, without an operator.
@@ -278,6 +304,31 @@ async fn retention_of_an_uncommitted_entry(cluster: &Cluster) {
     sleep(RETENTION_RUNS).await;
     cluster.release(old);
     append(cluster, 1, 0, 10).await;
+}
+
+/// A refused append must not make a replica forget what is committed, because retention goes on removing that. The
+/// replica then leads, and its only follower needs a snapshot.
+async fn retention_after_a_full_disk(cluster: &Cluster) {
+    cluster.create_topic(TOPIC, 1, &[("segment_age_max", "1s"), ("retention_age", "15s")]).await;
+    let status = cluster.until_whole().await;
+    let topic = status.topics.iter().find(|topic| topic.name == TOPIC).unwrap();
+    let leader = status.nodes.iter().find(|node| node.id == topic.partitions[0].leader).unwrap();
+    let leader: usize = leader.name.trim_start_matches('n').parse().unwrap();
+    let (behind, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    isolate(cluster, behind, true);
+    append(cluster, leader, 0, 10).await;
+    let mut client = connect(leader, client_options()).await.unwrap();
+    isolate(cluster, other, true);
+    Machine::new(leader).set_disk_trouble(Some(DiskTrouble::Full));
+    client.produce_once(&Target::topic(TOPIC), batch(200_000)).await.unwrap_err();
+    story::until_logged("the partition rejects writes").await;
+    Machine::new(leader).set_disk_trouble(None);
+    story::until_logged("retention removed segments").await;
+    sleep(RETENTION_RUNS).await;
+    isolate(cluster, behind, false);
+    isolate(cluster, other, true);
+    append(cluster, leader, 0, 10).await;
+    isolate(cluster, other, false);
 }
 
 /// After a start a node applies its catalogue only as far as it knows it to be committed. A leader there must not remove

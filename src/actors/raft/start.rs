@@ -18,7 +18,13 @@ impl RaftActor {
         self.writes = Writes::default();
         self.staged.clear();
         *self.tail.borrow_mut() = Tail::new(self.plan.options.tail_bytes_max, self.last_persisted);
-        self.start_raft(Recovered { hard_state: self.hard_state.clone(), terms })
+        // The vote file's commit index is only a lower bound. Retention goes on removing what is applied, and a state
+        // machine that took those entries for uncommitted would neither find them nor send a snapshot instead.
+        let mut hard_state = self.hard_state.clone();
+        if let Some(state) = &mut hard_state {
+            state.commit = state.commit.max(self.applied.min(self.last_persisted));
+        }
+        self.start_raft(Recovered { hard_state, terms })
     }
 
     pub(super) fn start_raft(&mut self, recovered: Recovered) -> Result<(), RaftError> {
