@@ -69,6 +69,12 @@ pub static ALL: &[Regression] = &[
         script: |cluster, _| Box::pin(power_cut_after_a_kill_at_the_first_start(cluster)),
     },
     Regression {
+        name: "full-disk-while-founding",
+        nodes: 1,
+        seeds: 5..=14,
+        script: |cluster, step| Box::pin(full_disk_while_founding(cluster, step)),
+    },
+    Regression {
         name: "full-disk-while-joining",
         nodes: 1,
         seeds: 7..=17,
@@ -207,6 +213,15 @@ async fn power_cut_after_a_kill_at_the_first_start(cluster: &Cluster) {
     machine.pause_at_disk_step(1);
     until_paused(2).await;
     machine.cut_power(PowerCut::Torn);
+    restart(cluster, 2);
+}
+
+/// The first partition must not run before it is recorded, or a later start leaves it out.
+async fn full_disk_while_founding(cluster: &Cluster, step: u32) {
+    cluster.retire(1);
+    full_disk_while_joining(cluster, step).await;
+    cluster.create_topic(TOPIC, 1, &[]).await;
+    append(cluster, 2, 0, 10).await;
     restart(cluster, 2);
 }
 

@@ -38,7 +38,7 @@ use partition::{PartitionContext, PartitionPlan};
 pub(super) use plans::plan_from;
 use plans::{plan_of, record_of};
 pub(super) use registry::{LocalReplica, Registry, RegistryEntry, ReplicaSlot};
-use slog::{Logger, info, o, warn};
+use slog::{Logger, info, o};
 use slots::{recover, start};
 use std::collections::BTreeMap;
 use std::io;
@@ -157,15 +157,8 @@ impl Partitions {
         let plan = plan_of(&first);
         let directory = plan.directory(&context.settings);
         files::refuse_links(&context.settings.data_dir, &directory)
+            .and_then(|()| Mark::new(first.group, first.replica).write(&*context.disk, &directory))
             .map_err(|source| DataDirError::at(directory.clone(), source))?;
-        // If the mark cannot be written, the log will fail too. Start it all the
-        // same: the log actor reports the error best.
-        let marked = Mark::new(first.group, first.replica).write(&*context.disk, &directory);
-        if let Err(error) = &marked {
-            warn!(self.0.logger, "a replica's directory cannot be marked"; "error" => %error);
-            self.0.registry.put(vec![(first.topic, 0, start(parent, context, plan))]);
-            return Ok(());
-        }
         let seen_incarnation = first.replica.incarnation();
         let change =
             ReplicasChange { seen_incarnation, put: vec![first.clone()], removed: Vec::new() };
