@@ -69,6 +69,12 @@ pub static ALL: &[Regression] = &[
         script: |cluster, _| Box::pin(power_cut_after_a_kill_at_the_first_start(cluster)),
     },
     Regression {
+        name: "new-topic-beside-a-wrong-address",
+        nodes: 1,
+        seeds: 1..=3,
+        script: |cluster, _| Box::pin(new_topic_beside_a_wrong_address(cluster)),
+    },
+    Regression {
         name: "full-disk-while-founding",
         nodes: 1,
         seeds: 5..=14,
@@ -214,6 +220,27 @@ async fn power_cut_after_a_kill_at_the_first_start(cluster: &Cluster) {
     until_paused(2).await;
     machine.cut_power(PowerCut::Torn);
     restart(cluster, 2);
+}
+
+/// A node that was just registered, and cannot be reached, must not be a voter of a new partition.
+async fn new_topic_beside_a_wrong_address(cluster: &Cluster) {
+    let mut admin = admin(1).await;
+    cluster.add(|settings| {
+        let mut wrong = settings.rpc.addr;
+        wrong.set_port(Port::Closed as u16);
+        settings.cluster.advertise_rpc = Some(wrong.into());
+    });
+    while admin.cluster_status(pb::ClusterStatusRequest {}).await.unwrap().nodes.len() < 2 {
+        sleep(Duration::from_millis(1)).await;
+    }
+    let (name, partitions, replication_factor) = (TOPIC.into(), 1, 3);
+    let request = pb::CreateTopicRequest { name, partitions, replication_factor, settings: None };
+    admin.create_topic(request).await.unwrap();
+    append(cluster, 1, 0, 10).await;
+    cluster.retire(2);
+    let request = pb::RemoveNodeRequest { node: "n2".into(), force: false };
+    let remove = async |mut admin: Admin| admin.remove_node(request.clone()).await.map(drop);
+    cluster.administer("n2 is removed", remove).await;
 }
 
 /// The first partition must not run before it is recorded, or a later start leaves it out.

@@ -12,7 +12,7 @@ use crate::cluster::{
     Answer, Catalogue, CatalogueRecord, Command, NodeState, OnBehalf, Outcome, QuotaChange,
     Rejection, Replay, UserChange, Users,
 };
-use crate::model::{Clock, GroupId, NodeId, Offset, Record, ReplicaId, with_causes};
+use crate::model::{Clock, GroupId, NodeId, Offset, Record, with_causes};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use slog::{Logger, debug, warn};
@@ -316,17 +316,18 @@ impl Control {
         gone.chain(self.never_answered()).take(UNDER_WAY_MAX).collect()
     }
 
-    /// The nodes whose learner in group 0 has stored nothing. Gossip may well see them, as with a wrong `--peer-addr`.
+    /// The nodes that have stored nothing of group 0, also those that are not yet its learners. Gossip may well see
+    /// them, as with a wrong `--peer-addr`.
     fn never_answered(&self) -> Vec<NodeId> {
         let known = self.0.parts.leadership.of(GroupId::CONTROLLER);
-        let members = known.and_then(|known| known.led_here).filter(|it| !it.learners.is_empty());
-        let Some(members) = members else { return Vec::new() };
+        let Some(members) = known.and_then(|known| known.led_here) else { return Vec::new() };
         let progress = self.status().map(|status| status.replicas).unwrap_or_default();
-        let has_answered = |learner: ReplicaId| {
-            progress.iter().any(|one| one.replica == learner && one.matched.0 > 0)
-        };
-        let silent = members.learners.iter().filter(|learner| !has_answered(**learner));
-        silent.map(|learner| learner.node()).collect()
+        let storing = progress.iter().filter(|one| one.matched.0 > 0).map(|one| &one.replica);
+        let answered = members.voters.iter().chain(&members.outgoing).chain(storing);
+        let answered: Vec<_> = answered.map(|replica| replica.node()).collect();
+        let catalogue = self.catalogue();
+        let nodes = catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
+        nodes.map(|(id, _)| *id).filter(|id| !answered.contains(id)).collect()
     }
 
     pub(super) async fn applied_to(&self, end: Offset) -> Result<(), ControlError> {
