@@ -337,6 +337,12 @@ pub async fn status(node: usize) -> Result<pb::ClusterStatus, String> {
     status.map_err(|error| format!("n{node}: {error}"))
 }
 
+/// The machine of the node with this id. Ids follow the order of joining, and so can differ from machines' numbers.
+pub fn machine_of(status: &pb::ClusterStatus, id: u32) -> usize {
+    let node = status.nodes.iter().find(|node| node.id == id).unwrap();
+    node.name.trim_start_matches('n').parse().unwrap()
+}
+
 fn check_whole(status: &pb::ClusterStatus, nodes: usize) -> Result<(), String> {
     if !status.healthy {
         return Err(format!("{:?}", status.troubles));

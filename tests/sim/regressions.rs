@@ -1,7 +1,7 @@
 //! Faults that the swarm has found, each as a short script. A seed of the swarm holds only for one build; these hold for
 //! all. `cargo test` runs them. The rules that always hold, such as that nothing is quarantined, apply here too.
 
-use crate::cluster::{ANSWER_MAX, Cluster, connect, rpc_address};
+use crate::cluster::{ANSWER_MAX, Cluster, connect, machine_of, rpc_address};
 use crate::faults::{isolate, until};
 use crate::node::{self, Excuse, Port};
 use crate::rights::client_options;
@@ -84,7 +84,7 @@ pub static ALL: &[Regression] = &[
         name: "full-disk-while-joining",
         nodes: 1,
         seeds: 7..=17,
-        script: |cluster, step| Box::pin(full_disk_while_joining(cluster, step)),
+        script: |cluster, step| Box::pin(full_disk_at_the_first_start(cluster, step)),
     },
     Regression {
         name: "full-disk-at-a-start",
@@ -246,14 +246,14 @@ async fn new_topic_beside_a_wrong_address(cluster: &Cluster) {
 /// The first partition must not run before it is recorded, or a later start leaves it out.
 async fn full_disk_while_founding(cluster: &Cluster, step: u32) {
     cluster.retire(1);
-    full_disk_while_joining(cluster, step).await;
+    full_disk_at_the_first_start(cluster, step).await;
     cluster.create_topic(TOPIC, 1, &[]).await;
     append(cluster, 2, 0, 10).await;
     restart(cluster, 2);
 }
 
 /// The node must become a member once the disk has room, without an operator.
-async fn full_disk_while_joining(cluster: &Cluster, step: u32) {
+async fn full_disk_at_the_first_start(cluster: &Cluster, step: u32) {
     let (machine, _excused) = (Machine::new(2), cluster.excuse(2, Excuse::Crashes));
     cluster.add(|_| {});
     machine.pause_at_disk_step(step);
@@ -354,8 +354,7 @@ async fn retention_after_a_full_disk(cluster: &Cluster) {
     cluster.create_topic(TOPIC, 1, &[("segment_age_max", "1s"), ("retention_age", "15s")]).await;
     let status = cluster.until_whole().await;
     let topic = status.topics.iter().find(|topic| topic.name == TOPIC).unwrap();
-    let leader = status.nodes.iter().find(|node| node.id == topic.partitions[0].leader).unwrap();
-    let leader: usize = leader.name.trim_start_matches('n').parse().unwrap();
+    let leader = machine_of(&status, topic.partitions[0].leader);
     let (behind, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     isolate(cluster, behind, true);
     append(cluster, leader, 0, 10).await;

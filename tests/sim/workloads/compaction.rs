@@ -1,7 +1,7 @@
 //! A compacted topic. A full read of each replica gives each key's last value, and no deleted key returns.
 
 use super::{Kind, Restored, Step, Workload};
-use crate::cluster::{ANSWER_MAX, Cluster, connect};
+use crate::cluster::{ANSWER_MAX, Cluster, connect, machine_of};
 use crate::plan::pick;
 use crate::rights::client_options;
 use crate::story;
@@ -88,8 +88,7 @@ impl Workload for Compaction {
             let status = self.cluster.until_whole().await;
             let topic = status.topics.iter().find(|topic| topic.name == TOPIC).unwrap();
             for replica in &topic.partitions[0].replicas {
-                let holder = status.nodes.iter().find(|node| node.id == replica.node).unwrap();
-                let node = holder.name.trim_start_matches('n').parse().unwrap();
+                let node = machine_of(&status, replica.node);
                 self.judge(node, &self.read(node).await, Duration::MAX);
             }
         })

@@ -1,7 +1,7 @@
 //! A topic that is deleted and restored into the cluster, again and again. To every client it is absent or whole.
 
 use super::{Kind, Step, Workload};
-use crate::cluster::{ANSWER_MAX, Cluster, connect, rpc_address};
+use crate::cluster::{ANSWER_MAX, Cluster, connect, machine_of, rpc_address};
 use crate::plan::up_to;
 use crate::rights::client_options;
 use crate::{kafka, read, story};
@@ -130,8 +130,7 @@ impl Workload for Restores {
                 // It must come after the restored records.
                 self.append(&name, placement.partition, "new".into()).await;
                 for replica in &placement.replicas {
-                    let holder = status.nodes.iter().find(|node| node.id == replica.node).unwrap();
-                    let node = holder.name.trim_start_matches('n').parse().unwrap();
+                    let node = machine_of(&status, replica.node);
                     let attempt = async || self.judge(node, &name, placement.partition).await;
                     self.cluster.retry("the restored topic is read", attempt).await;
                 }
