@@ -391,6 +391,9 @@ fn a_member_that_is_silent_gets_nothing_new() {
         for number in [2, 3] {
             first.control.join_here(asked(told(number))).await.unwrap();
         }
+        // As voters of the controller, both have answered before. Only gossip tells them apart.
+        let members = Membership::of([1, 2, 3].map(|node| ReplicaId::new(NodeId(node), 1)));
+        first.leadership.leads_here(GroupId::CONTROLLER, Term(1), ReplicaId::FIRST, members.into());
         first.change(create("orders", 6)).await.unwrap();
         let catalogue = first.control.catalogue();
         let orders = &catalogue.topics[&TopicName::new("orders").unwrap()];
