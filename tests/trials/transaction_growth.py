@@ -10,6 +10,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from contextlib import ExitStack
 from pathlib import Path
 from unittest.mock import patch
 from urllib.request import ProxyHandler, build_opener
@@ -19,6 +20,8 @@ from nodes import Cluster, Node, wait
 from commands import command, run
 
 TOPIC = "orders"
+COUNTS = (10_000, 100_000)
+RESTARTS = 25
 CONNECTIONS = 100
 GROWTH_MAX = 1.2
 # Of the memory that the further ids took. Pages that are still partly used stay, and how many differs from run to run.
@@ -113,8 +116,8 @@ def restart_later(node: Node, faketime: str) -> float:
     return time.monotonic() - began
 
 
-def measure(node: Node, count: int, faketime: str) -> tuple[float, float, float, float]:
-    """Resident bytes with the ids, after their expiry and after a restart, and the seconds of the quickest restart."""
+def measure(node: Node, count: int, faketime: str) -> tuple[float, float]:
+    """Resident bytes with the ids, and after their expiry."""
 
     async def fill() -> None:
         port = int(node.addresses["kafka"].split(":")[1])
@@ -132,21 +135,25 @@ def measure(node: Node, count: int, faketime: str) -> tuple[float, float, float,
     # Three rounds of housekeeping, which forgets the producers and removes the segments. No metric shows their end.
     time.sleep(16)
     expired_bytes = metric(node, "process_resident_memory_bytes")
-    seconds = min(restart_later(node, faketime) for _ in range(9))
-    restarted_bytes = metric(node, "process_resident_memory_bytes")
     print(f"{count}: {full_bytes / MIB:.1f} MiB with the ids, {expired_bytes / MIB:.1f} MiB after their expiry")
-    print(f"  {restarted_bytes / MIB:.1f} MiB after a restart of {seconds:.3f} s")
-    return full_bytes, expired_bytes, restarted_bytes, seconds
+    return full_bytes, expired_bytes
 
 
 def main(duramen: str, faketime: str) -> None:
-    figures = []
-    for count in (10_000, 100_000):
-        with tempfile.TemporaryDirectory() as directory, Cluster(duramen, Path(directory), 1) as cluster:
-            figures.append(measure(cluster.nodes[0], count, faketime))
-    full, expired, *restarted = zip(*figures, strict=True)
-    assert expired[1] - expired[0] <= KEPT_SHARE_MAX * (full[1] - full[0]), figures
-    assert all(many <= GROWTH_MAX * few for few, many in restarted), figures
+    with ExitStack() as stack:
+        nodes = []
+        for _ in COUNTS:
+            directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+            nodes.append(stack.enter_context(Cluster(duramen, directory, 1)).nodes[0])
+        full, expired = zip(*(measure(*each, faketime) for each in zip(nodes, COUNTS, strict=True)), strict=True)
+        # In turns, so that other load on the machine delays both alike.
+        rounds = [[restart_later(node, faketime) for node in nodes] for _ in range(RESTARTS)]
+        seconds = [min(times) for times in zip(*rounds, strict=True)]
+        restarted = [metric(node, "process_resident_memory_bytes") for node in nodes]
+    for count, size, quickest in zip(COUNTS, restarted, seconds, strict=True):
+        print(f"{count}: {size / MIB:.1f} MiB after a restart of {quickest:.3f} s")
+    assert expired[1] - expired[0] <= KEPT_SHARE_MAX * (full[1] - full[0]), (full, expired)
+    assert all(many <= GROWTH_MAX * few for few, many in (restarted, seconds)), (restarted, seconds)
 
 
 if __name__ == "__main__":
