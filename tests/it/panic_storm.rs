@@ -24,9 +24,8 @@ const HOUSEKEEPING: &str = "node/housekeeping";
 const ACTORS: [&str; 5] = [LOG, RAFT, GRPC, HTTP, HOUSEKEEPING];
 const VICTIMS: [&str; 6] = [LOG, RAFT, FLUSH, GRPC, HTTP, HOUSEKEEPING];
 
-/// How much memory may differ, and how much more for each crash, whose events and backtrace the test's node keeps.
+/// How much memory may grow, apart from the events that the test's node keeps.
 const MEMORY_SLACK_KIB: u64 = 8 << 10;
-const HISTORY_KIB: u64 = 10;
 /// The warm-up ends when a crash of each victim adds less memory than this.
 const WARM_KIB: u64 = 2 << 10;
 /// If memory still grows after this many warm-ups, it leaks.
@@ -385,7 +384,7 @@ fn a_panic_storm_loses_no_record_affects_no_other_actor_and_leaks_nothing() {
     // Create whatever is made on first use before the baseline is taken.
     warm_up(&node);
     let calm = round(&node, None, 10 + count / 4);
-    let baseline = process();
+    let (baseline, mark) = (process(), node.mark());
     for victim in VICTIMS {
         let seen = round(&node, Some(victim), count);
         println!("  {:?}", process());
@@ -410,7 +409,12 @@ fn a_panic_storm_loses_no_record_affects_no_other_actor_and_leaks_nothing() {
     let after = process();
     println!("process before the storm {baseline:?}, after it {after:?}");
     let growth = after.memory_kib.saturating_sub(baseline.memory_kib);
-    let history = HISTORY_KIB * u64::from(count) * VICTIMS.len() as u64;
-    assert!(growth < MEMORY_SLACK_KIB + history, "memory grew by {growth} KiB");
+    let events = node.events_after(mark);
     node.stop().assert_nothing_left();
+    // With the node gone, these events are the last owners of their backtraces.
+    let with_events = process().memory_kib;
+    drop(events);
+    let events_kib = with_events.saturating_sub(process().memory_kib);
+    println!("memory grew by {growth} KiB, of which the events took {events_kib} KiB");
+    assert!(growth < MEMORY_SLACK_KIB + events_kib, "memory leaks");
 }
