@@ -406,6 +406,25 @@ fn a_member_that_is_silent_gets_nothing_new() {
 }
 
 #[test]
+fn a_node_beyond_the_controllers_seven_voters_gets_new_replicas() {
+    let node = TestNode::start();
+    on_control_thread(async move {
+        let first = Member::founder(&node, &Arc::default());
+        first.catalogue_when("founded", Catalogue::is_founded).await;
+        for number in 2..=8 {
+            first.control.join_here(asked(told(number))).await.unwrap();
+        }
+        let members = Membership::of((1..=7).map(|node| ReplicaId::new(NodeId(node), 1)));
+        first.leadership.leads_here(GroupId::CONTROLLER, Term(1), ReplicaId::FIRST, members.into());
+        first.change(create("orders", 16)).await.unwrap();
+        let catalogue = first.control.catalogue();
+        let orders = &catalogue.topics[&TopicName::new("orders").unwrap()];
+        assert!(orders.partitions.iter().any(|it| it.on(NodeId(8)).is_some()), "{orders:?}");
+        first.end().await;
+    });
+}
+
+#[test]
 fn a_record_of_a_newer_program_stops_the_catalogue_and_says_so() {
     let node = TestNode::start();
     on_control_thread(async move {

@@ -10,7 +10,7 @@ use crate::api::partition::{PartitionApi, PendingAck, ProduceError, ReadError};
 use crate::api::presence::{PresenceBoard, Seen};
 use crate::cluster::{
     Answer, Catalogue, CatalogueRecord, Command, NodeState, OnBehalf, Outcome, QuotaChange,
-    Rejection, Replay, UserChange, Users,
+    Rejection, Replay, UserChange, Users, controller_group,
 };
 use crate::model::{Clock, GroupId, NodeId, Offset, Record, with_causes};
 use bytes::Bytes;
@@ -316,8 +316,8 @@ impl Control {
         gone.chain(self.never_answered()).take(UNDER_WAY_MAX).collect()
     }
 
-    /// The nodes that have stored nothing of group 0, also those that are not yet its learners. Gossip may well see
-    /// them, as with a wrong `--peer-addr`.
+    /// The nodes that belong in group 0 and have stored nothing of it, also before they are its learners. Gossip may
+    /// well see them, as with a wrong `--peer-addr`.
     fn never_answered(&self) -> Vec<NodeId> {
         let known = self.0.parts.leadership.of(GroupId::CONTROLLER);
         let Some(members) = known.and_then(|known| known.led_here) else { return Vec::new() };
@@ -325,9 +325,8 @@ impl Control {
         let storing = progress.iter().filter(|one| one.matched.0 > 0).map(|one| &one.replica);
         let answered = members.voters.iter().chain(&members.outgoing).chain(storing);
         let answered: Vec<_> = answered.map(|replica| replica.node()).collect();
-        let catalogue = self.catalogue();
-        let nodes = catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
-        nodes.map(|(id, _)| *id).filter(|id| !answered.contains(id)).collect()
+        let nodes = controller_group(&self.catalogue()).into_iter().map(|replica| replica.node());
+        nodes.filter(|node| !answered.contains(node)).collect()
     }
 
     pub(super) async fn applied_to(&self, end: Offset) -> Result<(), ControlError> {
