@@ -1,11 +1,14 @@
 // Namespaces of the work queue with several shards, and the stream of messages.
 
 use crate::harness::binary::{Binary, run};
+use crate::harness::free_addr;
+use crate::harness::slow_link::SlowLink;
 use duramen::testing::{Cluster, block_on, until, until_async, until_ok_async};
 use duramen::wire::client::{Client, ClientOptions, Queue};
 use duramen::wire::pb::duramen::v1 as pb;
 use pb::settled_message::Verdict;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// A client of the queue `work/q`.
 #[derive(Clone)]
@@ -225,4 +228,47 @@ async fn a_shard_that_is_away_holds_up_no_other_and_is_named() {
     }
     command(&node, "actor release work/1");
     assert_eq!(work.take(20).await, away);
+}
+
+#[test]
+fn a_slow_shard_delivers_whether_or_not_the_others_have_messages() {
+    let (mut cluster, rpc) = (Cluster::start(2), free_addr());
+    let link = SlowLink::to(&rpc);
+    let third = cluster.builder().settings(|settings| {
+        settings.rpc.addr = rpc.parse().unwrap();
+        settings.cluster.advertise_rpc = Some(link.addr.into());
+    });
+    cluster.admit(third.start());
+    let mut work = Work(cluster.client(1).queue());
+    let request = pb::CreateNamespaceRequest { name: "work".into(), shards: 3 };
+    block_on(until_ok_async("create", async || work.0.create_namespace(request.clone()).await));
+    cluster.until_healthy();
+    let slow = cluster.until_some("the third node leads a shard", |cluster| {
+        (0..3).find(|shard| cluster.leader_of("work", *shard) == 3)
+    });
+    block_on(async {
+        let mut left = BTreeSet::from_iter(work.add_keyed(60).await);
+        link.delay(Duration::from_millis(300));
+        let (namespace, queue) = ("work".into(), "idle".into());
+        let request = pb::DequeueStreamRequest { namespace, queue, lease_ms: 0, credit: 1 };
+        let _waits_at_another_queue = work.0.dequeue_stream(request).await.unwrap();
+        // The other shards never run out: each message that they deliver is replaced.
+        let mut turns = 0;
+        until_async("the slow shard has two turns", async || {
+            let ids = work.take(3).await;
+            assert!(ids.iter().all(|id| left.remove(id)), "none comes twice");
+            left.extend(work.add(vec![message(1000, ""); ids.len()]).await);
+            turns += u32::from(ids.iter().any(|id| shard_of(id) == slow));
+            turns == 2
+        })
+        .await;
+        while !left.is_empty() {
+            assert!(work.take(100).await.iter().all(|id| left.remove(id)), "none comes twice");
+        }
+        let (namespace, queue) = ("work".into(), "q".into());
+        let request = pb::DequeueRequest { namespace, queue, ..Default::default() };
+        let last = until_ok_async("empty", async || work.0.dequeue(request.clone()).await).await;
+        assert_eq!(last.messages, []);
+    });
+    link.delay(Duration::ZERO);
 }

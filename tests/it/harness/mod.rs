@@ -12,6 +12,7 @@ pub mod process;
 pub mod settle;
 #[path = "../../harness/skip.rs"]
 pub mod skip;
+pub mod slow_link;
 
 pub use duramen::testing::PATIENCE;
 

@@ -5,16 +5,17 @@
 //! one request on each node, however many workers wait.
 
 use super::QueueRoute;
-use super::convert::{limit, millis, verdict};
+use super::convert::{millis, verdict};
+use super::lateness::Lateness;
+use super::offers::in_time;
 use super::order::Order;
 use super::shard::Scope;
 use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::Chance;
-use duramen_state::api::queue::{ANSWER_BYTES_MAX, QueueError};
+use duramen_state::api::queue::ANSWER_BYTES_MAX;
 use futures_util::future::{BoxFuture, join_all};
-use futures_util::stream::{FuturesUnordered, StreamExt};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use pb::settled_message::Verdict;
 use prost::Message;
 use std::collections::{HashMap, HashSet};
@@ -24,10 +25,6 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-/// A shard that answers this much later than the others is left out until it does.
-const LATE_AFTER: Duration = Duration::from_millis(250);
-/// How long a shard may take to answer.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// How long the shards are watched at a time. New shards and leaders are noticed after it.
 const WATCH: Duration = Duration::from_secs(1);
 /// Pause before a shard that failed is watched again.
@@ -41,8 +38,7 @@ type Delivered = Result<Vec<pb::DeliveredMessage>, Refusal>;
 #[derive(Debug, Default)]
 pub struct Merging {
     draws: AtomicU64,
-    /// Namespaces and shards whose answer is overdue.
-    late: Mutex<HashSet<(u32, u32)>>,
+    pub(super) lateness: Mutex<Lateness>,
     /// By namespace and queue.
     wait_lists: Mutex<HashMap<(u32, String), Weak<WaitList>>>,
 }
@@ -55,30 +51,14 @@ struct WaitList {
     woken: Notify,
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
-}
-
-/// Limits the wait for one of several shards.
-pub(super) async fn in_time<T>(
-    asking: impl Future<Output = Result<T, Refusal>>,
-) -> Result<T, Refusal> {
-    let answer = timeout(ANSWER_MAX, asking).await;
-    answer.unwrap_or_else(|_| Err(Refusal::unavailable("the shard's leader does not answer")))
-}
-
 impl Merging {
     /// One of so many shards. Not in turn: clients with a regular pattern would always meet the same one.
     pub(super) fn draw(&self, shards: usize) -> usize {
         Chance::new(self.draws.fetch_add(1, Ordering::Relaxed)).below(shards as u64) as usize
     }
 
-    pub(super) fn is_late(&self, scope: &Scope, shard: u32) -> bool {
-        locked(&self.late).contains(&(scope.namespace.id, shard))
-    }
-
     fn wait_list(&self, scope: &Scope, queue: &str) -> Arc<WaitList> {
-        let mut wait_lists = locked(&self.wait_lists);
+        let mut wait_lists = self.wait_lists.lock();
         if wait_lists.len() == wait_lists.capacity() {
             wait_lists.retain(|_, wait_list| wait_list.strong_count() > 0);
         }
@@ -140,65 +120,6 @@ impl QueueRoute {
         Ok(messages)
     }
 
-    /// Asks a shard for its offer. The question may outlast the request.
-    fn offer_of(
-        &self,
-        scope: &Scope,
-        shard: u32,
-        request: pb::GetOfferRequest,
-    ) -> BoxFuture<'static, (u32, Result<pb::ShardOffer, Refusal>)> {
-        let request =
-            pb::GetOfferRequest { namespace: scope.namespace.name.to_string(), ..request };
-        let (route, scope) = (self.clone(), scope.clone());
-        Box::pin(async move { (shard, in_time(route.offer_at(&scope, shard, request)).await) })
-    }
-
-    /// Which shards have the next messages, and a refusal if some do not answer; an error if none does.
-    #[allow(clippy::disallowed_methods, reason = "one request to a shard")]
-    async fn look(
-        &self,
-        scope: &Scope,
-        queue: &str,
-        asked: u32,
-    ) -> Result<(Order, Option<Refusal>), Refusal> {
-        let request =
-            pb::GetOfferRequest { queue: queue.into(), limit: asked, ..Default::default() };
-        let mut missing: Vec<u32> =
-            scope.shards().filter(|shard| !self.merging.get().is_late(scope, *shard)).collect();
-        let mut asking: FuturesUnordered<_> =
-            missing.iter().map(|shard| self.offer_of(scope, *shard, request.clone())).collect();
-        let mut offers = vec![pb::ShardOffer::default(); scope.shards().len()];
-        let (mut patience, mut answered) = (ANSWER_MAX, Err(QueueError::Busy.into()));
-        let mut silent: Vec<u32> = scope.shards().collect();
-        while let Ok(Some((shard, offer))) = timeout(patience, asking.next()).await {
-            missing.retain(|other| *other != shard);
-            match offer {
-                Ok(offer) => {
-                    silent.retain(|other| *other != shard);
-                    (offers[shard as usize], patience, answered) = (offer, LATE_AFTER, Ok(()))
-                }
-                Err(refusal) => answered = answered.or(Err(refusal)),
-            }
-        }
-        if !missing.is_empty() {
-            let (merging, namespace) = (self.merging.get(), scope.namespace.id);
-            locked(&merging.late).extend(missing.iter().map(|shard| (namespace, *shard)));
-            tokio::spawn(async move {
-                while let Some((shard, _)) = asking.next().await {
-                    locked(&merging.late).remove(&(namespace, shard));
-                }
-            });
-        }
-        let away = silent.first().map(|shard| {
-            Refusal::unavailable(format!(
-                "shard {shard} does not answer, and the others have no message ready: ask again in a moment"
-            ))
-        });
-        answered.map(|()| {
-            (Order::of(&offers, self.merging.get().draw(offers.len()), limit(asked)), away)
-        })
-    }
-
     /// Waits until a shard offers something.
     async fn wait_in_turn(
         &self,
@@ -222,7 +143,7 @@ impl QueueRoute {
     /// Has each shard wake the wait list when it has a message. A watch goes on for the next request in the list.
     #[allow(clippy::disallowed_methods, reason = "one request to a shard")]
     fn watch(&self, scope: &Scope, queue: &str, wait_list: &Arc<WaitList>) {
-        let mut watched = locked(&wait_list.watched);
+        let mut watched = wait_list.watched.lock();
         let workers = Arc::strong_count(wait_list).saturating_sub(watched.len()) as u32;
         let (queue, wait_ms) = (queue.into(), millis(WATCH));
         let request = pb::GetOfferRequest { queue, wait_ms, workers, ..Default::default() };
@@ -233,7 +154,7 @@ impl QueueRoute {
                 if offered.await.1.is_err() {
                     sleep(AGAIN_AFTER).await;
                 }
-                locked(&wait_list.watched).remove(&shard);
+                wait_list.watched.lock().remove(&shard);
                 wait_list.woken.notify_one();
             });
         }

@@ -3,8 +3,10 @@
 
 mod convert;
 mod inspect;
+mod lateness;
 mod links;
 mod merge;
+mod offers;
 mod order;
 mod shard;
 mod spread;

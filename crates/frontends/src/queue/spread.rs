@@ -1,7 +1,7 @@
 //! Spreads new messages over the shards of a namespace, and adds up what the shards hold.
 
 use super::QueueRoute;
-use super::merge::in_time;
+use super::offers::in_time;
 use super::shard::Scope;
 use crate::refusal::Refusal;
 use duramen_client::partition_of_key;
@@ -36,8 +36,11 @@ impl QueueRoute {
             keyed.push(stored?.into_iter());
         }
         let mut shards: Vec<u32> = (0..scope.namespace.shards.active).collect();
-        shards.rotate_left(self.merging.get().draw(scope.namespace.shards.active as usize));
-        shards.sort_by_cached_key(|shard| self.merging.get().is_late(scope, *shard));
+        let (merging, now) = (self.merging.get(), self.clock.monotonic());
+        shards.rotate_left(merging.draw(scope.namespace.shards.active as usize));
+        shards.sort_by_cached_key(|shard| {
+            merging.lateness.lock().is_late((scope.namespace.id, *shard), now)
+        });
         let mut others = self.enqueue_at_first(scope, shards, others).await?.into_iter();
         let next = |shard: Option<u32>| {
             shard.map_or(&mut others, |shard| &mut keyed[shard as usize]).next()

@@ -1,0 +1,146 @@
+//! Asks the shards of a namespace what they would deliver next.
+
+use super::QueueRoute;
+use super::convert::limit;
+use super::lateness::{ANSWER_MAX, LATE_AFTER, Plan};
+use super::order::Order;
+use super::shard::Scope;
+use crate::refusal::Refusal;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_state::api::queue::QueueError;
+use futures_util::future::{BoxFuture, join, join_all};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// A shard, and what it said.
+type Answer = (u32, Result<pb::ShardOffer, Refusal>);
+
+/// Limits the wait for one of several shards.
+pub(super) async fn in_time<T>(
+    asking: impl Future<Output = Result<T, Refusal>>,
+) -> Result<T, Refusal> {
+    let answer = timeout(ANSWER_MAX, asking).await;
+    answer.unwrap_or_else(|_| Err(Refusal::unavailable("the shard's leader does not answer")))
+}
+
+impl QueueRoute {
+    /// Asks a shard for its offer. The question may outlast the request.
+    pub(super) fn offer_of(
+        &self,
+        scope: &Scope,
+        shard: u32,
+        request: pb::GetOfferRequest,
+    ) -> BoxFuture<'static, Answer> {
+        let request =
+            pb::GetOfferRequest { namespace: scope.namespace.name.to_string(), ..request };
+        let (route, scope) = (self.clone(), scope.clone());
+        Box::pin(async move { (shard, in_time(route.offer_at(&scope, shard, request)).await) })
+    }
+
+    /// Which shards have the next messages, and a refusal if some do not answer; an error if none does.
+    pub(super) async fn look(
+        &self,
+        scope: &Scope,
+        queue: &str,
+        asked: u32,
+    ) -> Result<(Order, Option<Refusal>), Refusal> {
+        let request =
+            pb::GetOfferRequest { queue: queue.into(), limit: asked, ..Default::default() };
+        let (merging, now) = (self.merging.get(), self.clock.monotonic());
+        let Plan { prompt, due, last } = merging.lateness.lock().plan(
+            scope.namespace.id,
+            scope.shards().len() as u32,
+            queue,
+            now,
+        );
+        let (mut answers, slow) = join(
+            self.ask_prompt(scope, prompt, &request, now),
+            self.ask_slow(scope, due, &request),
+        )
+        .await;
+        answers.extend(slow);
+        if answers.iter().flat_map(|(_, offer)| offer).all(|offer| offer.ranks.is_empty()) {
+            answers.extend(self.ask_slow(scope, last, &request).await);
+        }
+        let mut offers = vec![pb::ShardOffer::default(); scope.shards().len()];
+        let mut silent: Vec<u32> = scope.shards().collect();
+        let mut answered = Err(QueueError::Busy.into());
+        for (shard, offer) in answers {
+            match offer {
+                Ok(offer) => {
+                    silent.retain(|other| *other != shard);
+                    (offers[shard as usize], answered) = (offer, Ok(()));
+                }
+                Err(refusal) => answered = answered.or(Err(refusal)),
+            }
+        }
+        let away = silent.first().map(|shard| {
+            Refusal::unavailable(format!(
+                "shard {shard} does not answer, and the others have no message ready: ask again in a moment"
+            ))
+        });
+        answered.map(|()| (Order::of(&offers, merging.draw(offers.len()), limit(asked)), away))
+    }
+
+    /// The answers of these shards, without those that are late.
+    #[allow(clippy::disallowed_methods, reason = "one request to a shard")]
+    async fn ask_prompt(
+        &self,
+        scope: &Scope,
+        mut missing: Vec<u32>,
+        request: &pb::GetOfferRequest,
+        asked: Duration,
+    ) -> Vec<Answer> {
+        let mut asking: FuturesUnordered<_> =
+            missing.iter().map(|shard| self.offer_of(scope, *shard, request.clone())).collect();
+        let (mut answers, mut patience) = (Vec::with_capacity(missing.len()), ANSWER_MAX);
+        while let Ok(Some((shard, offer))) = timeout(patience, asking.next()).await {
+            missing.retain(|other| *other != shard);
+            if offer.is_ok() {
+                patience = LATE_AFTER;
+            }
+            answers.push((shard, offer));
+        }
+        if !missing.is_empty() {
+            let (merging, clock) = (self.merging.get(), Arc::clone(&self.clock));
+            let namespace = scope.namespace.id;
+            for shard in missing {
+                merging.lateness.lock().left_out((namespace, shard), clock.monotonic());
+            }
+            tokio::spawn(async move {
+                while let Some((shard, offer)) = asking.next().await {
+                    let mut lateness = merging.lateness.lock();
+                    match offer {
+                        Ok(_) => lateness.answered((namespace, shard), asked, clock.monotonic()),
+                        Err(_) => lateness.failed((namespace, shard)),
+                    }
+                }
+            });
+        }
+        answers
+    }
+
+    /// The answers of these slow shards, each within its time.
+    async fn ask_slow(
+        &self,
+        scope: &Scope,
+        shards: Vec<(u32, Duration)>,
+        request: &pb::GetOfferRequest,
+    ) -> Vec<Answer> {
+        let asking = shards.into_iter().map(|(shard, patience)| async move {
+            let asked = self.clock.monotonic();
+            let answer = timeout(patience, self.offer_of(scope, shard, request.clone())).await.ok();
+            let (merging, key) = (self.merging.get(), (scope.namespace.id, shard));
+            match answer {
+                Some((_, Ok(_))) => {
+                    merging.lateness.lock().answered(key, asked, self.clock.monotonic());
+                }
+                _ => merging.lateness.lock().failed(key),
+            }
+            answer
+        });
+        join_all(asking).await.into_iter().flatten().collect()
+    }
+}
