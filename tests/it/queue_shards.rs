@@ -239,13 +239,18 @@ fn a_slow_shard_delivers_whether_or_not_the_others_have_messages() {
         settings.cluster.advertise_rpc = Some(link.addr.into());
     });
     cluster.admit(third.start());
+    cluster.until_healthy();
     let mut work = Work(cluster.client(1).queue());
     let request = pb::CreateNamespaceRequest { name: "work".into(), shards: 3 };
     block_on(until_ok_async("create", async || work.0.create_namespace(request.clone()).await));
     cluster.until_healthy();
-    let slow = cluster.until_some("the third node leads a shard", |cluster| {
-        (0..3).find(|shard| cluster.leader_of("work", *shard) == 3)
-    });
+    let (slow, mut admin) = (2, cluster.admin(1));
+    for (partition, leader) in [(0, 1), (1, 2), (slow, 3)] {
+        let (topic, to) = ("work".into(), format!("n{leader}"));
+        let request = pb::TransferLeaderRequest { topic, partition, to };
+        block_on(until_ok_async("transfer", async || admin.transfer_leader(request.clone()).await));
+        cluster.until("it leads", |cluster| cluster.leader_of("work", partition) == leader);
+    }
     block_on(async {
         let mut left = BTreeSet::from_iter(work.add_keyed(60).await);
         link.delay(Duration::from_millis(300));
