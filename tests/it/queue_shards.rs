@@ -65,6 +65,12 @@ impl Work {
         taken.await.messages.into_iter().map(|message| message.id).collect()
     }
 
+    async fn peek(&mut self, limit: u32) -> BTreeSet<String> {
+        let request = pb::PeekQueueRequest { namespace: "work".into(), queue: "q".into(), limit };
+        let seen = until_ok_async("peek", async || self.0.peek_queue(request.clone()).await).await;
+        seen.messages.into_iter().map(|message| message.id).collect()
+    }
+
     async fn finish(&mut self, ids: &[String], produce: Option<pb::ProducedResult>) {
         let done = pb::SettledMessage {
             verdict: Some(Verdict::Done(true)),
@@ -257,6 +263,12 @@ fn a_slow_shard_delivers_whether_or_not_the_others_have_messages() {
         let (namespace, queue) = ("work".into(), "idle".into());
         let request = pb::DequeueStreamRequest { namespace, queue, lease_ms: 0, credit: 1 };
         let _waits_at_another_queue = work.0.dequeue_stream(request).await.unwrap();
+        let mut complete = 0;
+        until_async("two peeks in a row show all shards", async || {
+            complete = if work.peek(60).await == left { complete + 1 } else { 0 };
+            complete == 2
+        })
+        .await;
         // The other shards never run out: each message that they deliver is replaced.
         let mut turns = 0;
         until_async("the slow shard has two turns", async || {

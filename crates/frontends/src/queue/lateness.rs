@@ -1,7 +1,7 @@
 //! Which shards a dequeue asks and waits for, when some have answered late.
 //!
 //! A shard that does not answer must not delay the others, so it is left out. One that answers late must still deliver:
-//! of each queue's requests, one in a while waits for it, and so does each for which the others have nothing.
+//! of each queue's dequeues, one in a while waits for it, and so does each for which the others have nothing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -40,20 +40,36 @@ enum Late {
 #[derive(Debug, Default)]
 pub(super) struct Lateness(BTreeMap<Shard, Late>);
 
+/// Why the shards are asked for their offers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// Takes the turns that are due.
+    Dequeue,
+    /// Waits for every slow shard, and takes no turn: it delivers nothing.
+    Peek,
+}
+
 /// The shards that one request asks for their offers; the slow ones with the longest wait for each.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
     /// Asked, and left out if they are late.
     pub prompt: Vec<u32>,
-    /// Slow shards whose turn it is.
+    /// Slow shards that the request waits for.
     pub due: Vec<(u32, Duration)>,
     /// The other slow shards, which are asked if no shard offers anything.
     pub last: Vec<(u32, Duration)>,
 }
 
 impl Lateness {
-    /// Plans a request to a queue, which takes the turns that are due.
-    pub fn plan(&mut self, namespace: u32, shards: u32, queue: &str, now: Duration) -> Plan {
+    /// Plans a request to a queue.
+    pub fn plan(
+        &mut self,
+        purpose: Purpose,
+        namespace: u32,
+        shards: u32,
+        queue: &str,
+        now: Duration,
+    ) -> Plan {
         let mut plan = Plan::default();
         for shard in 0..shards {
             match self.0.get_mut(&(namespace, shard)) {
@@ -61,7 +77,9 @@ impl Lateness {
                 Some(Late::Overdue) => {}
                 Some(Late::Slow { took, turns, .. }) => {
                     let wait = (shard, ANSWER_MAX.min(PATIENCE * *took));
-                    if turns.get(queue).is_some_and(|turn| now < *turn) {
+                    if purpose == Purpose::Peek {
+                        plan.due.push(wait);
+                    } else if turns.get(queue).is_some_and(|turn| now < *turn) {
                         plan.last.push(wait);
                     } else {
                         if turns.len() == TURNS_MAX {
@@ -123,9 +141,9 @@ mod tests {
         Duration::from_millis(millis)
     }
 
-    /// What a request does with the shard.
+    /// What a dequeue does with the shard.
     fn part(lateness: &mut Lateness, queue: &str, millis: u64) -> String {
-        let Plan { prompt, due, last } = lateness.plan(7, 2, queue, ms(millis));
+        let Plan { prompt, due, last } = lateness.plan(Purpose::Dequeue, 7, 2, queue, ms(millis));
         match (&prompt[..], &due[..], &last[..]) {
             ([0, 1], [], []) => "prompt".into(),
             ([0], [], []) => "left out".into(),
@@ -148,7 +166,11 @@ mod tests {
         lateness.left_out(SHARD, ms(250));
         assert_eq!(part(&mut lateness, "q", 4000), "left out");
         assert!(lateness.is_late(SHARD, ms(4000)));
-        assert_eq!(lateness.plan(8, 2, "q", ms(4000)).prompt, [0, 1], "another namespace");
+        assert_eq!(
+            lateness.plan(Purpose::Dequeue, 8, 2, "q", ms(4000)).prompt,
+            [0, 1],
+            "another namespace"
+        );
         lateness.failed(SHARD);
         assert_eq!(part(&mut lateness, "q", 5000), "prompt");
     }
@@ -175,6 +197,15 @@ mod tests {
         }
         assert_eq!(part(&mut lateness, "idle", 1800), "due, 600ms");
         assert_eq!(part(&mut lateness, "busy", 1800), "due, 600ms");
+    }
+
+    #[test]
+    fn a_peek_waits_for_a_slow_shard_and_leaves_the_turn_to_a_dequeue() {
+        let mut lateness = slow_by(300);
+        for (millis, dequeue) in [(300, "due, 600ms"), (301, "last, 600ms"), (1800, "due, 600ms")] {
+            assert_eq!(lateness.plan(Purpose::Peek, 7, 2, "q", ms(millis)).due, [(1, ms(600))]);
+            assert_eq!(part(&mut lateness, "q", millis), dequeue);
+        }
     }
 
     #[test]

@@ -6,7 +6,7 @@
 
 use super::QueueRoute;
 use super::convert::{millis, verdict};
-use super::lateness::Lateness;
+use super::lateness::{Lateness, Purpose};
 use super::offers::in_time;
 use super::order::Order;
 use super::shard::Scope;
@@ -79,7 +79,8 @@ impl QueueRoute {
     ) -> Delivered {
         let mut overtaken = 0;
         while overtaken < OVERTAKEN_MAX {
-            let (mut order, away) = self.look(&scope, &request.queue, request.limit).await?;
+            let (mut order, away) =
+                self.look(Purpose::Dequeue, &scope, &request.queue, request.limit).await?;
             // A worker that waits is only told that nothing came in time. Others would take the queue for empty.
             away.filter(|_| order.is_empty() && request.wait_ms == 0).map_or(Ok(()), Err)?;
             let left = until.saturating_sub(self.clock.monotonic());
@@ -110,7 +111,7 @@ impl QueueRoute {
         scope: &Scope,
         request: &pb::PeekQueueRequest,
     ) -> Delivered {
-        let (order, away) = self.look(scope, &request.queue, request.limit).await?;
+        let (order, away) = self.look(Purpose::Peek, scope, &request.queue, request.limit).await?;
         away.filter(|_| order.is_empty()).map_or(Ok(()), Err)?;
         let peek = |shard, limit| -> BoxFuture<'_, Delivered> {
             Box::pin(self.peek_at(scope, shard, pb::PeekQueueRequest { limit, ..request.clone() }))
@@ -133,7 +134,8 @@ impl QueueRoute {
             self.watch(scope, &request.queue, &wait_list);
             // Without news, too: a shard that does not answer may have another leader by now.
             let _ = timeout(WATCH, wait_list.woken.notified()).await;
-            let (order, _) = self.look(scope, &request.queue, request.limit).await?;
+            let (order, _) =
+                self.look(Purpose::Dequeue, scope, &request.queue, request.limit).await?;
             if !order.is_empty() {
                 return Ok(order);
             }

@@ -2,7 +2,7 @@
 
 use super::QueueRoute;
 use super::convert::limit;
-use super::lateness::{ANSWER_MAX, LATE_AFTER, Plan};
+use super::lateness::{ANSWER_MAX, LATE_AFTER, Plan, Purpose};
 use super::order::Order;
 use super::shard::Scope;
 use crate::refusal::Refusal;
@@ -42,6 +42,7 @@ impl QueueRoute {
     /// Which shards have the next messages, and a refusal if some do not answer; an error if none does.
     pub(super) async fn look(
         &self,
+        purpose: Purpose,
         scope: &Scope,
         queue: &str,
         asked: u32,
@@ -50,6 +51,7 @@ impl QueueRoute {
             pb::GetOfferRequest { queue: queue.into(), limit: asked, ..Default::default() };
         let (merging, now) = (self.merging.get(), self.clock.monotonic());
         let Plan { prompt, due, last } = merging.lateness.lock().plan(
+            purpose,
             scope.namespace.id,
             scope.shards().len() as u32,
             queue,
