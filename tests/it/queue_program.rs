@@ -1,6 +1,6 @@
 //! `duramen queue work` makes any program a worker, and leaves no process behind.
 
-use crate::harness::binary::{Binary, EXE};
+use crate::harness::binary::{Binary, EXE, run};
 use crate::harness::process::Process;
 use duramen::testing::{block_on, until, until_ok};
 use duramen::wire::pb::duramen::v1 as pb;
@@ -24,10 +24,14 @@ struct Jobs {
 
 impl Jobs {
     fn start() -> Self {
+        Self::with_shards(1)
+    }
+
+    fn with_shards(shards: u32) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let node = Binary::start(&dir.path().join("data"));
         let mut client = block_on(QueueClient::connect(format!("http://{}", node.rpc))).unwrap();
-        let request = pb::CreateNamespaceRequest { name: "jobs".into(), shards: 1 };
+        let request = pb::CreateNamespaceRequest { name: "jobs".into(), shards };
         until_ok("the namespace exists", || block_on(client.create_namespace(request.clone())));
         let jobs = Self { node, client, dir };
         jobs.peek("q");
@@ -110,6 +114,21 @@ fn commands_get_their_messages_and_run_at_the_same_time() {
     assert!(jobs.read(&format!("{first}.in")) == large);
     assert_eq!(jobs.read(&format!("{first}.env")), b"1 $HOME * tenant 7\n");
     assert_eq!(jobs.read(&format!("{second}.env")), b"1 $HOME * unset\na\0b");
+    assert!(worker.stop("TERM").success());
+}
+
+#[test]
+fn a_worker_starts_at_an_empty_queue_while_a_shard_is_away() {
+    let jobs = Jobs::with_shards(2);
+    assert!(
+        run(&["actor", "quarantine", "jobs/1", "--addr", &jobs.node.rpc], b"").status.success()
+    );
+    let peek = pb::PeekQueueRequest { namespace: "jobs".into(), queue: "q".into(), limit: 1 };
+    until("the shard is away", || block_on(jobs.client.clone().peek_queue(peek.clone())).is_err());
+    let worker = jobs.work(&[], &["sh", "-c", "echo got $DURAMEN_MESSAGE_ID >&2"]);
+    jobs.until_said("working on");
+    let id = jobs.enqueue(b"", b"");
+    assert_eq!(jobs.until_said("got "), id);
     assert!(worker.stop("TERM").success());
 }
 

@@ -9,7 +9,7 @@ use crate::duration::duration;
 use crate::{Class, ClusterAddress, Failure, block_on};
 use clap::Args;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_client::{Job, NotBegun};
+use duramen_client::{ClusterClient, Job, NotBegun};
 use duramen_model::escape;
 use duramen_ops::signals::StopSignal;
 use guard::Guard;
@@ -108,10 +108,7 @@ async fn work(
 ) -> Result<(), Failure> {
     let QueuePath { namespace, queue } = path;
     let cluster = args.cluster.connect(None).await?;
-    // A wrong name or a missing permission gets the same advice as in other commands.
-    let peek =
-        pb::PeekQueueRequest { namespace: namespace.clone(), queue: queue.clone(), limit: 1 };
-    ask_cluster(&cluster, async |queue| queue.peek_queue(peek.clone()).await).await?;
+    check_access(&cluster, path).await?;
     let guard = Guard::start().map_err(|error| Failure::io("cannot start a process", &error))?;
     let (name, arguments) = (name.to_owned(), arguments.to_vec());
     let program = Program { name, arguments, time_limit: args.timeout, guard };
@@ -146,6 +143,18 @@ async fn work(
             .cause("running commands were killed, which counts as an attempt of their messages"));
     }
     start_failure.into_inner().map_or(Ok(()), Err)
+}
+
+/// Gives a wrong name or a missing permission the same advice as in other commands.
+async fn check_access(cluster: &ClusterClient, path: &QueuePath) -> Result<(), Failure> {
+    let (namespace, queue) = (path.namespace.clone(), path.queue.clone());
+    let peek = pb::PeekQueueRequest { namespace, queue, limit: 1 };
+    ask_cluster(cluster, async |queue| match queue.peek_queue(peek.clone()).await {
+        // A shard does not answer. The others do, and the worker can wait for their messages.
+        Err(error) if error.to_string().contains("the others have no message ready") => Ok(()),
+        peeked => peeked.map(drop),
+    })
+    .await
 }
 
 /// What a failed command means for its message. After `| head` has ended, each command that writes would fail.
