@@ -3,7 +3,7 @@
 
 use super::{LoggedNode, Pki, Port, issued, knock, options, replace, until_closed};
 use duramen::guards::tls::{Reloaded, Tls, TlsFiles};
-use duramen::testing::{PATIENCE, block_on};
+use duramen::testing::{PATIENCE, block_on, until_ok_async};
 use duramen::wire::client::{
     Client, ClientError, ClientOptions, Consistency, FetchOptions, Position, Target,
 };
@@ -78,8 +78,12 @@ fn a_client_that_reloads_its_files_leaves_a_revoked_server() {
         assert_eq!(tls.reload(false).unwrap(), Reloaded::Changed);
         let lost = tokio::time::timeout(PATIENCE, chunks.next()).await.expect("it is left");
         assert!(matches!(lost, Err(ClientError::Lost { .. })), "{lost:?}");
-        let again = client.describe("log").await.unwrap_err();
-        assert!(duramen::model::with_causes(&again).contains("revoked"), "{again:?}");
+        // The stream can end before the channel drops the connection. A call in between is lost with it.
+        until_ok_async("a new connection is refused", async || {
+            let again = client.describe("log").await.unwrap_err();
+            duramen::model::with_causes(&again).contains("revoked").then_some(()).ok_or(again)
+        })
+        .await;
         once.describe("log").await.expect("who reads them once goes on");
     });
 }
