@@ -23,16 +23,11 @@ use report::{report, state_name};
 use slog::{Logger, info};
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// The longest name that is accepted.
 const NAME_BYTES_MAX: usize = 4096;
 /// The part of the tree with the partitions.
 const PARTITIONS: &str = "partitions/";
-/// The tree confirms an action before all states show it. The states are read up to this
-/// many times, with this pause between two readings, before the result is reported.
-const LOOKS_MAX: u32 = 100;
-const LOOK_INTERVAL: Duration = Duration::from_millis(1);
 
 /// [`ObserveApi`] of a whole node.
 pub struct Observer {
@@ -206,15 +201,6 @@ impl ObserveApi for Observer {
                 Action::Release => tree.release(&at).await,
             }
             .map_err(|error| refused(error, action))?;
-            for _ in 0..LOOKS_MAX {
-                let status = tree.status();
-                let state = status.find(&at).map(|place| &place.state);
-                let is_out = matches!(state, Some(State::Quarantined { .. }));
-                if action == Action::Restart || is_out == (action == Action::Quarantine) {
-                    break;
-                }
-                tokio::time::sleep(LOOK_INTERVAL).await;
-            }
             let affected = affected(&tree.status(), &at, &tree.fault_domain(&at));
             let next = what_next(action, &path, &affected);
             Ok(Acted { path, affected, next })

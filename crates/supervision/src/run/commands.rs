@@ -28,15 +28,15 @@ impl Tree {
             }
             Command::Restart { id, done } => {
                 let outcome = self.restart(id);
-                drop(done.send(outcome));
+                self.answer(done, outcome);
             }
             Command::Quarantine { id, reason, done } => {
                 let outcome = self.quarantine(id, &reason);
-                drop(done.send(outcome));
+                self.answer(done, outcome);
             }
             Command::Release { id, done } => {
                 let outcome = self.release(id);
-                drop(done.send(outcome));
+                self.answer(done, outcome);
             }
             Command::Shutdown => {
                 if let Some(root) = self.nodes.get(self.root) {
@@ -45,6 +45,13 @@ impl Tree {
                 self.decide(self.root, Policy::stop);
             }
         }
+    }
+
+    /// Publishes the new states first: the caller may read them at once, on another thread.
+    fn answer(&mut self, done: Done, outcome: Result<(), TreeError>) {
+        self.settle();
+        // The caller may have gone.
+        drop(done.send(outcome));
     }
 
     fn add_supervisor(

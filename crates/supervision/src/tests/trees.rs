@@ -1,6 +1,8 @@
 //! Groups, nesting, quarantine, and operators' commands to a running tree.
 
 use super::*;
+use std::task::Wake;
+use tokio::sync::mpsc;
 
 fn quarantining(name: &'static str, strategy: Strategy, restarts_max: u32) -> SupervisorSpec {
     SupervisorSpec { exhausted: Exhausted::Quarantine, ..plan(name, strategy, restarts_max) }
@@ -216,6 +218,54 @@ fn an_operator_takes_one_independent_child_out_of_service_and_back() {
         watched.tree.restart(a.path()).await.unwrap();
         watched.started(&a, 3).await;
         watched.tree.shutdown().await.unwrap();
+    });
+}
+
+/// Reads an actor's state when it is woken: the earliest that a caller on another thread could.
+struct StateAtWake {
+    tree: TreeHandle,
+    actor: ActorPath,
+    seen: mpsc::UnboundedSender<State>,
+}
+
+impl Wake for StateAtWake {
+    fn wake(self: Arc<Self>) {
+        let state = self.tree.status().find(&self.actor).unwrap().state.clone();
+        self.seen.send(state).unwrap();
+    }
+}
+
+async fn state_at_answer(
+    (tree, actor): (&TreeHandle, &ActorPath),
+    command: impl Future<Output = Result<(), TreeError>>,
+) -> State {
+    let (seen, mut states) = mpsc::unbounded_channel();
+    let waker = Arc::new(StateAtWake { tree: tree.clone(), actor: actor.clone(), seen }).into();
+    let mut command = std::pin::pin!(command);
+    assert!(command.as_mut().poll(&mut std::task::Context::from_waker(&waker)).is_pending());
+    let state = states.recv().await.unwrap();
+    command.await.unwrap();
+    state
+}
+
+#[test]
+fn the_states_show_an_operators_command_when_it_is_answered() {
+    on_system(async {
+        let root = root(plan("node", Strategy::OneForOne, 9));
+        let domain = root.supervisor(quarantining("orders/0", Strategy::RestForOne, 9));
+        let actor = domain.child(spec("raft"), ActorThread::Control, adder());
+        let mut watched = WatchedTree::start(&root).await;
+        let (tree, path) = (watched.tree.clone(), domain.path());
+        let of = (&tree, actor.path());
+
+        let state = state_at_answer(of, tree.restart(path)).await;
+        assert!(matches!(state, State::Restarting { .. }), "{state:?}");
+        watched.started(&actor, 2).await;
+        let state = state_at_answer(of, tree.quarantine(path, "under repair")).await;
+        assert!(matches!(state, State::Quarantined { .. }), "{state:?}");
+        let state = state_at_answer(of, tree.release(path)).await;
+        assert!(!matches!(state, State::Quarantined { .. }), "{state:?}");
+        tree.shutdown().await.unwrap();
     });
 }
 
