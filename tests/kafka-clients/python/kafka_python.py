@@ -53,9 +53,11 @@ def read(nodes: str, topic: str, isolation: str, *starts: str) -> None:
     consumer = KafkaConsumer(isolation_level=isolation, auto_offset_reset="none", **reach(nodes))
     partitions = [TopicPartition(topic, partition) for partition in range(len(starts))]
     consumer.assign(partitions)
+    # `end_offsets` fails during an election: it drops a partition without a leader, and keeps asking the former one.
+    consumer.seek_to_end()
+    ends = {partition: consumer.position(partition) for partition in partitions}
     for partition, start in zip(partitions, starts, strict=True):
         consumer.seek(partition, int(start))
-    ends = consumer.end_offsets(partitions)
     while True:
         for messages in consumer.poll(timeout_ms=100).values():
             for one in messages:
