@@ -130,8 +130,8 @@ def one_round(load: Load, directory: Path, seconds: list[float]) -> None:
     (directory / "new").mkdir()
 
     def forget_if_finished() -> None:
-        """A restore that was killed after its last step has made a node, which the next one would not touch."""
-        if not (directory / "new/n1/UNFINISHED").exists() and (directory / "new/n1").exists():
+        """A restore that was killed after it wrote `VERSION` has made a node, which the next one would not touch."""
+        if (directory / "new/n1/VERSION").exists():
             shutil.rmtree(directory / "new/n1")
 
     seconds[2] = kill_and_repeat(restore, seconds[2], forget_if_finished)
