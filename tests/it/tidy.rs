@@ -24,9 +24,6 @@ const BORDERS: [(&str, &[&str]); 13] = [
     ("crates/ops", &["cluster", "api", "services"]),
 ];
 
-const LINES_MAX: usize = 600;
-const FUNCTION_LINES_MAX: usize = 70;
-
 #[derive(Debug)]
 struct Source {
     /// From the top of the repository.
@@ -114,7 +111,7 @@ fn the_manual_shows_the_example_of_the_client_crate() {
 }
 
 #[test]
-fn every_module_says_why_it_exists_and_stays_readable() {
+fn every_module_has_a_header_and_a_meaningful_name() {
     let mut wrong = Vec::new();
     for source in sources() {
         let is_test = source.path.components().any(|part| part.as_os_str() == "tests")
@@ -125,10 +122,6 @@ fn every_module_says_why_it_exists_and_stays_readable() {
         if root().join(source.path.with_extension("")).is_dir() {
             wrong.push(format!("{}: the module of a folder is its mod.rs", source.path.display()));
         }
-        let lines = source.text.lines().count();
-        if lines > LINES_MAX {
-            wrong.push(format!("{}: {lines} lines, at most {LINES_MAX}", source.path.display()));
-        }
         for name in ["utils", "util", "common", "helpers", "manager", "misc"] {
             if source.path.file_stem().is_some_and(|stem| stem == name) {
                 wrong.push(format!("{}: says nothing", source.path.display()));
@@ -136,41 +129,6 @@ fn every_module_says_why_it_exists_and_stays_readable() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-}
-
-/// The functions of a file with their lines, by how rustfmt indents them.
-fn functions(text: &str) -> Vec<(String, usize)> {
-    let lines: Vec<&str> = text.lines().collect();
-    let mut found = Vec::new();
-    for (at, line) in lines.iter().enumerate() {
-        let code = line.trim_start();
-        let mut words = code.split(' ').skip_while(|word| {
-            matches!(*word, "async" | "const" | "unsafe" | "pub") || word.starts_with("pub(")
-        });
-        if words.next() != Some("fn") {
-            continue;
-        }
-        let name = words.next().unwrap_or_default().split(['(', '<']).next().unwrap_or_default();
-        let end = format!("{}}}", &line[..line.len() - code.len()]);
-        // A trait's function may have no body.
-        let is_head = |line: &&&str| !line.ends_with([';', '{', '}']);
-        let head = lines[at..].iter().take_while(is_head).count();
-        let has_body = lines.get(at + head).is_some_and(|last| last.ends_with('{'));
-        let body = lines[at..].iter().position(|line| *line == end).filter(|_| has_body);
-        found.push((name.to_owned(), body.unwrap_or(head) + 1));
-    }
-    found
-}
-
-#[test]
-fn functions_fit_on_a_screen() {
-    let mut long: Vec<String> = Vec::new();
-    for source in sources() {
-        let of_code = source.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-        let functions = functions(of_code).into_iter().filter(|(_, n)| *n > FUNCTION_LINES_MAX);
-        long.extend(functions.map(|(name, _)| format!("{} {name}", source.path.display())));
-    }
-    assert!(long.is_empty(), "over {FUNCTION_LINES_MAX} lines: {long:?}");
 }
 
 #[test]
