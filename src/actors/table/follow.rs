@@ -9,7 +9,7 @@ use crate::model::Offset;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 const READ_BYTES: usize = 512 << 10;
 /// While a replica cannot be read, the pause between attempts grows from the first to the second.
@@ -18,11 +18,15 @@ const PAUSES: [Duration; 2] = [Duration::from_millis(5), Duration::from_secs(1)]
 const PAUSES_AFTER_ERRORS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(300)];
 /// How often an index that was given up looks for room.
 const ROOM_INTERVAL: Duration = Duration::from_secs(1);
+/// An evicted index is also rebuilt without more room, because keys may have been deleted since. The pause between
+/// such attempts grows from the first to the second.
+const PAUSES_WITHOUT_ROOM: [Duration; 2] = [Duration::from_secs(15), Duration::from_secs(600)];
 
 /// Never returns.
 pub(crate) async fn follow(table: Arc<Table>, partition: PartitionHandle) {
     let mut moves = partition.watch();
     let (mut pause, mut after_error) = (PAUSES[0], PAUSES_AFTER_ERRORS[0]);
+    let mut without_room = PAUSES_WITHOUT_ROOM[0];
     loop {
         moves.mark_unchanged();
         let (state, generation) = {
@@ -30,10 +34,22 @@ pub(crate) async fn follow(table: Arc<Table>, partition: PartitionHandle) {
             (indexed.state.clone(), indexed.generation)
         };
         let outcome = match state {
-            IndexState::Building | IndexState::Ready => step(&table, &partition, generation).await,
-            _ => {
+            IndexState::Building => step(&table, &partition, generation).await,
+            IndexState::Ready => {
+                without_room = PAUSES_WITHOUT_ROOM[0];
+                step(&table, &partition, generation).await
+            }
+            IndexState::NoRoom { bytes, .. } => {
                 announce(&table, &partition);
-                wait_out(&table, &state, &mut after_error).await;
+                let _ = timeout(without_room, until_room(&table, bytes)).await;
+                without_room = PAUSES_WITHOUT_ROOM[1].min(2 * without_room);
+                table.replace(|_| IndexState::Building);
+                continue;
+            }
+            IndexState::Failed(_) => {
+                announce(&table, &partition);
+                sleep(after_error).await;
+                after_error = PAUSES_AFTER_ERRORS[1].min(2 * after_error);
                 table.replace(|_| IndexState::Building);
                 continue;
             }
@@ -74,17 +90,14 @@ fn announce(table: &Table, partition: &PartitionHandle) {
     }
 }
 
-/// Returns when it is worth building the index again.
-async fn wait_out(table: &Table, state: &IndexState, after_error: &mut Duration) {
-    if let IndexState::NoRoom { bytes, .. } = state {
-        // It needs more than it had, and maps grow by doubling.
-        while table.memory.free_bytes() < 2 * bytes {
-            sleep(ROOM_INTERVAL).await;
+/// Returns once there is room for an index of the size at which this one was evicted.
+async fn until_room(table: &Table, bytes: usize) {
+    loop {
+        sleep(ROOM_INTERVAL).await;
+        if table.memory.free_bytes() >= bytes {
+            return;
         }
-        return;
     }
-    sleep(*after_error).await;
-    *after_error = PAUSES_AFTER_ERRORS[1].min(2 * *after_error);
 }
 
 /// Reads the next batches, if there are any.
@@ -120,7 +133,7 @@ async fn step(
                 table.recount(indexed);
             }
             if is_at_end {
-                indexed.state = IndexState::Ready;
+                indexed.complete();
             }
         });
     }

@@ -1,5 +1,6 @@
 //! The memory that the indexes of a node's tables share. Beyond the limit the largest is given up, so that one table
-//! does not take the index from all others.
+//! does not take the index from all others. An index that is returning after an eviction goes first, whatever its size:
+//! otherwise tables that do not fit together would evict each other in turn.
 
 use super::Table;
 use parking_lot::Mutex;
@@ -43,9 +44,10 @@ impl IndexMemory {
         }
         let tables = self.tables.lock();
         while is_over() {
-            let largest = tables.iter().filter_map(Weak::upgrade).max_by_key(|table| table.bytes());
-            let Some(largest) = largest.filter(|table| table.bytes() > 0) else { return };
-            largest.evict();
+            let in_memory = tables.iter().filter_map(Weak::upgrade).filter(|it| it.bytes() > 0);
+            let victim = in_memory.max_by_key(|table| (table.is_returning(), table.bytes()));
+            let Some(victim) = victim else { return };
+            victim.evict();
         }
     }
 }

@@ -87,6 +87,8 @@ struct Indexed {
     generation: u64,
     /// As [`IndexMemory`] has counted it.
     bytes: usize,
+    /// The size at which the index was evicted, until it is complete again.
+    evicted_at_bytes: Option<usize>,
 }
 
 #[derive(Debug)]
@@ -141,9 +143,15 @@ impl Table {
     }
 
     pub fn status(&self) -> IndexStatus {
-        let Indexed { index, state, bytes, .. } = &*self.indexed.read();
-        let end = index.end_of(Part::Stable);
-        IndexStatus { state: state.clone(), keys: index.keys(), bytes: *bytes, end }
+        let Indexed { index, state, bytes, evicted_at_bytes, .. } = &*self.indexed.read();
+        // The next attempt may not fit either, so the problem is reported until the index is complete.
+        let state = match (state, *evicted_at_bytes) {
+            (IndexState::Building, Some(bytes)) => {
+                IndexState::NoRoom { bytes, bytes_max: self.memory.bytes_max }
+            }
+            _ => state.clone(),
+        };
+        IndexStatus { state, keys: index.keys(), bytes: *bytes, end: index.end_of(Part::Stable) }
     }
 
     /// The replica's records are being replaced by those of its leader.
@@ -156,15 +164,28 @@ impl Table {
 
     fn evict(&self) {
         let bytes_max = self.memory.bytes_max;
-        self.replace(|old| IndexState::NoRoom { bytes: old.bytes, bytes_max });
+        self.replace(|old| {
+            let bytes = old.bytes.max(old.evicted_at_bytes.unwrap_or(0));
+            IndexState::NoRoom { bytes, bytes_max }
+        });
+    }
+
+    /// Whether the index is being rebuilt after an eviction.
+    fn is_returning(&self) -> bool {
+        self.indexed.read().evicted_at_bytes.is_some()
     }
 
     /// Replaces the index by an empty one.
     fn replace(&self, state: impl FnOnce(&Indexed) -> IndexState) {
         let mut indexed = self.indexed.write();
-        let (state, generation) = (state(&indexed), indexed.generation + 1);
-        let old =
-            std::mem::replace(&mut *indexed, Indexed { state, generation, ..Indexed::default() });
+        let state = state(&indexed);
+        let evicted_at_bytes = match state {
+            IndexState::NoRoom { bytes, .. } => Some(bytes),
+            _ => indexed.evicted_at_bytes,
+        };
+        let generation = indexed.generation + 1;
+        let empty = Indexed { state, generation, evicted_at_bytes, ..Indexed::default() };
+        let old = std::mem::replace(&mut *indexed, empty);
         self.memory.count(old.bytes, 0);
         drop(indexed);
         self.discarded.notify_one();
@@ -197,6 +218,14 @@ impl Table {
     fn recount(&self, indexed: &mut Indexed) {
         let bytes = indexed.index.bytes();
         self.memory.count(std::mem::replace(&mut indexed.bytes, bytes), bytes);
+    }
+}
+
+impl Indexed {
+    /// The index has reached the end of the partition.
+    fn complete(&mut self) {
+        self.state = IndexState::Ready;
+        self.evicted_at_bytes = None;
     }
 }
 
