@@ -13,6 +13,8 @@ use std::time::Duration;
 
 /// After this time without an answer a write is sent again. A node waits up to 5 s for an index or a transaction.
 const WRITE_MAX: Duration = Duration::from_secs(7);
+/// A stale read must not wait for a majority, so it retries rejections only this long: enough to reach another replica.
+const STALE_RETRY_MAX: Duration = Duration::from_secs(2);
 
 /// The keys of a topic. Clones share the connections.
 #[derive(Debug, Clone)]
@@ -71,6 +73,15 @@ pub enum Written {
     },
 }
 
+/// Limits of one call, within its overall patience.
+#[derive(Debug, Clone, Copy)]
+struct RetryLimits {
+    /// How long a node may take to respond.
+    attempt_max: Duration,
+    /// How long the call is retried after a node has first rejected it.
+    rejections_max: Duration,
+}
+
 impl Entry {
     /// The value.
     pub fn value(&self) -> &[u8] {
@@ -114,7 +125,12 @@ impl TopicKeys {
         is_stale: bool,
     ) -> Result<Vec<Option<Entry>>, ClientError> {
         let Some(first) = keys.first() else { return Ok(Vec::new()) };
-        let mut target = self.target_of(first).await?;
+        let mut target = if is_stale {
+            // Any node serves the read, so it need not wait until the partitions are known.
+            self.target_among(self.cluster.partitions(&self.topic).await, first)
+        } else {
+            self.target_of(first).await?
+        };
         target.partition = partition.unwrap_or(target.partition);
         let request =
             pb::GetKeysRequest { topic: self.topic.clone(), keys, partition, stale: is_stale };
@@ -122,7 +138,9 @@ impl TopicKeys {
             let request = request.clone();
             async move { to.client.keys().get_keys(request).await }
         };
-        let answer = self.retry(&target, self.patience, get, &mut false).await?;
+        let rejections_max = if is_stale { STALE_RETRY_MAX } else { self.patience };
+        let limits = RetryLimits { attempt_max: self.patience, rejections_max };
+        let answer = self.retry(&target, limits, get, &mut false).await?;
         Ok(answer.keys.into_iter().map(Entry::of).collect())
     }
 
@@ -180,7 +198,8 @@ impl TopicKeys {
             async move { to.client.keys().put_key(request).await }
         };
         let mut is_unknown = false;
-        let answer = match self.retry(&target, WRITE_MAX, put, &mut is_unknown).await {
+        let limits = RetryLimits { attempt_max: WRITE_MAX, rejections_max: self.patience };
+        let answer = match self.retry(&target, limits, put, &mut is_unknown).await {
             Err(error) if is_unknown => return Err(self.unknown(error)),
             answer => answer?,
         };
@@ -217,8 +236,12 @@ impl TopicKeys {
 
     async fn target_of(&self, key: &[u8]) -> Result<Target, ClientError> {
         let count = self.cluster.partitions_within(&self.topic, self.patience).await?;
-        let partition = partition_of_key(key, count.unwrap_or(1).max(1));
-        Ok(Target { topic: self.topic.clone(), partition })
+        Ok(self.target_among(count, key))
+    }
+
+    fn target_among(&self, partitions: Option<u32>, key: &[u8]) -> Target {
+        let partition = partition_of_key(key, partitions.unwrap_or(1).max(1));
+        Target { topic: self.topic.clone(), partition }
     }
 
     /// Asks the partition's leader until it answers, or the patience is over. Returns the last error then.
@@ -226,7 +249,7 @@ impl TopicKeys {
     async fn retry<A, F: Future<Output = Result<A, ClientError>>>(
         &self,
         target: &Target,
-        attempt_max: Duration,
+        limits: RetryLimits,
         call: impl Fn(Destination) -> F,
         is_unknown: &mut bool,
     ) -> Result<A, ClientError> {
@@ -234,11 +257,13 @@ impl TopicKeys {
         let since = cluster.now();
         let left = || self.patience.saturating_sub(cluster.now().saturating_sub(since));
         let mut failures = 0;
+        let mut first_rejection = None;
         loop {
             let error = match cluster.destination_of(target).await {
                 Ok(to) => {
                     let address = to.client.address().to_owned();
-                    let answer = tokio::time::timeout(attempt_max.min(left()), call(to)).await;
+                    let answer =
+                        tokio::time::timeout(limits.attempt_max.min(left()), call(to)).await;
                     match answer.unwrap_or_else(|_| Err(silent(&address))) {
                         Ok(answer) => return Ok(answer),
                         Err(error) => error,
@@ -254,6 +279,12 @@ impl TopicKeys {
                 matches!(&error, ClientError::Refused(it) if it.is_outcome_unknown());
             if error.class() != ErrorClass::Retryable && !is_unanswered {
                 return Err(error);
+            }
+            if matches!(error, ClientError::Refused(_)) {
+                let first_rejection = *first_rejection.get_or_insert_with(|| cluster.now());
+                if cluster.now().saturating_sub(first_rejection) >= limits.rejections_max {
+                    return Err(error);
+                }
             }
             if self.learn_from(&error, target) && failures == 0 {
                 failures += 1;

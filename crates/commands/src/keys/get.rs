@@ -1,6 +1,6 @@
 //! `duramen get`: prints the newest record of keys.
 
-use super::{PATIENCE, bytes_of};
+use super::{PATIENCE, bytes_of, schema_hint};
 use crate::consume::decode::Decoding;
 use crate::consume::format::{Format, RecordPosition, escape_json, write_json};
 use crate::progress::Progress;
@@ -61,14 +61,17 @@ pub fn run(mut args: GetArgs) -> Result<(), Failure> {
             .advice("use --json, which has the version"));
     }
     let decoding = args.registry.open(&args.cluster, args.decode, "--decode")?.map(Decoding::new);
-    let found = block_on(async {
-        let (topic, mut found) =
-            (args.cluster.connect(None).await?.keys(&args.topic, PATIENCE), Vec::new());
+    let (found, has_key_schema) = block_on(async {
+        let cluster = args.cluster.connect(None).await?;
+        let topic = cluster.keys(&args.topic, PATIENCE);
+        let mut found = Vec::new();
         for keys in args.keys.chunks(KEYS_MAX) {
             let keys = keys.iter().map(|key| bytes_of(key)).collect();
             found.extend(topic.get_many(keys, args.partition, args.stale).await?);
         }
-        Ok(found)
+        let has_key_schema = found.iter().all(Option::is_none)
+            && schema_hint::has_key_schema(&cluster, &args.topic).await;
+        Ok((found, has_key_schema))
     })?;
     let missing = args.keys.iter().zip(&found).filter(|(_, entry)| entry.is_none());
     let missing: Vec<_> = missing.map(|(key, _)| format!("{key:?}")).collect();
@@ -88,7 +91,14 @@ pub fn run(mut args: GetArgs) -> Result<(), Failure> {
         String::new()
     };
     let named = missing[..missing.len().min(NAMED_MAX)].join(", ");
-    Err(Failure::new(Class::NoSuchKey, format!("{} has no key {named}{more}", args.topic)))
+    let failure =
+        Failure::new(Class::NoSuchKey, format!("{} has no key {named}{more}", args.topic));
+    let how_to_read = schema_hint::how_to_read(&args.topic);
+    if has_key_schema {
+        return Err(failure.cause(schema_hint::cause(&args.topic)).advice(how_to_read));
+    }
+    // The key's schema may be in another registry, or under another subject.
+    Err(if args.decode { failure.advice(how_to_read) } else { failure })
 }
 
 fn printed(args: &GetArgs, found: Vec<Option<Entry>>, mut decoding: Option<Decoding>) -> Vec<u8> {

@@ -1,6 +1,7 @@
 //! `duramen get`, `put` and `delete`: reads and writes by key.
 
 pub mod get;
+mod schema_hint;
 pub mod write;
 
 use bytes::Bytes;

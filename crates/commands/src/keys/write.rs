@@ -1,6 +1,7 @@
 //! `duramen put` and `duramen delete`: write one key, if a condition holds.
 
-use super::{PATIENCE, bytes_of};
+use super::{PATIENCE, bytes_of, schema_hint};
+use crate::progress::Progress;
 use crate::{Class, ClusterAddress, Failure, block_on, stdout};
 use bytes::Bytes;
 use clap::Args;
@@ -85,12 +86,21 @@ fn write(args: KeyArgs, value: Option<Bytes>, condition: Option<Condition>) -> R
     let condition =
         condition.or(args.if_version.map(Condition::Version)).unwrap_or(Condition::Always);
     let written = block_on(async {
-        let (topic, key) =
-            (args.cluster.connect(None).await?.keys(&args.topic, PATIENCE), bytes_of(&args.key));
-        Ok(match value {
+        let cluster = args.cluster.connect(None).await?;
+        let topic = cluster.keys(&args.topic, PATIENCE);
+        let key = bytes_of(&args.key);
+        let written = match value {
             Some(value) => topic.put(key, value, condition).await?,
             None => topic.delete(key, condition).await?,
-        })
+        };
+        if schema_hint::has_key_schema(&cluster, &args.topic).await {
+            Progress::none().note(&format!(
+                "no row with an encoded key has changed: {}; {}",
+                schema_hint::cause(&args.topic),
+                schema_hint::how_to_write(&args.topic)
+            ));
+        }
+        Ok(written)
     })?;
     let current = match written {
         Written::Stored { version, partition, offset } if args.json => {

@@ -1,0 +1,37 @@
+//! Warns that a topic's keys are encoded with a schema. The commands compare keys as bytes, so the text of such a key
+//! matches no record.
+
+use duramen_client::ClusterClient;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use std::time::Duration;
+
+/// The hint is optional, so a registry without a leader delays the command only this long.
+const REGISTRY_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// Whether the cluster's registry has a key schema for the topic. False if the registry does not respond in time.
+pub async fn has_key_schema(cluster: &ClusterClient, topic: &str) -> bool {
+    // The request by key has succeeded, so the name is valid and needs no escaping.
+    let target = format!("/subjects/{topic}-key/versions");
+    let request = pb::SchemaRequest { method: "GET".into(), target, ..Default::default() };
+    let lookup = async { cluster.any().await?.schemas(request).await };
+    let response = tokio::time::timeout(REGISTRY_WAIT_MAX, lookup).await;
+    matches!(response, Ok(Ok(response)) if response.status == 200)
+}
+
+/// Explains why a key that is given as text matches no encoded key.
+pub fn cause(topic: &str) -> String {
+    format!(
+        "the subject {topic}-key exists, so the topic's keys are probably encoded with a schema, \
+         and this command compares keys as plain bytes"
+    )
+}
+
+/// Says how to find a record by its decoded key.
+pub fn how_to_read(topic: &str) -> String {
+    format!("find an encoded key with `duramen consume {topic} --decode --where-key KEY`")
+}
+
+/// Says how to write or delete a record with an encoded key.
+pub fn how_to_write(topic: &str) -> String {
+    format!("write an encoded key with `duramen produce {topic} --encode-key`")
+}
