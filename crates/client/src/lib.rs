@@ -219,6 +219,7 @@ impl Client {
             batch: batches,
             no_forward: false,
             on_behalf_of: String::new(),
+            topic_id: 0,
         };
         let request = self.request(request);
         let answered = self.grpc.produce_once(request).await;

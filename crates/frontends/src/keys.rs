@@ -1,7 +1,7 @@
 //! Reads and writes by key, for gRPC and HTTP. A read asks a replica of each partition that can have the key, here or
 //! on another node. A write goes to the leader of the key's partition.
 
-use crate::links::{CallError, NodeLinks};
+use crate::links::{CallError, NodeLinks, with_topic_id};
 use crate::net::authenticator::AuthContext;
 use crate::refusal::Refusal;
 use crate::route::Route;
@@ -11,12 +11,12 @@ use duramen_client::wire::convert::{record_from_duramen, record_to_duramen};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Clock, Offset, Record, partition_of_key};
 use duramen_state::access::Action;
-use duramen_state::api::confirm::{is_confirmed, learn_of};
+use duramen_state::api::current_topic::{CurrentTopic, TopicToRead, partition_by_id};
 use duramen_state::api::keys::{
     ANSWER_BYTES_MAX, Condition, KeyError, KeyWrite, KeyedTopic, Written,
 };
 use duramen_state::api::partition::{PartitionApi, ProduceError};
-use duramen_state::api::topics::{Found, TopicError, TopicsApi};
+use duramen_state::api::topics::{Found, TopicsApi};
 use futures_util::{StreamExt, stream};
 use pb::keys_client::KeysClient;
 use pb::put_key_request::Condition::{IfAbsent, IfVersion};
@@ -37,6 +37,8 @@ pub struct Asker<'a> {
     pub time: Duration,
     /// Another node has passed the request on, so it is not passed on again.
     pub is_forwarded: bool,
+    /// The id that the forwarding node knows the topic by.
+    pub topic_id: Option<u32>,
 }
 
 impl Asker<'_> {
@@ -78,9 +80,13 @@ impl<T: TopicsApi> Keys<T> {
         by: &Asker<'_>,
         asked: &pb::GetKeysRequest,
     ) -> Result<Vec<pb::KeyState>, Refusal> {
-        // A key may be in a partition that was added a moment ago.
-        let needs_all = !asked.stale && asked.partition.is_none();
-        let topic = self.topic(&asked.topic, asked.partition.unwrap_or(0), needs_all).await?;
+        let to_read = if asked.stale {
+            let partition = asked.partition.unwrap_or(0);
+            TopicToRead::stale(&self.route.topics, &asked.topic, partition).await?
+        } else {
+            TopicToRead::Current(self.current_topic(by, &asked.topic).await?)
+        };
+        let topic = to_read.layout();
         let all = || (0..asked.keys.len()).collect::<Vec<_>>();
         let mut places: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
         match asked.partition {
@@ -92,7 +98,7 @@ impl<T: TopicsApi> Keys<T> {
         }
         let reads = stream::iter(places).map(|(partition, places)| async move {
             let keys = places.iter().map(|place| asked.keys[*place].clone()).collect();
-            (self.find_in(by, asked, (topic, partition), keys).await, places)
+            (self.find_in(by, asked, to_read, partition, keys).await, places)
         });
         let mut reads = reads.buffered(PARTITIONS_AT_ONCE);
         let mut found = vec![pb::KeyState::default(); asked.keys.len()];
@@ -115,11 +121,16 @@ impl<T: TopicsApi> Keys<T> {
         &self,
         by: &Asker<'_>,
         asked: &pb::GetKeysRequest,
-        (topic, partition): (KeyedTopic, u32),
+        to_read: TopicToRead,
+        partition: u32,
         keys: Vec<Bytes>,
     ) -> Result<Vec<pb::KeyState>, Refusal> {
-        let (mut refusal, mut others) = match self.replica(&asked.topic, topic, partition)? {
-            Found::Here(here) => match here.read_keys(&keys, asked.stale).await {
+        let topic = to_read.layout();
+        // A stale read has not compared the forwarding node's id with this node's catalogue.
+        let id = by.topic_id.unwrap_or(topic.id);
+        let found = partition_by_id(&self.route.topics, &asked.topic, id, partition)?;
+        let (mut refusal, mut others) = match found {
+            Found::Here(here) => match here.read_keys(&keys, to_read).await {
                 Ok(records) => {
                     return Ok(records.into_iter().map(|it| state(topic, partition, it)).collect());
                 }
@@ -143,13 +154,17 @@ impl<T: TopicsApi> Keys<T> {
             others.retain(|address| *address != leader.rpc_addr);
             others.insert(0, leader.rpc_addr);
         }
-        let (topic, stale) = (asked.topic.clone(), asked.stale);
-        let request = pb::GetKeysRequest { topic, keys, partition: Some(partition), stale };
+        let request = pb::GetKeysRequest {
+            topic: asked.topic.clone(),
+            keys,
+            partition: Some(partition),
+            stale: asked.stale,
+        };
         for address in others {
             let send = |channel, request| async move {
                 KeysClient::new(channel)
                     .max_decoding_message_size(usize::MAX)
-                    .get_keys(request)
+                    .get_keys(with_topic_id(request, id))
                     .await
             };
             match self.links.ask(&address, by.time, by.auth.name(), request.clone(), send).await {
@@ -185,7 +200,8 @@ impl<T: TopicsApi> Keys<T> {
         if asked.producer_id.is_some_and(|id| id < 0) || asked.sequence < 0 {
             return Err(Refusal::invalid("producer_id and sequence must not be negative"));
         }
-        let topic = self.topic(name, 0, asked.condition.is_some()).await?;
+        let current = self.current_topic(by, name).await?;
+        let topic = current.layout();
         if !topic.is_table && topic.partitions > 1 {
             return Err(Refusal::invalid(format!(
                 "{name} has several partitions and is not a table, so the key may be in any of them: write to \
@@ -197,9 +213,9 @@ impl<T: TopicsApi> Keys<T> {
             asked.condition.as_ref().map(|it| condition(it, name, topic, partition)).transpose()?;
         self.route.quotas.admit_write(by.counted(), || record.len_bytes())?;
         self.route.admit_flood(name, partition, by.counted(), || record.len_bytes())?;
-        let here = match self.replica(name, topic, partition)? {
+        let here = match partition_by_id(&self.route.topics, name, topic.id, partition)? {
             Found::Here(here) if !here.is_follower() => here,
-            _ => return self.forward(by, asked, partition).await,
+            _ => return self.forward(by, asked, current, partition).await,
         };
         let has_value = record.value.is_some();
         let write = KeyWrite {
@@ -210,7 +226,7 @@ impl<T: TopicsApi> Keys<T> {
         let version = |offset: Option<Offset>| {
             offset.map(|at| topic.version(partition, at)).unwrap_or_default()
         };
-        let written = timeout(by.time, here.write_key(write)).await;
+        let written = timeout(by.time, here.write_key(write, current)).await;
         match written.unwrap_or(Err(ProduceError::Deadline.into())) {
             Ok(Written::Stored(ack)) => Ok(pb::PutKeyResponse {
                 stored: true,
@@ -233,6 +249,7 @@ impl<T: TopicsApi> Keys<T> {
         &self,
         by: &Asker<'_>,
         asked: pb::PutKeyRequest,
+        topic: CurrentTopic,
         partition: u32,
     ) -> Result<pb::PutKeyResponse, Refusal> {
         let leader =
@@ -241,8 +258,9 @@ impl<T: TopicsApi> Keys<T> {
         let Some(address) = leader.as_ref().filter(|_| may_forward).map(|it| &it.rpc_addr) else {
             return Err(self.route.not_leader(&asked.topic, partition, leader).into());
         };
-        let send =
-            |channel, request| async move { KeysClient::new(channel).put_key(request).await };
+        let send = |channel, request| async move {
+            KeysClient::new(channel).put_key(with_topic_id(request, topic.layout().id)).await
+        };
         let answer = self.links.call(address, by.time, by.auth.name(), asked, send).await;
         answer.map_err(|error| match error {
             CallError::Unanswered { .. } => {
@@ -255,46 +273,12 @@ impl<T: TopicsApi> Keys<T> {
         })
     }
 
-    /// `must_be_current`: unless the topic is a table, this node first catches up with the catalogue.
-    async fn topic(
-        &self,
-        name: &str,
-        partition: u32,
-        must_be_current: bool,
-    ) -> Result<KeyedTopic, Refusal> {
+    async fn current_topic(&self, by: &Asker<'_>, name: &str) -> Result<CurrentTopic, Refusal> {
         let topics = &self.route.topics;
-        learn_of(topics, name, partition).await?;
-        let known = || -> Result<KeyedTopic, TopicError> {
-            topics.partition(name, partition)?;
-            topics.keyed(name).ok_or_else(|| TopicError::NotKnownYet { topic: name.into() })
-        };
-        let topic = known()?;
-        if topic.is_table || !must_be_current {
-            return Ok(topic);
-        }
-        if !is_confirmed(topics.confirm_catalogue()).await {
-            let message = format!(
-                "no majority has confirmed the partitions and settings of {name}: ask again"
-            );
-            return Err(Refusal::unavailable(message));
-        }
-        Ok(known()?)
-    }
-
-    /// Never a replica of an earlier or later topic with the same name: its offsets would get this one's versions.
-    fn replica(
-        &self,
-        name: &str,
-        topic: KeyedTopic,
-        partition: u32,
-    ) -> Result<Found<T::Partition>, Refusal> {
-        let topics = &self.route.topics;
-        let is_same = || [0, topic.id].contains(&topics.topic_id(name, partition));
-        let (was_same, found) = (is_same(), topics.partition(name, partition)?);
-        if was_same && is_same() {
-            return Ok(found);
-        }
-        Err(Refusal::unavailable(format!("{name} is being created anew: ask again")))
+        Ok(match by.topic_id {
+            Some(id) => CurrentTopic::forwarded(topics, name, id).await?,
+            None => CurrentTopic::confirm(topics, name).await?,
+        })
     }
 }
 

@@ -24,6 +24,8 @@ use tonic::{Code, Request, Response, Status};
 pub(super) const FORWARDED: &str = "duramen-forwarded";
 /// The key of the name of the client that a node asks for.
 pub(super) const ON_BEHALF_OF: &str = "duramen-on-behalf-of-bin";
+/// The key of the id that the forwarding node knows the request's topic by.
+const TOPIC_ID: &str = "duramen-topic-id";
 
 /// In place of a client's name: the node asks for itself.
 pub const OWN: &str = "";
@@ -197,4 +199,18 @@ pub(super) fn is_forwarded(headers: &http::HeaderMap) -> bool {
 pub(super) fn on_behalf_of(headers: &tonic::metadata::MetadataMap) -> String {
     let name = headers.get_bin(ON_BEHALF_OF).and_then(|name| name.to_bytes().ok());
     name.and_then(|name| String::from_utf8(name.into()).ok()).unwrap_or_default()
+}
+
+/// Adds the topic's id to a call that names a partition. The name alone can mean another topic at the receiver.
+pub(super) fn with_topic_id<Q>(mut request: Request<Q>, id: u32) -> Request<Q> {
+    request.metadata_mut().insert(TOPIC_ID, MetadataValue::from(id));
+    request
+}
+
+/// The topic id of a forwarded call. Clients and nodes of version 0.3 send none.
+pub(super) fn forwarded_topic_id(headers: &tonic::metadata::MetadataMap) -> Option<u32> {
+    if !headers.contains_key(FORWARDED) {
+        return None;
+    }
+    headers.get(TOPIC_ID)?.to_str().ok()?.parse().ok()
 }

@@ -3,10 +3,12 @@
 use super::forward::Forwarder;
 use crate::net::authenticator::AuthContext;
 use crate::net::quota::{OverQuota, Quotas};
+use crate::refusal::Refusal;
 use bytes::Bytes;
 use duramen_client::wire::convert::record_to_duramen;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Offset, Record};
+use duramen_state::api::current_topic::{CurrentTopic, partition_by_id};
 use duramen_state::api::partition::{
     LeaderHint, PartitionApi, PendingAck, ProduceError, ReadError, until_stable,
 };
@@ -119,7 +121,8 @@ impl<T: TopicsApi> Route<T> {
         match (&self.forwarder, leader, forward_for) {
             (Some(forwarder), Some(leader), Some(auth)) => {
                 let name = format!("{topic}/{partition}");
-                let request = request(topic, partition, what, auth);
+                let topic_id = self.topics.keyed(topic).map_or(0, |known| known.id);
+                let request = request(topic, topic_id, partition, what, auth);
                 Ok(forwarder.forward(
                     &leader,
                     || self.topics.name_of(leader.node),
@@ -178,6 +181,25 @@ impl<T: TopicsApi> Route<T> {
         }
     }
 
+    /// As [`Route::readable`], once the replica has every record that was acknowledged before this call. It waits at
+    /// most `time` for them.
+    ///
+    /// # Errors
+    /// Those of [`Route::readable`], or no majority has confirmed the topic or the partition's end.
+    pub async fn linearizable(
+        &self,
+        topic: &str,
+        partition: u32,
+        client: &AuthContext,
+        time: Duration,
+    ) -> Result<T::Partition, Refusal> {
+        let current = CurrentTopic::confirm(&self.topics, topic).await?;
+        partition_by_id(&self.topics, topic, current.layout().id, partition)?;
+        let replica = self.readable(topic, partition, client)?;
+        catch_up(&replica, time).await?;
+        Ok(replica)
+    }
+
     /// The same error with the name and the address of the leader, of which a replica knows only the number.
     pub fn with_address(&self, mut error: ProduceError) -> ProduceError {
         if let ProduceError::NotLeader { leader: Some(leader), message } = &mut error
@@ -204,7 +226,13 @@ impl<T: TopicsApi> Route<T> {
     }
 }
 
-fn request(topic: &str, partition: u32, what: ToAppend, auth: &str) -> pb::ProduceRequest {
+fn request(
+    topic: &str,
+    topic_id: u32,
+    partition: u32,
+    what: ToAppend,
+    auth: &str,
+) -> pb::ProduceRequest {
     let (records, batch) = match what {
         ToAppend::Records(records) => {
             let records = records.into_iter();
@@ -220,6 +248,7 @@ fn request(topic: &str, partition: u32, what: ToAppend, auth: &str) -> pb::Produ
         batch,
         no_forward: true,
         on_behalf_of: auth.into(),
+        topic_id,
     }
 }
 
@@ -227,7 +256,7 @@ fn request(topic: &str, partition: u32, what: ToAppend, auth: &str) -> pb::Produ
 ///
 /// # Errors
 /// The leader cannot be asked, the replica is too far behind, or a transaction stays open.
-pub async fn catch_up<P: PartitionApi>(partition: &P, time: Duration) -> Result<(), ReadError> {
+async fn catch_up<P: PartitionApi>(partition: &P, time: Duration) -> Result<(), ReadError> {
     let unavailable = |message: &str| ReadError::Unavailable {
         message: message.into(),
         retry_after: RETRY_AFTER,

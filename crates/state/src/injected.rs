@@ -84,6 +84,8 @@ declare! {
     ShareCompactedFiles = "share-compacted-files",
     /// A table's leader judges conditions although entries are not committed yet.
     IgnoreProposalsInFlight = "ignore-proposals-in-flight",
+    /// A node serves requests by key from its catalogue without confirming that it is current.
+    CatalogueNotConfirmed = "catalogue-not-confirmed",
     /// Clients see a topic that is being restored.
     ShowRestoringTopics = "show-restoring-topics",
 }

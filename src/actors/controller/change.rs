@@ -1,6 +1,7 @@
 //! Changes of the catalogue, wherever the controller is led. All parts of a node make their changes here.
 
 use super::calls::{PeerCalls, ReplicaControl};
+use super::confirmations::Confirmations;
 use crate::actors::handle::PartitionHandle;
 use crate::api::control::{
     Answered, Answering, ControlApi, ControlError, Joined, Joining, NodeJoinRequest,
@@ -75,6 +76,7 @@ struct ControlState {
     /// Why no more records are applied; `None` while they are.
     halted: Mutex<Option<String>>,
     under_way: Semaphore,
+    confirmations: Confirmations,
     joining: Mutex<Option<Joining>>,
 }
 
@@ -104,6 +106,7 @@ impl Control {
             is_removed: AtomicBool::new(false),
             halted: Mutex::default(),
             under_way: Semaphore::new(UNDER_WAY_MAX),
+            confirmations: Confirmations::default(),
             joining: Mutex::default(),
         }))
     }
@@ -424,7 +427,7 @@ impl ControlApi for Control {
 
     fn confirm(&self) -> Answering<()> {
         let control = self.clone();
-        Box::pin(async move { control.caught_up().await })
+        Box::pin(self.0.confirmations.join(async move { control.caught_up().await }))
     }
 
     fn change_here(&self, command: Bytes) -> Answering<Answered<Bytes>> {

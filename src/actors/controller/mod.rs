@@ -6,6 +6,7 @@
 
 mod calls;
 mod change;
+mod confirmations;
 mod follow;
 mod formation;
 mod maintenance;

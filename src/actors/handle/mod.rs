@@ -21,6 +21,7 @@ use super::plugins::PluginQueue;
 use super::published::{Phase, Published};
 use super::raft::{Body, Claim, Propose, RaftActor, ReadIndex};
 use super::service_failures::ServiceFailures;
+use crate::api::current_topic::{CurrentTopic, TopicToRead};
 use crate::api::keys::{KeyError, KeyWrite, Written};
 use crate::api::partition::{
     AckSender, Chunk, Isolation, Page, PartitionApi, PartitionState, PartitionStatus, PendingAck,
@@ -406,12 +407,12 @@ impl PartitionApi for PartitionHandle {
     async fn read_keys(
         &self,
         keys: &[Bytes],
-        is_stale: bool,
+        topic: TopicToRead,
     ) -> Result<Vec<Option<(Offset, Record)>>, KeyError> {
-        self.newest_of(keys, is_stale).await
+        self.newest_of(keys, matches!(topic, TopicToRead::Stale(_))).await
     }
 
-    async fn write_key(&self, write: KeyWrite) -> Result<Written, KeyError> {
+    async fn write_key(&self, write: KeyWrite, _: CurrentTopic) -> Result<Written, KeyError> {
         self.write(write).await
     }
 

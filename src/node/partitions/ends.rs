@@ -1,6 +1,8 @@
 //! Where partitions begin and end, and how old a record is: from the replica here if it leads, otherwise from the node that does.
 
 use super::topics::NodeTopics;
+use crate::actors::handle::PartitionHandle;
+use crate::api::current_topic::partition_by_id;
 use crate::api::ends::{EndsApi, Extent, PendingEnds, PendingExtents, Sought, TIMES_MAX};
 use crate::api::groups::TopicPartition;
 use crate::api::partition::PartitionApi;
@@ -35,12 +37,22 @@ impl NodeEnds {
         Self { topics, links }
     }
 
+    /// This node's replica, unless the catalogue lists another topic under its name.
+    fn replica(&self, at: &TopicPartition) -> Option<PartitionHandle> {
+        let name = at.topic.as_str();
+        let found = match self.topic_id(&at.topic) {
+            Some(id) => partition_by_id(&self.topics, name, id.0, at.partition).ok()?,
+            None => self.topics.partition(name, at.partition).ok()?,
+        };
+        match found {
+            Found::Here(replica) => Some(replica),
+            Found::Elsewhere(_) => None,
+        }
+    }
+
     /// What the replica here knows, whether it leads or not.
     fn extent_here(&self, at: &TopicPartition) -> Option<Extent> {
-        let Ok(Found::Here(replica)) = self.topics.partition(at.topic.as_str(), at.partition)
-        else {
-            return None;
-        };
+        let replica = self.replica(at)?;
         replica.readable().ok()?;
         let (start, end) = (replica.known_start().ok(), replica.stable_offset());
         Some(Extent { start, end, time: None, is_led: replica.leads().is_some() })
@@ -48,11 +60,7 @@ impl NodeEnds {
 
     /// The timestamp of the first record from `offset` on; `Some(None)` if there is none.
     async fn time_here(&self, at: &TopicPartition, offset: Offset) -> Option<Option<Timestamp>> {
-        let Ok(Found::Here(replica)) = self.topics.partition(at.topic.as_str(), at.partition)
-        else {
-            return None;
-        };
-        let records = replica.read_records(offset, 1, 1).await.ok()?;
+        let records = self.replica(at)?.read_records(offset, 1, 1).await.ok()?;
         Some(records.first().map(|(_, record)| record.timestamp))
     }
 
@@ -92,6 +100,7 @@ impl NodeEnds {
             topic: at.topic.to_string(),
             partition: at.partition,
             time_of: offset.map(|offset| offset.0),
+            topic_id: self.topic_id(&at.topic).map_or(0, |id| id.0),
         });
         let request = pb::EndsRequest { cluster_id, partitions: partitions.collect() };
         let answer = self.links.ask(address, CALL_MAX, OWN, request, |to, request| async {

@@ -123,3 +123,85 @@ fn any_node_finds_keys_of_partitions_that_it_does_not_have() {
         "a partition that is away may have it"
     );
 }
+
+fn put_once(client: &Client, key: &str) -> Result<pb::PutKeyResponse, ClientError> {
+    let record = pb::Record {
+        key: Some(key.to_owned().into()),
+        value: Some("late".into()),
+        ..Default::default()
+    };
+    let request = pb::PutKeyRequest {
+        topic: TOPIC.into(),
+        record: Some(record),
+        condition: Some(pb::put_key_request::Condition::IfAbsent(true)),
+        ..Default::default()
+    };
+    block_on(client.keys().put_key(request))
+}
+
+#[test]
+fn the_only_replica_of_a_deleted_table_serves_only_stale_reads() {
+    let cluster = Cluster::start(3);
+    create(&cluster.client(1), (1, 1), TABLE).unwrap();
+    cluster.until_healthy();
+    let lagging = cluster.leader_of(TOPIC, 0);
+    put(&keys(cluster.node(lagging)), "k", "old", Condition::Always).unwrap();
+    let client = cluster.client(lagging);
+    cluster.isolate(lagging);
+    let other = lagging % 3 + 1;
+    cluster.until("the others have deleted the table", |cluster| {
+        let request = pb::DeleteTopicRequest { name: TOPIC.into() };
+        let _ = block_on(cluster.admin(other).delete_topic(request));
+        !cluster.node(other).cluster().control.catalogue().topics.contains_key(TOPIC)
+    });
+
+    let linearizable = duramen::wire::client::FetchOptions {
+        consistency: duramen::wire::client::Consistency::Linearizable,
+        position: duramen::wire::client::Position::Start,
+        chunk_bytes_max: 0,
+        records_max: None,
+        follow: false,
+    };
+    let target = duramen::wire::client::Target::topic(TOPIC);
+    let errors = [
+        read_once(&client, "k", false).err(),
+        put_once(&client, "new key").err(),
+        block_on(client.clone().fetch(&target, linearizable)).err(),
+    ];
+    for error in errors {
+        let error = error.expect("the request is rejected");
+        assert_eq!(error.code(), Some(tonic::Code::Unavailable), "{error}");
+        assert!(error.is_definite(), "{error}");
+    }
+    assert!(read_once(&client, "k", true).unwrap().found);
+
+    cluster.heal();
+    cluster.until("the node knows of the deletion", |_| {
+        read_once(&client, "k", false)
+            .is_err_and(|error| error.code() == Some(tonic::Code::NotFound))
+    });
+}
+
+#[test]
+fn a_stale_read_says_why_a_node_that_restarted_without_a_majority_cannot_serve_it() {
+    let mut cluster = Cluster::start(3);
+    cluster.until_healthy();
+    create(&cluster.client(1), (1, 3), TABLE).unwrap();
+    put(&keys(cluster.node(1)), "k", "v", Condition::Always).unwrap();
+    (1..=3).for_each(|node| cluster.crash(node));
+    cluster.restart_unsettled(1);
+
+    let addresses = [cluster.node(1).rpc_addr().to_string()];
+    let client = block_on(ClusterClient::connect(&addresses, ClusterOptions::default(), None));
+    let table = client.unwrap().keys(TOPIC, std::time::Duration::from_secs(24 * 3600));
+    let read = async {
+        tokio::time::timeout(PATIENCE, table.get_many(vec!["k".into()], None, true)).await
+    };
+    // An election after the creation would have stored that the table is committed, and the read would succeed.
+    if let Err(error) = block_on(read).expect("the read ends by itself") {
+        assert!(
+            error.to_string().contains("has not reached a majority since it started"),
+            "{error}"
+        );
+    }
+}

@@ -98,3 +98,52 @@ fn the_commands_tell_a_missing_key_and_a_conflict_by_their_exit_codes() {
     assert_eq!((typed("delete t a --if-present", b"").0, typed("get missing a", b"").0), (65, 64));
     assert_eq!(typed("consume t --where-key b", b""), (0, "two\nlines\n".into()));
 }
+
+#[test]
+fn conditional_requests_follow_rfc_9110() {
+    let node = node_with(1, TABLE);
+    let request = |method: &str, header: &str, body: &[u8]| {
+        http(&node, &format!("{method} /v1/topics/t/keys/k"), header, body)
+    };
+    let (_, head, _) = request("PUT", "", b"first");
+    let tag = etag(&head).unwrap();
+    let unquoted = tag.trim_matches('"');
+    assert_eq!(request("GET", &format!("if-match: {unquoted}"), b"").0, 200);
+    for method in ["GET", "HEAD"] {
+        let (status, head, body) = request(method, &format!("if-none-match: {unquoted},"), b"");
+        assert_eq!((status, body), (304, Vec::new()));
+        let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
+        assert!(matches!(length, None | Some("5")), "{head}");
+        assert!(head.contains("cross-origin-resource-policy: same-origin"), "{head}");
+    }
+    assert_eq!(request("PUT", "if-match: ", b"lost").0, 400);
+    let date = "if-unmodified-since: Mon, 28 Dec 2026 08:00:00 GMT";
+    assert_eq!(request("PUT", &format!("if-match: {tag},\r\n{date}"), b"second").0, 200);
+    assert_eq!(request("GET", "", b"").2, b"second");
+}
+
+#[test]
+fn the_commands_say_that_keys_with_a_schema_do_not_match_their_text() {
+    let node = node_with(1, TABLE);
+    let address = node.rpc_addr().to_string();
+    let typed = |line: &str| {
+        let output = run(&line.split(' ').chain(["--addr", &address]).collect::<Vec<_>>(), b"");
+        (output.status.code().unwrap(), String::from_utf8(output.stderr).unwrap())
+    };
+    assert_eq!(typed("delete t ada"), (0, String::new()));
+    assert!(!typed("get t ada").1.contains("schema"));
+
+    let schema = br#"{"schema": "\"string\""}"#;
+    let json = "content-type: application/json";
+    assert_eq!(http(&node, "POST /subjects/t-key/versions", json, schema).0, 200);
+    for (line, code, advice) in
+        [("get t ada", 66, "--where-key"), ("delete t ada", 0, "--encode-key")]
+    {
+        // On a busy machine the registry may respond later than the command waits for its hint.
+        node.until("the command gives the hint", |_| {
+            let (exit_code, stderr) = typed(line);
+            assert_eq!(exit_code, code, "{stderr}");
+            stderr.contains("the subject t-key exists") && stderr.contains(advice)
+        });
+    }
+}

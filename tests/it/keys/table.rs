@@ -233,3 +233,106 @@ fn a_compacted_topic_becomes_a_table_without_its_deleted_records() {
     assert!(put(&table, "kept", "w", Present).is_ok());
     assert_eq!((get(&table, "deleted"), put(&table, "deleted", "w", Present)), (None, Err(None)));
 }
+
+fn create_table(client: &Client, name: &str) {
+    let request = pb::CreateTopicRequest {
+        name: name.into(),
+        partitions: 1,
+        replication_factor: 1,
+        settings: crate::compaction::settings(TABLE),
+    };
+    block_on(client.admin().create_led_topic(request, PATIENCE)).unwrap();
+}
+
+fn fill_table(node: &TestNode, topic: &str, keys: u32) {
+    let records = (0..keys).map(|key| record(&key.to_string(), Some("v"), 1));
+    append(&node.partition(topic, 0), records.collect());
+}
+
+#[test]
+fn an_index_that_needs_most_of_the_limit_returns_when_there_is_room() {
+    let node =
+        TestNode::builder().settings(|it| it.tables.index_bytes_max = ByteSize(300 << 10)).start();
+    let client = client(&node);
+    create_table(&client, TOPIC);
+    fill_table(&node, TOPIC, 5000);
+    let table = keys(&node);
+    assert!(put(&table, "0", "w", Present).is_ok());
+    let bytes = node.partition(TOPIC, 0).published().table().unwrap().status().bytes;
+    assert!(bytes > 150 << 10, "{bytes}");
+
+    create_table(&client, "other");
+    fill_table(&node, "other", 2500);
+    until_index(&node, TOPIC, |state| matches!(state, IndexState::NoRoom { .. }));
+    block_on(client.admin().delete_topic(pb::DeleteTopicRequest { name: "other".into() })).unwrap();
+    until_index(&node, TOPIC, |state| *state == IndexState::Ready);
+    assert!(put(&table, "1", "x", Present).is_ok());
+}
+
+#[test]
+fn an_index_that_was_too_large_returns_after_its_keys_are_deleted() {
+    duramen_sim::simulate(|| {
+        let builder = TestNode::builder();
+        let node = builder.settings(|it| it.tables.index_bytes_max = ByteSize(100 << 10)).start();
+        create_table(&client(&node), TOPIC);
+        fill_table(&node, TOPIC, 5000);
+        until_index(&node, TOPIC, |state| matches!(state, IndexState::NoRoom { .. }));
+
+        let tombstones = (10..5000).map(|key| record(&key.to_string(), None, 1));
+        append(&node.partition(TOPIC, 0), tombstones.collect());
+        compact(&node);
+        until_index(&node, TOPIC, |state| *state == IndexState::Ready);
+        assert!(put(&keys(&node), "1", "x", Present).is_ok());
+    });
+}
+
+#[test]
+fn a_forwarded_request_for_another_topic_of_the_same_name_is_rejected_as_retriable() {
+    let node = node_with(1, TABLE);
+    let id = node.cluster().control.catalogue().topics[TOPIC].id.0;
+    let url = format!("http://{}", node.rpc_addr());
+    fn forwarded<Q>(message: Q, id: u32) -> tonic::Request<Q> {
+        let mut request = tonic::Request::new(message);
+        request.metadata_mut().insert("duramen-forwarded", 1.into());
+        request.metadata_mut().insert("duramen-topic-id", id.into());
+        request
+    }
+    let record =
+        pb::Record { key: Some("k".into()), value: Some("v".into()), ..Default::default() };
+    let codes = |id: u32| {
+        block_on(async {
+            let channel = tonic::transport::Endpoint::new(url.clone()).unwrap().connect().await;
+            let channel = channel.unwrap();
+            let mut keys = pb::keys_client::KeysClient::new(channel.clone());
+            let get = |stale| pb::GetKeysRequest {
+                topic: TOPIC.into(),
+                keys: vec!["k".into()],
+                partition: Some(0),
+                stale,
+            };
+            let put = pb::PutKeyRequest {
+                topic: TOPIC.into(),
+                record: Some(record.clone()),
+                ..Default::default()
+            };
+            let produce = pb::ProduceRequest {
+                topic: TOPIC.into(),
+                records: vec![record.clone()],
+                topic_id: id,
+                ..Default::default()
+            };
+            let errors = [
+                keys.get_keys(forwarded(get(false), id)).await.err(),
+                keys.get_keys(forwarded(get(true), id)).await.err(),
+                keys.put_key(forwarded(put, id)).await.err(),
+                pb::log_client::LogClient::new(channel).produce_once(produce).await.err(),
+            ];
+            errors.map(|error| error.map(|status| status.code()))
+        })
+    };
+    for other in [id - 1, id + 1] {
+        assert_eq!(codes(other), [Some(tonic::Code::Unavailable); 4]);
+    }
+    assert_eq!(node.partition(TOPIC, 0).high_watermark(), Offset(0));
+    assert_eq!(codes(id), [None; 4]);
+}

@@ -2,7 +2,7 @@
 
 use super::{Answer, deadline};
 use crate::keys::{Asker, Keys};
-use crate::links::FORWARDED;
+use crate::links::{FORWARDED, forwarded_topic_id};
 use crate::net::authenticator::AuthContext;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_state::api::topics::TopicsApi;
@@ -18,7 +18,8 @@ pub struct KeysService<T> {
 impl<T> KeysService<T> {
     fn asker<'a>(&self, auth: &'a AuthContext, metadata: &MetadataMap) -> Asker<'a> {
         let time = deadline::at_most(self.wait_max, metadata);
-        Asker { auth, time, is_forwarded: metadata.contains_key(FORWARDED) }
+        let is_forwarded = metadata.contains_key(FORWARDED);
+        Asker { auth, time, is_forwarded, topic_id: forwarded_topic_id(metadata) }
     }
 }
 

@@ -11,12 +11,13 @@ use crate::links::is_forwarded;
 use crate::net::authenticator::{AuthContext, StreamPass};
 use crate::net::drain::Drain;
 use crate::refusal::{self, Refusal};
-use crate::route::{Route, ToAppend, catch_up};
+use crate::route::{Route, ToAppend};
 use duramen_client::wire::convert::{AUDIT_KEY, record_from_duramen};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::Clock;
 use duramen_state::access::{Action, Denied};
 use duramen_state::api::confirm::learn_of;
+use duramen_state::api::current_topic::partition_by_id;
 use duramen_state::api::partition::{
     Ack, PartitionApi, PartitionStatus, PendingAck, ProduceError, ReplicaProgress,
 };
@@ -50,8 +51,20 @@ impl<T: TopicsApi> DuramenLog<T> {
         let request = request.into_inner();
         pass.check(Action::Consume, &request.topic)?;
         let route = &self.proposer.route;
-        learn_of(&route.topics, &request.topic, request.partition).await?;
-        let partition = route.readable(&request.topic, request.partition, pass.auth())?;
+        let partition = match pb::Consistency::try_from(request.consistency) {
+            Ok(pb::Consistency::Committed) => {
+                learn_of(&route.topics, &request.topic, request.partition).await?;
+                route.readable(&request.topic, request.partition, pass.auth())?
+            }
+            Ok(pb::Consistency::Linearizable) => {
+                let time = self.wait_max;
+                route.linearizable(&request.topic, request.partition, pass.auth(), time).await?
+            }
+            Err(_) => {
+                let message = format!("consistency {} is unknown", request.consistency);
+                return Err(Refusal::invalid(message));
+            }
+        };
         let topic_id = route.topics.topic_id(&request.topic, request.partition);
         let is_same = request.topic_id == topic_id || request.topic_id == 0 || topic_id == 0;
         if !is_same {
@@ -59,14 +72,6 @@ impl<T: TopicsApi> DuramenLog<T> {
                 "the topic {:?} that was read before was deleted, and another one has its name now",
                 request.topic
             )));
-        }
-        match pb::Consistency::try_from(request.consistency) {
-            Ok(pb::Consistency::Committed) => {}
-            Ok(pb::Consistency::Linearizable) => catch_up(&partition, self.wait_max).await?,
-            Err(_) => {
-                let message = format!("consistency {} is unknown", request.consistency);
-                return Err(Refusal::invalid(message));
-            }
         }
         let drain = self.drain.clone();
         let quotas = route.quotas.clone();
@@ -307,7 +312,11 @@ impl<T: TopicsApi> Proposer<T> {
         pass: &mut StreamPass,
     ) -> Result<PendingAck, Refusal> {
         let auth = pass.check_for(&request.on_behalf_of, Action::Produce, &request.topic)?;
-        let (topic, partition) = (request.topic, request.partition);
+        let topic = request.topic;
+        let partition = request.partition;
+        if request.topic_id != 0 {
+            partition_by_id(&self.route.topics, &topic, request.topic_id, partition)?;
+        }
         let what = match (request.records.is_empty(), request.batch.is_empty()) {
             (false, true) => {
                 let arrival = self.clock.wall();

@@ -14,7 +14,7 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::{
     FRAME_BYTES_MAX, PROTOCOL_MAX, PROTOCOL_MIN, commit_from_pb, message_from_pb,
 };
-use duramen_model::{Caller, Clock, GroupId, NodeId, Offset, ReplicaId, Term, TopicName};
+use duramen_model::{Caller, Clock, GroupId, NodeId, Offset, ReplicaId, Term, TopicId, TopicName};
 use duramen_state::api::addresses::{AddressChanges, Addresses, LocalIdentity, MemberState};
 use duramen_state::api::control::{Answered, ControlApi, ControlError, Joined, NodeJoinRequest};
 use duramen_state::api::ends::EndsApi;
@@ -474,15 +474,25 @@ impl Peer for Serving {
         if asked.cluster_id != self.service.me()?.cluster_id {
             return Err(Status::permission_denied("this node belongs to another cluster"));
         }
-        let partitions = asked.partitions.into_iter().map(|named| {
+        let partitions = asked.partitions.iter().map(|named| {
             let topic = TopicName::new(&named.topic);
             let topic = topic.map_err(|error| Status::invalid_argument(error.to_string()))?;
             Ok((TopicPartition { topic, partition: named.partition }, named.time_of.map(Offset)))
         });
         let sought = partitions.collect::<Result<Vec<_>, Status>>()?;
+        let ends = &self.service.parts.ends;
+        let topic_ids = || sought.iter().map(|(at, _)| ends.topic_id(&at.topic));
+        // The catalogue can change while records are read, so the ids are compared before and after.
+        let ids_before: Vec<_> = topic_ids().collect();
+        let extents = ends.extents_here(sought.clone()).await;
+        let ids_after: Vec<_> = topic_ids().collect();
         let number = |offset: Option<Offset>| offset.and_then(|at| at.0.try_into().ok());
         let mut answer = pb::EndsResponse::default();
-        for extent in self.service.parts.ends.extents_here(sought).await {
+        for (index, extent) in extents.into_iter().enumerate() {
+            let wanted = asked.partitions[index].topic_id;
+            let known = [ids_before[index], ids_after[index]];
+            let is_same_topic = wanted == 0 || known == [Some(TopicId(wanted)); 2];
+            let extent = if is_same_topic { extent } else { None };
             answer.ends.push(number(extent.map(|known| known.end)).unwrap_or(-1));
             answer.starts.push(number(extent.and_then(|known| known.start)).unwrap_or(-1));
             answer.times_ms.push(extent.and_then(|known| known.time).map_or(-1, |time| time.0));

@@ -1,7 +1,7 @@
 //! `duramen.v1.Queue`.
 
 use super::{Answer, deadline};
-use crate::links::{is_forwarded, on_behalf_of};
+use crate::links::{forwarded_topic_id, is_forwarded, on_behalf_of};
 use crate::net::authenticator::AuthContext;
 use crate::queue::{QueueClient, QueueRoute, shard_asked};
 use crate::refusal::Refusal;
@@ -36,6 +36,7 @@ fn client<Q>(request: &Request<Q>) -> QueueClient {
     QueueClient {
         pass: AuthContext::of(request.extensions()).pass(is_forwarded),
         forwarded_to: is_forwarded.then(|| shard_asked(metadata)),
+        namespace_id: forwarded_topic_id(metadata),
         on_behalf_of: on_behalf_of(metadata),
         trace: request.extensions().get::<Call>().and_then(|call| call.trace),
     }

@@ -52,6 +52,10 @@ fn decoded(uri: &Uri) -> (String, Bytes) {
     (percent_decode_str(topic).decode_utf8_lossy().into(), percent_decode_str(key).collect())
 }
 
+fn asker<'a, T>(app: &App<T>, auth: &'a AuthContext) -> Asker<'a> {
+    Asker { auth, time: app.limits.request_deadline, is_forwarded: false, topic_id: None }
+}
+
 pub async fn get<T: TopicsApi>(
     State(app): State<Arc<App<T>>>,
     Extension(auth): Extension<AuthContext>,
@@ -62,31 +66,30 @@ pub async fn get<T: TopicsApi>(
     let (topic, key) = decoded(&uri);
     auth.check(Action::Consume, &topic)?;
     let Query(Get { partition, stale }) = query.map_err(|error| HttpError::query(&error))?;
-    let by = Asker { auth: &auth, time: app.limits.request_deadline, is_forwarded: false };
+    let by = asker(&app, &auth);
     let found =
         app.keys.get(&by, pb::GetKeysRequest { topic, keys: vec![key], partition, stale }).await?;
     let Some(state) = found.into_iter().next().filter(|state| state.found) else {
         return Err(outcome(StatusCode::NOT_FOUND, "no_such_key", "there is no such key"));
     };
-    let tag = format!("\"{}\"", state.version);
-    let names = |name, is_weak_enough: bool| {
-        let mut listed = tags(&headers, name).peekable();
-        listed.peek()?;
-        Some(listed.any(|it| {
-            it == "*" || it == tag || is_weak_enough && it.strip_prefix("W/") == Some(&tag)
-        }))
-    };
-    if names(IF_MATCH, false) == Some(false) {
+    let matches = |tag: &str| tag == "*" || version_in(tag) == state.version;
+    if headers.contains_key(IF_MATCH) && !tags(&headers, IF_MATCH).any(matches) {
         return Ok(conflict(&state.version));
     }
+    let is_unchanged =
+        tags(&headers, IF_NONE_MATCH).any(|tag| matches(tag.strip_prefix("W/").unwrap_or(tag)));
     let record = state.record.unwrap_or_default();
-    let mut response = match names(IF_NONE_MATCH, true) {
-        Some(true) => (StatusCode::NOT_MODIFIED, OF_VALUES).into_response(),
-        _ => (OF_VALUES, record.value.unwrap_or_default()).into_response(),
+    let value = record.value.unwrap_or_default();
+    let mut response = if is_unchanged {
+        // A 304 may state only the length that a 200 would have. Without this, HEAD would get 0.
+        let length = [(header::CONTENT_LENGTH, value.len().to_string())];
+        (StatusCode::NOT_MODIFIED, OF_VALUES, length).into_response()
+    } else {
+        (OF_VALUES, value).into_response()
     };
     let others: Vec<_> = state.other_partitions.iter().map(u32::to_string).collect();
     for (name, value) in [
-        ("etag", tag),
+        ("etag", format!("\"{}\"", state.version)),
         ("duramen-partition", state.partition.to_string()),
         ("duramen-offset", record.offset.to_string()),
         ("duramen-timestamp-ms", record.timestamp_ms.to_string()),
@@ -121,7 +124,7 @@ pub async fn write<T: TopicsApi>(
     let value =
         if method == Method::PUT { Some(body::read_raw(body, &app.limits).await?) } else { None };
     let record = Some(pb::Record { key: Some(key), value, ..Default::default() });
-    let by = Asker { auth: &auth, time: app.limits.request_deadline, is_forwarded: false };
+    let by = asker(&app, &auth);
     let written = app
         .keys
         .put(&by, pb::PutKeyRequest { topic, record, condition, ..Default::default() })
@@ -144,24 +147,34 @@ pub async fn method_not_allowed() -> Response {
     ([(header::ALLOW, "GET,HEAD,PUT,DELETE")], error).into_response()
 }
 
-/// The entity tags in all headers of a name. What is not ASCII counts as a tag that matches nothing.
+/// The entity tags in all headers of a name. A header that is not ASCII counts as a tag that matches nothing. Empty
+/// list elements are skipped (RFC 9110, section 5.6.1.2).
 fn tags(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
     headers
         .get_all(name)
         .into_iter()
         .flat_map(|value| value.to_str().unwrap_or("?").split(','))
         .map(str::trim)
+        .filter(|tag| !tag.is_empty())
 }
 
-/// A tag may lack its quotes, which shells remove.
+/// The version in a strong entity tag. The tag may lack its quotes, which shells remove.
+fn version_in(tag: &str) -> &str {
+    tag.trim_matches('"')
+}
+
 fn condition(headers: &HeaderMap) -> Result<Option<Condition>, HttpError> {
-    let listed = |name| tags(headers, name).collect::<Vec<_>>();
-    match (&listed(IF_MATCH)[..], &listed(IF_NONE_MATCH)[..]) {
-        _ if headers.contains_key(header::IF_UNMODIFIED_SINCE) => {}
-        ([], []) => return Ok(None),
-        (["*"], []) => return Ok(Some(IfAbsent(false))),
-        ([tag], []) => return Ok(Some(IfVersion(tag.trim_matches('"').into()))),
-        ([], ["*"]) => return Ok(Some(IfAbsent(true))),
+    // A header without tags, as from an empty shell variable, must not turn into a write without a condition.
+    let listed = |name: HeaderName| {
+        headers.contains_key(&name).then(|| tags(headers, name).collect::<Vec<_>>())
+    };
+    // Keys have no modification date. If-Match takes precedence over one (RFC 9110, section 13.1.4).
+    let has_date = headers.contains_key(header::IF_UNMODIFIED_SINCE);
+    match (listed(IF_MATCH).as_deref(), listed(IF_NONE_MATCH).as_deref()) {
+        (Some(["*"]), None) => return Ok(Some(IfAbsent(false))),
+        (Some([tag]), None) => return Ok(Some(IfVersion(version_in(tag).into()))),
+        (None, Some(["*"])) if !has_date => return Ok(Some(IfAbsent(true))),
+        (None, None) if !has_date => return Ok(None),
         _ => {}
     }
     Err(HttpError::invalid(
@@ -216,10 +229,16 @@ mod tests {
         assert_eq!(of(&[("if-match", "a-1")]), Some(Some(IfVersion("a-1".into()))));
         assert_eq!(of(&[("if-match", "*")]), Some(Some(IfAbsent(false))));
         assert_eq!(of(&[("if-none-match", "*")]), Some(Some(IfAbsent(true))));
+        let date = ("if-unmodified-since", "Mon, 28 Dec 2026 08:00:00 GMT");
+        assert_eq!(of(&[("if-match", "\"a-1\""), date]), Some(Some(IfVersion("a-1".into()))));
+        assert_eq!(of(&[("if-match", "\"a-1\", ")]), Some(Some(IfVersion("a-1".into()))));
         for wrong in [
             &[("if-match", "\"a\", \"b\"")][..],
             &[("if-match", "\"a\""), ("if-match", "\"b\"")],
             &[("if-none-match", "\"a\"")],
+            &[("if-match", "")],
+            &[("if-match", ",")],
+            &[("if-none-match", "")],
             &[("if-match", "*"), ("if-none-match", "*")],
             &[("if-unmodified-since", "Mon, 28 Dec 2026 08:00:00 GMT")],
         ] {

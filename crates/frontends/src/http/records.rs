@@ -6,7 +6,7 @@ use super::json::{InRecord, OutRecord, list_of_at_most};
 use super::serve::App;
 use super::spread::{self, Spread};
 use crate::net::authenticator::AuthContext;
-use crate::route::{ToAppend, catch_up};
+use crate::route::ToAppend;
 use axum::Json;
 use axum::body::Body;
 use axum::extract::rejection::QueryRejection;
@@ -187,19 +187,23 @@ pub async fn read<T: TopicsApi>(
         auth.map_or_else(|| AuthContext::of(&http::Extensions::new()), |Extension(auth)| auth);
     auth.check(Action::Consume, &topic)?;
     let asked = query.as_ref().map_or(0, |Query(query)| query.partition);
-    learn_of(&app.route.topics, &topic, asked).await?;
-    let partition = &app.route.readable(&topic, asked, &auth)?;
-    let Query(query) = query.map_err(|error| HttpError::query(&error))?;
+    let consistency = query.as_ref().ok().and_then(|Query(query)| query.consistency.as_deref());
     let limits = &app.limits;
-    partition.readable()?;
-    match query.consistency.as_deref() {
-        None | Some("committed") => {}
-        Some("linearizable") => catch_up(partition, limits.request_deadline).await?,
+    let partition = &match consistency {
+        None | Some("committed") => {
+            learn_of(&app.route.topics, &topic, asked).await?;
+            app.route.readable(&topic, asked, &auth)?
+        }
+        Some("linearizable") => {
+            app.route.linearizable(&topic, asked, &auth, limits.request_deadline).await?
+        }
         Some(_) => {
             let message = "the consistency is committed (the default) or linearizable";
             return Err(HttpError::invalid(message));
         }
-    }
+    };
+    let Query(query) = query.map_err(|error| HttpError::query(&error))?;
+    partition.readable()?;
     let mut from = match (query.offset, query.time) {
         (Some(_), Some(_)) => {
             return Err(HttpError::invalid("give offset or time, not both"));

@@ -262,7 +262,10 @@ impl<T: TopicsApi> Port<T> {
             Ok(permit) => permit,
             Err(crowded) => return Ok(crowded.answer(request.map(DrainOnDrop::new).uri().path())),
         };
-        let reply = self.answer(client, request).await?;
+        let mut reply = self.answer(client, request).await?;
+        // A page that embeds a URL as an image or script sends no Origin, so the browser must withhold the response.
+        let policy = http::HeaderValue::from_static("same-origin");
+        reply.headers_mut().insert("cross-origin-resource-policy", policy);
         Ok(if is_kept { closing(reply) } else { reply })
     }
 

@@ -1,6 +1,6 @@
 //! Asks the node that leads a shard, for requests that came to another node.
 
-use crate::links::NodeLinks;
+use crate::links::{NodeLinks, with_topic_id};
 use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1::queue_client::QueueClient;
 use duramen_state::api::partition::LeaderHint;
@@ -26,6 +26,8 @@ pub(super) struct ShardLink<'r> {
     pub links: &'r NodeLinks,
     pub queue: &'r dyn QueueApi,
     pub leader: LeaderHint,
+    /// The id of the namespace's topic.
+    pub namespace_id: u32,
     pub shard: u32,
     pub on_behalf_of: &'r str,
     /// How long the leader may take to answer.
@@ -39,13 +41,13 @@ impl ShardLink<'_> {
         request: Q,
         call: impl AsyncFnOnce(&mut QueueClient<Channel>, Request<Q>) -> Result<Response<A>, Status>,
     ) -> Result<A, Refusal> {
-        let Self { links, queue, ref leader, shard, on_behalf_of, time } = *self;
+        let Self { links, queue, ref leader, namespace_id, shard, on_behalf_of, time } = *self;
         let send = move |channel: Channel, mut request: Request<Q>| async move {
             request.metadata_mut().insert(SHARD, MetadataValue::from(shard));
             let mut client = QueueClient::new(channel)
                 .max_decoding_message_size(ANSWER_BYTES_MAX)
                 .max_encoding_message_size(ANSWER_BYTES_MAX);
-            call(&mut client, request).await
+            call(&mut client, with_topic_id(request, namespace_id)).await
         };
         // Boxed, so that requests which stay on this node need no room for a call.
         let answer = Box::pin(links.call(&leader.rpc_addr, time, on_behalf_of, request, send));

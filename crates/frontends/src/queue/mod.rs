@@ -28,6 +28,7 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Clock, Payload, TopicName};
 use duramen_observe::{TraceContext, Tracer};
 use duramen_state::access::Action;
+use duramen_state::api::current_topic::ResolveError;
 use duramen_state::api::queue::{
     MESSAGES_MAX, Namespace, QueueApi, QueueError, REQUEST_BYTES_MAX, Settle, Sweep, ToProduce,
 };
@@ -45,6 +46,8 @@ pub struct QueueClient {
     pub pass: StreamPass,
     /// If another node forwards the request: the shard that it is for.
     pub forwarded_to: Option<u32>,
+    /// The id that the forwarding node knows the namespace by.
+    pub namespace_id: Option<u32>,
     /// The client for which another node asks.
     pub on_behalf_of: String,
     /// The request's span, if it is traced.
@@ -54,6 +57,9 @@ pub struct QueueClient {
 impl QueueClient {
     fn scope(&mut self, action: Action, namespace: Namespace) -> Result<Scope, Refusal> {
         let client = self.pass.check_for(&self.on_behalf_of, action, namespace.name.as_str())?;
+        if self.namespace_id.is_some_and(|id| id != namespace.id) {
+            return Err(ResolveError::Recreated { topic: namespace.name.to_string() }.into());
+        }
         Ok(Scope { namespace, client, forwarded_to: self.forwarded_to })
     }
 

@@ -64,6 +64,7 @@ impl QueueRoute {
                     links,
                     queue,
                     leader,
+                    namespace_id: scope.namespace.id,
                     shard,
                     on_behalf_of: &scope.client,
                     time,

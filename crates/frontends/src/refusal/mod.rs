@@ -14,6 +14,7 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_observe::metrics::Outcome;
 use duramen_state::access::Denied;
 use duramen_state::api::control::ControlError;
+use duramen_state::api::current_topic::ResolveError;
 use duramen_state::api::groups::GroupError;
 use duramen_state::api::keys::KeyError;
 use duramen_state::api::observe::ObserveError;
@@ -454,6 +455,20 @@ impl From<QueueError> for Refusal {
             }
         };
         Self::new(code, reason, error.to_string())
+    }
+}
+
+impl From<ResolveError> for Refusal {
+    fn from(error: ResolveError) -> Self {
+        match error {
+            ResolveError::Topic(error) => error.into(),
+            ResolveError::Unconfirmed { ref topic }
+            | ResolveError::NotCaughtUp { ref topic }
+            | ResolveError::Recreated { ref topic } => Self {
+                message: error.to_string(),
+                ..TopicError::NotKnownYet { topic: topic.clone() }.into()
+            },
+        }
     }
 }
 

@@ -7,6 +7,8 @@ pub mod changes;
 pub mod compaction;
 pub mod confirm;
 pub mod control;
+#[doc(hidden)]
+pub mod current_topic;
 pub mod directory;
 pub mod ends;
 pub mod groups;

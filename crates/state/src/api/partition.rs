@@ -2,6 +2,7 @@
 //!
 //! Front ends are written against [`PartitionApi`] and know neither actors, mailboxes nor files.
 
+use super::current_topic::{CurrentTopic, TopicToRead};
 use super::keys::{KeyError, KeyWrite, Written};
 pub use super::partition_errors::{ProduceError, ReadError, SequenceFault};
 use super::producers::{Marker, OpenTransaction, ProducerState, unsupported};
@@ -179,12 +180,12 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     }
 
     /// The newest committed record of each key; it may be a tombstone. It sees all that was acknowledged before this
-    /// call, unless `is_stale`.
+    /// call, unless the topic is [`TopicToRead::Stale`].
     #[doc(hidden)]
     fn read_keys(
         &self,
         _keys: &[Bytes],
-        _is_stale: bool,
+        _topic: TopicToRead,
     ) -> impl Future<Output = Result<Vec<Option<(Offset, Record)>>, KeyError>> + Send {
         std::future::ready(Err(KeyError::unsupported()))
     }
@@ -194,6 +195,7 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     fn write_key(
         &self,
         _write: KeyWrite,
+        _topic: CurrentTopic,
     ) -> impl Future<Output = Result<Written, KeyError>> + Send {
         std::future::ready(Err(KeyError::unsupported()))
     }

@@ -45,6 +45,7 @@ impl<T: TopicsApi> FromRequest<Arc<App<T>>> for QueueCall {
         let client = QueueClient {
             pass: AuthContext::of(&head.extensions).pass(false),
             forwarded_to: None,
+            namespace_id: None,
             on_behalf_of: String::new(),
             trace: head.extensions.get::<Call>().and_then(|call| call.trace),
         };

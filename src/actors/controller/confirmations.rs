@@ -1,0 +1,120 @@
+//! Lets concurrent requests share confirmations of the catalogue. Every read of a table needs one, and each costs a
+//! round trip to a majority.
+
+use crate::api::control::{Answering, ControlError};
+use futures_util::FutureExt;
+use futures_util::future::{Shared, WeakShared};
+use parking_lot::Mutex;
+use std::sync::Arc;
+
+type Round = Shared<Answering<()>>;
+
+/// Runs one confirmation at a time. A caller never joins a round that has begun, because that round may miss a
+/// change which was committed just before the call.
+///
+/// The callers poll the rounds. There is no task, and a round ends when its last caller has gone.
+#[derive(Clone, Default)]
+pub(super) struct Confirmations(Arc<Mutex<Rounds>>);
+
+#[derive(Default)]
+struct Rounds {
+    running: Option<WeakShared<Answering<()>>>,
+    /// Begins when the running round has ended.
+    next: Option<WeakShared<Answering<()>>>,
+}
+
+impl Confirmations {
+    /// Returns the result of a confirmation that begins after this call. `confirm` is dropped unpolled if another
+    /// caller has already queued one.
+    pub fn join(
+        &self,
+        confirm: impl Future<Output = Result<(), ControlError>> + Send + 'static,
+    ) -> Round {
+        let mut rounds = self.0.lock();
+        if let Some(next) = rounds.next.as_ref().and_then(WeakShared::upgrade) {
+            return next;
+        }
+        let running = rounds.running.as_ref().and_then(WeakShared::upgrade);
+        let confirmations = self.clone();
+        let round: Answering<()> = Box::pin(async move {
+            if let Some(running) = running {
+                // Its result is for its own callers.
+                let _ = running.await;
+            }
+            confirmations.begin_next();
+            confirm.await
+        });
+        let round = round.shared();
+        rounds.next = round.downgrade();
+        round
+    }
+
+    fn begin_next(&self) {
+        let mut rounds = self.0.lock();
+        rounds.running = rounds.next.take();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::sync::oneshot;
+
+    /// Stands in for the controller: it keeps the confirmations that have begun, until the test completes them.
+    #[derive(Clone, Default)]
+    struct Controller(Arc<Mutex<Vec<oneshot::Sender<()>>>>);
+
+    impl Controller {
+        fn call(&self, confirmations: &Confirmations) -> Round {
+            let begun = Arc::clone(&self.0);
+            confirmations.join(async move {
+                let (complete, completed) = oneshot::channel();
+                begun.lock().push(complete);
+                completed.await.map_err(|_| ControlError::Unknown { message: "failed".into() })
+            })
+        }
+
+        fn take_only_round(&self) -> oneshot::Sender<()> {
+            let mut begun = self.0.lock();
+            assert_eq!(begun.len(), 1);
+            begun.remove(0)
+        }
+    }
+
+    fn poll(round: &Round) -> Option<Result<(), ControlError>> {
+        round.clone().now_or_never()
+    }
+
+    #[test]
+    fn callers_share_the_next_round_and_never_the_running_one() {
+        let confirmations = Confirmations::default();
+        let controller = Controller::default();
+        let early = controller.call(&confirmations);
+        assert_eq!(poll(&early), None);
+        let late: Vec<_> = (0..10).map(|_| controller.call(&confirmations)).collect();
+        assert!(late.iter().all(|round| poll(round).is_none()));
+
+        controller.take_only_round().send(()).unwrap();
+        assert_eq!(poll(&early), Some(Ok(())));
+        assert!(late.iter().all(|round| poll(round).is_none()));
+
+        controller.take_only_round().send(()).unwrap();
+        assert!(late.iter().all(|round| poll(round) == Some(Ok(()))));
+    }
+
+    #[test]
+    fn a_round_that_fails_or_is_abandoned_does_not_affect_the_next() {
+        let confirmations = Confirmations::default();
+        let controller = Controller::default();
+        drop(controller.call(&confirmations));
+        let first = controller.call(&confirmations);
+        assert_eq!(poll(&first), None);
+        let second = controller.call(&confirmations);
+        drop(first);
+
+        drop(controller.take_only_round());
+        assert_eq!(poll(&second), None);
+        controller.take_only_round().send(()).unwrap();
+        assert_eq!(poll(&second), Some(Ok(())));
+    }
+}
