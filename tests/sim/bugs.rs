@@ -28,5 +28,6 @@ pub const FOUND_WITH: &[(InjectedBug, &str)] = &[
     (AckBeforeCommit, "shares"),
     (IgnoreProposalsInFlight, "keys"),
     (LeaderNotConfirmed, "keys"),
+    (CatalogueNotConfirmed, "keys"),
     (ShowRestoringTopics, "restores"),
 ];

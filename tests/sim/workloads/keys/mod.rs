@@ -2,6 +2,7 @@
 //! whatever becomes of it; one follows leaders and repeats its writes; others read each new write at every node.
 
 mod history;
+mod recreation;
 mod transactions;
 
 pub use history::prove;
@@ -19,10 +20,11 @@ use duramen::wire::client::{
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen_sim::elapsed;
 use futures_util::StreamExt;
-use futures_util::future::{join, join_all, join4};
+use futures_util::future::{join, join_all, join5};
 use futures_util::stream::FuturesUnordered;
 use history::{Fate, History, Read, Write};
 use pb::put_key_request::Condition::{IfAbsent, IfVersion};
+use recreation::{RECREATED, Recreation};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
@@ -33,10 +35,16 @@ pub const KIND: Kind = Kind {
     name: "keys",
     fits: |_| true,
     needs_fixed_members: false,
-    counters: &[STORED, CONFLICTS, READ, COMMITTED, ABORTED],
+    counters: &[STORED, CONFLICTS, READ, COMMITTED, ABORTED, RECREATED],
     create: |cluster, mut chance| {
-        let (history, served_at, written) = Default::default();
-        Box::new(Table { cluster, seed: chance.next_u64(), history, served_at, written })
+        Box::new(Table {
+            cluster,
+            seed: chance.next_u64(),
+            history: RefCell::default(),
+            served_at: Cell::default(),
+            written: watch::Sender::default(),
+            recreation: Recreation::default(),
+        })
     },
 };
 
@@ -61,6 +69,7 @@ struct Table {
     served_at: Cell<Duration>,
     /// The key of the last acknowledged write.
     written: watch::Sender<u64>,
+    recreation: Recreation,
 }
 
 fn key_bytes(key: u64) -> Bytes {
@@ -90,18 +99,25 @@ impl Workload for Table {
                 join_all((0..CLIENTS).map(|client| self.stay(client as usize, chance(client))));
             let (mut producer, mut follower) = (chance(CLIENTS), chance(CLIENTS + 1));
             let probing = join_all((0..self.cluster.shape.nodes).map(|place| self.probe(place)));
-            join4(
+            join5(
                 staying,
                 probing,
                 transactions::produce(self, &mut producer),
                 self.follow(&mut follower),
+                self.recreation.run(&self.cluster, chance(CLIENTS + 2)),
             )
             .await;
         })
     }
 
     fn progress(&self) -> Step<'_> {
-        self.cluster.served_after_now("the table stores a conditional write", &self.served_at)
+        let written =
+            self.cluster.served_after_now("the table stores a conditional write", &self.served_at);
+        let recreated =
+            self.cluster.served_after_now("a table is created again", &self.recreation.served_at);
+        Box::pin(async {
+            join(written, recreated).await;
+        })
     }
 
     fn check(&self) -> Step<'_> {
