@@ -15,14 +15,19 @@ const OF_BROKERS: [&str; 6] = [
     "message.format.version",
 ];
 
+const TOMBSTONE_RETENTION: &str = "delete.retention.ms";
+/// A hundred years, the longest time that a node accepts elsewhere.
+const FOREVER_MS: &str = "3153600000000";
+
 /// A setting as `DescribeConfigs` reports it: name, value, and the code of its source.
 pub type DescribedConfig<'c> = (&'c str, &'c str, i8);
 
 /// The settings with which a topic behaves as it does in Kafka, whether Kafka has the values from the topic, the
-/// broker or its defaults. Also returns the names of those that are set for the topic, and left out.
+/// broker or its defaults. Also returns the ones that are left out: the names of those that are set for the topic and
+/// do not apply here, and `NAME=VALUE` for values that a node rejects. Other brokers have values outside Kafka's ranges.
 ///
 /// # Errors
-/// Why the values do not go together here.
+/// The `cleanup.policy` is unknown. The default in its place could delete records.
 pub fn imported_settings(
     described: &[DescribedConfig<'_>],
     batch_bytes_max: u64,
@@ -35,25 +40,43 @@ pub fn imported_settings(
     let is_compacted = described
         .iter()
         .any(|(name, value, _)| *name == CLEANUP_POLICY && value.contains("compact"));
-    let (mut edits, mut left_out) = (Vec::new(), Vec::new());
+    let mut carried = Vec::new();
+    let mut left_out = Vec::new();
     for &(name, value, source) in described {
+        // Redpanda reports -1 for tombstones that never expire.
+        let value = if name == TOMBSTONE_RETENTION && value == "-1" { FOREVER_MS } else { value };
         let is_own = source == SOURCE_TOPIC;
         let is_default = kafka_settings().any(|known| known == (name, Some(value)));
         let of_compaction = name.contains("compaction")
             || name.contains("cleanable")
-            || name == "delete.retention.ms";
+            || name == TOMBSTONE_RETENTION;
         let matters = name != DURABILITY && (!has_no_effect(name) || is_compacted && of_compaction);
         let is_carried = names().any(|known| known == name)
             && !OF_BROKERS.contains(&name)
             && !tiering::is_setting(name)
             && !name.starts_with("remote.");
         if is_carried && (is_own || matters && !is_default) {
-            edits.push((name, Edit::Set(Some(value))));
+            carried.push((name, value));
         } else if is_own && !is_default {
             left_out.push(name.to_owned());
         }
     }
-    Ok((configs.create(&edits).map_err(|(_, why)| why)?, left_out))
+    // The policy comes first, because it decides which other values are valid.
+    carried.sort_by_key(|(name, _)| *name != CLEANUP_POLICY);
+    let mut edits = Vec::new();
+    let mut settings = TopicSettings::default();
+    for (name, value) in carried {
+        edits.push((name, Edit::Set(Some(value))));
+        match configs.create(&edits) {
+            Ok(accepted) => settings = accepted,
+            Err((_, why)) if name == CLEANUP_POLICY => return Err(why),
+            Err(_) => {
+                edits.pop();
+                left_out.push(format!("{name}={value}"));
+            }
+        }
+    }
+    Ok((settings, left_out))
 }
 
 #[cfg(test)]
