@@ -11,7 +11,7 @@ use super::layout::{
     unknown, writer_of,
 };
 use super::unfinished::{self, note_key};
-use super::{BackupError, index};
+use super::{BackupError, Depth, Manifest, check, index};
 use bytes::Bytes;
 use duramen_store::{Object, Store, StoreError};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -36,22 +36,32 @@ pub struct Collected {
 /// The backups beyond the newest `keep` of each cluster, or only those of one cluster. Oldest first.
 ///
 /// # Errors
-/// A manifest cannot be read, or the store failed.
+/// A manifest cannot be read, or the store failed. Or a cluster's newest backup lacks a file, so that the older ones may
+/// be the only ones that can be restored.
 pub async fn surplus(
     store: &Store,
     keep: u32,
     cluster_id: Option<&str>,
 ) -> Result<Vec<String>, BackupError> {
-    let (mut seen, mut surplus) = (BTreeMap::<String, u32>::new(), Vec::new());
+    // For each cluster, its newest backup and the number of its backups so far.
+    let mut clusters = BTreeMap::<String, (Manifest, u32)>::new();
+    let mut surplus = Vec::new();
     for name in names(store).await?.into_iter().rev() {
-        let of = match open(store, Some(&name)).await {
+        let manifest = match open(store, Some(&name)).await {
             Err(BackupError::Unknown { .. }) => continue,
-            opened => opened?.cluster_id,
+            opened => opened?,
         };
-        if cluster_id.is_none_or(|wanted| wanted == of) {
-            let newer = seen.entry(of).or_default();
-            surplus.extend((*newer >= keep).then_some(name));
-            *newer += 1;
+        if cluster_id.is_none_or(|wanted| wanted == manifest.cluster_id) {
+            let (_, count) = clusters.entry(manifest.cluster_id.clone()).or_insert((manifest, 0));
+            *count += 1;
+            if *count > keep {
+                surplus.push(name);
+            }
+        }
+    }
+    for (newest, _) in clusters.values().filter(|(_, count)| *count > keep) {
+        if let Some(fault) = check(store, newest, Depth::Sizes, &mut |_| {}).await?.pop() {
+            return Err(fault);
         }
     }
     surplus.reverse();
@@ -147,6 +157,11 @@ async fn search<'l>(
     let failed: Vec<_> = noted.into_iter().filter(|(name, _)| !running.contains(name)).collect();
     if !failed.is_empty() {
         for (name, numbers) in failed {
+            // Expired leases are removed by now, so one that exists was left out of the listing.
+            let lease_key = format!("{LEASES}/{name}");
+            if store.has(&lease_key).await? {
+                return Err(Miss::Unlisted(lease_key));
+            }
             unfinished::remove(store, &name, numbers.into_iter()).await?;
         }
         // A run may have begun to build on them.

@@ -100,9 +100,9 @@ pub fn run(args: BackupArgs) -> Result<(), Failure> {
         Act::Delete { place, names, keep, leftovers: _ } => block_on(async {
             let store = place.open()?;
             let names = match keep {
-                Some(keep) => {
-                    backup::surplus(&store, keep, None).await.map_err(failure::of_backup)?
-                }
+                Some(keep) => backup::surplus(&store, keep, None)
+                    .await
+                    .map_err(|error| failure::because("no backup was deleted".into(), error))?,
                 None => names,
             };
             place

@@ -2,6 +2,7 @@
 
 mod command;
 mod cut;
+mod evidence;
 mod history;
 mod holds;
 mod listings;
@@ -52,7 +53,7 @@ fn create_around(store: &Store, source: &Source, meanwhile: impl FnOnce()) -> (M
 }
 
 /// Checks all backups, and returns their names.
-fn all_whole(store: &Store) -> Vec<String> {
+pub fn all_whole(store: &Store) -> Vec<String> {
     let names = block_on(backup::names(store)).unwrap();
     for name in &names {
         let manifest = block_on(backup::open(store, Some(name))).unwrap();
@@ -82,7 +83,7 @@ fn records(store: &Store, manifest: &Manifest, topic: &str) -> Vec<(Offset, Reco
     all
 }
 
-fn values(store: &Store, manifest: &Manifest, topic: &str) -> Vec<String> {
+pub fn values(store: &Store, manifest: &Manifest, topic: &str) -> Vec<String> {
     let text =
         |(_, record): (_, Record)| String::from_utf8(record.value.unwrap().0.into()).unwrap();
     records(store, manifest, topic).into_iter().map(text).collect()
