@@ -6,14 +6,30 @@ use crate::cluster::{
     Answer, CatalogueRecord, Command, NodeState, Outcome, Rejection, RejectionKind,
 };
 use crate::model::NodeId;
+use crate::wire::notes::two_replicas_warning;
 use bytes::Bytes;
-use slog::debug;
+use slog::{debug, warn};
 use std::time::Duration;
 
 /// The longest that a change may take, elections included.
 const CHANGE_MAX: Duration = Duration::from_secs(10);
 /// Hops from node to node in search of the leader.
 const HOPS_MAX: usize = 2;
+
+/// Returns the topic and its replication factor, if the record sets one.
+fn replication_set_by(record: &CatalogueRecord) -> Option<(&str, u32)> {
+    let CatalogueRecord::Command { command, .. } = record else { return None };
+    match command {
+        Command::CreateTopic { name, replication_factor, .. }
+        | Command::AlterTopic { name, replication_factor: Some(replication_factor), .. } => {
+            Some((name.as_str(), *replication_factor))
+        }
+        Command::CreateTopicOn { name, nodes, .. } => {
+            Some((name.as_str(), nodes.first()?.len() as u32))
+        }
+        _ => None,
+    }
+}
 
 impl Control {
     pub(super) async fn change_anywhere(
@@ -32,6 +48,10 @@ impl Control {
                 // A rejected command changes nothing, so there is nothing to wait for.
                 Ok(Ok(Answer { outcome: Err(no), .. })) => return Err(no.into()),
                 Ok(Ok(answer)) => {
+                    // Neither Kafka's responses nor gRPC's can carry a warning.
+                    if let Some(warning) = two_replicas_warning(replication_set_by(&record)) {
+                        warn!(self.parts().logger, "a topic has two replicas"; "advice" => warning);
+                    }
                     let applied = self.applied_to(answer.offset.next());
                     if !matches!(tokio::time::timeout(CHANGE_MAX, applied).await, Ok(Ok(()))) {
                         debug!(self.parts().logger, "a change is not applied here yet");

@@ -7,6 +7,9 @@ use std::collections::BTreeMap;
 /// How the note on versions begins. Nodes up to protocol 11 report it as a trouble.
 const MIXED_VERSIONS: &str = "the nodes run different versions: ";
 
+/// How many topics a note names.
+const TOPICS_NAMED_MAX: usize = 20;
+
 /// Gives a status its notes, unless it has some. Mixed versions no longer count as a trouble in it.
 pub fn add_notes(status: &mut pb::ClusterStatus) {
     let troubles = status.troubles.len();
@@ -14,7 +17,33 @@ pub fn add_notes(status: &mut pb::ClusterStatus) {
     status.healthy |= troubles > 0 && status.troubles.is_empty();
     if status.notes.is_empty() {
         status.notes = mixed_versions(status).into_iter().chain(too_few_nodes(status)).collect();
+        let topics = status.topics.iter().map(|it| (it.name.as_str(), it.replication_factor));
+        status.notes.extend(two_replicas_warning(topics));
     }
+}
+
+/// Returns a warning if any of the topics, each given with its replication factor, has two replicas. Such a topic
+/// survives the loss of a broker in Kafka, but not of a node here.
+pub fn two_replicas_warning<'t>(
+    topics: impl IntoIterator<Item = (&'t str, u32)>,
+) -> Option<String> {
+    let with_two = topics.into_iter().filter(|(_, replication_factor)| *replication_factor == 2);
+    let names: Vec<&str> = with_two.map(|(name, _)| name).collect();
+    let (subject, argument) = match names[..] {
+        [] => return None,
+        [name] => (format!("the topic {name} has"), name),
+        _ if names.len() <= TOPICS_NAMED_MAX => {
+            (format!("the topics {} have", names.join(", ")), "NAME")
+        }
+        _ => {
+            let first = names[..TOPICS_NAMED_MAX].join(", ");
+            (format!("the topics {first} and {} more have", names.len() - TOPICS_NAMED_MAX), "NAME")
+        }
+    };
+    Some(format!(
+        "{subject} two replicas. A partition needs a majority, so it stops when either of its nodes \
+         is down; to survive that: `duramen topic alter {argument} --replication-factor 3`"
+    ))
 }
 
 fn mixed_versions(status: &pb::ClusterStatus) -> Option<String> {

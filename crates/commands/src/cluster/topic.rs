@@ -3,6 +3,7 @@
 use super::compact::{self, Compact};
 use super::{About, Class, Consent, Failure, Names, align, dash, stdout};
 use clap::{Args, Subcommand};
+use duramen_client::wire::notes::two_replicas_warning;
 use duramen_client::wire::pb::duramen::v1::{
     AlterTopicRequest, CreateTopicRequest, DeleteTopicRequest, DescribeCompactionRequest,
     DescribeTopicRequest, ListTopicsRequest, ListTopicsResponse, PartitionPlacement,
@@ -140,6 +141,7 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
             let patience = if no_wait { Duration::ZERO } else { LEADERS_MAX };
             let (made, names) =
                 about.ask_named(async |admin| admin.create_led_topic(request, patience).await)?;
+            warn_of_two_replicas(&made);
             names.print(about.shape, &made, as_text)?;
             if no_wait { Ok(()) } else { led(&made) }
         }
@@ -165,6 +167,9 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
                      records; to keep them: duramen topic alter {0} --set cleanup=compact",
                     topic.name
                 );
+            }
+            if replication_factor.is_some() {
+                warn_of_two_replicas(&topic);
             }
             for note in keys.iter().filter_map(|key| space_note(&topic, key)) {
                 eprintln!("note: {note}");
@@ -194,6 +199,12 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
                 format!("{} becomes the leader of {topic}/{partition}\n", names.full(leader))
             })
         }
+    }
+}
+
+fn warn_of_two_replicas(topic: &TopicDescription) {
+    if let Some(warning) = two_replicas_warning([(topic.name.as_str(), topic.replication_factor)]) {
+        eprintln!("warning: {}", duramen_model::escape::one_line(&warning));
     }
 }
 
