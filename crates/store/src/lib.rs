@@ -30,7 +30,7 @@ pub use options::{Secret, StoreOptions};
 pub use patience::Patience;
 pub use s3::is_endpoint;
 pub use store::{Object, Store};
-pub use tls::Trusted;
+pub use tls::{REISSUE_ADVICE, Trusted, outdated_certificate};
 pub use upload::Upload;
 pub use xml::listing_page;
 

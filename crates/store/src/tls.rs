@@ -20,6 +20,10 @@ use std::sync::Arc;
 const NAME_THE_FILE: &str = "give a file with its CA, or with the certificate itself if it is \
     self-signed, in AWS_CA_BUNDLE or --store-ca-file (for a node: store.ca_file)";
 
+/// The remedy for every defect that [`outdated_certificate`] names.
+pub const REISSUE_ADVICE: &str = "have the server's certificate signed again, as with `openssl x509 \
+    -req -sha256 -extfile FILE …`, where FILE has the line subjectAltName=DNS:HOST";
+
 pub(crate) fn connector(
     ca_file: Option<&Path>,
     needs_tls: bool,
@@ -133,6 +137,24 @@ fn is_ca(error: &CertificateError) -> bool {
     matches!(error, CertificateError::Other(other) if format!("{other:?}").contains("CaUsedAsEndEntity"))
 }
 
+/// Names the defect of a server's certificate that older tools create and Java still accepts. The text follows the words
+/// "the certificate".
+pub fn outdated_certificate(error: &CertificateError) -> Option<&'static str> {
+    match error {
+        // rustls has no variant for this error of webpki.
+        CertificateError::Other(other) if other.to_string() == "UnsupportedCertVersion" => Some(
+            "is of X.509 version 1, or its chain has one that is; only version 3 can be verified",
+        ),
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. } => Some(
+            "or one in its chain is signed with an algorithm that is not supported, such as SHA-1",
+        ),
+        CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {
+            Some("has no subjectAltName, and its common name does not count as a host name")
+        }
+        _ => None,
+    }
+}
+
 /// The cause, if this is a failure of TLS that waiting does not end.
 pub(crate) fn mismatch(server: &str, mut error: &(dyn Error + 'static)) -> Option<Cause> {
     use CertificateError as Wrong;
@@ -148,6 +170,10 @@ pub(crate) fn mismatch(server: &str, mut error: &(dyn Error + 'static)) -> Optio
         }
         _ => return None,
     };
+    if let Some(defect) = outdated_certificate(wrong) {
+        let reason = format!("the certificate of {server} {defect}");
+        return Some(Cause::new(Kind::Misconfigured, reason).advice(REISSUE_ADVICE));
+    }
     let (what, advice) = match wrong {
         Wrong::UnknownIssuer | Wrong::BadSignature => {
             ("is not signed by a trusted CA".into(), NAME_THE_FILE)
