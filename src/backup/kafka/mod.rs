@@ -8,6 +8,7 @@ mod catalogue;
 pub(crate) mod committed;
 mod connection;
 mod copy;
+mod encrypted_key;
 mod error;
 mod groups;
 pub(crate) mod properties;

@@ -65,25 +65,48 @@ fn escaped(letter: char) -> char {
 
 /// The options in `MODULE required NAME="VALUE" …;`. `None` if it has another form.
 pub(crate) fn jaas_options(entry: &str) -> Option<Properties> {
-    let (mut rest, mut options) = (entry.trim_start(), Properties::new());
-    for _ in 0..2 {
-        rest = rest[rest.find(|c: char| c.is_whitespace() || c == ';')?..].trim_start();
-    }
+    let (_module, rest) = jaas_word(skip_comments(entry), &[';']);
+    let (_flag, rest) = jaas_word(skip_comments(rest), &[';']);
+    let mut rest = skip_comments(rest);
+    let mut options = Properties::new();
     while !rest.is_empty() && !rest.starts_with(';') {
-        let (name, after) = rest.split_once('=')?;
-        let (value, after) = jaas_value(after.trim_start())?;
-        options.insert(name.trim().into(), value);
-        rest = after.trim_start();
+        let (name, after) = jaas_word(rest, &[';', '=']);
+        let (value, after) = jaas_value(skip_comments(skip_comments(after).strip_prefix('=')?))?;
+        options.insert(name.into(), value);
+        rest = skip_comments(after);
     }
     Some(options)
+}
+
+/// Skips white space, and comments in both of Java's forms.
+fn skip_comments(mut text: &str) -> &str {
+    loop {
+        text = text.trim_start();
+        text = if let Some(comment) = text.strip_prefix("/*") {
+            comment.split_once("*/").map_or("", |(_, rest)| rest)
+        } else if let Some(comment) = text.strip_prefix("//") {
+            comment.split_once(['\n', '\r']).map_or("", |(_, rest)| rest)
+        } else {
+            return text;
+        };
+    }
+}
+
+/// Splits the text at the first white space, comment or delimiter.
+fn jaas_word<'t>(text: &'t str, delimiters: &[char]) -> (&'t str, &'t str) {
+    let end = text.char_indices().find(|(at, letter)| {
+        let is_comment = ["/*", "//"].iter().any(|start| text[*at..].starts_with(start));
+        is_comment || letter.is_whitespace() || delimiters.contains(letter)
+    });
+    text.split_at(end.map_or(text.len(), |(at, _)| at))
 }
 
 /// A word or a text in quotes, and what follows it.
 fn jaas_value(text: &str) -> Option<(String, &str)> {
     let mut rest = text.chars();
     let Some(quote) = rest.next().filter(|first| matches!(first, '"' | '\'')) else {
-        let end = text.find(|c: char| c.is_whitespace() || c == ';').unwrap_or(text.len());
-        return Some((text[..end].into(), &text[end..]));
+        let (word, rest) = jaas_word(text, &[';']);
+        return Some((word.into(), rest));
     };
     let mut value = String::new();
     loop {

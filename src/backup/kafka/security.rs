@@ -1,13 +1,15 @@
 //! TLS and SASL for the connections to Kafka, from the properties that Kafka's tools take.
 
+use super::encrypted_key;
 use super::properties::{self, Properties, jaas_options};
 use super::{KafkaError, KafkaFault};
 use crate::access::scram::Scram;
 use crate::model::unmarked;
-use duramen_store::Trusted;
+use duramen_store::{Trusted, outdated_certificate};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, InconsistentKeys, RootCertStore};
 use std::fmt;
 use std::io::Read;
 use std::path::Path;
@@ -15,6 +17,9 @@ use std::sync::Arc;
 
 /// Larger files are no properties and no certificates.
 const FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// How the files of JKS and JCEKS begin. OpenSSL reads neither.
+const JAVA_STORE_MAGICS: [[u8; 4]; 2] = [[0xfe, 0xed, 0xfe, 0xed], [0xce; 4]];
 
 /// How connections are secured. The default is not at all.
 #[derive(Clone, Default)]
@@ -88,7 +93,10 @@ fn read(file: &Path) -> Result<Vec<u8>, String> {
 }
 
 fn login(properties: &mut Properties) -> Result<Login, String> {
-    let mechanism = properties.remove("sasl.mechanism").unwrap_or_default().to_uppercase();
+    // The plural is librdkafka's.
+    let mechanism =
+        properties.remove("sasl.mechanism").or_else(|| properties.remove("sasl.mechanisms"));
+    let mechanism = mechanism.unwrap_or_default().to_uppercase();
     let scram = Scram::ALL.into_iter().find(|scram| scram.name() == mechanism);
     if scram.is_none() && mechanism != "PLAIN" {
         return Err("sasl.mechanism must be PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512; Kerberos and OAuth are not supported".into());
@@ -131,7 +139,11 @@ fn pem(
     }
     let how = match store {
         "ssl.truststore" => "keytool -list -rfc -keystore FILE > ca.pem",
-        _ => "openssl pkcs12 -noenc -in FILE -out client.pem",
+        _ if JAVA_STORE_MAGICS.iter().any(|magic| bytes.starts_with(magic)) => {
+            "keytool -importkeystore -srckeystore FILE -destkeystore client.p12 -deststoretype \
+             PKCS12 && openssl pkcs12 -nodes -in client.p12 -out client.pem"
+        }
+        _ => "openssl pkcs12 -nodes -in FILE -out client.pem",
     };
     Err(format!(
         "{file} is not PEM, and JKS and PKCS #12 are not read: convert it with `{how}`, and name that in {store}.location"
@@ -166,9 +178,32 @@ fn tls(properties: &mut Properties) -> Result<ClientConfig, String> {
     let Some(own) = pem(properties, "ssl.keystore", &inline)? else {
         return Ok(config.with_no_client_auth());
     };
-    let key = PrivateKeyDer::from_pem_slice(&own).map_err(|_| {
-        "the key store has no key, or an encrypted one: `openssl pkey` decrypts it".to_owned()
-    })?;
-    let config = config.with_client_auth_cert(certificates(&own, "key store")?, key);
-    config.map_err(|error| format!("the key store cannot be used: {error}"))
+    let identity = SingleCertAndKey::from(client_identity(&own, properties)?);
+    Ok(config.with_client_cert_resolver(Arc::new(identity)))
+}
+
+/// The certificates and the key in the PEM of the key store.
+fn client_identity(pem: &[u8], properties: &mut Properties) -> Result<CertifiedKey, String> {
+    let password = properties.get("ssl.key.password").map(String::as_str);
+    let key = match encrypted_key::decrypt(pem, password)? {
+        Some(key) => {
+            properties.remove("ssl.key.password");
+            PrivateKeyDer::from(key)
+        }
+        None => PrivateKeyDer::from_pem_slice(pem).map_err(|_| {
+            "the key store has no key, or one in OpenSSL's old encrypted format: `openssl pkcs8 \
+             -topk8` converts that"
+        })?,
+    };
+    let unusable = |error: rustls::Error| format!("the key store cannot be used: {error}");
+    let key = rustls::crypto::ring::sign::any_supported_type(&key).map_err(unusable)?;
+    let identity = CertifiedKey::new(certificates(pem, "key store")?, key);
+    match identity.keys_match() {
+        Ok(()) | Err(rustls::Error::InconsistentKeys(InconsistentKeys::Unknown)) => Ok(identity),
+        // rustls cannot parse X.509 version 1, but it is the broker that verifies this certificate.
+        Err(rustls::Error::InvalidCertificate(error)) if outdated_certificate(&error).is_some() => {
+            Ok(identity)
+        }
+        Err(error) => Err(unusable(error)),
+    }
 }

@@ -192,6 +192,32 @@ fn any_password_survives_both_layers_of_escapes() {
 }
 
 #[test]
+fn comments_may_stand_between_any_two_tokens_of_a_jaas_entry() {
+    let comments = ["/**/", "/* a=\"b; */", "// password='c'\n", "/*//*/", " "];
+    let tokens = ["M", "required", "username", "=", "ada", "password", "=", "\"/*a//b*/\"", ";"];
+    for seed in 0..300 {
+        let mut chance = Chance::new(seed);
+        let mut entry = String::new();
+        for token in tokens {
+            for _ in 0..=chance.below(2) {
+                entry += comments[chance.below(comments.len() as u64) as usize];
+            }
+            entry += token;
+        }
+        let expected = [("username".into(), "ada".into()), ("password".into(), "/*a//b*/".into())];
+        assert_eq!(jaas_options(&entry), Some(expected.into()), "seed {seed}: {entry}");
+    }
+}
+
+#[test]
+fn the_properties_of_librdkafka_give_a_login() {
+    let text = "security.protocol=SASL_PLAINTEXT\nsasl.mechanisms=SCRAM-SHA-256\n\
+        sasl.username=ada\nsasl.password=secret\n";
+    let (security, unused) = Security::of(parse(text.as_bytes()).unwrap()).unwrap();
+    assert!(security.login.unwrap().scram.is_some() && unused.is_empty(), "{unused:?}");
+}
+
+#[test]
 fn what_cannot_be_used_is_named_without_its_value() {
     for (text, named) in [
         ("security.protocol=SASL_SSL2", "PLAINTEXT, SSL"),

@@ -102,7 +102,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         of_kind(1, "{}\n{}"),
         of_kind(2, note),
         of_kind(3, page),
-        of_kind(4, "# c\na.b = M required \\\n name='\\u00fc' word=x;\r\nc:\\t"),
+        of_kind(4, "# c\na.b = M required \\\n name='\\u00fc' /* d */ word=x; // e\r\nc:\\t"),
         of_kind(5, builder.finish().map(|it| it.into_bytes()).unwrap_or_default()),
     ]
 }
