@@ -8,7 +8,7 @@ use duramen_store::Store;
 use std::collections::BTreeSet;
 
 /// Among so many of the newest backups, one of the same cluster is looked for.
-const EARLIER_MAX: usize = 100;
+pub(super) const EARLIER_MAX: usize = 100;
 
 pub(super) struct Base {
     earlier: Option<Manifest>,

@@ -89,6 +89,16 @@ pub async fn names(store: &Store) -> Result<Vec<String>, BackupError> {
     Ok(names)
 }
 
+/// The newest backup that was begun after `name` and has no manifest: it has failed, or is still running.
+///
+/// # Errors
+/// The store failed.
+pub async fn unfinished_after(store: &Store, name: &str) -> Result<Option<String>, BackupError> {
+    let Some(newest) = index::read(store).await?.pop_last() else { return Ok(None) };
+    let is_unfinished = newest.as_str() > name && !store.has(&manifest_key(&newest)).await?;
+    Ok(is_unfinished.then_some(newest))
+}
+
 /// Those of [`names`] that a listing shows.
 pub(super) async fn listed_names(store: &Store) -> Result<Vec<String>, BackupError> {
     let listed = store.list(MANIFESTS).await?;

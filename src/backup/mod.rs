@@ -37,7 +37,7 @@ pub use delete::{Collected, collect, delete, surplus};
 pub use error::BackupError;
 pub use follow::Follower;
 pub use into_cluster::{ClusterTarget, RestoredTopic, RestoredTopics, restore_into_cluster};
-pub use layout::{names, open};
+pub use layout::{names, open, unfinished_after};
 pub use lease::LEASE;
 pub use manifest::{LoweredPosition, Manifest, Partition, SettingsAccess, StoredFile, Unreadable};
 pub use meter::Meter;

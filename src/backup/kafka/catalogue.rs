@@ -9,7 +9,7 @@ use crate::backup::lease::now_ms;
 use crate::backup::run::Destination;
 use crate::backup::unfinished::Stored;
 use crate::backup::writer::Writer;
-use crate::backup::{BackupError, Partition};
+use crate::backup::{BackupError, Manifest, Partition};
 use crate::cluster::{
     Catalogue, CatalogueRecord, Command, INTERNAL, NodeReport, PROTOCOL, PROTOCOL_MIN,
     REPLICATION_MAX, TopicSettings, Users,
@@ -19,6 +19,7 @@ use crate::log::batch::BatchBuilder;
 use crate::model::{FIRST_TOPIC, Offset, Term, Timestamp, TopicId, TopicName};
 use crate::services::groups::{self, StoredPosition, partition_of_group};
 use bytes::Bytes;
+use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::DescribeConfigsRequest;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::protocol::StrBytes;
@@ -35,6 +36,29 @@ const POSITIONS_MAX: usize = 200;
 /// Kafka's code for a topic as a resource, and its default of `delete.retention.ms`.
 const TOPIC: i8 = 2;
 const TOMBSTONES_KEPT: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The name and the id of the catalogue's only node, which stands for Kafka. No restore keeps it.
+const NODE: &str = "kafka";
+/// A label of that node in a final copy.
+const FINAL_LABEL: &str = "final";
+
+/// How a backup of Kafka was made.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CopyKind {
+    /// Kafka was seen to stand still.
+    Final,
+    /// Kafka's clients may have been running, or an earlier version has not recorded it.
+    Preliminary,
+}
+
+impl CopyKind {
+    /// Returns `None` for a backup of a duramen cluster.
+    pub fn of(manifest: &Manifest) -> Option<Self> {
+        let (catalogue, _) = manifest.snapshot().ok()?;
+        let node = catalogue.nodes.values().find(|node| node.uuid == NODE)?;
+        Some(if node.labels.contains_key(FINAL_LABEL) { Self::Final } else { Self::Preliminary })
+    }
+}
 
 pub(super) struct Layout<'s> {
     catalogue: Catalogue,
@@ -106,7 +130,7 @@ impl<'s> Layout<'s> {
             }
         }));
         topics.sort_unstable_by_key(|topic| topic.id);
-        let catalogue = catalogue(&brokers.cluster_id, &topics)
+        let catalogue = catalogue(&brokers.cluster_id, brokers.source.is_final, &topics)
             .map_err(|why| KafkaFault::Unsupported.because(why))?;
         Ok(Self { catalogue, topics })
     }
@@ -177,6 +201,13 @@ async fn settings(
     // A broker that runs now: the leaders of the survey may be gone.
     let leader = brokers.topic(topics[0].0.as_str(), topics[0].1).await?.leaders.swap_remove(0);
     let answer = brokers.ask(&leader.address, 1..=4, &request).await?;
+    for (name, source) in topics {
+        let result = answer.results.iter().find(|it| &*it.resource_name == name.as_str());
+        if result.is_some_and(|it| it.error_code == Code::UnknownTopicOrPartition.code()) {
+            // Fails if the topic was deleted, and the broker is not merely behind.
+            brokers.topic(name.as_str(), source).await?;
+        }
+    }
     let of_topic = |(name, _): &(&TopicName, _)| {
         let found = answer.results.iter().find(|it| &*it.resource_name == name.as_str());
         let found = found.ok_or_else(|| {
@@ -197,18 +228,20 @@ async fn settings(
 }
 
 /// `topics` are sorted by their numbers.
-fn catalogue(cluster_id: &str, topics: &[CopiedTopic<'_>]) -> Result<Catalogue, String> {
-    let [uuid, name, rpc_addr] = ["kafka"; 3].map(String::from);
-    let (gossip_addr, version, labels) = Default::default();
+fn catalogue(
+    cluster_id: &str,
+    is_final: bool,
+    topics: &[CopiedTopic<'_>],
+) -> Result<Catalogue, String> {
     let node = NodeReport {
-        uuid,
-        name,
-        rpc_addr,
-        gossip_addr,
-        version,
+        uuid: NODE.into(),
+        name: NODE.into(),
+        rpc_addr: NODE.into(),
+        gossip_addr: String::new(),
+        version: String::new(),
         protocol_min: PROTOCOL_MIN,
         protocol_max: PROTOCOL,
-        labels,
+        labels: is_final.then(|| (FINAL_LABEL.into(), "true".into())).into_iter().collect(),
     };
     let mut names = groups::NAMES.iter().filter_map(|name| TopicName::new(name).ok());
     let name = names

@@ -17,6 +17,10 @@ pub(crate) struct Committed {
     pub records: u64,
     /// Where the next fetch begins.
     pub next: Offset,
+    /// The header of the first batch in the wanted range, whether or not it is kept.
+    pub first: Option<BatchHeader>,
+    /// The last such batch, as the broker sent it.
+    pub last: Option<Bytes>,
 }
 
 /// The batches of `records` that begin before the end of `wanted`, without markers, empty batches, and those of the
@@ -28,8 +32,9 @@ pub(crate) fn committed(
     limits: &BatchLimits,
 ) -> Result<Committed, (Offset, BatchError)> {
     aborted.sort_unstable_by(|one, other| other.cmp(one));
-    let (mut found, mut aborting) =
-        (Committed { batches: Vec::new(), records: 0, next: wanted.start }, BTreeSet::new());
+    let mut found =
+        Committed { batches: Vec::new(), records: 0, next: wanted.start, first: None, last: None };
+    let mut aborting = BTreeSet::new();
     while let Some(&magic) = records.get(MAGIC_AT).filter(|_| found.next < wanted.end) {
         let header = match BatchHeader::parse(&records) {
             _ if magic != MAGIC => {
@@ -66,6 +71,8 @@ pub(crate) fn committed(
             found.batches.push(kept);
         }
         found.next = found.next.max(end);
+        found.first.get_or_insert(header);
+        found.last = Some(one);
     }
     Ok(found)
 }

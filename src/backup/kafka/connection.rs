@@ -6,6 +6,7 @@ use super::{KafkaError, KafkaFault};
 use crate::access::scram::ScramClient;
 use crate::guards::tls::{failed_handshake, in_words, is_final};
 use bytes::{BufMut, Bytes, BytesMut};
+use duramen_store::outdated_certificate;
 use kafka_protocol::messages::{
     ApiVersionsRequest, RequestHeader, ResponseHeader, SaslAuthenticateRequest,
     SaslHandshakeRequest,
@@ -21,6 +22,8 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
+/// Kafka's quotas can name it.
+pub(super) const CLIENT_ID: &str = "duramen-backup";
 /// How long connecting and signing in may take, and how long a broker may be silent after that.
 const OPEN_MAX: Duration = Duration::from_secs(10);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
@@ -100,7 +103,7 @@ impl Connection {
             .with_request_api_key(R::KEY)
             .with_request_api_version(version)
             .with_correlation_id(self.correlation)
-            .with_client_id(Some(StrBytes::from_static_str("duramen-backup")));
+            .with_client_id(Some(StrBytes::from_static_str(CLIENT_ID)));
         let mut frame = BytesMut::zeroed(4);
         let encoded = header.encode(&mut frame, R::header_version(version));
         let encoded = encoded.and_then(|()| request.encode(&mut frame, version));
@@ -207,11 +210,20 @@ async fn dial(address: &str, security: &Security) -> Result<Box<dyn Stream>, Kaf
     let Some(config) = security.tls.clone() else { return Ok(Box::new(stream)) };
     match TlsConnector::from(config).connect(name, stream).await {
         Ok(stream) => Ok(Box::new(stream)),
-        Err(error) if error.get_ref().is_some_and(|it| it.is::<rustls::Error>()) => {
-            let reason =
-                format!("TLS with the broker at {address} fails: {}", failed_handshake(&error));
-            Err(KafkaError { reason, ..lost(address, &error, "") })
-        }
-        Err(error) => Err(lost(address, &error, "; does its listener speak TLS?")),
+        Err(error) => Err(handshake_error(address, &error)),
     }
+}
+
+fn handshake_error(address: &str, error: &io::Error) -> KafkaError {
+    let Some(tls) = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) else {
+        return lost(address, error, "; does its listener speak TLS?");
+    };
+    if let rustls::Error::InvalidCertificate(invalid) = tls
+        && let Some(defect) = outdated_certificate(invalid)
+    {
+        return KafkaFault::OutdatedCertificate
+            .because(format!("the certificate of the broker at {address} {defect}"));
+    }
+    let reason = format!("TLS with the broker at {address} fails: {}", failed_handshake(error));
+    KafkaError { reason, ..lost(address, error, "") }
 }

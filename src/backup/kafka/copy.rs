@@ -1,31 +1,21 @@
-//! Copies one partition of Kafka, from whichever broker leads it.
+//! Copies one partition of Kafka into files.
 
-use super::brokers::{Brokers, kafka_name};
+use super::brokers::Brokers;
 use super::catalogue::CopiedTopic;
-use super::committed::{Committed, committed};
-use super::error::check;
-use super::survey::{Ends, start_of};
+use super::reader::{FetchAmount, FetchOutcome, PartitionReader};
+use super::survey::Ends;
 use super::{KafkaError, KafkaFault};
 use crate::backup::history::checksum_at;
 use crate::backup::reuse::reusable;
 use crate::backup::run::Destination;
 use crate::backup::writer::Writer;
 use crate::backup::{BackupError, Meter, Partition, StoredFile};
-use crate::log::batch::BatchError;
 use crate::model::Offset;
 use crate::wire::pb::duramen::v1 as pb;
-use kafka_protocol::error::ResponseError as Code;
-use kafka_protocol::messages::FetchRequest;
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use std::cell::Cell;
 use std::ops::Range;
 use tokio::time::Instant;
 
-/// What one fetch asks for. Kafka sends the first batch whatever its size.
-const FETCH_BYTES: i32 = 4 << 20;
-/// Room in an answer for its list of aborted transactions.
-const SLACK_BYTES: usize = 8 << 20;
-const FETCH_WAIT_MS: i32 = 500;
 /// How often a partition begins again.
 const ATTEMPTS_MAX: usize = 5;
 /// How often the end of a compacted partition is moved to where Kafka's is by then.
@@ -60,19 +50,10 @@ impl<'m> Progress<'m> {
 
 pub(super) struct Copier<'c> {
     to: Destination<'c>,
-    brokers: &'c Brokers<'c>,
     topic: &'c CopiedTopic<'c>,
     number: usize,
     progress: &'c Progress<'c>,
-    /// `None` after a failure.
-    leader: Option<String>,
-}
-
-enum Fetched {
-    /// With the stable offset at that moment.
-    Batches(Committed, Offset),
-    /// Retention has removed them, and the partition begins here.
-    Removed(Offset),
+    reader: PartitionReader<'c>,
 }
 
 impl<'c> Copier<'c> {
@@ -83,12 +64,7 @@ impl<'c> Copier<'c> {
         number: usize,
         progress: &'c Progress<'c>,
     ) -> Self {
-        let leader = Some(topic.source.leaders[number].address.clone());
-        Self { to, brokers, topic, number, progress, leader }
-    }
-
-    fn name(&self) -> String {
-        format!("{}/{}", self.topic.name, self.number)
+        Self { to, topic, number, progress, reader: PartitionReader::new(brokers, topic, number) }
     }
 
     pub async fn copy(
@@ -105,13 +81,13 @@ impl<'c> Copier<'c> {
             }
             self.to.meter.note(format!(
                 "Kafka has removed records of {} meanwhile, so it starts over",
-                self.name()
+                self.reader.name()
             ));
         }
         Err(KafkaFault::Changed
             .because(format!(
                 "Kafka removes records of {} faster than they are copied",
-                self.name()
+                self.reader.name()
             ))
             .into())
     }
@@ -135,7 +111,8 @@ impl<'c> Copier<'c> {
         let files = earlier.filter(is_same).map(|it| reusable(it, &now)).unwrap_or_default();
         let Some(last) = files.last() else { return Ok(files) };
         // An unclean election gives offsets out again, and topics of old brokers have no ids.
-        let Fetched::Batches(found, _) = self.fetch(Offset(last.end.0 - 1)..last.end, 1).await?
+        let FetchOutcome::Batches(found, _) =
+            self.reader.read(Offset(last.end.0 - 1)..last.end, FetchAmount::OneBatch).await?
         else {
             return Ok(Vec::new());
         };
@@ -143,7 +120,7 @@ impl<'c> Copier<'c> {
         {
             self.to.meter.note(format!(
                 "{} does not have the records of the earlier backup, and is stored anew",
-                self.name()
+                self.reader.name()
             ));
             return Ok(Vec::new());
         }
@@ -166,9 +143,9 @@ impl<'c> Copier<'c> {
         let (mut records, mut extensions) =
             (0, self.topic.tombstones_kept.map_or(0, |_| EXTENSIONS_MAX));
         while next < end {
-            let (found, stable) = match self.fetch(next..end, FETCH_BYTES).await? {
-                Fetched::Batches(found, stable) => (found, stable),
-                Fetched::Removed(start) => return Ok(Err(start)),
+            let (found, stable) = match self.reader.read(next..end, FetchAmount::Bulk).await? {
+                FetchOutcome::Batches(found, stable) => (found, stable),
+                FetchOutcome::Removed(start) => return Ok(Err(start)),
             };
             self.progress.advance(
                 found.next.0 - next.0,
@@ -201,110 +178,13 @@ impl<'c> Copier<'c> {
     ) -> Result<Result<u64, Offset>, KafkaError> {
         let mut records = 0;
         while !offsets.is_empty() {
-            match self.fetch(offsets.clone(), FETCH_BYTES).await? {
-                Fetched::Batches(found, _) => {
+            match self.reader.read(offsets.clone(), FetchAmount::Bulk).await? {
+                FetchOutcome::Batches(found, _) => {
                     (offsets.start, records) = (found.next, records + found.records)
                 }
-                Fetched::Removed(start) => return Ok(Err(start)),
+                FetchOutcome::Removed(start) => return Ok(Err(start)),
             }
         }
         Ok(Ok(records))
-    }
-
-    async fn fetch(&mut self, offsets: Range<Offset>, bytes: i32) -> Result<Fetched, KafkaError> {
-        let brokers = self.brokers;
-        let attempt = async || {
-            let leader = match self.leader.take() {
-                Some(leader) => leader,
-                None => {
-                    brokers
-                        .topic(self.topic.name.as_str(), self.topic.source)
-                        .await?
-                        .leaders
-                        .swap_remove(self.number)
-                        .address
-                }
-            };
-            let fetched = self.fetch_at(&leader, offsets.clone(), bytes).await?;
-            self.leader = Some(leader);
-            Ok(fetched)
-        };
-        Box::pin(brokers.patiently(attempt)).await
-    }
-
-    async fn fetch_at(
-        &self,
-        leader: &str,
-        offsets: Range<Offset>,
-        bytes: i32,
-    ) -> Result<Fetched, KafkaError> {
-        let (from, limits) = (offsets.start, &self.brokers.source.limits);
-        let partition = FetchPartition::default()
-            .with_partition(self.number as i32)
-            .with_fetch_offset(from.0.cast_signed());
-        let topic = FetchTopic::default().with_topic(kafka_name(self.topic.name.as_str()));
-        let topic = topic.with_partitions(vec![partition.with_partition_max_bytes(bytes)]);
-        let request = FetchRequest::default().with_isolation_level(1).with_topics(vec![topic]);
-        let request =
-            request.with_min_bytes(1).with_max_bytes(bytes).with_max_wait_ms(FETCH_WAIT_MS);
-        let bytes_max = limits.batch_bytes_max.saturating_add(SLACK_BYTES);
-        let answer = self.brokers.ask_within(leader, 4..=12, &request, bytes_max).await.map_err(
-            |error| match error.fault {
-                KafkaFault::TooLarge => error.fault.because(format!(
-                    "{} has a batch of more than {} bytes at offset {from}",
-                    self.name(),
-                    limits.batch_bytes_max
-                )),
-                _ => error,
-            },
-        )?;
-        let what = || format!("the records of {} at offset {from}", self.name());
-        check(answer.error_code, what)?;
-        let nothing = || {
-            KafkaFault::Unavailable
-                .because(format!("the broker at {leader} does not send {}", what()))
-        };
-        let one = answer
-            .responses
-            .into_iter()
-            .flat_map(|topic| topic.partitions)
-            .next()
-            .ok_or_else(nothing)?;
-        if one.error_code == Code::OffsetOutOfRange.code() {
-            let start = start_of(self.brokers, leader, (self.topic.name, self.number)).await?;
-            return if start > from { Ok(Fetched::Removed(start)) } else { Err(nothing()) };
-        }
-        check(one.error_code, what)?;
-        let aborted = one
-            .aborted_transactions
-            .iter()
-            .flatten()
-            .map(|it| (it.first_offset, it.producer_id.0))
-            .collect();
-        match committed(one.records.unwrap_or_default(), aborted, offsets, limits) {
-            // A new leader's high watermark may be behind for a moment.
-            Ok(found) if found.next == from => Err(nothing()),
-            Ok(found) => {
-                Ok(Fetched::Batches(found, Offset(one.last_stable_offset.try_into().unwrap_or(0))))
-            }
-            Err((offset, error)) => Err(self.rejected(offset, &error)),
-        }
-    }
-
-    fn rejected(&self, offset: Offset, error: &BatchError) -> KafkaError {
-        let (fault, why) = match error {
-            BatchError::BatchTooLarge { batch_bytes, batch_bytes_max } => (
-                KafkaFault::TooLarge,
-                format!("its batch has {batch_bytes} bytes, and the limit is {batch_bytes_max}"),
-            ),
-            BatchError::RecordTooLarge { .. }
-            | BatchError::DecompressedTooLarge { .. }
-            | BatchError::SnappyBlockTooLarge { .. } => (KafkaFault::TooLarge, error.to_string()),
-            BatchError::UnsupportedMagic { .. } => {
-                (KafkaFault::Unsupported, "it has a format from before Kafka 0.11".into())
-            }
-            _ => (KafkaFault::Unsupported, error.to_string()),
-        };
-        fault.because(format!("{} cannot be copied at offset {offset}: {why}", self.name()))
     }
 }

@@ -19,9 +19,13 @@ pub enum KafkaFault {
     Unavailable,
     /// Kafka rejects the password or the certificate, or does not permit a request.
     Denied,
+    /// An earlier copy has a topic or a group that Kafka neither shows nor reports as deleted.
+    Hidden,
+    /// The broker's certificate is of a kind that cannot be verified.
+    OutdatedCertificate,
     /// The properties do not fit the listener, or cannot be read.
     Misconfigured,
-    /// Kafka has no topic of a given name.
+    /// Kafka shows no topic of a given name, or none at all.
     UnknownTopic,
     /// A batch or a record is above the limits.
     TooLarge,
@@ -29,6 +33,8 @@ pub enum KafkaFault {
     Unsupported,
     /// The source has changed in a way that this backup must not contain.
     Changed,
+    /// A topic was deleted, or a partition has lost records, while it was copied. A new attempt may succeed.
+    Replaced,
 }
 
 impl KafkaFault {

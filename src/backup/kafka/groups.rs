@@ -1,16 +1,27 @@
 //! The positions of Kafka's groups in the chosen topics.
 
-use super::brokers::{Brokers, Listing};
+use super::brokers::{Brokers, Listing, kafka_name};
 use super::error::check;
 use super::{KafkaError, KafkaFault};
 use crate::api::groups::{GROUP_ID_BYTES_MAX, POSITION_TEXT_BYTES_MAX, Position, TopicPartition};
 use crate::model::escape::one_line;
+use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::list_groups_response::ListedGroup;
-use kafka_protocol::messages::{ListGroupsRequest, OffsetFetchRequest};
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use kafka_protocol::messages::{
+    DescribeClusterRequest, GroupId, ListGroupsRequest, OffsetFetchRequest, OffsetFetchResponse,
+};
+use kafka_protocol::protocol::StrBytes;
 use std::collections::{BTreeMap, BTreeSet};
 
 const NO_POSITIONS: &str =
     "positions of groups: there are none in these topics, or the user may not describe the groups";
+const MAY_BE_HIDDEN: &str = "groups that the user may not describe, if there are any: Kafka is sure \
+    to list all groups only to a user with Describe on the cluster";
+const TRANSACTIONS_UNCHECKED: &str = "offsets that an open transaction holds, if there are any: \
+    brokers before Kafka 2.5 do not report them";
+/// The bit of the operation `Describe` in a set of authorized operations.
+const DESCRIBE_OPERATION: i32 = 1 << 8;
 
 #[derive(Default)]
 pub(super) struct Groups {
@@ -21,15 +32,39 @@ pub(super) struct Groups {
 }
 
 impl Groups {
-    /// Asks every broker for the groups that it coordinates. Fails if coordinators have moved meanwhile.
-    pub async fn read(brokers: &Brokers<'_>, listing: &Listing) -> Result<Self, KafkaError> {
+    /// Asks every broker for the groups that it coordinates, and by name for those of `earlier` copies that no broker
+    /// lists. Fails if coordinators have moved meanwhile.
+    pub async fn read(
+        brokers: &Brokers<'_>,
+        listing: &Listing,
+        earlier: &BTreeSet<String>,
+    ) -> Result<Self, KafkaError> {
         let mut groups = Self::default();
+        let mut unlisted: BTreeSet<&str> = earlier.iter().map(String::as_str).collect();
         for address in &listing.brokers {
-            let answer = brokers.ask(address, 0..=5, &ListGroupsRequest::default()).await?;
-            check(answer.error_code, || format!("the list of groups at {address}"))?;
-            for group in &answer.groups {
-                groups.add(brokers, address, group, listing).await?;
+            let response = brokers.ask(address, 0..=5, &ListGroupsRequest::default()).await?;
+            check(response.error_code, || format!("the list of groups at {address}"))?;
+            for group in &response.groups {
+                let name: &str = &group.group_id.0;
+                unlisted.remove(name);
+                if is_share_group(group) {
+                    groups.not_copied.insert(format!(
+                        "the positions and settings of the share group {}: it will skip the records \
+                         that wait, unless you set its share.auto.offset.reset",
+                        one_line(name)
+                    ));
+                    continue;
+                }
+                let offsets = groups.fetch_offsets(brokers, address, name, listing).await?;
+                if earlier.contains(name) {
+                    check_not_hidden(name, &offsets)?;
+                }
+                let has_members = !matches!(&*group.group_state, "" | "Empty" | "Dead");
+                groups.add(name, has_members, &offsets, listing)?;
             }
+        }
+        for name in unlisted {
+            groups.add_unlisted(brokers, name, listing).await?;
         }
         let after = brokers.listing().await?;
         // The first use of a group creates their topic.
@@ -39,38 +74,82 @@ impl Groups {
         // Kafka hides a group from a client that may not describe it, without an error.
         if groups.positions.is_empty() {
             groups.not_copied.insert(NO_POSITIONS.into());
+        } else if !may_describe_cluster(brokers, listing).await? {
+            groups.not_copied.insert(MAY_BE_HIDDEN.into());
         }
         Ok(groups)
     }
 
-    async fn add(
+    /// Tries each broker, because only the group's coordinator knows whether it still exists.
+    async fn add_unlisted(
+        &mut self,
+        brokers: &Brokers<'_>,
+        name: &str,
+        listing: &Listing,
+    ) -> Result<(), KafkaError> {
+        for address in &listing.brokers {
+            let offsets = self.fetch_offsets(brokers, address, name, listing).await?;
+            check_not_hidden(name, &offsets)?;
+            match Code::try_from_code(offsets.error_code) {
+                Some(Code::NotCoordinator) => {}
+                Some(Code::GroupIdNotFound) => return Ok(()),
+                _ => return self.add(name, false, &offsets, listing),
+            }
+        }
+        Err(KafkaFault::Unavailable
+            .because(format!("no broker coordinates the group {}", one_line(name))))
+    }
+
+    /// For a final copy, the response marks the partitions in which an open transaction holds an offset.
+    async fn fetch_offsets(
         &mut self,
         brokers: &Brokers<'_>,
         address: &str,
-        group: &ListedGroup,
+        name: &str,
+        listing: &Listing,
+    ) -> Result<OffsetFetchResponse, KafkaError> {
+        let group_id = GroupId(StrBytes::from_string(name.into()));
+        let mut request = OffsetFetchRequest::default().with_group_id(group_id).with_topics(None);
+        if brokers.source.is_final {
+            if brokers.supports::<OffsetFetchRequest>(address, 7..=7).await? {
+                // Without their names, Kafka leaves out partitions in which nothing is committed yet.
+                let topics = listing.topics.iter().map(|(name, topic)| {
+                    OffsetFetchRequestTopic::default()
+                        .with_name(kafka_name(name.as_str()))
+                        .with_partition_indexes((0..topic.leaders.len() as i32).collect())
+                });
+                request = request.with_topics(Some(topics.collect())).with_require_stable(true);
+            } else {
+                self.not_copied.insert(TRANSACTIONS_UNCHECKED.into());
+            }
+        }
+        brokers.ask(address, 2..=7, &request).await
+    }
+
+    fn add(
+        &mut self,
+        name: &str,
+        has_members: bool,
+        offsets: &OffsetFetchResponse,
         listing: &Listing,
     ) -> Result<(), KafkaError> {
-        let (name, shown) = (&*group.group_id.0, one_line(&group.group_id.0));
-        if [&group.group_type, &group.protocol_type]
-            .iter()
-            .any(|it| it.eq_ignore_ascii_case("share"))
-        {
-            self.not_copied.insert(format!("the positions and settings of the share group {shown}: it will skip the records that wait, unless you set its share.auto.offset.reset"));
-            return Ok(());
-        }
-        let request =
-            OffsetFetchRequest::default().with_group_id(group.group_id.clone()).with_topics(None);
-        let answer = brokers.ask(address, 2..=7, &request).await?;
-        match check(answer.error_code, || format!("the positions of the group {shown}")) {
+        let shown = one_line(name);
+        match check(offsets.error_code, || format!("the positions of the group {shown}")) {
             Err(error) if error.fault != KafkaFault::Unavailable => {
                 self.not_copied.insert(format!("the group {shown}: {error}"));
                 return Ok(());
             }
             checked => checked?,
         }
-        for topic in &answer.topics {
+        for topic in &offsets.topics {
             let Some((own, known)) = listing.topics.get_key_value(&*topic.name.0) else { continue };
             for one in &topic.partitions {
+                if one.error_code == Code::UnstableOffsetCommit.code() {
+                    return Err(KafkaFault::Changed.because(format!(
+                        "an open transaction holds an offset of the group {shown} in {own}/{}",
+                        one.partition_index
+                    )));
+                }
                 check(one.error_code, || format!("a position of the group {shown}"))?;
                 let partition = u32::try_from(one.partition_index).unwrap_or(u32::MAX);
                 if one.committed_offset < 0 || partition as usize >= known.leaders.len() {
@@ -93,11 +172,43 @@ impl Groups {
                     (name.into(), TopicPartition { topic: own.clone(), partition }),
                     position,
                 );
-                if !matches!(&*group.group_state, "" | "Empty" | "Dead") {
+                if has_members {
                     self.busy.insert(shown.to_string());
                 }
             }
         }
         Ok(())
     }
+}
+
+fn is_share_group(group: &ListedGroup) -> bool {
+    [&group.group_type, &group.protocol_type].iter().any(|it| it.eq_ignore_ascii_case("share"))
+}
+
+/// Fails if Kafka withholds the offsets of a group that an earlier copy has.
+fn check_not_hidden(name: &str, offsets: &OffsetFetchResponse) -> Result<(), KafkaError> {
+    match check(offsets.error_code, || "its offsets".into()) {
+        Err(error) if error.fault == KafkaFault::Denied => {
+            Err(KafkaFault::Hidden.because(format!(
+                "the group {} was copied before, but now the user may not describe it",
+                one_line(name)
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Returns whether the user is known to have `Describe` on the cluster. Brokers before Kafka 2.8 are not asked.
+async fn may_describe_cluster(
+    brokers: &Brokers<'_>,
+    listing: &Listing,
+) -> Result<bool, KafkaError> {
+    let Some(address) = listing.brokers.first() else { return Ok(false) };
+    if !brokers.supports::<DescribeClusterRequest>(address, 0..=0).await? {
+        return Ok(false);
+    }
+    let request =
+        DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
+    let response = brokers.ask(address, 0..=0, &request).await?;
+    Ok(response.error_code == 0 && response.cluster_authorized_operations & DESCRIBE_OPERATION != 0)
 }

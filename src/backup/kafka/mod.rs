@@ -8,17 +8,23 @@ mod catalogue;
 pub(crate) mod committed;
 mod connection;
 mod copy;
+mod earlier;
 mod encrypted_key;
 mod error;
 mod groups;
 pub(crate) mod properties;
+mod reader;
 mod security;
+mod selection;
 mod survey;
 #[cfg(test)]
 mod tests;
+mod throttle;
 
+pub use catalogue::CopyKind;
 pub use error::{KafkaError, KafkaFault};
 pub use security::Security;
+pub use selection::TopicSelection;
 pub use survey::SCHEMAS_TOPIC;
 
 use super::lease::now_ms;
@@ -30,6 +36,7 @@ use brokers::Brokers;
 use catalogue::Layout;
 use copy::{Copier, Progress};
 use duramen_store::Store;
+use earlier::EarlierCopies;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::time::Duration;
 use survey::Survey;
@@ -37,6 +44,8 @@ use tokio::time::{Instant, sleep_until};
 
 /// For a final copy, the source must stand still for at least so long.
 const STILL_MIN: Duration = Duration::from_secs(2);
+/// How often a copy begins, if topics are deleted or partitions lose records meanwhile.
+const ATTEMPTS_MAX: usize = 5;
 const NEVER_COPIED: &str = "users, ACLs, quotas and transactional ids";
 
 /// The Kafka to copy.
@@ -46,8 +55,10 @@ pub struct KafkaSource {
     pub addresses: Vec<String>,
     /// For all connections.
     pub security: Security,
-    /// Names of topics, or their beginnings followed by `*`. None chooses all.
-    pub topics: Vec<String>,
+    /// The topics to copy.
+    pub topics: TopicSelection,
+    /// How many copies the caller keeps afterwards. The copy fails unless it accounts for all that the others have.
+    pub keep: Option<u32>,
     /// Whether all records are read, so that no file is shared with an earlier backup.
     pub is_full: bool,
     /// Whether the backup fails unless no end and no position moves, and no transaction is open.
@@ -68,7 +79,7 @@ pub async fn create(
     meter: &Meter,
 ) -> Result<(Manifest, Vec<String>), BackupError> {
     let brokers = Brokers::find(source, meter).await?;
-    let mut not_copied = vec![NEVER_COPIED.to_owned()];
+    let mut not_copied = Vec::new();
     let copy = async |to: Destination<'_>, stored| {
         Ok((Box::pin(copy_all(to, &brokers, stored, &mut not_copied)).await?, ()))
     };
@@ -77,19 +88,50 @@ pub async fn create(
     Ok((manifest, not_copied))
 }
 
+/// Starts over if records are replaced meanwhile, because the ends and the committed offsets are then outdated too.
 async fn copy_all(
     to: Destination<'_>,
     brokers: &Brokers<'_>,
-    stored: Stored,
+    mut stored: Stored,
     not_copied: &mut Vec<String>,
 ) -> Result<Manifest, BackupError> {
-    let (source, taken_ms) = (brokers.source, now_ms());
-    let survey = Survey::take(brokers).await?;
+    let source = brokers.source;
+    let earlier = EarlierCopies::read(to.store, &brokers.cluster_id, &source.topics, source.keep);
+    let earlier = Box::pin(earlier).await?;
+    let mut attempts_left = if source.is_final { 1 } else { ATTEMPTS_MAX };
+    loop {
+        attempts_left -= 1;
+        *not_copied = vec![NEVER_COPIED.to_owned()];
+        match Box::pin(attempt(to, brokers, &earlier, &stored, not_copied)).await {
+            Err(BackupError::Kafka(error))
+                if error.fault == KafkaFault::Replaced && attempts_left > 0 =>
+            {
+                to.meter.note(format!("the backup starts over: {error}"));
+                stored.extend(to.notes.stored());
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+async fn attempt(
+    to: Destination<'_>,
+    brokers: &Brokers<'_>,
+    earlier: &EarlierCopies,
+    stored: &Stored,
+    not_copied: &mut Vec<String>,
+) -> Result<Manifest, BackupError> {
+    let source = brokers.source;
+    let taken_ms = now_ms();
+    let survey = Survey::take(brokers, earlier).await?;
+    for pattern in &survey.unmatched_exclusions {
+        to.meter.note(format!("--exclude-topic {pattern} matches no topic that Kafka shows"));
+    }
     let surveyed_at = Instant::now();
     if source.is_final {
         survey.check_no_transaction()?;
     }
-    let layout = Layout::of(brokers, &survey, &stored, not_copied).await?;
+    let layout = Layout::of(brokers, &survey, stored, not_copied).await?;
     not_copied.extend(survey.not_copied.iter().cloned());
     let progress = Progress::new(to.meter, survey.offsets());
     let all = layout
@@ -97,17 +139,17 @@ async fn copy_all(
         .iter()
         .flat_map(|topic| (0..topic.source.leaders.len()).map(move |n| (topic, n)));
     let copies = stream::iter(all).map(|(topic, number)| {
-        let earlier = stored.get(&(topic.id, number as u32));
+        let stored = stored.get(&(topic.id, number as u32));
         Box::pin(
             Copier::new(to, brokers, topic, number, &progress)
-                .copy(survey.ends[topic.name][number], earlier),
+                .copy(survey.ends[topic.name][number], stored),
         )
     });
     let mut partitions: Vec<_> = copies.buffer_unordered(COPIES_MAX).try_collect().await?;
     partitions.extend(layout.other_partitions(to, &survey).await?);
     if source.is_final {
         sleep_until(surveyed_at + STILL_MIN).await;
-        let after = Survey::take(brokers).await?;
+        let after = Survey::take(brokers, earlier).await?;
         after.check_no_transaction()?;
         survey.check_same(&after)?;
         for group in &after.busy_groups {

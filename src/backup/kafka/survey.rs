@@ -1,6 +1,7 @@
 //! The state of the source: its topics, then the groups' positions, then the offsets of the partitions.
 
 use super::brokers::{Brokers, Listing, SourceTopic, kafka_name};
+use super::earlier::EarlierCopies;
 use super::error::check;
 use super::groups::Groups;
 use super::{KafkaError, KafkaFault};
@@ -23,6 +24,7 @@ pub(super) struct Survey {
     pub ends: BTreeMap<TopicName, Vec<Ends>>,
     pub busy_groups: BTreeSet<String>,
     pub not_copied: Vec<String>,
+    pub unmatched_exclusions: Vec<String>,
 }
 
 /// The offsets of a partition.
@@ -39,12 +41,14 @@ fn changed(what: String) -> Result<(), KafkaError> {
 }
 
 impl Survey {
-    pub async fn take(brokers: &Brokers<'_>) -> Result<Self, KafkaError> {
+    /// Fails unless each topic and group of the `earlier` copies is either in the survey or known to be deleted.
+    pub async fn take(brokers: &Brokers<'_>, earlier: &EarlierCopies) -> Result<Self, KafkaError> {
         let attempt = async || {
             let listing = brokers.listing().await?;
-            let groups = Groups::read(brokers, &listing).await?;
+            check_complete(brokers, &listing, earlier).await?;
+            let groups = Groups::read(brokers, &listing, &earlier.groups).await?;
             let ends = ends(brokers, &listing.topics).await?;
-            let Listing { topics, mut not_copied, .. } = listing;
+            let Listing { topics, mut not_copied, unmatched_exclusions, .. } = listing;
             not_copied.extend(groups.not_copied);
             if topics.contains_key(SCHEMAS_TOPIC) {
                 not_copied.push(format!("schemas, other than as the records of {SCHEMAS_TOPIC}: `duramen schema import` takes them"));
@@ -55,6 +59,7 @@ impl Survey {
                 ends,
                 busy_groups: groups.busy,
                 not_copied,
+                unmatched_exclusions,
             })
         };
         Box::pin(brokers.patiently(attempt)).await
@@ -86,7 +91,8 @@ impl Survey {
         let is_other =
             |name, was: &SourceTopic| now.topics.get(name).is_some_and(|it| it.uuid != was.uuid);
         match self.topics.iter().find(|(name, was)| is_other(*name, was)) {
-            Some((name, _)) => changed(format!("the topic {name} was deleted and created again")),
+            Some((name, _)) => Err(KafkaFault::Replaced
+                .because(format!("the topic {name} was deleted and created again"))),
             None => Ok(()),
         }
     }
@@ -121,6 +127,26 @@ impl Survey {
             None => Ok(()),
         }
     }
+}
+
+/// Checks for signs that Kafka has left topics out of the listing.
+async fn check_complete(
+    brokers: &Brokers<'_>,
+    listing: &Listing,
+    earlier: &EarlierCopies,
+) -> Result<(), KafkaError> {
+    if let Some(pattern) = listing.unmatched_inclusions.first() {
+        return Err(
+            KafkaFault::UnknownTopic.because(format!("Kafka shows this client no topic {pattern}"))
+        );
+    }
+    let missing = earlier.topics.iter().filter(|name| !listing.topics.contains_key(*name));
+    let missing: Vec<&str> = missing.map(TopicName::as_str).collect();
+    brokers.confirm_deleted(&listing.brokers, &missing).await?;
+    if listing.topics.is_empty() {
+        return Err(KafkaFault::UnknownTopic.because("Kafka shows this client no topic to copy"));
+    }
+    Ok(())
 }
 
 async fn ends(
@@ -159,6 +185,15 @@ pub(super) async fn start_of(
     partition: (&TopicName, usize),
 ) -> Result<Offset, KafkaError> {
     Ok(offsets(brokers, leader, &[partition], (EARLIEST, false)).await?[0])
+}
+
+/// Where the committed records of a partition end now.
+pub(super) async fn stable_end_of(
+    brokers: &Brokers<'_>,
+    leader: &str,
+    partition: (&TopicName, usize),
+) -> Result<Offset, KafkaError> {
+    Ok(offsets(brokers, leader, &[partition], (LATEST, true)).await?[0])
 }
 
 /// One offset for each of the partitions, which are sorted by topic.

@@ -5,11 +5,12 @@ use super::{Place, delete, failure, interval, metered};
 use crate::cli::store_flags::note;
 use crate::cli::{Class, ClusterAddress, Failure, path};
 use clap::{Args, value_parser};
-use duramen::backup::kafka::{self, KafkaSource, Security};
-use duramen::backup::{self, BackupError, Depth, Manifest, Meter, Source};
+use duramen::backup::kafka::{self, KafkaSource, Security, TopicSelection};
+use duramen::backup::{self, BackupError, Manifest, Meter, Source};
 use duramen::log::batch::BatchLimits;
 use duramen::ops::settings::ByteSize;
 use duramen::ops::signals::stopped;
+use duramen::wire::notes::two_replicas_warning;
 use duramen_store::Store;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -50,6 +51,9 @@ struct KafkaArgs {
     /// Only this topic, or with `NAME*` those that begin so; repeatable.
     #[arg(long, value_name = "TOPIC", requires = "from_kafka", help_heading = KAFKA)]
     topic: Vec<String>,
+    /// Leave out this topic, or with `NAME*` those that begin so; repeatable.
+    #[arg(long, value_name = "TOPIC", requires = "from_kafka", help_heading = KAFKA)]
+    exclude_topic: Vec<String>,
     /// Fail if an end or a position moves meanwhile, or a transaction is open.
     #[arg(long = "final", requires = "from_kafka", conflicts_with = "every", help_heading = KAFKA)]
     is_final: bool,
@@ -92,7 +96,11 @@ impl CreateArgs {
         Ok(Origin::Kafka(KafkaSource {
             addresses: kafka.from_kafka.clone(),
             security,
-            topics: kafka.topic.clone(),
+            topics: TopicSelection {
+                included: kafka.topic.clone(),
+                excluded: kafka.exclude_topic.clone(),
+            },
+            keep: self.keep,
             is_full: *is_full,
             is_final: kafka.is_final,
             limits: BatchLimits {
@@ -176,13 +184,9 @@ impl Runs<'_> {
             }
         };
         let (manifest, not_copied) = created.map_err(failure::not_created)?;
-        if self.taken_ms.replace(manifest.taken_ms).is_none()
-            && not_copied.is_some()
-            && !self.args.kafka.is_final
-        {
-            note(
-                "while Kafka's clients run, a transaction can be torn between partitions: stop them, and copy with --final last",
-            );
+        let is_first = self.taken_ms.replace(manifest.taken_ms).is_none();
+        if is_first && let Origin::Kafka(source) = &self.origin {
+            note_first_copy(&manifest, source);
         }
         let pruned = match self.args.keep {
             Some(keep) => Box::pin(prune(store, &manifest, keep)).await.map(Some),
@@ -200,10 +204,19 @@ impl Runs<'_> {
     }
 }
 
-/// Older backups go only if the new one is seen to have all its files.
-async fn prune(store: &Store, new: &Manifest, keep: u32) -> Result<Deleted, BackupError> {
-    if let Some(fault) = backup::check(store, new, Depth::Sizes, &mut |_| {}).await?.pop() {
-        return Err(fault);
+fn note_first_copy(manifest: &Manifest, source: &KafkaSource) {
+    if !source.is_final {
+        note(
+            "while Kafka's clients run, a transaction can be torn between partitions: stop them, and copy with --final last",
+        );
     }
+    let topics = manifest.snapshot().map(|(catalogue, _)| catalogue.topics).unwrap_or_default();
+    let factors = topics.iter().map(|(name, topic)| (name.as_str(), topic.replication_factor));
+    if let Some(warning) = two_replicas_warning(factors) {
+        eprintln!("warning: after a restore, {warning}");
+    }
+}
+
+async fn prune(store: &Store, new: &Manifest, keep: u32) -> Result<Deleted, BackupError> {
     delete(store, backup::surplus(store, keep, Some(&new.cluster_id)).await?).await
 }

@@ -4,7 +4,7 @@ use super::report::Verdict;
 use crate::cli::{Class, Failure};
 use duramen::backup::BackupError;
 use duramen::backup::kafka::KafkaFault;
-use duramen_store::StoreError;
+use duramen_store::{REISSUE_ADVICE, StoreError};
 
 const DAMAGE_ADVICE: &str = "`duramen backup verify URL --all` shows which backups are whole; make a \
                              new one with `duramen backup create URL --full`, and then delete the \
@@ -53,24 +53,36 @@ fn of_kafka(fault: KafkaFault) -> (Class, &'static str) {
             "check the user in --command-config; it needs Read and DescribeConfigs on the topics, and \
              Describe on the groups",
         ),
+        KafkaFault::Hidden => (
+            Class::Permission,
+            "give the user in --command-config Describe on it again. To go on without it, leave a topic \
+             out with --exclude-topic, or copy to another URL",
+        ),
+        KafkaFault::OutdatedCertificate => (Class::Config, REISSUE_ADVICE),
         KafkaFault::Misconfigured => {
             (Class::Config, "check --from-kafka, and the properties in --command-config")
         }
-        KafkaFault::UnknownTopic => {
-            (Class::BadInput, "check the name, and that the user may describe the topic")
-        }
+        KafkaFault::UnknownTopic => (
+            Class::BadInput,
+            "check --topic and --exclude-topic, and that the user may describe the topics",
+        ),
         KafkaFault::TooLarge => (
             Class::Config,
             "raise log.batch_bytes_max and log.record_bytes_max on the nodes, and give the same values with \
-             --batch-bytes-max and --record-bytes-max; or choose other topics with --topic",
+             --batch-bytes-max and --record-bytes-max; or leave the topic out with --exclude-topic",
         ),
-        KafkaFault::Unsupported => {
-            (Class::Config, "choose other topics with --topic, and move the rest with MirrorMaker")
-        }
+        KafkaFault::Unsupported => (
+            Class::Config,
+            "leave the topic out with --exclude-topic, and move it with MirrorMaker",
+        ),
         KafkaFault::Changed => (
             Class::Temporary,
-            "stop Kafka's clients, wait until their transactions have ended, and try again",
+            "stop Kafka's clients, wait until their transactions have ended, and try again; \
+             --exclude-topic leaves out a topic that cannot stand still, such as a vendor's canary",
         ),
+        KafkaFault::Replaced => {
+            (Class::Temporary, "run the command again: it copies what Kafka has now")
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! `duramen restore --into-cluster`.
 
-use super::{RestoreArgs, lowered_text, print_json};
+use super::{RestoreArgs, lowered_text, notes, print_json};
 use crate::cli::backup::failure::of_backup;
 use crate::cli::backup::metered;
 use crate::cli::backup::report::size;
@@ -34,13 +34,14 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
             format!("the backup {} has no topic to restore", manifest.name),
         ));
     }
-    if !args.no_retention {
-        note_retention(&manifest, &names);
-    }
-    let topics = names
+    let topics: Vec<_> = names
         .into_iter()
         .map(|from| (from.clone(), args.new_name.clone().unwrap_or(from)))
         .collect();
+    notes::before_restore(&manifest, &topics)?;
+    if !args.no_retention {
+        note_retention(&manifest, &topics);
+    }
     let target = ClusterTarget {
         addresses,
         options,
@@ -87,15 +88,17 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
     stdout::write_text(&text)
 }
 
-fn note_retention(manifest: &Manifest, names: &BTreeSet<TopicName>) {
+/// `names`: each topic's name in the backup and in the cluster.
+fn note_retention(manifest: &Manifest, names: &[(TopicName, TopicName)]) {
     let topics = manifest.snapshot().map(|(catalogue, _)| catalogue.topics).unwrap_or_default();
     let (setting, unlimited) = UNLIMITED[0];
-    let has_age = |name: &&TopicName| {
+    let has_age = |name: &TopicName| {
         let settings =
-            topics.get(*name).map(|topic| &topic.settings).filter(|it| it.has_retention());
+            topics.get(name).map(|topic| &topic.settings).filter(|it| it.has_retention());
         settings.and_then(|it| it.0.get(setting)).is_some_and(|age| age != unlimited)
     };
-    let limited: Vec<_> = names.iter().filter(has_age).map(TopicName::as_str).collect();
+    let limited: Vec<_> =
+        names.iter().filter(|(from, _)| has_age(from)).map(|(_, name)| name.as_str()).collect();
     if !limited.is_empty() {
         note(&format!(
             "records that are older than their topic's retention_age are removed within seconds, unless you \

@@ -2,6 +2,7 @@
 //! brings topics into the running cluster.
 
 mod into_cluster;
+mod notes;
 mod recover;
 mod standby;
 
@@ -12,9 +13,7 @@ use super::progress::Progress;
 use super::store_flags::StoreFlags;
 use super::{Class, ClusterAddress, Failure, block_on, path, stdout};
 use clap::ArgGroup;
-use duramen::backup::kafka::SCHEMAS_TOPIC;
 use duramen::backup::{self, Manifest, other_clusters};
-use duramen::cluster::Topic;
 use duramen::model::escape::one_line;
 use duramen::model::{Timestamp, TopicName, with_causes};
 use duramen::node::restore::{
@@ -119,14 +118,12 @@ impl RestoreArgs {
         let manifest = backup::open(store, self.backup.as_deref()).await.map_err(of_backup)?;
         if self.backup.is_none() {
             note_other_clusters(store, &manifest).await;
+            notes::warn_of_later_attempt(store, &manifest).await;
         }
         let known = manifest.snapshot().map(|(catalogue, _)| catalogue.topics).unwrap_or_default();
         if let Some(topic) = self.topic.iter().find(|name| !known.contains_key(*name)) {
             return Err(lacking(store, &manifest, topic).await);
         }
-        let wanted =
-            known.iter().filter(|(name, _)| self.topic.is_empty() || self.topic.contains(name));
-        note_moved(wanted.collect());
         Ok(manifest)
     }
 
@@ -137,6 +134,7 @@ impl RestoreArgs {
         directory: &Path,
         build: impl FnOnce(Manifest, OnProgress<'_>) -> Result<Restored, RestoreError>,
     ) -> Result<(), Failure> {
+        notes::before_restore(&manifest, &notes::topics_of_new_node(&manifest, &self.topic))?;
         // `build` reports a catalogue that cannot be read.
         let access = manifest.snapshot().ok();
         let access =
@@ -210,24 +208,6 @@ async fn note_other_clusters(store: &Store, chosen: &Manifest) {
         eprintln!(
             "note: an older backup may be of another cluster: {}",
             one_line(&with_causes(&fault))
-        );
-    }
-}
-
-/// Prints the remaining steps for topics from a Kafka cluster: importing schemas, adding replicas.
-fn note_moved(topics: Vec<(&TopicName, &Topic)>) {
-    if topics.iter().any(|(name, _)| name.as_str() == SCHEMAS_TOPIC) {
-        eprintln!(
-            "note: the registry does not read the topic {SCHEMAS_TOPIC}. Unless that is done, run `duramen schema \
-             import --from URL` before any producer starts, or a new schema gets the id of old records"
-        );
-    }
-    let single = topics.iter().filter(|(_, topic)| topic.replication_factor == 1);
-    let single: Vec<_> = single.map(|(name, _)| name.as_str()).collect();
-    if !single.is_empty() {
-        eprintln!(
-            "note: these topics have one replica, until `duramen topic alter NAME --replication-factor 3`: {}",
-            single.join(", ")
         );
     }
 }

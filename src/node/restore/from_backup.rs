@@ -5,6 +5,8 @@ use super::node::{NewNode, Origin};
 use super::parallel::in_parallel;
 use super::replica::NewReplica;
 use super::{OnProgress, RestoreError, Restored, check_target};
+use crate::access::AUDIT_TOPIC;
+use crate::backup::kafka::CopyKind;
 use crate::backup::{self, BackupError, Depth, Manifest, StoredFile};
 use crate::cluster::{Catalogue, CatalogueRecord};
 use crate::log::cold::{ColdFile, ColdReader};
@@ -59,6 +61,12 @@ pub(super) fn build(
     if let Some(name) = chosen.iter().find(|name| !catalogue.topics.contains_key(*name)) {
         return Err(RestoreError::Unknown { what: "topic", name: name.to_string() });
     }
+    let mut chosen = chosen.to_vec();
+    if chosen.is_empty() && CopyKind::of(&manifest).is_some() {
+        // The node would take Kafka's topic of this name for its audit log.
+        chosen.extend(catalogue.topics.keys().filter(|name| name.as_str() != AUDIT_TOPIC).cloned());
+    }
+    let chosen = chosen.as_slice();
     let kept = catalogue.topics.iter().filter(|(name, topic)| keeps_records(name, topic, chosen));
     let kept: BTreeSet<_> = kept.map(|(_, topic)| topic.id).collect();
     manifest.partitions.retain(|partition| kept.contains(&partition.topic));

@@ -5,6 +5,7 @@ mod from_backup;
 mod from_kafka;
 mod from_survivor;
 mod into_cluster;
+mod kafka_source;
 
 use crate::harness::binary::run;
 use crate::partition_transactions::transactional;

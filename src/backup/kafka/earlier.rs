@@ -1,0 +1,98 @@
+//! The topics and groups in earlier copies of the same Kafka.
+//!
+//! Kafka leaves whatever a user may not describe out of its listings, without an error. A new copy replaces the earlier
+//! ones, so it must account for everything in them: each topic and group is either copied again or requested by name.
+
+use super::TopicSelection;
+use crate::backup::base::EARLIER_MAX;
+use crate::backup::history::read_file;
+use crate::backup::{BackupError, Manifest, load, names, open};
+use crate::log::batch::{self, BatchLimits};
+use crate::model::{FIRST_TOPIC, TopicId, TopicName};
+use crate::services::groups::StoredPosition;
+use duramen_store::Store;
+use std::collections::BTreeSet;
+
+/// The selected topics of earlier copies, and the groups that had committed offsets in them.
+#[derive(Default)]
+pub(super) struct EarlierCopies {
+    pub topics: BTreeSet<TopicName>,
+    pub groups: BTreeSet<String>,
+}
+
+impl EarlierCopies {
+    /// Reads the newest copy, and all that are deleted if only `keep` copies remain after the next one.
+    pub async fn read(
+        store: &Store,
+        cluster_id: &str,
+        selection: &TopicSelection,
+        keep: Option<u32>,
+    ) -> Result<Self, BackupError> {
+        let mut earlier = Self::default();
+        let searched_max = if keep.is_some() { usize::MAX } else { EARLIER_MAX };
+        let mut age = 0;
+        for name in names(store).await?.iter().rev().take(searched_max) {
+            let manifest = match open(store, Some(name)).await {
+                Ok(manifest) if manifest.cluster_id == cluster_id => manifest,
+                Err(error) if error.is_of_store() => return Err(error),
+                // `surplus` deletes nothing while a manifest is unreadable.
+                Ok(_) | Err(_) => continue,
+            };
+            age += 1;
+            if age == 1 || keep.is_some_and(|keep| age >= keep) {
+                earlier.add(store, &manifest, selection).await?;
+            }
+            if keep.is_none() {
+                break;
+            }
+        }
+        Ok(earlier)
+    }
+
+    async fn add(
+        &mut self,
+        store: &Store,
+        manifest: &Manifest,
+        selection: &TopicSelection,
+    ) -> Result<(), BackupError> {
+        let Ok((catalogue, _)) = manifest.snapshot() else { return Ok(()) };
+        for (name, topic) in catalogue.topics {
+            if topic.internal().is_some() {
+                self.add_groups(store, manifest, topic.id, selection).await?;
+                continue;
+            }
+            // Every catalogue has the first topic. It came from Kafka only if its partitions identify a topic there.
+            let is_from_kafka = name.as_str() != FIRST_TOPIC
+                || manifest.partitions.iter().any(|it| it.topic == topic.id && it.cut_id != 0);
+            if is_from_kafka && selection.selects(name.as_str()) {
+                self.topics.insert(name);
+            }
+        }
+        Ok(())
+    }
+
+    /// Skips missing and damaged files: their offsets are lost already, and a new copy is the remedy.
+    async fn add_groups(
+        &mut self,
+        store: &Store,
+        manifest: &Manifest,
+        offsets_topic: TopicId,
+        selection: &TopicSelection,
+    ) -> Result<(), BackupError> {
+        for (partition, file) in manifest.files().filter(|(of, _)| of.topic == offsets_topic) {
+            let bytes = match load(store, partition, file).await {
+                Ok(bytes) => bytes,
+                Err(error) if error.is_of_store() => return Err(error),
+                Err(_) => continue,
+            };
+            read_file(file, bytes, partition.start, &mut |batches| {
+                let records = batch::records(batches, BatchLimits::STORED).map_while(Result::ok);
+                let offsets = records
+                    .filter_map(|(_, record)| StoredPosition::read(&record.key?, &record.value?));
+                let selected = offsets.filter(|stored| selection.selects(stored.at.topic.as_str()));
+                self.groups.extend(selected.map(|stored| stored.group));
+            });
+        }
+        Ok(())
+    }
+}

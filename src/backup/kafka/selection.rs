@@ -1,0 +1,35 @@
+//! Which of the source's topics are copied.
+
+/// Patterns that choose topics. Each is a name, or a prefix followed by `*`.
+#[derive(Debug, Clone, Default)]
+pub struct TopicSelection {
+    /// An empty list chooses all topics.
+    pub included: Vec<String>,
+    /// Takes precedence over `included`.
+    pub excluded: Vec<String>,
+}
+
+impl TopicSelection {
+    pub(super) fn includes(&self, topic: &str) -> bool {
+        self.included.is_empty() || self.included.iter().any(|pattern| matches(pattern, topic))
+    }
+
+    pub(super) fn excludes(&self, topic: &str) -> bool {
+        self.excluded.iter().any(|pattern| matches(pattern, topic))
+    }
+
+    /// Returns whether the topic belongs in the copy.
+    pub(super) fn selects(&self, topic: &str) -> bool {
+        self.includes(topic) && !self.excludes(topic)
+    }
+}
+
+/// Returns the patterns that match none of the topics.
+pub(super) fn unmatched(patterns: &[String], topics: &[&str]) -> Vec<String> {
+    let is_unmatched = |pattern: &&String| !topics.iter().any(|topic| matches(pattern, topic));
+    patterns.iter().filter(is_unmatched).cloned().collect()
+}
+
+fn matches(pattern: &str, topic: &str) -> bool {
+    pattern.strip_suffix('*').map_or(pattern == topic, |prefix| topic.starts_with(prefix))
+}

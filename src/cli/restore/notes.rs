@@ -1,0 +1,100 @@
+//! What an operator must know before a restore: how current the backup is, and which steps remain for its topics.
+
+use crate::cli::store_flags::note;
+use crate::cli::{Class, Failure};
+use duramen::access::AUDIT_TOPIC;
+use duramen::backup::kafka::{CopyKind, SCHEMAS_TOPIC};
+use duramen::backup::{self, Manifest};
+use duramen::model::{Timestamp, TopicName};
+use duramen::wire::notes::two_replicas_warning;
+use duramen_store::Store;
+
+/// Warns if the newest backup is not the last one that was begun.
+pub(super) async fn warn_of_later_attempt(store: &Store, newest: &Manifest) {
+    // A store that fails is reported by the restore itself.
+    if let Ok(Some(later)) = backup::unfinished_after(store, &newest.name).await {
+        eprintln!(
+            "warning: the later backup {later} has failed or is still running, so an earlier one is \
+             restored, taken {}",
+            Timestamp(newest.taken_ms).rfc3339()
+        );
+    }
+}
+
+/// The topics that a new node gets, in the form that [`before_restore`] takes.
+pub(super) fn topics_of_new_node(
+    manifest: &Manifest,
+    chosen: &[TopicName],
+) -> Vec<(TopicName, TopicName)> {
+    let mut names = chosen.to_vec();
+    if names.is_empty() {
+        let topics = manifest.snapshot().map(|(catalogue, _)| catalogue.topics).unwrap_or_default();
+        if topics.contains_key(AUDIT_TOPIC) && CopyKind::of(manifest).is_some() {
+            note(&format!(
+                "Kafka's topic {AUDIT_TOPIC} is left out, because the audit log has that name: {}",
+                renaming_advice(AUDIT_TOPIC)
+            ));
+            names.extend(topics.into_keys().filter(|name| name.as_str() != AUDIT_TOPIC));
+        } else {
+            names.extend(topics.into_keys());
+        }
+    }
+    names.into_iter().map(|name| (name.clone(), name)).collect()
+}
+
+/// Prints the notes and warnings. `names`: each topic's name in the backup and after the restore.
+///
+/// # Errors
+/// A topic of Kafka would become the audit log.
+pub(super) fn before_restore(
+    manifest: &Manifest,
+    names: &[(TopicName, TopicName)],
+) -> Result<(), Failure> {
+    let copy_kind = CopyKind::of(manifest);
+    if copy_kind.is_some()
+        && let Some((from, _)) = names.iter().find(|(_, name)| name.as_str() == AUDIT_TOPIC)
+    {
+        let error = format!("Kafka's topic {from} would become the audit log, {AUDIT_TOPIC}");
+        return Err(Failure::new(Class::BadInput, error).advice(renaming_advice(from.as_str())));
+    }
+    if copy_kind == Some(CopyKind::Preliminary) {
+        eprintln!(
+            "warning: the backup {} is not marked as a final copy, so it lacks whatever Kafka has \
+             received since {}. For the cut-over, stop Kafka's clients and copy with --final until \
+             that succeeds",
+            manifest.name,
+            Timestamp(manifest.taken_ms).rfc3339()
+        );
+    }
+    if let Some((_, name)) = names.iter().find(|(from, _)| from.as_str() == SCHEMAS_TOPIC) {
+        note(&format!(
+            "the registry does not read the topic {name}. Unless that is done, run `duramen schema \
+             import --from URL` before any producer starts, or a new schema gets the id of old records"
+        ));
+    }
+    note_replication(manifest, names);
+    Ok(())
+}
+
+fn note_replication(manifest: &Manifest, names: &[(TopicName, TopicName)]) {
+    let topics = manifest.snapshot().map(|(catalogue, _)| catalogue.topics).unwrap_or_default();
+    let factors: Vec<(&str, u32)> = names
+        .iter()
+        .filter_map(|(from, name)| Some((name.as_str(), topics.get(from)?.replication_factor)))
+        .collect();
+    let single = factors.iter().filter(|(_, factor)| *factor == 1);
+    let single: Vec<&str> = single.map(|(name, _)| *name).collect();
+    if !single.is_empty() {
+        note(&format!(
+            "these topics have one replica, until `duramen topic alter NAME --replication-factor 3`: {}",
+            single.join(", ")
+        ));
+    }
+    if let Some(warning) = two_replicas_warning(factors) {
+        eprintln!("warning: {warning}");
+    }
+}
+
+fn renaming_advice(topic: &str) -> String {
+    format!("restore it into the running cluster with --into-cluster --topic {topic} --as NEW")
+}
