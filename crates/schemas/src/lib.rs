@@ -29,7 +29,8 @@ const MAGIC: u8 = 0;
 pub struct Schema {
     /// The text to store: JSON without white space, or Protobuf's source.
     pub text: String,
-    /// Equal for schemas that differ only in their spelling. Defaults, documentation and options count.
+    /// The normal form whose hash the registry stores. It must never change for a text that a release has accepted:
+    /// further spellings belong in [`Schema::lookup_form`]. Defaults, documentation and options count.
     pub canonical: String,
     parsed: Parsed,
     /// Its size with all imports, of which it holds a parsed copy.
@@ -67,6 +68,17 @@ impl Schema {
             Parsed::Avro(_) => Format::Avro,
             Parsed::Json(_) => Format::Json,
             Parsed::Protobuf(_) => Format::Protobuf,
+        }
+    }
+
+    /// Returns a text that is equal for all spellings of this schema. `normalize` also ignores the differences that
+    /// Confluent's `normalize=true` ignores. The text is never stored, so it may change between releases.
+    pub fn lookup_form(&self, normalize: bool) -> String {
+        match &self.parsed {
+            Parsed::Avro(_) => self.canonical.clone(),
+            Parsed::Json(_) => self.canonical.clone(),
+            // The order of fields counts only without `normalize`.
+            Parsed::Protobuf(schema) => schema.lookup_form(normalize),
         }
     }
 

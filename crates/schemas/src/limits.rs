@@ -19,6 +19,8 @@ pub const STACK_BYTES: usize = 16 << 20;
 /// Obstacles that one comparison reports.
 pub const OBSTACLES_MAX: usize = 10;
 const STEPS_MAX: u64 = 5_000_000;
+/// The search for another spelling of a schema. This is enough to parse 8 MB.
+const SEARCH_STEPS_MAX: u64 = 1_000_000;
 
 /// The work that one request or record may still cause. A step is about one field that is looked at.
 #[derive(Debug)]
@@ -31,6 +33,15 @@ impl Default for Budget {
 }
 
 impl Budget {
+    /// Returns the budget for searching a subject's versions for another spelling of a schema.
+    pub fn for_search() -> Self {
+        Self(SEARCH_STEPS_MAX)
+    }
+
+    pub fn is_used_up(&self) -> bool {
+        self.0 == 0
+    }
+
     pub(crate) fn of(steps: u64) -> Self {
         Self(steps)
     }

@@ -39,11 +39,18 @@ struct Body {
 }
 
 /// A request's schema.
-struct Candidate {
+pub struct Candidate {
     schema: Schema,
-    stored: Stored,
-    id: Option<u32>,
+    pub stored: Stored,
+    pub id: Option<u32>,
     version: Option<i32>,
+}
+
+impl Candidate {
+    /// Returns the schema, if it could be parsed.
+    pub fn parsed(&self) -> Option<&Schema> {
+        Some(&self.schema)
+    }
 }
 
 /// Whether a part of a body says nothing.
@@ -119,27 +126,14 @@ impl Work<'_> {
         Ok(Reference { name, subject: subject.to_string(), version })
     }
 
-    /// The latest version of the subject that has this schema.
-    fn same(
-        &self,
-        subject: &str,
-        candidate: &Candidate,
-        with_deleted: bool,
-    ) -> Option<(i32, Version)> {
-        let ids = BTreeSet::from_iter(self.registry.ids(&candidate.stored.digest));
-        self.registry
-            .versions(subject)
-            .rfind(|(_, it)| ids.contains(&it.id) && (with_deleted || !it.deleted))
-    }
-
     pub fn lookup(&self, subject: &str) -> Answer<Value> {
         let (budget, with_deleted) = (&mut Budget::default(), self.request.query.deleted);
         if let Err(missing) = self.find(subject, Which::Latest, with_deleted) {
             return self.check_sees(subject).and(Err(missing));
         }
-        let found = self.same(subject, &self.candidate(budget)?, with_deleted);
-        self.check_sees_version(subject, found.map_or(0, |(number, _)| number))?;
-        self.shown(subject, found.ok_or_else(|| ApiError::new(40403, "Schema not found"))?, budget)
+        let search = self.search(subject, &self.candidate(budget)?, with_deleted);
+        self.check_sees_version(subject, search.version().map_or(0, |(number, _)| number))?;
+        self.shown(subject, search.into_result()?, budget)
     }
 
     pub fn check_compatibility(&self, subject: &str, which: Option<Which>) -> Answer<Value> {
@@ -155,7 +149,7 @@ impl Work<'_> {
             }
             Some(Which::Latest) => self.live(subject).next_back().into_iter().collect(),
             // It would get the id that it has.
-            None if self.same(subject, &candidate, false).is_some() => Vec::new(),
+            None if self.search(subject, &candidate, false).version().is_some() => Vec::new(),
             None => self.binding(subject),
         };
         let obstacles = self.obstacles(subject, &candidate, &earlier, budget)?;
@@ -183,7 +177,7 @@ impl Work<'_> {
             earlier.iter().filter(|_| level.is_backward() || level.is_forward())
         {
             let stored = self.stored(version.id)?;
-            if stored.digest == new.stored.digest || found.len() >= OBSTACLES_MAX {
+            if found.len() >= OBSTACLES_MAX || self.is_same_schema(stored, new, budget) {
                 continue;
             }
             let old = self.parse(&stored.definition, budget)?;
@@ -211,7 +205,8 @@ impl Work<'_> {
                 && candidate.version.is_none_or(|it| it == *number)
         };
         // Serializers register what they import, also where they may only read it.
-        if let Some((number, version)) = self.same(subject, &candidate, false).filter(is_meant) {
+        let existing = self.search(subject, &candidate, false).version();
+        if let Some((number, version)) = existing.filter(is_meant) {
             self.check_sees_version(subject, number)?;
             return Ok(json!({"id": version.id, "version": number}).into());
         }
@@ -225,7 +220,7 @@ impl Work<'_> {
         let next = next.ok_or_else(full)?;
         match (self.registry.mode(subject), candidate.id) {
             (Mode::Import, Some(id)) => {
-                self.import(subject, id, candidate.version.unwrap_or(next), candidate.stored)
+                self.import(subject, id, candidate.version.unwrap_or(next), candidate)
             }
             (Mode::Import, None) => Err(ApiError::not_permitted(format!(
                 "Subject {subject} is in import mode, which takes only schemas with an id"
@@ -260,7 +255,8 @@ impl Work<'_> {
             ));
         }
         let counter = self.registry.counter();
-        if let Some(id) = self.registry.ids(&candidate.stored.digest).next() {
+        let known_id = self.ids_of(&candidate).first().copied();
+        if let Some(id) = known_id {
             return self.store(subject, number, id, candidate.stored, counter);
         }
         let restores = counter.restores.max(self.restores);
@@ -279,8 +275,10 @@ impl Work<'_> {
         )
     }
 
-    fn import(&self, subject: &Subject, id: u32, number: i32, stored: Stored) -> Answer {
-        if self.registry.schema(id).is_some_and(|known| known.digest != stored.digest) {
+    fn import(&self, subject: &Subject, id: u32, number: i32, candidate: Candidate) -> Answer {
+        let budget = &mut Budget::default();
+        let known = self.registry.schema(id);
+        if known.is_some_and(|known| !self.is_same_schema(known, &candidate, budget)) {
             return Err(ApiError::not_permitted(format!(
                 "the id {id} belongs to another schema here"
             )));
@@ -296,7 +294,7 @@ impl Work<'_> {
                     subject,
                     number,
                     id,
-                    stored,
+                    candidate.stored,
                     Counter { last_id: counter.last_id.max(id), ..counter },
                 )
             }

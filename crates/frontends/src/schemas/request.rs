@@ -84,6 +84,7 @@ pub struct Query {
     pub permanent: bool,
     pub force: bool,
     pub verbose: bool,
+    pub normalize: bool,
     pub latest_only: bool,
     pub default_to_global: bool,
     pub fetch_max_id: bool,
@@ -219,6 +220,7 @@ impl Query {
                 "permanent" => query.permanent = flag()?,
                 "force" => query.force = flag()?,
                 "verbose" => query.verbose = flag()?,
+                "normalize" => query.normalize = flag() == Ok(true),
                 "latestOnly" => query.latest_only = flag()?,
                 "defaultToGlobal" => query.default_to_global = flag()?,
                 "fetchMaxId" => query.fetch_max_id = flag()?,
@@ -240,8 +242,8 @@ impl Query {
                 "limit" => query.limit = count()?,
                 // KafkaJS's client adds the name of the reference that it resolves.
                 "name" => {}
-                // Schemas are always compared in a normal form. The others choose or name a context.
-                "normalize" | "subject" | "referenceFormat" | "reference_format" => {}
+                // These choose or name a context.
+                "subject" | "referenceFormat" | "reference_format" => {}
                 _ if flag() == Ok(false) => {}
                 _ => return Err(wrong()),
             }

@@ -119,6 +119,10 @@ impl FileResolver for Files {
 }
 
 impl Protobuf {
+    pub fn lookup_form(&self, _normalize: bool) -> String {
+        print::file(&self.file)
+    }
+
     pub fn serialized(&self) -> String {
         let whole = self.file.encode_to_vec();
         let lean = reflected(&whole).map(|mut descriptor| {

@@ -1,0 +1,129 @@
+//! Finds the version of a subject that has a request's schema, in any spelling.
+//!
+//! Stored digests never change, and every release computes the same ones. They serve as an index. Whether two
+//! spellings are the same schema is decided by [`duramen_schemas::Schema::lookup_form`], which is not stored.
+
+use super::error::ApiError;
+use super::register::Candidate;
+use super::work::{Answer, Work};
+use duramen_schemas::{Budget, Definition, Format};
+use duramen_state::api::schemas::{Stored, Version};
+use std::collections::BTreeSet;
+
+/// The result of searching a subject for a schema.
+#[derive(Clone, Copy)]
+pub enum SearchResult {
+    Found(i32, Version),
+    Absent,
+    /// The budget ran out at this version. It and the older ones were compared only by their digests.
+    GaveUpAt(i32),
+}
+
+impl SearchResult {
+    pub fn version(self) -> Option<(i32, Version)> {
+        match self {
+            Self::Found(number, version) => Some((number, version)),
+            Self::Absent | Self::GaveUpAt(_) => None,
+        }
+    }
+
+    pub fn into_result(self) -> Answer<(i32, Version)> {
+        match self {
+            Self::Found(number, version) => Ok((number, version)),
+            Self::Absent => Err(ApiError::new(40403, "Schema not found")),
+            Self::GaveUpAt(number) => Err(ApiError::new(
+                40403,
+                format!(
+                    "Schema not found. The subject is too large to search version {number} and older ones for \
+                     other spellings: send the schema as it was registered"
+                ),
+            )),
+        }
+    }
+}
+
+impl Work<'_> {
+    /// Returns whether the candidate may have the id of `stored`.
+    pub fn is_same_schema(
+        &self,
+        stored: &Stored,
+        candidate: &Candidate,
+        budget: &mut Budget,
+    ) -> bool {
+        if stored.definition == candidate.stored.definition {
+            return true;
+        }
+        if stored.digest != candidate.stored.digest {
+            return false;
+        }
+        // Only a Protobuf digest leaves something out that records depend on: the indexes of messages.
+        if stored.definition.format != Format::Protobuf {
+            return true;
+        }
+        let Some(schema) = candidate.parsed() else { return false };
+        self.parse(&stored.definition, budget)
+            .is_ok_and(|known| known.lookup_form(false) == schema.lookup_form(false))
+    }
+
+    /// Returns the ids that the candidate has in any subject.
+    pub fn ids_of(&self, candidate: &Candidate) -> BTreeSet<u32> {
+        let budget = &mut Budget::default();
+        let mut ids = BTreeSet::new();
+        for id in self.registry.ids(&candidate.stored.digest) {
+            let stored = self.registry.schema(id);
+            if stored.is_some_and(|stored| self.is_same_schema(stored, candidate, budget)) {
+                ids.insert(id);
+            }
+        }
+        ids
+    }
+
+    /// Finds the latest version with the candidate's digest, or else the latest with another spelling of it. This
+    /// order keeps the ids of spellings that an earlier release registered as separate versions.
+    pub fn search(&self, subject: &str, candidate: &Candidate, with_deleted: bool) -> SearchResult {
+        let newest_first = || {
+            let versions = self.registry.versions(subject).rev();
+            versions.filter(|(_, version)| with_deleted || !version.deleted)
+        };
+        let ids = self.ids_of(candidate);
+        if let Some((number, version)) = newest_first().find(|(_, it)| ids.contains(&it.id)) {
+            return SearchResult::Found(number, version);
+        }
+        // An import keeps apart what its source kept apart.
+        if candidate.id.is_some() {
+            return SearchResult::Absent;
+        }
+        let Some(schema) = candidate.parsed() else { return SearchResult::Absent };
+        let normalize = self.request.query.normalize;
+        let wanted = schema.lookup_form(normalize);
+        let budget = &mut Budget::for_search();
+        for (number, version) in newest_first() {
+            let Some(stored) = self.registry.schema(version.id) else { continue };
+            if !may_be_respelled(&stored.definition, &candidate.stored.definition) {
+                continue;
+            }
+            match self.parse(&stored.definition, budget) {
+                Ok(known) if known.lookup_form(normalize) == wanted => {
+                    return SearchResult::Found(number, version);
+                }
+                Err(_) if budget.is_used_up() => return SearchResult::GaveUpAt(number),
+                // A schema that cannot be parsed is no spelling of one that can.
+                Ok(_) | Err(_) => {}
+            }
+        }
+        SearchResult::Absent
+    }
+}
+
+/// Returns whether `requested` can be another spelling of `stored`, judging by their formats and references.
+fn may_be_respelled(stored: &Definition, requested: &Definition) -> bool {
+    let has_same_references =
+        BTreeSet::from_iter(&stored.references) == BTreeSet::from_iter(&requested.references);
+    match (stored.format, requested.format) {
+        // Java's serializer sends no references: it writes their types out.
+        (Format::Avro, Format::Avro) => has_same_references || requested.references.is_empty(),
+        (Format::Protobuf, Format::Protobuf) => has_same_references,
+        // The digest of a JSON Schema covers all of its spellings.
+        _ => false,
+    }
+}
