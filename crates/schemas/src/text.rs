@@ -3,8 +3,8 @@
 use crate::Error;
 use crate::limits::{DECODED_BYTES_MAX, DEPTH_MAX};
 use serde::Serialize;
-use serde_json::Value;
 use serde_json::ser::{Formatter, Serializer};
+use serde_json::{Number, Value};
 use std::io;
 
 /// The parser has a limit on depth of its own.
@@ -21,6 +21,30 @@ pub fn compact(json: &str) -> String {
         is_quoted || !c.is_ascii_whitespace()
     };
     json.chars().filter(is_kept).collect()
+}
+
+/// Returns the number as an integer if it has no fraction, however it was written.
+pub fn integer_of(number: &Number) -> Option<i128> {
+    const INTEGERS: std::ops::Range<f64> = i64::MIN as f64..u64::MAX as f64;
+    number.as_i128().or_else(|| {
+        let float = number.as_f64().filter(|it| it.fract() == 0.0 && INTEGERS.contains(it))?;
+        Some(float as i128)
+    })
+}
+
+/// Returns a copy in which numbers such as `1.0` are written as `1`.
+pub fn with_plain_integers(value: &Value) -> Value {
+    match value {
+        Value::Number(number) => {
+            integer_of(number).and_then(Number::from_i128).unwrap_or_else(|| number.clone()).into()
+        }
+        Value::Array(items) => items.iter().map(with_plain_integers).collect(),
+        Value::Object(members) => members
+            .iter()
+            .map(|(key, member)| (key.as_str(), with_plain_integers(member)))
+            .collect(),
+        other => other.clone(),
+    }
 }
 
 /// What kind of JSON a value is, and the value itself if that is short.

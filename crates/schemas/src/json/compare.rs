@@ -75,10 +75,6 @@ fn attempt(shown: Shown) -> Result<Shown, Error> {
     }
 }
 
-fn branches(rule: &Rule) -> &[RuleId] {
-    if rule.one_of.is_empty() { &rule.any_of } else { &rule.one_of }
-}
-
 impl<'s> Comparison<'s> {
     fn sides(&self, claim: Claim) -> (&'s Rules, &'s Rules) {
         (
@@ -129,26 +125,31 @@ impl<'s> Comparison<'s> {
                 }
             });
         }
-        if !reads.one_of.is_empty() && wrote.one_of.is_empty() && wrote.any_of.len() > 1 {
-            return Err(Error::new("anyOf cannot be read as oneOf"));
-        }
-        let of_branches = match branches(wrote) {
-            [] => None,
-            all => Some(attempt(
-                all.iter().try_for_each(|id| self.show(Claim { wrote: *id, ..claim })),
-            )?),
-        };
-        if of_branches == Some(Ok(())) {
-            return Ok(());
+        // The branches of the writer's anyOf may overlap, which the reader's oneOf rejects.
+        let may_overlap =
+            !reads.one_of.is_empty() && wrote.one_of.is_empty() && wrote.any_of.len() > 1;
+        let mut of_branches = None;
+        if !may_overlap {
+            for branches in wrote.alternatives() {
+                let shown =
+                    branches.iter().try_for_each(|id| self.show(Claim { wrote: *id, ..claim }));
+                let Err(obstacle) = attempt(shown)? else { return Ok(()) };
+                of_branches.get_or_insert(obstacle);
+            }
         }
         for part in &wrote.all_of {
             if attempt(self.show(Claim { wrote: *part, ..claim }))?.is_ok() {
                 return Ok(());
             }
         }
+        if may_overlap {
+            return Err(Error::new("anyOf cannot be read as oneOf"));
+        }
         let is_only_branches = wrote.properties.is_empty() && wrote.excluded == 0;
-        attempt(self.by_reader(claim))?
-            .or_else(|own| of_branches.filter(|_| is_only_branches).unwrap_or(Err(own)))
+        attempt(self.by_reader(claim))?.map_err(|own| match of_branches {
+            Some(obstacle) if is_only_branches => obstacle,
+            _ => own,
+        })
     }
 
     /// Shows all that the reader asserts.
@@ -156,12 +157,17 @@ impl<'s> Comparison<'s> {
         let (reads, wrote) = self.rules(claim);
         self.keywords(claim)?;
         reads.all_of.iter().try_for_each(|part| self.show(Claim { reads: *part, ..claim }))?;
-        for wanted in [&reads.any_of, &reads.one_of].into_iter().filter(|all| !all.is_empty()) {
-            if let Err(error) = attempt(self.some_branch(wanted, claim))? {
-                let mut own = branches(wrote).iter().peekable();
-                own.peek().ok_or(error)?;
-                own.try_for_each(|id| self.some_branch(wanted, Claim { wrote: *id, ..claim }))?;
+        for wanted in reads.alternatives() {
+            let mut shown = attempt(self.some_branch(wanted, claim))?;
+            for own in wrote.alternatives() {
+                if shown.is_ok() {
+                    break;
+                }
+                let show_branch =
+                    |id: &RuleId| self.some_branch(wanted, Claim { wrote: *id, ..claim });
+                shown = attempt(own.iter().try_for_each(show_branch))?;
             }
+            shown?;
         }
         if let Some(not) = reads.not {
             let shown =
@@ -271,10 +277,16 @@ impl<'s> Comparison<'s> {
             );
         }
         for name in BTreeSet::from_iter(reads.properties.keys().chain(wrote.properties.keys())) {
-            let written = wrote.of_property(name, self.budget)?[0];
+            let written = wrote.of_property(name, self.budget)?;
             for read in reads.of_property(name, self.budget)? {
-                let shown = attempt(self.show(claim.part(read, written)))?;
-                shown.map_err(|error| explained(error, read, written).within(name))?;
+                // The writer's values fit all of its rules for the property, so any of them is enough.
+                let mut shown = attempt(self.show(claim.part(read, written[0])))?;
+                for other in &written[1..] {
+                    if shown.is_err() && attempt(self.show(claim.part(read, *other)))?.is_ok() {
+                        shown = Ok(());
+                    }
+                }
+                shown.map_err(|error| explained(error, read, written[0]).within(name))?;
             }
         }
         self.budget.spend(reads.pattern_properties.len() * wrote.pattern_properties.len())?;

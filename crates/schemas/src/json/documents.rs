@@ -21,7 +21,58 @@ pub struct Documents<'d> {
     by_file: BTreeMap<&'d str, Option<&'d Value>>,
     /// What relative names in each schema begin from: its `$id`, or else its name.
     locations: BTreeMap<*const Value, &'d str>,
+    /// By [`Scope::resource`], as the specification says.
     anchors: BTreeMap<(*const Value, &'d str), &'d Value>,
+    /// By [`Place::base`], for generated schemas whose ids are not meant to open a resource.
+    anchors_by_base: BTreeMap<(*const Value, &'d str), &'d Value>,
+    /// The scope of each subschema that has a `$ref`.
+    scopes: BTreeMap<*const Value, Scope<'d>>,
+}
+
+/// What a subschema inherits from those around it.
+#[derive(Clone, Copy)]
+struct Scope<'d> {
+    /// The nearest schema with an `$id`, or else the document.
+    resource: &'d Value,
+    /// The nearest `$schema`.
+    draft: Option<&'d str>,
+}
+
+/// What a JSON value means where it stands.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    /// A schema, or an array of schemas.
+    Schema,
+    /// An object of schemas, whose keys are no keywords.
+    SchemasByName,
+    /// An instance, in which `$id` and `$anchor` mean nothing.
+    Data,
+}
+
+impl Role {
+    fn of_member(self, key: &str) -> Self {
+        match (self, key) {
+            (Self::Data, _) | (Self::Schema, "enum" | "const" | "default" | "examples") => {
+                Self::Data
+            }
+            (
+                Self::Schema,
+                "properties" | "patternProperties" | "$defs" | "definitions" | "dependencies"
+                | "dependentSchemas",
+            ) => Self::SchemasByName,
+            _ => Self::Schema,
+        }
+    }
+}
+
+impl<'d> Scope<'d> {
+    fn inner(self, schema: &'d Value) -> Self {
+        let is_resource = id_of(schema).is_some_and(|id| !id.is_empty() && !id.starts_with('#'));
+        if !is_resource {
+            return self;
+        }
+        Self { resource: schema, draft: schema["$schema"].as_str().or(self.draft) }
+    }
 }
 
 fn file_of(name: &str) -> &str {
@@ -55,35 +106,60 @@ impl<'d> Place<'d> {
         let has_definitions = value["$defs"].is_object() || value["definitions"].is_object();
         Self { value, base: if is_own && has_definitions { value } else { self.base } }
     }
-
-    /// Before draft 2019-09, keywords beside `$ref` have no effect.
-    pub fn heeds_siblings(self) -> bool {
-        self.base["$schema"].as_str().is_some_and(|draft| draft.contains("/draft/20"))
-    }
 }
 
 impl<'d> Documents<'d> {
     /// The first one is the schema itself.
     pub fn new(named: &'d [(&'d str, Value)]) -> Self {
         let whole = |value| Place { value, base: value };
-        let (by_name, by_file, locations, anchors) = Default::default();
-        let mut documents = Self { root: whole(&named[0].1), by_name, by_file, locations, anchors };
+        let mut documents = Self {
+            root: whole(&named[0].1),
+            by_name: BTreeMap::new(),
+            by_file: BTreeMap::new(),
+            locations: BTreeMap::new(),
+            anchors: BTreeMap::new(),
+            anchors_by_base: BTreeMap::new(),
+            scopes: BTreeMap::new(),
+        };
         named.iter().skip(1).for_each(|(name, value)| documents.name(name, value));
-        let mut open: Vec<_> = named.iter().rev().map(|(_, value)| whole(value)).collect();
-        while let Some(place @ Place { value, base }) = open.pop() {
+        let mut open = Vec::new();
+        for (_, value) in named.iter().rev() {
+            let scope = Scope { resource: value, draft: value["$schema"].as_str() };
+            open.push((whole(value), scope, Role::Schema));
+        }
+        while let Some((place @ Place { value, base }, outer, role)) = open.pop() {
+            let scope = if role == Role::Schema { outer.inner(value) } else { outer };
             let id = id_of(value);
             if let Some(anchor) =
                 value["$anchor"].as_str().or(id.and_then(|id| id.strip_prefix('#')))
             {
-                documents.anchors.insert((base, anchor), value);
+                documents.anchors_by_base.insert((base, anchor), value);
+                if role == Role::Schema {
+                    documents.anchors.insert((scope.resource, anchor), value);
+                }
+            }
+            if value["$ref"].is_string() {
+                documents.scopes.insert(value, scope);
             }
             id.into_iter().for_each(|id| documents.name(id, value));
-            let parts = value.as_object().into_iter().flat_map(|object| object.values());
-            open.extend(
-                parts.chain(value.as_array().into_iter().flatten()).map(|it| place.inner(it)),
-            );
+            for (key, member) in value.as_object().into_iter().flatten() {
+                open.push((place.inner(member), scope, role.of_member(key)));
+            }
+            for item in value.as_array().into_iter().flatten() {
+                open.push((place.inner(item), scope, role));
+            }
         }
         documents
+    }
+
+    fn scope(&self, referring: Place<'d>) -> Option<&Scope<'d>> {
+        self.scopes.get(&(referring.value as *const Value))
+    }
+
+    /// Returns whether the keywords beside a `$ref` count. Before draft 2019-09 they have no effect.
+    pub fn heeds_siblings(&self, referring: Place<'d>) -> bool {
+        let draft = self.scope(referring).and_then(|scope| scope.draft);
+        draft.is_some_and(|draft| draft.contains("/draft/20"))
     }
 
     fn name(&mut self, name: &'d str, value: &'d Value) {
@@ -109,9 +185,12 @@ impl<'d> Documents<'d> {
                 "" => from.base,
                 name => self.named(from, name)?,
             };
-            let value = match fragment.is_empty() || fragment.starts_with('/') {
-                true => base.pointer(&percent_decode_str(fragment).decode_utf8().ok()?)?,
-                false => *self.anchors.get(&(base as *const Value, fragment))?,
+            let value = if fragment.is_empty() || fragment.starts_with('/') {
+                base.pointer(&percent_decode_str(fragment).decode_utf8().ok()?)?
+            } else {
+                let resource = if name.is_empty() { self.scope(from)?.resource } else { base };
+                let anchored = self.anchors.get(&(resource as *const Value, fragment));
+                *anchored.or_else(|| self.anchors_by_base.get(&(base as *const Value, fragment)))?
             };
             Some(Place { value, base }.inner(value))
         };

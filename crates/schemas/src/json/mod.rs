@@ -126,6 +126,12 @@ impl Rule {
         ALL_TYPES & !self.excluded
     }
 
+    /// Returns the branches of `oneOf` and those of `anyOf`, as far as the rule has these keywords. A value must fit
+    /// a branch of each list.
+    fn alternatives(&self) -> impl Iterator<Item = &[RuleId]> {
+        [&self.one_of[..], &self.any_of[..]].into_iter().filter(|branches| !branches.is_empty())
+    }
+
     fn other(&self, keyword: &'static str) -> Option<RuleId> {
         self.others.get(&(keyword, String::new())).copied()
     }

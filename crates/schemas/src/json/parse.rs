@@ -1,6 +1,7 @@
 //! Turns the keywords of a JSON Schema into rules. Unknown keywords are annotations.
 
 use super::documents::{Documents, Place};
+use super::validate::is_equal;
 use super::{ALL_TYPES, ANYTHING, NOTHING, Pattern, Rule, RuleId, Rules, TYPE_NAMES};
 use crate::{Error, text};
 use serde_json::{Map, Value};
@@ -109,7 +110,7 @@ impl<'d> Parser<'d> {
         let (mut rule, value) = (Rule::default(), place.value);
         if let Some(reference) = typed((value, "$ref"), "a string", Value::as_str)? {
             rule.all_of.push(self.id_of(self.documents.resolve(place, reference)?)?);
-            if !place.heeds_siblings() {
+            if !self.documents.heeds_siblings(place) {
                 return Ok(rule);
             }
         }
@@ -132,9 +133,8 @@ impl<'d> Parser<'d> {
                 (_, None) => {}
                 ("unevaluatedProperties", _) if value.get("additionalProperties").is_some() => {}
                 ("unevaluatedProperties", Some(id)) if is_alone => rule.additional_properties = id,
-                ("unevaluatedItems", Some(id)) if is_alone && rule.items == ANYTHING => {
-                    rule.items = id
-                }
+                ("unevaluatedItems", _) if value.get(item_keywords(value).1).is_some() => {}
+                ("unevaluatedItems", Some(id)) if is_alone => rule.items = id,
                 (_, Some(id)) => drop(rule.others.insert((keyword, String::new()), id)),
             }
         }
@@ -142,10 +142,7 @@ impl<'d> Parser<'d> {
     }
 
     fn arrays(&mut self, place: Place<'d>, rule: &mut Rule) -> Result<(), Error> {
-        let (first, rest) = match place.value["items"].is_array() {
-            true => ("items", "additionalItems"),
-            false => ("prefixItems", "items"),
-        };
+        let (first, rest) = item_keywords(place.value);
         rule.prefix_items = self.list(place, first)?;
         rule.items = self.one(place, rest)?.unwrap_or(ANYTHING);
         rule.is_unique =
@@ -189,6 +186,11 @@ impl<'d> Parser<'d> {
     }
 }
 
+/// Returns the keywords for the first items of an array, and for all others.
+fn item_keywords(value: &Value) -> (&'static str, &'static str) {
+    if value["items"].is_array() { ("items", "additionalItems") } else { ("prefixItems", "items") }
+}
+
 fn scalars(value: &Value, rule: &mut Rule) -> Result<(), Error> {
     let types =
         typed((value, "type"), "one or more of JSON's types, such as \"string\"", |given| {
@@ -200,7 +202,8 @@ fn scalars(value: &Value, rule: &mut Rule) -> Result<(), Error> {
     rule.excluded = ALL_TYPES & !types.unwrap_or(ALL_TYPES);
     rule.values = typed((value, "enum"), "an array", Value::as_array)?.cloned();
     if let Some(only) = value.get("const") {
-        let is_listed = rule.values.as_ref().is_none_or(|values| values.contains(only));
+        let is_listed =
+            rule.values.as_ref().is_none_or(|values| values.iter().any(|it| is_equal(it, only)));
         rule.values = Some(Vec::from_iter(is_listed.then(|| only.clone())));
     }
     rule.pattern = typed((value, "pattern"), "a string", Value::as_str)?.map(Pattern::new);

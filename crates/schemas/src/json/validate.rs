@@ -27,9 +27,25 @@ pub fn is_multiple(number: f64, of: f64) -> bool {
     (times - times.round()).abs() <= times.abs() * 4.0 * f64::EPSILON
 }
 
-/// 1 equals 1.0.
-fn is_equal(one: &Value, other: &Value) -> bool {
-    one == other || (one.is_f64() || other.is_f64()) && one.as_f64() == other.as_f64()
+/// Compares as JSON Schema does: 1 equals 1.0, also within arrays and objects.
+pub fn is_equal(one: &Value, other: &Value) -> bool {
+    match (one, other) {
+        (Value::Number(one), Value::Number(other)) => {
+            one == other
+                || text::integer_of(one).is_some_and(|it| text::integer_of(other) == Some(it))
+        }
+        (Value::Array(one), Value::Array(other)) => {
+            one.len() == other.len()
+                && one.iter().zip(other).all(|(one, other)| is_equal(one, other))
+        }
+        (Value::Object(one), Value::Object(other)) => {
+            one.len() == other.len()
+                && one
+                    .iter()
+                    .all(|(key, one)| other.get(key).is_some_and(|other| is_equal(one, other)))
+        }
+        _ => one == other,
+    }
 }
 
 impl Rules {
@@ -131,7 +147,7 @@ impl Rules {
             let within = |error: Error| error.within(&format!("[{index}]"));
             self.validate(rule.of_item(index), item, budget, depth).map_err(within)?;
             if rule.is_unique {
-                let text = item.to_string();
+                let text = text::with_plain_integers(item).to_string();
                 budget.spend(text.len() / 16)?;
                 if !seen.insert(text) {
                     return Err(within(Error::new("it occurs twice")));

@@ -1,3 +1,4 @@
+mod json_schema;
 mod limits;
 mod parsing;
 mod random;
