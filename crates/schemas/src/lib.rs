@@ -13,6 +13,7 @@ mod text;
 #[cfg(test)]
 mod tests;
 
+pub use avro::without_comments;
 pub use decoder::{Decoded, Decoder, schema_id};
 pub use duramen_model::schema::{Definition, Format, Level, Reference};
 pub use error::Error;
@@ -75,10 +76,20 @@ impl Schema {
     /// Confluent's `normalize=true` ignores. The text is never stored, so it may change between releases.
     pub fn lookup_form(&self, normalize: bool) -> String {
         match &self.parsed {
-            Parsed::Avro(_) => self.canonical.clone(),
+            Parsed::Avro(schema) => schema.lookup_form(normalize),
             Parsed::Json(_) => self.canonical.clone(),
-            // The order of fields counts only without `normalize`.
             Parsed::Protobuf(schema) => schema.lookup_form(normalize),
+        }
+    }
+
+    /// Checks the rules that hold only for a new schema. One that another registry has accepted need not follow them.
+    ///
+    /// # Errors
+    /// An Avro name has a character that Avro's Java library rejects.
+    pub fn check_new(&self) -> Result<(), Error> {
+        match &self.parsed {
+            Parsed::Avro(schema) => schema.check_names(),
+            Parsed::Json(_) | Parsed::Protobuf(_) => Ok(()),
         }
     }
 

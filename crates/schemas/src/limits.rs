@@ -14,8 +14,8 @@ pub const RECORD_BYTES_MAX: usize = 4 << 20;
 pub const DECODED_BYTES_MAX: usize = 32 << 20;
 /// Levels of a schema or a record. A stack overflow would end the process.
 pub const DEPTH_MAX: usize = 100;
-/// The stack of a thread that parses, compares or converts. Unoptimized code needs 4 MiB for [`DEPTH_MAX`] levels.
-pub const STACK_BYTES: usize = 16 << 20;
+/// The stack of a thread that parses, compares or converts. Unoptimized code needs 11 MiB for [`DEPTH_MAX`] levels.
+pub const STACK_BYTES: usize = 32 << 20;
 /// Obstacles that one comparison reports.
 pub const OBSTACLES_MAX: usize = 10;
 const STEPS_MAX: u64 = 5_000_000;

@@ -5,7 +5,7 @@ use crate::{Class, Failure};
 use clap::{Args, ValueEnum};
 use duramen_model::text_of;
 use duramen_schemas::limits::SCHEMA_BYTES_MAX;
-use duramen_schemas::{Definition, Format, Reference};
+use duramen_schemas::{Definition, Format, Reference, without_comments};
 use serde_json::Value;
 use std::io::{self, Read};
 
@@ -82,6 +82,8 @@ impl SchemaFile {
 
 /// Avro is often kept in `.json` files too.
 fn format_of(file: &str, text: &str) -> Option<Format> {
+    // Both Avro and Protobuf may begin with a comment.
+    let text = &*without_comments(text);
     match file.rsplit('.').next().map(str::to_ascii_lowercase).as_deref() {
         Some("avsc") => return Some(Format::Avro),
         Some("proto") => return Some(Format::Protobuf),
@@ -110,6 +112,9 @@ mod tests {
             ("a.json", r#"{"type":"object"}"#, Some(Format::Json)),
             ("-", "syntax = \"proto3\";", Some(Format::Protobuf)),
             ("-", r#"{"type":"string"}"#, None),
+            ("-", "/* licence */\n{\"type\":\"record\"}", Some(Format::Avro)),
+            ("a.json", "// orders\n{\"type\":\"enum\"}", Some(Format::Avro)),
+            ("-", "// {\nsyntax = \"proto3\";", Some(Format::Protobuf)),
         ] {
             assert_eq!(format_of(file, text), format, "{text}");
         }

@@ -50,11 +50,13 @@ impl<'s> Comparison<'s> {
         let (reader, writer) = (&self.reader.types[reads], &self.writer.types[wrote]);
         self.budget.spend(reader.aliases.len())?;
         match (&reader.kind, &writer.kind) {
-            (_, Kind::Union(branches)) => {
+            (_, Kind::Union(union)) => {
+                let branches = &union.branches;
                 self.budget.spend(branches.len())?;
                 self.open.extend(branches.iter().rev().map(|branch| (reads, *branch, place)));
             }
-            (Kind::Union(branches), _) => {
+            (Kind::Union(union), _) => {
+                let branches = &union.branches;
                 let all = || branches.iter().map(|id| (*id, &self.reader.types[*id]));
                 self.budget.spend(all().map(|(_, of)| 1 + of.aliases.len()).sum())?;
                 let exact = all().find(|(_, of)| of.name == writer.name);
@@ -102,7 +104,7 @@ impl<'s> Comparison<'s> {
     ) -> Result<(), Error> {
         self.budget.spend(wrote.len())?;
         let written = BTreeMap::from_iter(wrote.iter().map(|field| (&field.name, field.of)));
-        for Field { name, aliases, of, default } in reads {
+        for Field { name, aliases, of, default, .. } in reads {
             self.budget.spend(1 + aliases.len())?;
             let place = Some((record, name.as_str()));
             // Implementations differ in which they take if several fit, so each must be readable.

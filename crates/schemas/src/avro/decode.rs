@@ -1,93 +1,186 @@
 //! Writes an Avro datum as JSON.
 
+use super::union::{JsonKind, Union};
 use super::{Avro, Kind, Type, TypeId};
-use crate::limits::DEPTH_MAX;
-use crate::{Error, text};
+use crate::Error;
+use crate::limits::{Budget, DECODED_BYTES_MAX, DEPTH_MAX, deeper, too_deep};
+use apache_avro::error::Details;
 use apache_avro::reader::datum::GenericDatumReader;
 use apache_avro::types::Value;
 use apache_avro::util::{max_allocation_bytes, max_decode_recursion_depth};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde::ser::Error as _;
-use serde::{Serialize, Serializer};
+use serde::Serialize;
 use std::collections::BTreeMap;
 
 /// The memory for one decoded datum. Without a limit, four bytes can stand for a billion nulls.
 const MEMORY_BYTES_MAX: usize = 128 << 20;
+/// Our levels are records, arrays and maps. For each of them, and for the innermost value, the library also counts a
+/// union and a reference to a named type.
+const LIBRARY_DEPTH_MAX: usize = 3 * (DEPTH_MAX + 1);
 
 impl Avro {
     pub fn decode(&self, mut body: &[u8]) -> Result<String, Error> {
         // The first call in a process sets them.
         max_allocation_bytes(MEMORY_BYTES_MAX);
-        max_decode_recursion_depth(DEPTH_MAX);
+        max_decode_recursion_depth(LIBRARY_DEPTH_MAX);
         let reader = GenericDatumReader::builder(&self.structure).build().map_err(Error::new)?;
-        let value = reader.read_value(&mut body).map_err(Error::new)?;
+        let value = reader.read_value(&mut body).map_err(|error| match error.details() {
+            Details::DecodeRecursionLimit { .. } => too_deep(),
+            _ => Error::new(&error),
+        })?;
         if !body.is_empty() {
             return Err(Error::new(format!("{} bytes follow the datum", body.len())));
         }
-        text::line(&Datum { schema: self, of: self.root, value: &value })
-    }
-
-    /// Whether JSON must name the branch of a union: several of them are objects.
-    fn is_ambiguous(&self, branches: &[TypeId]) -> bool {
-        branches.iter().filter(|id| self.is_object(**id)).nth(1).is_some()
-    }
-
-    fn is_object(&self, id: TypeId) -> bool {
-        matches!(self.types[id].kind, Kind::Record(_) | Kind::Map(_))
+        let mut printer = Printer { schema: self, output: Vec::new(), budget: Budget::default() };
+        printer.any(self.root, &value, 0)?;
+        printer.check_size()?;
+        String::from_utf8(printer.output).map_err(Error::new)
     }
 }
 
-struct Datum<'d> {
-    schema: &'d Avro,
-    of: TypeId,
-    value: &'d Value,
+/// Writes the text itself, because whether a union names its branch depends on the text of the branch's value.
+struct Printer<'s> {
+    schema: &'s Avro,
+    output: Vec<u8>,
+    /// Bounds the trial encodings. Once it is used up, each doubtful branch is named.
+    budget: Budget,
 }
 
-impl Serialize for Datum<'_> {
-    fn serialize<S: Serializer>(&self, output: S) -> Result<S::Ok, S::Error> {
-        let Self { schema, of, value } = *self;
-        let Type { kind, logical, .. } = &schema.types[of];
-        let part = |of: &TypeId, value| Datum { schema, of: *of, value };
-        let integer = |number: i64, output: S| match logical.and_then(|it| it.time_text(number)) {
-            Some(text) => output.serialize_str(&text),
-            None => output.serialize_i64(number),
-        };
-        match (value, kind) {
-            (Value::Null, _) => output.serialize_none(),
-            (Value::Boolean(value), _) => output.serialize_bool(*value),
-            (Value::Int(number), _) => integer((*number).into(), output),
-            (Value::Long(number), _) => integer(*number, output),
-            (Value::Float(number), _) if number.is_finite() => output.serialize_f32(*number),
-            (Value::Double(number), _) if number.is_finite() => output.serialize_f64(*number),
-            (Value::Float(number), _) => output.serialize_str(not_finite((*number).into())),
-            (Value::Double(number), _) => output.serialize_str(not_finite(*number)),
-            (Value::String(text) | Value::Enum(_, text), _) => output.serialize_str(text),
-            (Value::Bytes(bytes) | Value::Fixed(_, bytes), _) => {
-                let text = logical.and_then(|it| it.bytes_text(bytes));
-                output.serialize_str(&text.unwrap_or_else(|| STANDARD.encode(bytes)))
-            }
-            (Value::Array(all), Kind::Array(of)) => {
-                output.collect_seq(all.iter().map(|item| part(of, item)))
-            }
-            (Value::Map(all), Kind::Map(of)) => {
-                BTreeMap::from_iter(all.iter().map(|(key, value)| (key, part(of, value))))
-                    .serialize(output)
-            }
-            (Value::Record(all), Kind::Record(fields)) => {
-                let named = fields.iter().zip(all);
-                output
-                    .collect_map(named.map(|(field, (name, value))| (name, part(&field.of, value))))
-            }
-            (Value::Union(index, value), Kind::Union(branches)) => {
-                let of = &branches[*index as usize];
-                match schema.is_object(*of) && schema.is_ambiguous(branches) {
-                    true => output.collect_map([(&schema.types[*of].name, part(of, value))]),
-                    false => part(of, value).serialize(output),
-                }
-            }
-            _ => Err(S::Error::custom("the datum has another type than its schema")),
+impl Printer<'_> {
+    fn check_size(&self) -> Result<(), Error> {
+        if self.output.len() > DECODED_BYTES_MAX {
+            return Err(Error::limit(format!("its JSON has more than {DECODED_BYTES_MAX} bytes")));
         }
+        Ok(())
+    }
+
+    fn json(&mut self, value: impl Serialize) -> Result<(), Error> {
+        serde_json::to_writer(&mut self.output, &value).map_err(Error::new)
+    }
+
+    fn any(&mut self, id: TypeId, value: &Value, depth: usize) -> Result<(), Error> {
+        self.check_size()?;
+        let of = &self.schema.types[id];
+        match (value, &of.kind) {
+            (Value::Array(items), Kind::Array(item_type)) => {
+                let depth = deeper(depth)?;
+                self.output.push(b'[');
+                for (index, item) in items.iter().enumerate() {
+                    if index > 0 {
+                        self.output.push(b',');
+                    }
+                    self.any(*item_type, item, depth)?;
+                }
+                self.output.push(b']');
+                Ok(())
+            }
+            (Value::Map(entries), Kind::Map(value_type)) => {
+                let sorted = BTreeMap::from_iter(entries).into_iter();
+                self.object(sorted.map(|(key, value)| (key.as_str(), *value_type, value)), depth)
+            }
+            (Value::Record(values), Kind::Record(fields)) => {
+                let pairs = fields.iter().zip(values);
+                let entries =
+                    pairs.map(|(field, (_, value))| (field.name.as_str(), field.of, value));
+                self.object(entries, depth)
+            }
+            (Value::Union(position, value), Kind::Union(union)) => {
+                self.branch(union, *position as usize, value, depth)
+            }
+            _ => self.scalar(of, value),
+        }
+    }
+
+    fn object<'v>(
+        &mut self,
+        entries: impl Iterator<Item = (&'v str, TypeId, &'v Value)>,
+        depth: usize,
+    ) -> Result<(), Error> {
+        let depth = deeper(depth)?;
+        self.output.push(b'{');
+        for (index, (key, of, value)) in entries.enumerate() {
+            if index > 0 {
+                self.output.push(b',');
+            }
+            self.json(key)?;
+            self.output.push(b':');
+            self.any(of, value, depth)?;
+        }
+        self.output.push(b'}');
+        Ok(())
+    }
+
+    fn scalar(&mut self, of: &Type, value: &Value) -> Result<(), Error> {
+        match (value, &of.kind) {
+            (Value::Null, _) => self.json(()),
+            (Value::Boolean(value), _) => self.json(value),
+            (Value::Int(number), _) => self.integer(of, (*number).into()),
+            (Value::Long(number), _) => self.integer(of, *number),
+            (Value::Float(number), _) if number.is_finite() => self.json(number),
+            (Value::Double(number), _) if number.is_finite() => self.json(number),
+            (Value::Float(number), _) => self.json(not_finite((*number).into())),
+            (Value::Double(number), _) => self.json(not_finite(*number)),
+            (Value::String(text), _) => self.json(text),
+            (Value::Enum(index, _), Kind::Enum { symbols, .. }) => {
+                self.json(&symbols[*index as usize])
+            }
+            (Value::Bytes(bytes) | Value::Fixed(_, bytes), _) => {
+                let text = of.logical.and_then(|logical| logical.bytes_text(bytes));
+                self.json(text.unwrap_or_else(|| STANDARD.encode(bytes)))
+            }
+            _ => Err(Error::new("the datum has another type than its schema")),
+        }
+    }
+
+    fn integer(&mut self, of: &Type, number: i64) -> Result<(), Error> {
+        match of.logical.and_then(|logical| logical.time_text(number)) {
+            Some(text) => self.json(text),
+            None => self.json(number),
+        }
+    }
+
+    fn branch(
+        &mut self,
+        union: &Union,
+        position: usize,
+        value: &Value,
+        depth: usize,
+    ) -> Result<(), Error> {
+        let start = self.output.len();
+        self.any(union.branches[position], value, depth)?;
+        if self.needs_name(union, position, value, start) {
+            let key = serde_json::Value::String(union.key_of(position, &self.schema.types));
+            self.output.splice(start..start, format!("{{{key}:").into_bytes());
+            self.output.push(b'}');
+        }
+        Ok(())
+    }
+
+    /// Returns whether the value that was printed from `start` on must be wrapped in `{"NAME": …}`. That is so if the
+    /// union has several records or maps, or if the encoder would write the bare text as something else.
+    fn needs_name(&mut self, union: &Union, position: usize, value: &Value, start: usize) -> bool {
+        let printed = &self.output[start..];
+        let has_rival = |kind| union.candidates(kind).first() != Some(&position);
+        let is_doubtful = match printed.first() {
+            Some(b'{') if union.candidates(JsonKind::Object).len() > 1 => return true,
+            Some(b'{') => only_key(&self.schema.types[union.branches[position]], value)
+                .is_some_and(|key| union.position_of(key, &self.schema.types).is_some()),
+            Some(b'"') => has_rival(JsonKind::String),
+            Some(b'-' | b'0'..=b'9') => has_rival(JsonKind::Number),
+            // Only one branch can take null, a boolean or an array.
+            _ => false,
+        };
+        is_doubtful && self.schema.is_misread(union, position, printed, &mut self.budget)
+    }
+}
+
+/// Returns the key of a record or map that has exactly one.
+fn only_key<'v>(of: &'v Type, value: &'v Value) -> Option<&'v str> {
+    match (&of.kind, value) {
+        (Kind::Record(fields), _) if fields.len() == 1 => Some(&fields[0].name),
+        (_, Value::Map(entries)) if entries.len() == 1 => entries.keys().next().map(String::as_str),
+        _ => None,
     }
 }
 

@@ -1,7 +1,8 @@
 //! Writes JSON as an Avro datum. The library's writer would not name the field that is wrong.
 
 use super::logical::Logical;
-use super::{Avro, Field, Kind, Type, TypeId, unqualified};
+use super::union::{JsonKind, Union};
+use super::{Avro, Field, Kind, Type, TypeId};
 use crate::limits::{Budget, deeper};
 use crate::{Error, text};
 use base64::Engine;
@@ -11,18 +12,37 @@ use serde_json::{Map, Value};
 /// JSON's parser keeps no more digits of a number with a fraction.
 const EXACT_DIGITS_MAX: usize = 15;
 
+/// From here on, a number that is written with a fraction or an exponent may have lost digits.
+const EXACT_FLOAT_LIMIT: f64 = (1_u64 << 53) as f64;
+/// What a branch of a union costs that was tried in vain: most of it is the text of the error.
+const MISFIT_STEPS: usize = 4;
+/// The symbols or branches that an error lists.
+const LISTED_MAX: usize = 100;
+
 struct Writer<'w> {
     types: &'w [Type],
     output: &'w mut Vec<u8>,
     budget: &'w mut Budget,
     /// Defaults are spelled as Avro's specification says: bytes as code points, and no logical types.
     is_default: bool,
+    /// `1.0` is no integer. A union first looks for a branch in this way, so that `1.0` prefers a double to a long.
+    is_strict: bool,
+}
+
+/// The branch of a union that a value was written with.
+struct BranchChoice {
+    position: usize,
+    /// The value was taken as `{"NAME": value}`.
+    is_named: bool,
 }
 
 impl Avro {
+    fn writer<'w>(&'w self, output: &'w mut Vec<u8>, budget: &'w mut Budget) -> Writer<'w> {
+        Writer { types: &self.types, output, budget, is_default: false, is_strict: false }
+    }
+
     pub fn encode(&self, value: &Value, output: &mut Vec<u8>) -> Result<(), Error> {
-        let budget = &mut Budget::default();
-        Writer { types: &self.types, output, budget, is_default: false }.any(self.root, value, 0)
+        self.writer(output, &mut Budget::default()).any(self.root, value, 0)
     }
 
     /// Checks that a default has its field's type.
@@ -32,8 +52,26 @@ impl Avro {
         value: &Value,
         budget: &mut Budget,
     ) -> Result<(), Error> {
-        Writer { types: &self.types, output: &mut Vec::new(), budget, is_default: true }
-            .any(of, value, 0)
+        Writer { is_default: true, ..self.writer(&mut Vec::new(), budget) }.any(of, value, 0)
+    }
+
+    /// Returns whether `json`, the bare value of the branch at `position`, would be written as something else. That is
+    /// assumed if the budget does not suffice to find out.
+    pub(super) fn is_misread(
+        &self,
+        union: &Union,
+        position: usize,
+        json: &[u8],
+        budget: &mut Budget,
+    ) -> bool {
+        if budget.spend(json.len() / 16).is_err() {
+            return true;
+        }
+        let Ok(value) = text::value_of(json) else { return false };
+        match self.writer(&mut Vec::new(), budget).union(union, &value, 0) {
+            Ok(choice) => choice.is_named || choice.position != position,
+            Err(error) => error.is_limit(),
+        }
     }
 }
 
@@ -49,13 +87,17 @@ impl Writer<'_> {
         Ok(())
     }
 
+    /// `depth` counts the records, arrays and maps around the value.
     fn any(&mut self, id: TypeId, value: &Value, depth: usize) -> Result<(), Error> {
-        let (of, depth) = (&self.types[id], deeper(depth)?);
+        let of = &self.types[id];
         self.budget.spend(1)?;
         match (&of.kind, value) {
-            (Kind::Union(branches), _) => self.union(branches, value, depth),
-            (Kind::Record(fields), Value::Object(given)) => self.record(fields, given, depth),
+            (Kind::Union(union), _) => self.union(union, value, depth).map(drop),
+            (Kind::Record(fields), Value::Object(given)) => {
+                self.record(fields, given, deeper(depth)?)
+            }
             (Kind::Array(of), Value::Array(items)) => {
+                let depth = deeper(depth)?;
                 self.long(items.len() as i64);
                 for (index, item) in items.iter().enumerate() {
                     self.any(*of, item, depth)
@@ -65,6 +107,7 @@ impl Writer<'_> {
                 Ok(())
             }
             (Kind::Map(of), Value::Object(entries)) => {
+                let depth = deeper(depth)?;
                 self.long(entries.len() as i64);
                 for (key, value) in entries {
                     self.bytes(key.as_bytes())?;
@@ -78,7 +121,7 @@ impl Writer<'_> {
     }
 
     fn scalar(&mut self, of: &Type, value: &Value) -> Result<(), Error> {
-        let logical = of.logical.filter(|_| !self.is_default);
+        let logical = if self.is_default { None } else { of.logical };
         let wrong =
             || Error::new(format!("expected {}, found {}", of.name, text::described(value)));
         match (&of.kind, value) {
@@ -88,7 +131,7 @@ impl Writer<'_> {
             (Kind::Int | Kind::Long, _) => {
                 let number = match logical.zip(value.as_str()) {
                     Some((logical, text)) => logical.time_number(text)?,
-                    None => value.as_i64().ok_or_else(wrong)?,
+                    None => self.integer(value).ok_or_else(wrong)?,
                 };
                 if of.kind == Kind::Int && i32::try_from(number).is_err() {
                     return Err(wrong());
@@ -96,15 +139,13 @@ impl Writer<'_> {
                 self.long(number);
             }
             (Kind::Float, _) => {
-                let fits = |number: &f64| (*number as f32).is_finite() == number.is_finite();
                 self.output
-                    .extend((float(value).filter(fits).ok_or_else(wrong)? as f32).to_le_bytes());
+                    .extend(float(value).and_then(narrowed).ok_or_else(wrong)?.to_le_bytes());
             }
             (Kind::Double, _) => self.output.extend(float(value).ok_or_else(wrong)?.to_le_bytes()),
             (Kind::Enum { symbols, .. }, Value::String(symbol)) => {
                 self.budget.spend(symbols.len() / 64)?;
-                let unknown =
-                    || Error::new(format!("{symbol:?} is none of {}", symbols.join(", ")));
+                let unknown = || Error::new(format!("{symbol:?} is none of {}", listed(symbols)));
                 self.long(
                     symbols.iter().position(|known| known == symbol).ok_or_else(unknown)? as i64
                 );
@@ -113,6 +154,7 @@ impl Writer<'_> {
                 self.bytes(&self.binary(value, logical, None).ok_or_else(wrong)??)?
             }
             (Kind::Fixed(size), _) => {
+                self.budget.spend(value.as_str().map_or(0, str::len) / 64)?;
                 let bytes = self.binary(value, logical, Some(*size)).ok_or_else(wrong)??;
                 if bytes.len() != *size {
                     return Err(Error::new(format!(
@@ -126,6 +168,15 @@ impl Writer<'_> {
             _ => return Err(wrong()),
         }
         Ok(())
+    }
+
+    fn integer(&self, value: &Value) -> Option<i64> {
+        if self.is_strict || self.is_default || !value.is_f64() {
+            return value.as_i64();
+        }
+        let whole =
+            value.as_f64().filter(|it| it.fract() == 0.0 && it.abs() < EXACT_FLOAT_LIMIT)?;
+        Some(whole as i64)
     }
 
     /// `None`: the value is of another kind.
@@ -189,39 +240,100 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Takes the branch that an object with one key names; else the first that fits, and exact ones first.
-    fn union(&mut self, branches: &[TypeId], value: &Value, depth: usize) -> Result<(), Error> {
-        self.budget.spend(branches.len() / 4)?;
-        let (types, start) = (self.types, self.output.len());
-        let all = || branches.iter().map(|id| &types[*id]).enumerate();
-        let wrapped = value.as_object().filter(|it| it.len() == 1).and_then(|it| it.iter().next());
-        let named = wrapped.and_then(|(key, inner)| {
-            let exact = all().find(|(_, of)| of.name == *key);
-            Some((exact.or_else(|| all().find(|(_, of)| unqualified(&of.name) == key))?.0, inner))
-        });
-        let fits = |of: &Type| value.is_null() == (of.kind == Kind::Null);
-        let mut others: Vec<_> = all().filter(|(_, of)| fits(of)).collect();
-        others.sort_by_key(|(_, of)| match of.kind {
-            Kind::String | Kind::Int | Kind::Long => 0,
-            Kind::Float | Kind::Bytes => 2,
-            _ => 1,
-        });
-        let (is_clear, mut first) = (named.is_some() || others.len() == 1, None);
-        for (index, value) in
-            named.into_iter().chain(others.iter().map(|(index, _)| (*index, value)))
-        {
-            self.long(index as i64);
-            match self.any(branches[index], value, depth) {
-                Err(error) if !error.is_limit() => first = first.or(Some(error)),
-                ended => return ended,
-            }
-            self.output.truncate(start);
+    fn union(&mut self, union: &Union, value: &Value, depth: usize) -> Result<BranchChoice, Error> {
+        if self.is_strict || self.is_default {
+            return self.first_fitting_branch(union, value, depth);
         }
-        Err(first.filter(|_| is_clear).unwrap_or_else(|| {
-            let names: Vec<_> = all().map(|(_, of)| of.name.as_str()).collect();
-            Error::new(format!("{} fits none of {}", text::described(value), names.join(", ")))
-        }))
+        self.is_strict = true;
+        let strict = self.first_fitting_branch(union, value, depth);
+        self.is_strict = false;
+        match strict {
+            Err(error) if !error.is_limit() => self.first_fitting_branch(union, value, depth),
+            result => result,
+        }
     }
+
+    /// Writes the branch that an object with one key names, or else the first candidate that fits.
+    fn first_fitting_branch(
+        &mut self,
+        union: &Union,
+        value: &Value,
+        depth: usize,
+    ) -> Result<BranchChoice, Error> {
+        let types = self.types;
+        let mut reason = None;
+        if let Some((key, inner)) = only_member(value)
+            && let Some(position) = union.position_of(key, types)
+        {
+            match self.try_branch(union, position, inner, depth)? {
+                Ok(()) => return Ok(BranchChoice { position, is_named: true }),
+                Err(misfit) => reason = Some(misfit),
+            }
+        }
+        let candidates = union.candidates(JsonKind::of(value));
+        for &position in candidates {
+            // A union may have thousands of enums. Skipping one costs far less than its error.
+            if let Kind::Enum { symbols, .. } = &types[union.branches[position]].kind
+                && candidates.len() > 1
+                && !symbols.iter().any(|symbol| value == symbol)
+            {
+                self.budget.spend(1 + symbols.len() / 8)?;
+                continue;
+            }
+            match self.try_branch(union, position, value, depth)? {
+                Ok(()) => return Ok(BranchChoice { position, is_named: false }),
+                Err(misfit) if candidates.len() == 1 => reason = reason.or(Some(misfit)),
+                Err(_) => {}
+            }
+        }
+        Err(reason.unwrap_or_else(|| no_branch_fits(union, value, types)))
+    }
+
+    /// The inner error says why the value does not fit, and leaves the output as it was. The outer one is a limit.
+    fn try_branch(
+        &mut self,
+        union: &Union,
+        position: usize,
+        value: &Value,
+        depth: usize,
+    ) -> Result<Result<(), Error>, Error> {
+        let start = self.output.len();
+        self.long(position as i64);
+        match self.any(union.branches[position], value, depth) {
+            Ok(()) => Ok(Ok(())),
+            Err(error) if error.is_limit() => Err(error),
+            Err(misfit) => {
+                self.output.truncate(start);
+                self.budget.spend(MISFIT_STEPS)?;
+                Ok(Err(misfit))
+            }
+        }
+    }
+}
+
+fn only_member(value: &Value) -> Option<(&String, &Value)> {
+    value.as_object().filter(|object| object.len() == 1)?.iter().next()
+}
+
+fn no_branch_fits(union: &Union, value: &Value, types: &[Type]) -> Error {
+    let names = union.branches.iter().map(|id| &types[*id].name);
+    let mut not_null = names.clone().filter(|name| *name != "null");
+    let found = text::described(value);
+    match (not_null.next(), not_null.next()) {
+        (Some(only), None) => Error::new(format!("expected {only}, found {found}")),
+        _ => Error::new(format!("{found} fits none of {}", listed(names))),
+    }
+}
+
+fn listed<'n>(names: impl IntoIterator<Item = &'n String>) -> String {
+    Vec::from_iter(names.into_iter().take(LISTED_MAX).map(String::as_str)).join(", ")
+}
+
+/// Returns the float for a number that JSON's parser has read as a double; `None` if it is too large.
+fn narrowed(number: f64) -> Option<f32> {
+    // Rounding the decimal digits gives back the float that was printed. Rounding the double may give its neighbour.
+    let float: f32 = format!("{number:e}").parse().ok()?;
+    (float.is_finite() == number.is_finite()).then_some(float)
 }
 
 fn float(value: &Value) -> Option<f64> {

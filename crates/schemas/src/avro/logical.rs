@@ -2,22 +2,27 @@
 
 use super::Kind;
 use crate::Error;
+use jiff::SignedDuration;
 use jiff::civil::{Date, DateTime, Time};
-use jiff::tz::Offset;
-use jiff::{SignedDuration, Timestamp};
+use jiff::fmt::temporal::Pieces;
 use num_bigint::{BigInt, Sign};
 use serde_json::{Map, Value};
 
 /// Longer numbers take quadratic time.
 const DIGITS_MAX: usize = 1_000;
 const NANOS_PER_DAY: i128 = 86_400_000_000_000;
+const NANOS_PER_SECOND: i128 = 1_000_000_000;
+/// Instants are computed as civil times in UTC: `jiff::Timestamp` ends a day before 9999-12-31, which databases use
+/// for "no end".
+const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
 /// Times have their unit in nanoseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Logical {
     Decimal {
         precision: usize,
-        scale: usize,
+        /// The specification has no negative scale, but Kafka Connect writes one for columns such as `NUMBER(5, -2)`.
+        scale: isize,
     },
     Date,
     Time(i128),
@@ -36,13 +41,16 @@ impl Logical {
             "nanos" => Some(1),
             _ => None,
         };
-        let number = |key| object.get(key)?.as_u64()?.try_into().ok();
         match (object.get("logicalType")?.as_str()?, kind) {
             ("decimal", Kind::Bytes | Kind::Fixed(_)) => {
-                let (precision, scale) = (number("precision")?, number("scale").unwrap_or(0));
-                (scale.max(1)..=DIGITS_MAX)
-                    .contains(&precision)
-                    .then_some(Self::Decimal { precision, scale })
+                let precision = usize::try_from(object.get("precision")?.as_u64()?).ok()?;
+                let scale = match object.get("scale") {
+                    None | Some(Value::Null) => 0,
+                    Some(scale) => isize::try_from(scale.as_i64()?).ok()?,
+                };
+                let is_valid = (1..=DIGITS_MAX).contains(&precision)
+                    && (-(DIGITS_MAX as isize)..=precision as isize).contains(&scale);
+                is_valid.then_some(Self::Decimal { precision, scale })
             }
             ("uuid", Kind::Fixed(16)) => Some(Self::Uuid),
             ("date", Kind::Int) => Some(Self::Date),
@@ -59,18 +67,17 @@ impl Logical {
 
     /// The text of a date or time; `None` if it is out of range.
     pub fn time_text(self, number: i64) -> Option<String> {
-        let at = |unit: i128| {
+        let local = |unit: i128| {
             let nanos = i128::from(number) * unit;
-            let seconds = nanos.div_euclid(1_000_000_000).try_into().ok()?;
-            Timestamp::new(seconds, nanos.rem_euclid(1_000_000_000) as i32).ok()
+            let seconds = (nanos / NANOS_PER_SECOND).try_into().ok()?;
+            EPOCH.checked_add(SignedDuration::new(seconds, (nanos % NANOS_PER_SECOND) as i32)).ok()
         };
-        let local = |unit| at(unit).map(|at| Offset::UTC.to_datetime(at));
         match self {
             Self::Date => local(NANOS_PER_DAY).map(|at| at.date().to_string()),
             Self::Time(unit) if (0..NANOS_PER_DAY).contains(&(i128::from(number) * unit)) => {
                 local(unit).map(|at| at.time().to_string())
             }
-            Self::Timestamp(unit) => at(unit).map(|at| at.to_string()),
+            Self::Timestamp(unit) => local(unit).map(|at| format!("{at}Z")),
             Self::LocalTimestamp(unit) => local(unit).map(|at| at.to_string()),
             _ => None,
         }
@@ -78,29 +85,24 @@ impl Logical {
 
     /// The number for the text of a date or time.
     pub fn time_number(self, text: &str) -> Result<i64, Error> {
-        let epoch = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
-        let (since, unit, example): (Result<SignedDuration, jiff::Error>, _, _) = match self {
-            Self::Date => (
-                text.parse().map(|it: Date| it.duration_since(epoch.date())),
-                NANOS_PER_DAY,
-                "2026-12-18",
-            ),
+        let (since_epoch, unit, example) = match self {
+            Self::Date => {
+                let date = text.parse::<Date>().ok();
+                (date.map(|it| it.duration_since(EPOCH.date())), NANOS_PER_DAY, "2026-12-18")
+            }
             Self::Time(unit) => {
-                (text.parse().map(|it: Time| it.duration_since(epoch.time())), unit, "22:00:00")
+                let time = text.parse::<Time>().ok();
+                (time.map(|it| it.duration_since(EPOCH.time())), unit, "22:00:00")
             }
-            Self::LocalTimestamp(unit) => (
-                text.parse().map(|it: DateTime| it.duration_since(epoch)),
-                unit,
-                "2026-12-18T22:00:00",
-            ),
-            Self::Timestamp(unit) => {
-                (text.parse().map(Timestamp::as_duration), unit, "2026-12-18T22:00:00Z")
+            Self::LocalTimestamp(unit) => {
+                let local = text.parse::<DateTime>().ok();
+                (local.map(|it| it.duration_since(EPOCH)), unit, "2026-12-18T22:00:00")
             }
+            Self::Timestamp(unit) => (instant_since_epoch(text), unit, "2026-12-18T22:00:00Z"),
             _ => return Err(Error::new("it is no time")),
         };
-        let wrong =
-            |_| Error::new(format!("expected a text such as \"{example}\", found {text:?}"));
-        let nanos = since.map_err(wrong)?.as_nanos();
+        let wrong = || Error::new(format!("expected a text such as \"{example}\", found {text:?}"));
+        let nanos = since_epoch.ok_or_else(wrong)?.as_nanos();
         if nanos % unit != 0 {
             return Err(Error::new(format!("{text:?} has more digits than the type stores")));
         }
@@ -113,10 +115,15 @@ impl Logical {
             Self::Uuid => uuid::Uuid::from_slice(bytes).ok().map(|uuid| uuid.to_string()),
             Self::Decimal { scale, .. } if bytes.len() <= DIGITS_MAX => {
                 let number = BigInt::from_signed_bytes_be(bytes);
-                let digits = format!("{:0>1$}", number.magnitude().to_string(), scale + 1);
-                let (whole, fraction) = digits.split_at(digits.len() - scale);
                 let sign = if number.sign() == Sign::Minus { "-" } else { "" };
-                Some(format!("{sign}{whole}{}{fraction}", if scale > 0 { "." } else { "" }))
+                let places = scale.unsigned_abs();
+                if scale <= 0 {
+                    let zeros = if number.sign() == Sign::NoSign { 0 } else { places };
+                    return Some(format!("{number}{}", "0".repeat(zeros)));
+                }
+                let digits = format!("{:0>1$}", number.magnitude().to_string(), places + 1);
+                let (whole, fraction) = digits.split_at(digits.len() - places);
+                Some(format!("{sign}{whole}.{fraction}"))
             }
             _ => None,
         }
@@ -136,14 +143,30 @@ impl Logical {
                 "expected a decimal such as \"12.50\", found {text:?}"
             )));
         }
-        let (whole, fraction) = (whole.trim_start_matches('0'), fraction.trim_end_matches('0'));
-        if fraction.len() > scale || whole.len() > precision - scale {
-            return Err(Error::new(format!("{text} does not fit a decimal({precision}, {scale})")));
-        }
+        let unscaled = unscaled_digits(whole, fraction, scale).filter(|it| it.len() <= precision);
+        let misfit = || Error::new(format!("{text} does not fit a decimal({precision}, {scale})"));
         let number: BigInt =
-            format!("{sign}0{whole}{fraction:0<scale$}").parse().map_err(Error::new)?;
+            format!("{sign}0{}", unscaled.ok_or_else(misfit)?).parse().map_err(Error::new)?;
         let bytes = number.to_signed_bytes_be();
         let padding = size.unwrap_or(0).min(DIGITS_MAX).saturating_sub(bytes.len());
         Ok([vec![if number.sign() == Sign::Minus { 0xff } else { 0 }; padding], bytes].concat())
     }
+}
+
+/// Parses a date and time with `Z` or an offset.
+fn instant_since_epoch(text: &str) -> Option<SignedDuration> {
+    let pieces = Pieces::parse(text).ok()?;
+    let local = pieces.date().to_datetime(pieces.time()?);
+    let offset = SignedDuration::from_secs(pieces.to_numeric_offset()?.seconds().into());
+    local.duration_since(EPOCH).checked_sub(offset)
+}
+
+/// Moves the decimal point to the right by `scale` places, and returns the digits without leading zeros. `None`: a
+/// fraction remains.
+fn unscaled_digits(whole: &str, fraction: &str, scale: isize) -> Option<String> {
+    let point = whole.len().saturating_add_signed(scale);
+    let mut digits = format!("{whole}{fraction}");
+    digits.push_str(&"0".repeat(point.saturating_sub(digits.len())));
+    let (kept, rest) = digits.split_at(point);
+    rest.bytes().all(|digit| digit == b'0').then(|| kept.trim_start_matches('0').to_owned())
 }

@@ -1,18 +1,24 @@
 //! Avro. `apache-avro` checks and decodes a schema that is reduced to its structure. Names, aliases, defaults and
-//! logical types stay here: the library copies a type for each alias, and rejects defaults that other registries have
-//! accepted.
+//! logical types stay here: the library copies a type for each alias, and rejects names and defaults that other
+//! registries have accepted.
 
+mod comments;
 mod compare;
 mod decode;
 mod encode;
 mod logical;
+mod lookup;
 mod parse;
+mod union;
+
+pub use comments::without_comments;
 
 use crate::limits::{Budget, deeper};
 use crate::{Error, Import, Parsed, Schema, text};
 use logical::Logical;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
+use union::Union;
 
 /// The library keeps a copy of each field for each record around it. This bounds their number.
 const COPIES_MAX: u64 = 500_000;
@@ -28,6 +34,8 @@ struct Type {
     /// Full names.
     aliases: Vec<String>,
     logical: Option<Logical>,
+    /// The keys that do not describe its structure, such as `doc` and `logicalType`.
+    attributes: Map<String, Value>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -42,7 +50,7 @@ enum Kind {
     String,
     Array(TypeId),
     Map(TypeId),
-    Union(Vec<TypeId>),
+    Union(Box<Union>),
     Record(Vec<Field>),
     Enum { symbols: Vec<String>, has_default: bool },
     Fixed(usize),
@@ -54,27 +62,65 @@ struct Field {
     aliases: Vec<String>,
     of: TypeId,
     default: Option<Value>,
+    /// All other keys, such as `doc` and `order`.
+    attributes: Map<String, Value>,
 }
 
 #[derive(Debug)]
 pub struct Avro {
     types: Vec<Type>,
+    /// The types before this one come from references.
+    first_own: TypeId,
     root: TypeId,
     structure: apache_avro::Schema,
 }
 
 pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Error> {
-    let (mut parser, mut seen) = (parse::Parser::default(), BTreeSet::new());
+    let mut parser = parse::Parser::default();
+    let mut seen = BTreeSet::new();
     for Import { name, text } in imports.iter().filter(|import| seen.insert(&import.text)) {
-        parser.schema(text).map_err(|error| error.of_reference(name))?;
+        parser.schema(&without_comments(text)).map_err(|error| error.of_reference(name))?;
     }
-    let (root, canonical) = parser.schema(source)?;
+    let first_own = parser.types.len();
+    // The stored text has no comments either: only Java's clients could parse it with them.
+    let source = without_comments(source);
+    let (root, canonical) = parser.schema(&source)?;
     let types = parser.types;
     let mut reduction =
         Reduction { types: &types, defined: BTreeSet::new(), budget: Budget::of(COPIES_MAX) };
     let structure = apache_avro::Schema::parse(reduction.of(root, 0)?).map_err(Error::new)?;
-    let parsed = Parsed::Avro(Box::new(Avro { types, root, structure }));
-    Ok(Schema { bytes: 0, text: text::compact(source), canonical: canonical.to_string(), parsed })
+    let parsed = Parsed::Avro(Box::new(Avro { types, first_own, root, structure }));
+    Ok(Schema { bytes: 0, text: text::compact(&source), canonical: canonical.to_string(), parsed })
+}
+
+impl Avro {
+    /// Checks names as Avro's Java library does by default: letters and digits of any script, and any namespace.
+    pub fn check_names(&self) -> Result<(), Error> {
+        for of in &self.types[self.first_own..] {
+            match &of.kind {
+                Kind::Record(fields) => {
+                    fields.iter().try_for_each(|field| check_name(&field.name))?
+                }
+                Kind::Enum { symbols, .. } => {
+                    symbols.iter().try_for_each(|symbol| check_name(symbol))?
+                }
+                _ => {}
+            }
+            check_name(unqualified(&of.name))?;
+        }
+        Ok(())
+    }
+}
+
+fn check_name(name: &str) -> Result<(), Error> {
+    if name.starts_with(|first: char| first.is_alphabetic() || first == '_')
+        && name.chars().all(|it| it.is_alphanumeric() || it == '_')
+    {
+        return Ok(());
+    }
+    Err(Error::new(format!(
+        "{name:?} is not a valid name: use letters, digits and _, and do not begin with a digit"
+    )))
 }
 
 /// A name without its namespace.
@@ -82,7 +128,7 @@ fn unqualified(name: &str) -> &str {
     name.rsplit('.').next().unwrap_or(name)
 }
 
-/// Writes the structure of a schema.
+/// Writes the structure of a schema, with numbered names. Confluent's registry serves stored schemas with any names.
 struct Reduction<'t> {
     types: &'t [Type],
     defined: BTreeSet<TypeId>,
@@ -91,10 +137,10 @@ struct Reduction<'t> {
 
 impl Reduction<'_> {
     fn of(&mut self, id: TypeId, depth: usize) -> Result<Value, Error> {
-        let (Type { kind, name, .. }, depth) = (&self.types[id], deeper(depth)?);
+        let Type { kind, name, .. } = &self.types[id];
+        let depth = deeper(depth)?;
         self.budget.spend(depth)?;
-        // Avro's Java library has long accepted any namespace, such as one with hyphens.
-        let own = || format!("type{id}.{}", unqualified(name));
+        let own = || format!("type{id}");
         Ok(match kind {
             Kind::Record(_) | Kind::Enum { .. } | Kind::Fixed(_) if !self.defined.insert(id) => {
                 own().into()
@@ -103,24 +149,43 @@ impl Reduction<'_> {
                 object(json!({"type": "array"}), "items", self.of(*items, depth)?)
             }
             Kind::Map(values) => object(json!({"type": "map"}), "values", self.of(*values, depth)?),
-            Kind::Union(all) => {
-                all.iter().map(|one| self.of(*one, depth)).collect::<Result<_, _>>()?
+            Kind::Union(union) => {
+                let branches = &union.branches;
+                if let Some(twice) = repeated(branches.iter()) {
+                    let name = &self.types[*twice].name;
+                    return Err(Error::new(format!("a union has the duplicate branch {name}")));
+                }
+                branches.iter().map(|one| self.of(*one, depth)).collect::<Result<_, _>>()?
             }
             Kind::Record(fields) => {
-                let field = |Field { name, of, .. }: &Field| {
-                    Ok::<_, Error>(object(json!({"name": name}), "type", self.of(*of, depth)?))
-                };
-                let fields = fields.iter().map(field).collect::<Result<_, _>>()?;
-                object(json!({"type": "record", "name": own()}), "fields", fields)
+                if let Some(twice) = repeated(fields.iter().map(|field| &field.name)) {
+                    return Err(Error::new(format!("{name} has the duplicate field {twice}")));
+                }
+                let mut reduced = Vec::with_capacity(fields.len());
+                for (index, field) in fields.iter().enumerate() {
+                    let of = self.of(field.of, depth)?;
+                    reduced.push(object(json!({"name": format!("f{index}")}), "type", of));
+                }
+                object(json!({"type": "record", "name": own()}), "fields", reduced.into())
             }
             Kind::Enum { symbols, .. } => {
                 self.budget.spend(depth * symbols.len() / 4)?;
-                json!({"type": "enum", "name": own(), "symbols": symbols})
+                if let Some(twice) = repeated(symbols.iter()) {
+                    return Err(Error::new(format!("{name} has the duplicate symbol {twice}")));
+                }
+                let numbered = (0..symbols.len()).map(|index| format!("s{index}")).collect();
+                object(json!({"type": "enum", "name": own()}), "symbols", numbered)
             }
             Kind::Fixed(size) => json!({"type": "fixed", "name": own(), "size": size}),
             _ => name.as_str().into(),
         })
     }
+}
+
+/// Returns the first item that occurs for the second time.
+fn repeated<'i, T: Ord>(mut items: impl Iterator<Item = &'i T>) -> Option<&'i T> {
+    let mut seen = BTreeSet::new();
+    items.find(|item| !seen.insert(*item))
 }
 
 /// Adds a key. `json!` would copy the value.

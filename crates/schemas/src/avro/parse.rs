@@ -1,6 +1,8 @@
 //! Resolves the names of an Avro schema. Also writes it in one spelling: with full names, and without what is implied.
+//! Hashes of that spelling are stored, so it must never change.
 
 use super::logical::Logical;
+use super::union::Union;
 use super::{Field, Kind, Type, TypeId};
 use crate::limits::deeper;
 use crate::{Error, text};
@@ -8,6 +10,11 @@ use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
 type Object = Map<String, Value>;
+
+/// The keys that describe the structure of a type, and those of a field.
+const TYPE_KEYS: [&str; 9] =
+    ["type", "name", "namespace", "aliases", "fields", "symbols", "size", "items", "values"];
+const FIELD_KEYS: [&str; 4] = ["type", "name", "aliases", "default"];
 
 #[derive(Default)]
 pub struct Parser {
@@ -30,7 +37,13 @@ impl Parser {
     }
 
     fn add(&mut self, kind: Kind, name: &str) -> TypeId {
-        self.types.push(Type { kind, name: name.into(), aliases: Vec::new(), logical: None });
+        self.types.push(Type {
+            kind,
+            name: name.into(),
+            aliases: Vec::new(),
+            logical: None,
+            attributes: Object::new(),
+        });
         self.types.len() - 1
     }
 
@@ -40,8 +53,9 @@ impl Parser {
             Value::String(name) => self.by_name(name, scope),
             Value::Array(branches) => {
                 let branches = branches.iter_mut().map(|branch| self.any(branch, scope));
-                let union = Kind::Union(branches.collect::<Result<_, _>>()?);
-                Ok(self.add(union, "union"))
+                let branches = branches.collect::<Result<_, _>>()?;
+                let union = Union::new(branches, &self.types);
+                Ok(self.add(Kind::Union(Box::new(union)), "union"))
             }
             Value::Object(object) => {
                 let id = self.complex(object, scope)?;
@@ -94,6 +108,7 @@ impl Parser {
         };
         if id >= first_new {
             self.types[id].logical = Logical::of(object, &self.types[id].kind);
+            self.types[id].attributes = attributes(object, &TYPE_KEYS);
         }
         Ok(id)
     }
@@ -130,12 +145,19 @@ impl Parser {
             let of = required(field, "type").and_then(|value| self.any(value, scope));
             let of = of.map_err(|error| error.within(&name))?;
             field.retain(|key, value| key != "order" || value != "ascending");
-            let (aliases, default) = (take_aliases(field, "")?, field.get("default").cloned());
-            fields.push(Field { name, aliases, of, default });
+            let aliases = take_aliases(field, "")?;
+            let default = field.get("default").cloned();
+            let attributes = attributes(field, &FIELD_KEYS);
+            fields.push(Field { name, aliases, of, default, attributes });
         }
         self.types[id].kind = Kind::Record(fields);
         Ok(id)
     }
+}
+
+fn attributes(object: &Object, structural_keys: &[&str]) -> Object {
+    let others = object.iter().filter(|(key, _)| !structural_keys.contains(&key.as_str()));
+    others.map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
 /// Each use of a short name repeats its namespace.

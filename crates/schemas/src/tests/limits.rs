@@ -118,8 +118,8 @@ fn records_that_are_too_large_or_too_deep_are_rejected() {
             "allocate",
         ),
         (Avro, "{'type':'fixed','name':'F','size':99999999999}".into(), vec![], "allocate"),
-        (Avro, "R(a='R')".into(), vec![], "recursion"),
-        (Avro, "R(a=['null','R'])".into(), vec![2; 100_000], "recursion"),
+        (Avro, "R(a='R')".into(), vec![], "levels deep"),
+        (Avro, "R(a=['null','R'])".into(), vec![2; 100_000], "levels deep"),
         (
             Protobuf,
             "M(M a = 1;)".into(),

@@ -1,3 +1,4 @@
+mod avro;
 mod json_schema;
 mod limits;
 mod parsing;

@@ -115,8 +115,9 @@ fn an_invalid_schema_is_rejected_with_its_place() {
     for (format, text, reason) in [
         (Avro, "{'type':", "line 1 column 8"),
         (Avro, "R(a='integer')", "field a: the type integer is not defined"),
-        (Avro, "R(a='int'; a='int')", "a"),
-        (Avro, "R(a-b='int')", "a-b"),
+        (Avro, "R(a='int'; a='int')", "R has the duplicate field a"),
+        (Avro, "{'type':'enum','name':'E','symbols':['A','A']}", "E has the duplicate symbol A"),
+        (Avro, "R(a=['R','R'])", "duplicate branch R"),
         (Avro, "['int','int']", "duplicate"),
         (Avro, "R(a={'type':'fixed','name':'R','size':1})", "defined twice"),
         (Avro, "{'type':'enum','name':'E','symbols':['A'],'default':'B'}", "no symbol"),

@@ -1,0 +1,107 @@
+//! The form in which lookups compare Avro schemas. It holds what Avro's Java library keeps of a schema, because Java's
+//! serializer sends what that library prints. It does not show where a type was defined, so a schema with references
+//! equals the one that has them written out.
+
+use super::{Avro, Field, Kind, Type, TypeId};
+use crate::text;
+use serde_json::{Map, Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+impl Avro {
+    pub fn lookup_form(&self, normalize: bool) -> String {
+        let mut writer = FormWriter {
+            types: &self.types,
+            normalize,
+            seen: BTreeSet::new(),
+            pending: Vec::new(),
+        };
+        let root = writer.usage(self.root);
+        let mut definitions = BTreeMap::new();
+        while let Some(id) = writer.pending.pop() {
+            let of = &self.types[id];
+            definitions.insert(&of.name, writer.definition(of));
+        }
+        json!([root, definitions]).to_string()
+    }
+}
+
+struct FormWriter<'t> {
+    types: &'t [Type],
+    normalize: bool,
+    /// The named types that the schema uses.
+    seen: BTreeSet<TypeId>,
+    /// Those of them whose definitions are not written yet.
+    pending: Vec<TypeId>,
+}
+
+impl FormWriter<'_> {
+    /// Returns a type as it stands where it is used: a named type is only its name.
+    fn usage(&mut self, id: TypeId) -> Value {
+        let of = &self.types[id];
+        let parts = match &of.kind {
+            Kind::Record(_) | Kind::Enum { .. } | Kind::Fixed(_) => {
+                if self.seen.insert(id) {
+                    self.pending.push(id);
+                }
+                return of.name.as_str().into();
+            }
+            Kind::Array(part) | Kind::Map(part) => self.usage(*part),
+            Kind::Union(union) => union.branches.iter().map(|branch| self.usage(*branch)).collect(),
+            _ => Value::Null,
+        };
+        let mut attributes = of.attributes.clone();
+        // Java keeps the documentation only of named types and of fields.
+        attributes.remove("doc");
+        Value::Array(vec![of.name.as_str().into(), parts, attributes.into()])
+    }
+
+    fn definition(&mut self, of: &Type) -> Value {
+        let content = match &of.kind {
+            Kind::Record(fields) => fields.iter().map(|field| self.field(field)).collect(),
+            Kind::Enum { symbols, .. } => json!(symbols),
+            Kind::Fixed(size) => json!(size),
+            _ => Value::Null,
+        };
+        let mut attributes = without_null_doc(&of.attributes);
+        if self.normalize {
+            attributes.retain(|key, value| key != "doc" || value != "");
+        }
+        Value::Array(vec![content, json!(BTreeSet::from_iter(&of.aliases)), attributes.into()])
+    }
+
+    fn field(&mut self, field: &Field) -> Value {
+        let mut attributes = without_null_doc(&field.attributes);
+        if let Some(Value::String(order)) = attributes.remove("order")
+            && !order.eq_ignore_ascii_case("ascending")
+        {
+            attributes.insert("order".into(), order.to_ascii_lowercase().into());
+        }
+        if let Some(default) = &field.default {
+            attributes.insert("default".into(), self.default_value(field.of, default));
+        }
+        let aliases = json!(BTreeSet::from_iter(&field.aliases));
+        Value::Array(vec![
+            field.name.as_str().into(),
+            self.usage(field.of),
+            aliases,
+            attributes.into(),
+        ])
+    }
+
+    fn default_value(&self, of: TypeId, default: &Value) -> Value {
+        // Java reads the default "1.5" of a float or double as a number.
+        let number = match (&self.types[of].kind, default) {
+            (Kind::Float | Kind::Double, Value::String(text)) => text.parse::<f64>().ok(),
+            _ => None,
+        };
+        let default =
+            number.filter(|it| it.is_finite()).map_or_else(|| default.clone(), Value::from);
+        if self.normalize { text::with_plain_integers(&default) } else { default }
+    }
+}
+
+fn without_null_doc(attributes: &Map<String, Value>) -> Map<String, Value> {
+    let mut attributes = attributes.clone();
+    attributes.retain(|key, value| key != "doc" || !value.is_null());
+    attributes
+}
