@@ -84,6 +84,36 @@ fn records_are_encoded_and_decoded_and_filters_see_their_text() {
 }
 
 #[test]
+fn encode_reads_the_strings_and_arrays_that_decode_prints_and_the_numbers_of_csv() {
+    let node = TestNode::builder().start();
+    let create = |topic: &str, schema: &str| {
+        printed(&node, &format!("topic create {topic}"), "");
+        printed(&node, &format!("schema add {topic}-value -"), schema);
+    };
+    for (topic, schema, lines) in [
+        ("words", r#"["long","string"]"#, " a word\n12\n\"12\"\n\"\"\n\"two\\nlines\"\n[1]\n"),
+        ("lists", r#"["null",{"type":"array","items":"int"}]"#, "[1,2]\n"),
+    ] {
+        create(topic, schema);
+        printed(&node, &format!("produce {topic} --encode"), lines);
+        assert_eq!(printed(&node, &format!("consume {topic} --decode"), ""), lines);
+    }
+    assert_eq!(printed(&node, "consume words --decode --format raw -o 4 -n 1", ""), "two\nlines\n");
+    assert_eq!(typed(&node, "produce words --encode --input jsonl", "a word\n").0, 64);
+
+    let fields = r#"[{"name":"id","type":"long"},{"name":"größe","type":["null","double"]}]"#;
+    create(
+        "rows",
+        &format!("// Sizes\n{{\"type\":\"record\",\"name\":\"Row\",\"fields\":{fields}}}"),
+    );
+    printed(&node, "produce rows --encode --input csv", "id,größe\n1,1.5\n2.0,\n");
+    assert_eq!(
+        printed(&node, "consume rows --decode", ""),
+        "{\"id\":1,\"größe\":1.5}\n{\"id\":2,\"größe\":null}\n"
+    );
+}
+
+#[test]
 fn check_names_the_field_and_a_permanent_deletion_forgets_the_schema() {
     let node = TestNode::builder().start();
     fill(&node);

@@ -49,6 +49,11 @@ impl Decoder {
         Some(Decoded { id, json })
     }
 
+    /// Returns the schema of the id that was decoded last. Those of earlier ids may have been forgotten.
+    pub fn schema(&self, id: u32) -> Option<&Schema> {
+        self.schemas.get(&id)?.as_ref().ok()
+    }
+
     /// Has the schemas that could not be fetched asked for again.
     pub fn forget_failures(&mut self) {
         self.schemas.retain(|_, schema| schema.is_ok());

@@ -5,6 +5,7 @@ mod avro;
 mod decoder;
 mod error;
 mod imports;
+mod input;
 mod json;
 pub mod limits;
 mod protobuf;
@@ -18,6 +19,7 @@ pub use decoder::{Decoded, Decoder, schema_id};
 pub use duramen_model::schema::{Definition, Format, Level, Reference};
 pub use error::Error;
 pub use imports::{Import, imports};
+pub use input::TopLevel;
 pub use limits::Budget;
 
 use limits::{OBSTACLES_MAX, RECORD_BYTES_MAX, SCHEMA_BYTES_MAX};

@@ -66,6 +66,18 @@ impl Decoding {
         })
     }
 
+    /// Gives a decoded string its quotes back where `produce --encode` would misread the line without them.
+    pub fn quote_value(&self, record: &mut Record, decodings: &Decodings) {
+        let [_, Some(Decoded { id, json: Ok(json) })] = decodings else { return };
+        if json.starts_with('"')
+            && let Some(schema) = self.decoder.schema(*id)
+            && let Some(text) = record.value.as_deref().and_then(|it| str::from_utf8(it).ok())
+            && schema.needs_quotes(text)
+        {
+            record.value = Some(json.clone().into_bytes().into());
+        }
+    }
+
     fn decode(&mut self, bytes: &Payload) -> Option<Decoded> {
         let Self { registry, decoder, clock, failed_at, outage, .. } = self;
         decoder.decode(bytes, |id| {

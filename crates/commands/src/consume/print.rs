@@ -134,6 +134,12 @@ impl<W: Write> Printer<W> {
                     continue;
                 }
                 self.wanted = self.wanted.map(|wanted| wanted - 1);
+                if let Some(decoding) = &self.decoding
+                    && self.format == Format::Text
+                    && self.fields.is_none()
+                {
+                    decoding.quote_value(&mut record, &decoded);
+                }
                 self.write(&mut text, (partition, offset), &record, &decoded);
                 printed += 1;
                 if text.len() >= PIECE_BYTES {

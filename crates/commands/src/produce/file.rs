@@ -106,6 +106,7 @@ impl FileArgs {
                 Writer::Spark => Escapes::Spark,
                 Writer::Mysql => Escapes::Mysql,
             }),
+            ..Options::default()
         }
     }
 

@@ -188,15 +188,16 @@ fn positive_duration(text: &str) -> Result<Duration, String> {
 
 /// Appends all lines or values.
 pub fn run(mut args: ProduceArgs) -> Result<(), Failure> {
+    let named_format = args.format.format();
     if args.schemas.encode && args.values.is_empty() && args.key_separator.is_none() {
         args.format.default_to_jsonl();
     }
     args.check()?;
-    let schemas = args.schemas.fetch(&args.topic, &args.cluster)?;
+    let schemas = args.schemas.fetch(&args.topic, &args.cluster, named_format)?;
     if args.audit {
         args.cluster.ask_for_audit();
     }
-    let (input, progress) = open(&args)?;
+    let (input, progress) = open(&args, &schemas)?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let began = clock.monotonic();
     let mut sending = Sending {
@@ -308,14 +309,15 @@ async fn spread(cluster: &ClusterClient, args: &ProduceArgs) -> Result<Option<Sp
 }
 
 #[allow(clippy::disallowed_methods, reason = "the edge where the user's file is read")]
-fn open(args: &ProduceArgs) -> Result<(Input, Progress), Failure> {
+fn open(args: &ProduceArgs, schemas: &Schemas) -> Result<(Input, Progress), Failure> {
     if !args.values.is_empty() {
         let values = args.values.iter().cloned().map(OsStringExt::into_vec);
         return Ok((Input::Values(values.collect()), Progress::none()));
     }
+    let options = schemas.adjust(args.format.options());
     let input = |bytes: Box<dyn Read + Send>| match args.format.format() {
         None => Input::Lines(bytes),
-        Some(format) => Input::File(bytes, Box::new(Reader::new(format, &args.format.options()))),
+        Some(format) => Input::File(bytes, Box::new(Reader::new(format, &options))),
     };
     let file = &args.file;
     if file == "-" {

@@ -3,14 +3,15 @@
 use crate::schema::{Registry, RegistryArgs};
 use crate::{Class, ClusterAddress, Failure};
 use clap::Args;
+use duramen_ops::input::{Format, Options};
 use duramen_schemas::Schema;
 
 /// Arguments of `duramen produce` about schemas.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Schemas")]
 pub struct SchemaArgs {
-    /// Take each value as JSON, and write it with the latest schema of the subject TOPIC-value. It implies
-    /// --input jsonl.
+    /// Take each value as JSON, and write it with the latest schema of the subject TOPIC-value. Without
+    /// --input, each line is JSON, or a string without quotes as `consume --decode` prints it.
     #[arg(long, conflicts_with = "tombstones")]
     pub encode: bool,
     /// The subject for --encode, in place of TOPIC-value.
@@ -39,10 +40,17 @@ struct Latest {
 pub struct Schemas {
     key: Option<Latest>,
     value: Option<Latest>,
+    /// The format that `--input` names; `None` for plain lines and for arguments.
+    input: Option<Format>,
 }
 
 impl SchemaArgs {
-    pub fn fetch(&self, topic: &str, cluster: &ClusterAddress) -> Result<Schemas, Failure> {
+    pub fn fetch(
+        &self,
+        topic: &str,
+        cluster: &ClusterAddress,
+        input: Option<Format>,
+    ) -> Result<Schemas, Failure> {
         let Some(registry) =
             self.registry.open(cluster, self.encode || self.encode_key, "--encode")?
         else {
@@ -54,7 +62,7 @@ impl SchemaArgs {
         if let Some((latest, name)) = value.as_mut().zip(self.message.as_ref()) {
             latest.schema.choose_message(name)?;
         }
-        Ok(Schemas { key: key.transpose()?, value })
+        Ok(Schemas { key: key.transpose()?, value, input })
     }
 }
 
@@ -77,6 +85,14 @@ impl Latest {
 }
 
 impl Schemas {
+    /// Lets the reader of JSON Lines pass what `consume --decode` prints for the values' schema.
+    pub fn adjust(&self, options: Options) -> Options {
+        let Some(latest) = &self.value else { return options };
+        let top_level = latest.schema.top_level();
+        let allows_text = top_level.strings && self.input.is_none();
+        Options { allows_text, allows_lone_array: top_level.arrays, ..options }
+    }
+
     /// `None`: it stays as it is.
     pub fn key(&self, line: u64, key: Option<&[u8]>) -> Result<Option<Vec<u8>>, Failure> {
         let Some((latest, key)) = self.key.as_ref().zip(key) else { return Ok(None) };
@@ -91,10 +107,11 @@ impl Schemas {
     /// `None`: it stays as it is.
     pub fn value(&self, line: u64, value: Option<&[u8]>) -> Result<Option<Vec<u8>>, Failure> {
         let Some((latest, value)) = self.value.as_ref().zip(value) else { return Ok(None) };
-        latest
-            .schema
-            .encode(latest.id, value)
-            .map(Some)
-            .map_err(|error| latest.misfit(format!("line {line}"), &error))
+        let encoded = match self.input {
+            None => latest.schema.encode_line(latest.id, value),
+            Some(Format::Csv) => latest.schema.encode_row(latest.id, value),
+            Some(Format::Jsonl | Format::Records) => latest.schema.encode(latest.id, value),
+        };
+        encoded.map(Some).map_err(|error| latest.misfit(format!("line {line}"), &error))
     }
 }

@@ -11,6 +11,8 @@ pub const SPLIT_THE_ARRAY: &str = "write each item on a line: jq -c '.[]' FILE |
 pub struct Jsonl {
     key_field: Option<String>,
     from_line: u64,
+    allows_text: bool,
+    allows_lone_array: bool,
     values: u64,
     /// A first value that is an array. If no other follows, the file is not JSON Lines.
     held: Option<(u64, String)>,
@@ -23,6 +25,8 @@ impl Jsonl {
         Self {
             key_field: options.key_field.clone(),
             from_line: options.from_line,
+            allows_text: options.allows_text,
+            allows_lone_array: options.allows_lone_array,
             values: 0,
             held: None,
             has_seen_field: false,
@@ -41,9 +45,12 @@ impl Jsonl {
             self.has_seen_field = self.has_seen_field || self.key_field.iter().any(has_field);
             return Ok(());
         }
+        if self.allows_text {
+            return self.give(line.number, line.unmarked().trim_end_matches('\n'), sink);
+        }
         serde_json::from_str::<IgnoredAny>(text)
             .map_err(|error| not_json(line.number, text, &error))?;
-        if self.values == 1 && text.starts_with('[') {
+        if self.values == 1 && text.starts_with('[') && !self.allows_lone_array {
             self.held = Some((line.number, text.into()));
             return Ok(());
         }

@@ -56,6 +56,10 @@ pub struct Options {
     pub quote: Option<Quote>,
     /// CSV: what backslashes mean; `None`: nothing, with a note where that is doubtful.
     pub escapes: Option<Escapes>,
+    /// JSON Lines: a line that is not JSON is a record too, and lines keep their white space.
+    pub allows_text: bool,
+    /// JSON Lines: a file that is one array is a record, and not a mistake.
+    pub allows_lone_array: bool,
 }
 
 /// What encloses the cells of a CSV file.

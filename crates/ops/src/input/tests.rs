@@ -337,3 +337,13 @@ proptest! {
         prop_assert!(found.records == expected || (found.records.is_empty() && !found.error.is_empty()));
     }
 }
+
+#[test]
+fn json_lines_can_allow_text_and_a_lone_array() {
+    let with_text = Options { allows_text: true, ..Options::default() };
+    let found = read(Format::Jsonl, &with_text, "\u{feff} a b \r\n\n[1]");
+    assert_eq!(found.records, ["-  a b ", "- [1]"]);
+    let with_array = Options { allows_lone_array: true, ..Options::default() };
+    assert_eq!(read(Format::Jsonl, &with_array, "[1]\n").records, ["- [1]"]);
+    assert!(read(Format::Jsonl, &with_array, "a\n").error.contains("is not a JSON value"));
+}

@@ -73,6 +73,22 @@ impl Avro {
             Err(error) => error.is_limit(),
         }
     }
+
+    pub fn field_takes(&self, name: &str, value: &Value) -> bool {
+        let roots = match &self.types[self.root].kind {
+            Kind::Union(union) => &union.branches[..],
+            _ => std::slice::from_ref(&self.root),
+        };
+        let field_types = roots.iter().filter_map(|root| match &self.types[*root].kind {
+            Kind::Record(fields) => fields.iter().find(|it| it.name == name).map(|it| it.of),
+            Kind::Map(values) => Some(*values),
+            _ => None,
+        });
+        let mut field_types = field_types.peekable();
+        let budget = &mut Budget::default();
+        field_types.peek().is_none()
+            || field_types.any(|of| self.writer(&mut Vec::new(), budget).any(of, value, 0).is_ok())
+    }
 }
 
 impl Writer<'_> {

@@ -14,11 +14,11 @@ mod union;
 pub use comments::without_comments;
 
 use crate::limits::{Budget, deeper};
-use crate::{Error, Import, Parsed, Schema, text};
+use crate::{Error, Import, Parsed, Schema, TopLevel, text};
 use logical::Logical;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
-use union::Union;
+use union::{JsonKind, Union};
 
 /// The library keeps a copy of each field for each record around it. This bounds their number.
 const COPIES_MAX: u64 = 500_000;
@@ -94,6 +94,15 @@ pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Error> {
 }
 
 impl Avro {
+    pub fn top_level(&self) -> TopLevel {
+        let root = &self.types[self.root];
+        TopLevel {
+            strings: JsonKind::String.can_be(root),
+            arrays: JsonKind::Array.can_be(root),
+            objects: JsonKind::Object.can_be(root),
+        }
+    }
+
     /// Checks names as Avro's Java library does by default: letters and digits of any script, and any namespace.
     pub fn check_names(&self) -> Result<(), Error> {
         for of in &self.types[self.first_own..] {

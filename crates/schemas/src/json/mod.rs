@@ -3,6 +3,7 @@
 mod compare;
 mod documents;
 mod parse;
+mod shape;
 mod validate;
 
 use crate::limits::Budget;
@@ -49,6 +50,8 @@ const PATTERN_COSTS: [(usize, usize); 2] = [(10_000, 1 << 20), (400_000, 16 << 2
 pub struct Rules {
     all: Vec<Rule>,
     root: RuleId,
+    /// The types that the root is meant for, found when they are first needed.
+    root_types: OnceLock<Types>,
 }
 
 /// What one subschema asserts. The default accepts everything.

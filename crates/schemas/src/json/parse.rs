@@ -6,6 +6,7 @@ use super::{ALL_TYPES, ANYTHING, NOTHING, Pattern, Rule, RuleId, Rules, TYPE_NAM
 use crate::{Error, text};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 
 /// Subschemas of a schema and its references.
 const RULES_MAX: usize = 100_000;
@@ -53,7 +54,7 @@ pub fn rules<'d>(documents: &'d Documents<'d>) -> Result<Rules, Error> {
         parser.property = property;
         parser.all[id] = parser.rule(place).map_err(|error| error.within(property))?;
     }
-    Ok(Rules { all: parser.all, root })
+    Ok(Rules { all: parser.all, root, root_types: OnceLock::new() })
 }
 
 fn expected(keyword: &str, what: &str) -> Error {

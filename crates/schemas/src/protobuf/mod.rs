@@ -5,6 +5,7 @@ mod compare;
 mod nesting;
 mod print;
 mod records;
+mod shape;
 
 use crate::limits::SCHEMA_BYTES_MAX;
 use crate::{Error, Import, Parsed, Schema};

@@ -1,4 +1,6 @@
 mod avro;
+mod avro_round_trip;
+mod input;
 mod json_schema;
 mod limits;
 mod parsing;

@@ -1,0 +1,141 @@
+//! Input for [`Schema::encode`] that is not quite JSON: lines with a bare string, and rows of CSV.
+
+use crate::{Error, Parsed, Schema};
+use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, Visitor};
+use serde_json::Value;
+use std::fmt;
+
+/// The kinds of JSON that a schema's records can be as a whole.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct TopLevel {
+    pub strings: bool,
+    pub arrays: bool,
+    pub objects: bool,
+}
+
+impl TopLevel {
+    /// Returns whether a line may stand for a string without quotes. One that begins like an array or object of the
+    /// schema may not: it is a faulty record, and must not be stored as text.
+    fn takes_bare(self, line: &str) -> bool {
+        match line.trim_start().as_bytes().first() {
+            Some(b'[') => self.strings && !self.arrays,
+            Some(b'{') => self.strings && !self.objects,
+            _ => self.strings,
+        }
+    }
+}
+
+impl Schema {
+    pub fn top_level(&self) -> TopLevel {
+        match &self.parsed {
+            Parsed::Avro(schema) => schema.top_level(),
+            Parsed::Json(schema) => schema.top_level(),
+            Parsed::Protobuf(schema) => schema.top_level(),
+        }
+    }
+
+    /// Like [`Schema::encode`], but also takes a string without its quotes, if the line does not fit as JSON.
+    ///
+    /// # Errors
+    /// The line fits neither way.
+    pub fn encode_line(&self, id: u32, line: &[u8]) -> Result<Vec<u8>, Error> {
+        let Some(line) = str::from_utf8(line).ok().filter(|line| self.top_level().takes_bare(line))
+        else {
+            return self.encode(id, line);
+        };
+        let as_string = || self.encode(id, Value::from(line).to_string().as_bytes());
+        if !is_json(line.trim()) {
+            return as_string();
+        }
+        self.encode(id, line.trim().as_bytes()).or_else(|error| as_string().map_err(|_| error))
+    }
+
+    /// Returns whether a record that is this string needs its quotes on a line: without them it would be split,
+    /// skipped, or read by [`Schema::encode_line`] as something else.
+    pub fn needs_quotes(&self, text: &str) -> bool {
+        if text.trim().is_empty()
+            || text.contains(['\n', '\r', '\0'])
+            || text.starts_with('\u{feff}')
+        {
+            return true;
+        }
+        if self.top_level().takes_bare(text) && !is_json(text.trim()) {
+            return false;
+        }
+        let meant = self.encode(1, Value::from(text).to_string().as_bytes());
+        meant.is_ok() && self.encode_line(1, text.as_bytes()) != meant
+    }
+
+    /// Like [`Schema::encode`], for an object that has a string for each cell of a row. A cell stays a string if its
+    /// field takes that string. Otherwise it is read as JSON, and an empty one as null or as a missing field.
+    ///
+    /// # Errors
+    /// The row does not fit the schema; the error names the field.
+    pub fn encode_row(&self, id: u32, row: &[u8]) -> Result<Vec<u8>, Error> {
+        let Ok(Row(cells)) = serde_json::from_slice(row) else { return self.encode(id, row) };
+        let mut members = Vec::with_capacity(cells.len());
+        for (column, cell) in cells {
+            if let Some(json) = self.json_of_cell(&column, &cell) {
+                members.push(format!("{}:{json}", Value::String(column)));
+            }
+        }
+        self.encode(id, format!("{{{}}}", members.join(",")).as_bytes())
+    }
+
+    /// Returns `None` if the field is left out.
+    fn json_of_cell(&self, column: &str, cell: &Value) -> Option<String> {
+        let Some(text) = cell.as_str().map(str::trim) else { return Some(cell.to_string()) };
+        if self.field_takes(column, cell) {
+            return Some(cell.to_string());
+        }
+        if text.is_empty() {
+            return self.field_takes(column, &Value::Null).then(|| "null".into());
+        }
+        // Spreadsheets write TRUE, and Python writes True.
+        let boolean = ["true", "false"].into_iter().find(|it| text.eq_ignore_ascii_case(it));
+        let json = boolean.unwrap_or(text);
+        match serde_json::from_str(json) {
+            Ok(value) if self.field_takes(column, &value) => Some(json.into()),
+            // Encoding says what is wrong with the cell.
+            _ => Some(cell.to_string()),
+        }
+    }
+
+    /// Returns whether a field of the record can have this value. It is true for an unknown field, so that encoding
+    /// gets to see it.
+    fn field_takes(&self, name: &str, value: &Value) -> bool {
+        match &self.parsed {
+            Parsed::Avro(schema) => schema.field_takes(name, value),
+            Parsed::Json(schema) => schema.field_takes(name, value),
+            Parsed::Protobuf(schema) => schema.field_takes(name, value),
+        }
+    }
+}
+
+fn is_json(text: &str) -> bool {
+    serde_json::from_str::<IgnoredAny>(text).is_ok()
+}
+
+/// An object with its members in their order, which a record of JSON Schema keeps.
+struct Row(Vec<(String, Value)>);
+
+impl<'de> Deserialize<'de> for Row {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+        input.deserialize_map(Self(Vec::new()))
+    }
+}
+
+impl<'de> Visitor<'de> for Row {
+    type Value = Self;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut members: A) -> Result<Self, A::Error> {
+        while let Some(member) = members.next_entry()? {
+            self.0.push(member);
+        }
+        Ok(self)
+    }
+}

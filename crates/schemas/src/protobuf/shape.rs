@@ -1,0 +1,27 @@
+//! The JSON that the chosen message takes, for input that is not quite JSON.
+
+use super::Protobuf;
+use crate::TopLevel;
+use prost_reflect::DynamicMessage;
+use serde_json::{Map, Value};
+
+impl Protobuf {
+    pub fn top_level(&self) -> TopLevel {
+        // Well-known types such as `StringValue` and `ListValue` have forms of their own.
+        let is_well_known = self.file.package_name() == "google.protobuf";
+        TopLevel { strings: is_well_known, arrays: is_well_known, objects: true }
+    }
+
+    pub fn field_takes(&self, name: &str, value: &Value) -> bool {
+        let Some(message) = &self.chosen else { return true };
+        if message
+            .get_field_by_name(name)
+            .or_else(|| message.get_field_by_json_name(name))
+            .is_none()
+        {
+            return true;
+        }
+        let object = Value::Object(Map::from_iter([(name.to_owned(), value.clone())]));
+        DynamicMessage::deserialize(message.clone(), object).is_ok()
+    }
+}
