@@ -27,7 +27,16 @@ impl Work<'_> {
         let (own, inherits) = (self.registry.config(subject), inherits || subject == GLOBAL);
         let (code, what) = match setting {
             Setting::Level if inherits || own.level.is_some() => {
-                return Ok(json!({"compatibilityLevel": self.registry.level(subject)}));
+                let mut value = json!({"compatibilityLevel": self.registry.level(subject)});
+                let normalize =
+                    if inherits { self.registry.normalize(subject) } else { own.normalize };
+                if let Some(normalize) = normalize {
+                    value["normalize"] = normalize.into();
+                }
+                return Ok(value);
+            }
+            Setting::Level if own.normalize.is_some() => {
+                return Ok(json!({"normalize": own.normalize}));
             }
             Setting::Mode if inherits || own.mode.is_some() => {
                 return Ok(json!({"mode": self.registry.mode(subject)}));
@@ -57,8 +66,7 @@ impl Work<'_> {
         if config == Config::default() {
             self.check_room(0)?;
         }
-        // Schemas are always compared in a normal form.
-        let normalizes = body.remove("normalize").is_some();
+        let normalize = body.remove("normalize");
         let given = match setting {
             Setting::Level => body.remove("compatibility").or(body.remove("compatibilityLevel")),
             Setting::Mode => body.remove("mode"),
@@ -66,16 +74,21 @@ impl Work<'_> {
         if let Some((name, _)) = body.iter().find(|(_, value)| !is_blank(value)) {
             return Err(ApiError::unsupported(42205, &format!("the setting {name:.100}")));
         }
-        let answer = match setting {
-            Setting::Level if given.is_none() && normalizes => {
-                return Ok(json!({"normalize": true}).into());
-            }
+        let mut answer = match setting {
+            Setting::Level if given.is_none() && normalize.is_some() => json!({}),
             Setting::Level => {
                 let levels = "the levels are NONE, BACKWARD, FORWARD and FULL, the last three also with _TRANSITIVE";
                 json!({"compatibility": config.level.insert(named(given).ok_or_else(|| ApiError::new(42203, levels))?)})
             }
             Setting::Mode => json!({"mode": config.mode.insert(self.mode(named(given), subject)?)}),
         };
+        if let (Setting::Level, Some(normalize)) = (setting, normalize.filter(|it| !it.is_null())) {
+            // Confluent's registry takes "true" in quotes too.
+            let flag = normalize.as_bool().or_else(|| normalize.as_str()?.parse().ok());
+            config.normalize =
+                Some(flag.ok_or_else(|| ApiError::new(422, "normalize is true or false"))?);
+            answer["normalize"] = json!(config.normalize);
+        }
         let mut outcome = changed(subject, config, format!("set {answer}"), answer);
         if let (Setting::Mode, GLOBAL, Some(id)) =
             (setting, &**subject, self.request.query.reserved_ids)
@@ -108,7 +121,9 @@ impl Work<'_> {
         let old =
             self.value_of(setting, subject, false).map_err(|_| ApiError::no_subject(subject))?;
         let config = match setting {
-            Setting::Level => Config { level: None, ..self.registry.config(subject) },
+            Setting::Level => {
+                Config { level: None, normalize: None, ..self.registry.config(subject) }
+            }
             Setting::Mode => Config { mode: None, ..self.registry.config(subject) },
         };
         Ok(changed(subject, config, format!("remove {old}"), old))

@@ -1,12 +1,13 @@
 //! Finds the version of a subject that has a request's schema, in any spelling.
 //!
 //! Stored digests never change, and every release computes the same ones. They serve as an index. Whether two
-//! spellings are the same schema is decided by [`duramen_schemas::Schema::lookup_form`], which is not stored.
+//! spellings are the same schema is decided by [`Schema::lookup_form`], which is not stored.
 
 use super::error::ApiError;
 use super::register::Candidate;
+use super::request::Operation;
 use super::work::{Answer, Work};
-use duramen_schemas::{Budget, Definition, Format};
+use duramen_schemas::{Budget, Definition, Format, Schema};
 use duramen_state::api::schemas::{Stored, Version};
 use std::collections::BTreeSet;
 
@@ -43,6 +44,16 @@ impl SearchResult {
 }
 
 impl Work<'_> {
+    /// Returns whether the request's query or its subject's settings ask for Confluent's normalization.
+    pub fn normalizes(&self) -> bool {
+        use Operation::{Check, Lookup, Register};
+        let (Lookup(subject) | Register(subject) | Check(subject, _)) = &self.request.operation
+        else {
+            return false;
+        };
+        self.request.query.normalize || self.registry.normalize(subject) == Some(true)
+    }
+
     /// Returns whether the candidate may have the id of `stored`.
     pub fn is_same_schema(
         &self,
@@ -78,6 +89,14 @@ impl Work<'_> {
         ids
     }
 
+    /// Checks the rules for new schemas, unless the candidate has an id already, as after an import.
+    pub fn check_if_new(&self, subject: &str, candidate: &Candidate) -> Answer<()> {
+        let Some(Err(error)) = candidate.parsed().map(Schema::check_new) else { return Ok(()) };
+        let is_known = !self.ids_of(candidate).is_empty()
+            || self.search(subject, candidate, false).version().is_some();
+        if is_known { Ok(()) } else { Err(error.into()) }
+    }
+
     /// Finds the latest version with the candidate's digest, or else the latest with another spelling of it. This
     /// order keeps the ids of spellings that an earlier release registered as separate versions.
     pub fn search(&self, subject: &str, candidate: &Candidate, with_deleted: bool) -> SearchResult {
@@ -94,7 +113,7 @@ impl Work<'_> {
             return SearchResult::Absent;
         }
         let Some(schema) = candidate.parsed() else { return SearchResult::Absent };
-        let normalize = self.request.query.normalize;
+        let normalize = self.normalizes();
         let wanted = schema.lookup_form(normalize);
         let budget = &mut Budget::for_search();
         for (number, version) in newest_first() {

@@ -172,6 +172,7 @@ impl Work<'_> {
         earlier: &[(i32, Version)],
         budget: &mut Budget,
     ) -> Answer<Vec<String>> {
+        self.check_if_new(subject, new)?;
         let (level, mut found) = (self.registry.level(subject), Vec::new());
         for (number, version) in
             earlier.iter().filter(|_| level.is_backward() || level.is_forward())

@@ -1,5 +1,7 @@
 //! Confluent's API on a registry in memory.
 
+mod lookup;
+
 use super::error::ApiError;
 use super::request::Request;
 use super::work::Work;

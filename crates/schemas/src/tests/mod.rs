@@ -6,6 +6,7 @@ mod limits;
 mod parsing;
 mod random;
 mod records;
+mod released;
 
 use crate::{Budget, Format, Import, Schema};
 use regex::{Captures, Regex};

@@ -50,6 +50,9 @@ pub struct Config {
     pub level: Option<Level>,
     /// The mode.
     pub mode: Option<Mode>,
+    /// Whether requests are treated as if they had `normalize=true`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub normalize: Option<bool>,
 }
 
 /// Gives out ids.
@@ -197,6 +200,11 @@ impl Registry {
     /// The level in force for a subject.
     pub fn level(&self, subject: &str) -> Level {
         self.config(subject).level.or(self.config(GLOBAL).level).unwrap_or_default()
+    }
+
+    /// Returns the `normalize` setting in force for a subject.
+    pub fn normalize(&self, subject: &str) -> Option<bool> {
+        self.config(subject).normalize.or(self.config(GLOBAL).normalize)
     }
 
     /// The mode in force for a subject.
