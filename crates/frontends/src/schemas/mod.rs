@@ -5,6 +5,7 @@ mod config;
 mod decode;
 mod delete;
 mod error;
+mod import;
 mod lookup;
 mod permission;
 mod read;

@@ -1,6 +1,7 @@
 //! The requests that bring a schema: they look it up, check it, or register it.
 
 use super::error::ApiError;
+use super::import::stored_verbatim;
 use super::request::{Subject, Which, named_subject};
 use super::work::{Answer, Outcome, VERSIONS_MAX, Work};
 use base64::Engine;
@@ -30,6 +31,7 @@ struct Body {
     references: Option<Vec<Reference>>,
     id: Option<i32>,
     version: Option<i32>,
+    deleted: Option<bool>,
     #[serde(default)]
     metadata: Value,
     #[serde(default)]
@@ -40,16 +42,24 @@ struct Body {
 
 /// A request's schema.
 pub struct Candidate {
-    schema: Schema,
+    /// An error only for a schema that is being imported, or that an import has stored.
+    pub schema: Answer<Schema>,
     pub stored: Stored,
     pub id: Option<u32>,
     version: Option<i32>,
+    /// Whether an imported version is soft-deleted in its source.
+    pub is_deleted: bool,
 }
 
 impl Candidate {
     /// Returns the schema, if it could be parsed.
     pub fn parsed(&self) -> Option<&Schema> {
-        Some(&self.schema)
+        self.schema.as_ref().ok()
+    }
+
+    /// Returns the schema, or why it could not be parsed.
+    fn require_parsed(&self) -> Answer<&Schema> {
+        self.schema.as_ref().map_err(ApiError::clone)
     }
 }
 
@@ -97,16 +107,30 @@ impl Work<'_> {
         let references = references.into_iter().map(|it| self.resolve(it, id.is_some()));
         let definition =
             Definition { format, text, references: references.collect::<Answer<_>>()? };
-        let mut schema = self.parse(&definition, budget)?;
-        let identity =
-            json!([format, schema.canonical, BTreeSet::from_iter(&definition.references)]);
-        let digest = STANDARD.encode(digest(&SHA256, identity.to_string().as_bytes())).into();
-        let definition = Definition { text: std::mem::take(&mut schema.text), ..definition };
+        let mut schema = self.parse(&definition, budget);
+        let stored = match &mut schema {
+            Ok(schema) => {
+                let identity =
+                    json!([format, schema.canonical, BTreeSet::from_iter(&definition.references)]);
+                let digest =
+                    STANDARD.encode(digest(&SHA256, identity.to_string().as_bytes())).into();
+                let text = std::mem::take(&mut schema.text);
+                Stored { definition: Definition { text, ..definition }, digest }
+            }
+            Err(error) => {
+                let stored = stored_verbatim(definition);
+                if id.is_none() && self.registry.ids(&stored.digest).next().is_none() {
+                    return Err(error.clone());
+                }
+                stored
+            }
+        };
         Ok(Candidate {
             schema,
-            stored: Stored { definition, digest },
+            stored,
             id,
             version: body.version.filter(|it| *it > 0),
+            is_deleted: body.deleted == Some(true),
         })
     }
 
@@ -119,6 +143,10 @@ impl Work<'_> {
         );
         let found = self.find(&subject, which, is_imported || self.request.query.deleted);
         self.check_sees_version(&subject, found.as_ref().map_or(0, |(number, _)| *number))?;
+        // Other registries hold schemas whose references were deleted.
+        if found.is_err() && is_imported && self.request.query.force && version > 0 {
+            return Ok(Reference { name, subject: subject.to_string(), version });
+        }
         let missing = format!(
             "Invalid schema: it refers to version {version} of {subject}, which does not exist"
         );
@@ -181,15 +209,26 @@ impl Work<'_> {
             if found.len() >= OBSTACLES_MAX || self.is_same_schema(stored, new, budget) {
                 continue;
             }
-            let old = self.parse(&stored.definition, budget)?;
+            let schema = new.require_parsed()?;
+            let old = match self.parse(&stored.definition, budget) {
+                Ok(old) => old,
+                Err(error) if budget.is_used_up() => return Err(error),
+                Err(error) => {
+                    found.push(format!(
+                        "version {number} cannot be parsed, so compatibility with it cannot be checked: {}",
+                        error.message()
+                    ));
+                    continue;
+                }
+            };
             if level.is_backward() {
-                let all = new.schema.obstacles(&old, budget).into_iter();
+                let all = schema.obstacles(&old, budget).into_iter();
                 found.extend(
                     all.map(|why| format!("the new schema cannot read version {number}: {why}")),
                 );
             }
             if level.is_forward() {
-                let all = old.obstacles(&new.schema, budget).into_iter();
+                let all = old.obstacles(schema, budget).into_iter();
                 found.extend(
                     all.map(|why| format!("version {number} cannot read the new schema: {why}")),
                 );
@@ -258,7 +297,8 @@ impl Work<'_> {
         let counter = self.registry.counter();
         let known_id = self.ids_of(&candidate).first().copied();
         if let Some(id) = known_id {
-            return self.store(subject, number, id, candidate.stored, counter);
+            let version = Version { id, deleted: false };
+            return self.store(subject, number, version, candidate.stored, counter);
         }
         let restores = counter.restores.max(self.restores);
         let gaps =
@@ -270,50 +310,24 @@ impl Work<'_> {
         self.store(
             subject,
             number,
-            id as u32,
+            Version { id: id as u32, deleted: false },
             candidate.stored,
             Counter { last_id: id as u32, restores },
         )
     }
 
-    fn import(&self, subject: &Subject, id: u32, number: i32, candidate: Candidate) -> Answer {
-        let budget = &mut Budget::default();
-        let known = self.registry.schema(id);
-        if known.is_some_and(|known| !self.is_same_schema(known, &candidate, budget)) {
-            return Err(ApiError::not_permitted(format!(
-                "the id {id} belongs to another schema here"
-            )));
-        }
-        match self.registry.version(subject, number) {
-            Some(known) if known.id == id => Ok(json!({"id": id, "version": number}).into()),
-            Some(Version { id: other, .. }) => Err(ApiError::not_permitted(format!(
-                "version {number} of {subject} has the id {other} here"
-            ))),
-            None => {
-                let counter = self.registry.counter();
-                self.store(
-                    subject,
-                    number,
-                    id,
-                    candidate.stored,
-                    Counter { last_id: counter.last_id.max(id), ..counter },
-                )
-            }
-        }
-    }
-
-    fn store(
+    pub fn store(
         &self,
         subject: &Subject,
         number: i32,
-        id: u32,
+        version: Version,
         stored: Stored,
         counter: Counter,
     ) -> Answer {
+        let id = version.id;
         let is_new = self.registry.schema(id).is_none();
         self.check_room(if is_new { stored.bytes() } else { 0 })?;
-        let mut edits =
-            vec![Edit::Version(Arc::clone(subject), number, Some(Version { id, deleted: false }))];
+        let mut edits = vec![Edit::Version(Arc::clone(subject), number, Some(version))];
         if is_new {
             edits.extend([Edit::Schema(id, Some(Arc::new(stored))), Edit::Counter(counter)]);
         }

@@ -1,0 +1,58 @@
+//! Stores a schema under the id that another registry gave it. Records name that id, so the schema is stored even if
+//! it cannot be parsed.
+
+use super::error::ApiError;
+use super::register::Candidate;
+use super::request::Subject;
+use super::work::{Answer, Work};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use duramen_schemas::{Budget, Definition, Format};
+use duramen_state::api::schemas::{Counter, Stored, Version};
+use ring::digest::{SHA256, digest};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+/// Gives a schema a digest that needs no parser. JSON counts as the same whatever its white space is.
+pub fn stored_verbatim(definition: Definition) -> Stored {
+    let text = match serde_json::from_str::<Value>(&definition.text) {
+        Ok(json) if definition.format != Format::Protobuf => json.to_string(),
+        _ => definition.text.trim().to_owned(),
+    };
+    let references = BTreeSet::from_iter(&definition.references);
+    let identity = json!(["verbatim", definition.format, text, references]).to_string();
+    let digest = STANDARD.encode(digest(&SHA256, identity.as_bytes())).into();
+    Stored { definition, digest }
+}
+
+impl Work<'_> {
+    pub fn import(&self, subject: &Subject, id: u32, number: i32, candidate: Candidate) -> Answer {
+        let budget = &mut Budget::default();
+        let known = self.registry.schema(id);
+        if known.is_some_and(|known| !self.is_same_schema(known, &candidate, budget)) {
+            return Err(ApiError::not_permitted(format!(
+                "the id {id} belongs to another schema here"
+            )));
+        }
+        let mut response = json!({"id": id, "version": number});
+        if let Err(error) = &candidate.schema {
+            response["parseError"] = error.message().into();
+        }
+        match self.registry.version(subject, number) {
+            Some(Version { id: other, .. }) if other != id => Err(ApiError::not_permitted(
+                format!("version {number} of {subject} has the id {other} here"),
+            )),
+            Some(version) if !version.deleted || candidate.is_deleted => Ok(response.into()),
+            // The version is new, or it was soft-deleted only here.
+            _ => {
+                let counter = self.registry.counter();
+                let counter = Counter { last_id: counter.last_id.max(id), ..counter };
+                let version = Version { id, deleted: candidate.is_deleted };
+                let mut outcome =
+                    self.store(subject, number, version, candidate.stored, counter)?;
+                outcome.body = response.to_string();
+                Ok(outcome)
+            }
+        }
+    }
+}
