@@ -57,6 +57,7 @@ mod read_limits;
 mod readers;
 mod real_input;
 mod restore;
+mod schema_import;
 mod schemas;
 mod services;
 mod shards;

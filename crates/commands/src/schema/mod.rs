@@ -3,6 +3,7 @@
 mod file;
 mod import;
 mod registry;
+mod retry;
 
 pub use registry::{Registry, RegistryArgs};
 
@@ -18,6 +19,8 @@ use duramen_schemas::{Definition, Format};
 use file::SchemaFile;
 use http::Method;
 use registry::{Rejection, escaped};
+use retry::RetryLimits;
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -173,8 +176,8 @@ pub fn run(args: SchemaArgs) -> Result<(), Failure> {
         }
         Verb::Delete(args) => delete(&args),
         Verb::Import { from, from_ca, about } => {
-            let imported =
-                import::run(&Registry::at(&from, from_ca.as_deref())?, &about.registry()?)?;
+            let source = Registry::at(&from, from_ca.as_deref())?.retrying(RetryLimits::IMPORT);
+            let imported = import::run(&source, &about.registry()?)?;
             about.shape.print(&imported, |it| {
                 format!("imported {} subjects with {} versions\n", it.subjects, it.versions)
             })
@@ -221,7 +224,9 @@ fn show(Show { subject, version, id, raw, about }: &Show) -> Result<(), Failure>
         )
     };
     let Definition { format, text, references } = definition;
-    let text = if format == Format::Protobuf { text } else { indented(&text) };
+    // An import stores any text.
+    let is_json = format != Format::Protobuf && serde_json::from_str::<IgnoredAny>(&text).is_ok();
+    let text = if is_json { indented(&text) } else { text };
     let text = format!("{}\n", text.trim_end());
     if *raw {
         return if std::io::stdout().is_terminal() {
@@ -238,11 +243,14 @@ fn show(Show { subject, version, id, raw, about }: &Show) -> Result<(), Failure>
     })
 }
 
-/// Indents JSON that has no white space. Parsing and printing it would reorder its keys.
+/// Indents JSON. Parsing and printing it would reorder its keys.
 fn indented(json: &str) -> String {
     let (mut text, mut depth, mut is_quoted, mut is_escaped) =
         (String::new(), 0_usize, false, false);
     for c in json.chars() {
+        if !is_quoted && c.is_whitespace() {
+            continue;
+        }
         if !is_quoted && "]}".contains(c) {
             depth = depth.saturating_sub(1);
             text.truncate(text.trim_end().len());
@@ -322,7 +330,7 @@ fn delete(Delete { subject, version, permanent, yes, about }: &Delete) -> Result
 mod tests {
     #[test]
     fn indenting_keeps_strings_and_the_order_of_keys() {
-        let indented = super::indented(r#"{"z":[],"a":["x, \"{:\\",1]}"#);
+        let indented = super::indented(r#"{"z": [ ], "a":["x, \"{:\\",1]}"#);
         assert_eq!(indented, "{\n  \"z\": [],\n  \"a\": [\n    \"x, \\\"{:\\\\\",\n    1\n  ]\n}");
     }
 }

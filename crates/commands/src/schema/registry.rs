@@ -1,5 +1,6 @@
 //! A client of a schema registry: the cluster's by gRPC, or any other by HTTP. It blocks.
 
+use super::retry::{RetryLimits, is_retriable, retry_after};
 use crate::path::path;
 use crate::{Class, ClusterAddress, Failure};
 use base64::Engine;
@@ -9,9 +10,9 @@ use clap::Args;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Client, ClusterClient};
 use duramen_frontends::edge::origin::Origin;
-use duramen_model::with_causes;
+use duramen_model::{Clock, SystemClock, with_causes};
 use duramen_schemas::{Definition, Reference, Schema};
-use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
 use http::{Method, Uri};
 use http_body_util::{BodyExt, Full, Limited};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
@@ -19,9 +20,11 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio::sync::OnceCell;
+use tokio::time::{Instant, sleep, timeout};
 
 /// How long a request is repeated while no node answers, and how long it may take in all.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -73,6 +76,16 @@ pub struct Registry {
     transport: Transport,
     /// `None` only while it is dropped.
     runtime: Option<Runtime>,
+    retry_limits: RetryLimits,
+    /// Until the first response, a failed connection more likely means a wrong URL than an outage.
+    has_responded: AtomicBool,
+    is_retry_noted: AtomicBool,
+}
+
+struct Response {
+    status: u32,
+    retry_after: Option<Duration>,
+    body: Bytes,
 }
 
 /// An error that the registry has answered with.
@@ -126,7 +139,19 @@ impl Registry {
     fn new(transport: Transport) -> Result<Self, Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| Failure::io("cannot start the runtime", &error))?;
-        Ok(Self { transport, runtime: Some(runtime) })
+        Ok(Self {
+            transport,
+            runtime: Some(runtime),
+            retry_limits: RetryLimits::BRIEF,
+            has_responded: AtomicBool::new(false),
+            is_retry_noted: AtomicBool::new(false),
+        })
+    }
+
+    /// Sets how long reads of another registry are repeated.
+    pub(super) fn retrying(mut self, limits: RetryLimits) -> Self {
+        self.retry_limits = limits;
+        self
     }
 
     /// Connects at the first request.
@@ -165,32 +190,82 @@ impl Registry {
         target: &str,
         body: &Value,
     ) -> Result<Result<T, Rejection>, Failure> {
+        self.exchange(method, target, body)?.parse()
+    }
+
+    /// Returns `None` if the registry does not have what is requested.
+    pub(super) fn get_unless_missing<T: DeserializeOwned>(
+        &self,
+        target: &str,
+    ) -> Result<Option<T>, Failure> {
+        match self.send(Method::GET, target, &Value::Null)? {
+            Err(Rejection { code: 404 | 40400..40500, .. }) => Ok(None),
+            result => Ok(Some(result?)),
+        }
+    }
+
+    /// Also returns `None` if the registry does not support the path or a parameter.
+    pub(super) fn get_optional<T: DeserializeOwned>(
+        &self,
+        target: &str,
+    ) -> Result<Option<T>, Failure> {
+        let response = self.exchange(Method::GET, target, &Value::Null)?;
+        if matches!(response.status, 400 | 404 | 405 | 422 | 501) {
+            return Ok(None);
+        }
+        Ok(Some(response.parse()??))
+    }
+
+    /// Sends a request. A read of another registry is repeated after temporary failures; the cluster's client does that
+    /// by itself.
+    fn exchange(&self, method: Method, target: &str, body: &Value) -> Result<Response, Failure> {
         let body = if body.is_null() { Bytes::new() } else { body.to_string().into() };
-        let runtime = self.runtime.as_ref().expect("it is not dropped yet");
-        let sent = async {
-            tokio::time::timeout(ANSWER_MAX, self.transport.send(method, target, body)).await
-        };
-        let silent = |_| {
-            Failure::new(
-                Class::Temporary,
-                format!("the schema registry has not answered within {ANSWER_MAX:?}"),
-            )
-        };
-        let (status, body) = runtime.block_on(Box::pin(sent)).map_err(silent)??;
-        let read = match status {
-            200 => serde_json::from_slice(&body).map(Ok),
-            _ => serde_json::from_slice(&body).map(Err),
-        };
-        read.or_else(|error| match status {
-            401 | 403 | 408 | 429 | 500.. => {
-                Ok(Err(Rejection { code: status, message: format!("HTTP status {status}") }))
+        let may_repeat = method == Method::GET && matches!(self.transport, Transport::Http { .. });
+        let attempts = async {
+            let began = Instant::now();
+            let mut retries = 0;
+            loop {
+                let result = self.attempt(method.clone(), target, body.clone()).await;
+                let (reason, retry_after) = match &result {
+                    _ if !may_repeat => return result,
+                    Ok(response) if is_retriable(response.status) => (
+                        format!(
+                            "the schema registry responds with HTTP status {}",
+                            response.status
+                        ),
+                        response.retry_after,
+                    ),
+                    Err(failure) if self.has_responded.load(Relaxed) => {
+                        (failure.error.clone(), None)
+                    }
+                    _ => return result,
+                };
+                let pause = self.retry_limits.pause(retries, began.elapsed(), retry_after);
+                let Some(pause) = pause else { return result };
+                if !self.is_retry_noted.swap(true, Relaxed) {
+                    eprintln!("note: {reason}; such requests are repeated after a pause");
+                }
+                sleep(pause).await;
+                retries += 1;
             }
-            _ => Err(Failure::new(
-                Class::Unavailable,
-                format!("the answer (HTTP status {status}) is not that of a schema registry"),
-            )
-            .cause(error.to_string())),
-        })
+        };
+        self.runtime.as_ref().expect("it is not dropped yet").block_on(Box::pin(attempts))
+    }
+
+    async fn attempt(
+        &self,
+        method: Method,
+        target: &str,
+        body: Bytes,
+    ) -> Result<Response, Failure> {
+        let silent = |_| {
+            let error = format!("the schema registry has not answered within {ANSWER_MAX:?}");
+            Failure::new(Class::Temporary, error)
+        };
+        let sent = timeout(ANSWER_MAX, self.transport.send(method, target, body));
+        let response = sent.await.map_err(silent)??;
+        self.has_responded.store(true, Relaxed);
+        Ok(response)
     }
 
     pub fn ask<T: DeserializeOwned>(
@@ -229,6 +304,26 @@ impl Registry {
     }
 }
 
+impl Response {
+    fn parse<T: DeserializeOwned>(&self) -> Result<Result<T, Rejection>, Failure> {
+        let status = self.status;
+        let read = match status {
+            200 => serde_json::from_slice(&self.body).map(Ok),
+            _ => serde_json::from_slice(&self.body).map(Err),
+        };
+        read.or_else(|error| match status {
+            401 | 403 | 408 | 429 | 500.. => {
+                Ok(Err(Rejection { code: status, message: format!("HTTP status {status}") }))
+            }
+            _ => Err(Failure::new(
+                Class::Unavailable,
+                format!("the answer (HTTP status {status}) is not that of a schema registry"),
+            )
+            .cause(error.to_string())),
+        })
+    }
+}
+
 impl Drop for Registry {
     /// Dropping a runtime waits, which asynchronous code must not.
     fn drop(&mut self) {
@@ -237,12 +332,7 @@ impl Drop for Registry {
 }
 
 impl Transport {
-    async fn send(
-        &self,
-        method: Method,
-        target: &str,
-        body: Bytes,
-    ) -> Result<(u32, Bytes), Failure> {
+    async fn send(&self, method: Method, target: &str, body: Bytes) -> Result<Response, Failure> {
         match self {
             Self::Cluster(address, connected) => {
                 let cluster = connected.get_or_try_init(|| address.connect(None)).await?;
@@ -251,7 +341,7 @@ impl Transport {
                 let send = async |client: &Client| client.schemas(request.clone()).await;
                 let answer =
                     cluster.ask_any(PATIENCE, send).await.map_err(crate::cluster::failed)?;
-                Ok((answer.status, answer.body))
+                Ok(Response { status: answer.status, retry_after: None, body: answer.body })
             }
             Self::Http { origin, prefix, authorization } => {
                 let unreachable = |cause: String| {
@@ -280,8 +370,11 @@ impl Transport {
                     )
                 })?;
                 let status = answer.status().as_u16().into();
+                let header = answer.headers().get(RETRY_AFTER).and_then(|it| it.to_str().ok());
+                let retry_after = header.and_then(|it| retry_after(it, SystemClock::new().wall()));
                 let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await;
-                Ok((status, body.map_err(|error| unreachable(error.to_string()))?.to_bytes()))
+                let body = body.map_err(|error| unreachable(error.to_string()))?.to_bytes();
+                Ok(Response { status, retry_after, body })
             }
         }
     }

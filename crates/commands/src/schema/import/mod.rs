@@ -1,0 +1,184 @@
+//! `duramen schema import`: copies another registry, with its ids. It only reads there, and can be repeated.
+
+mod source;
+
+use super::registry::{Registry, Rejection, escaped};
+use crate::{Class, Failure};
+use duramen_model::escape::one_line;
+use http::Method;
+use serde::Serialize;
+use serde_json::{Value, json};
+use source::{Snapshot, SourceVersion, UNLISTED_SUBJECT, VersionKey};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// How many of the problems an error names.
+const NAMED_MAX: usize = 10;
+/// Error codes of the cluster's registry.
+const ALREADY_DELETED: u32 = 40406;
+const NOT_PERMITTED: u32 = 42205;
+const INVALID_SUBJECT: u32 = 42208;
+
+#[derive(Debug, Serialize)]
+pub struct Imported {
+    pub subjects: usize,
+    pub versions: usize,
+}
+
+pub fn run(source: &Registry, own: &Registry) -> Result<Imported, Failure> {
+    let mode = own.get::<Value>("/mode")?["mode"].clone();
+    let snapshot = source::read(source)?;
+    // Old records may name an id that is not imported. It must never mean another schema.
+    let target = format!("/mode?force=true&reserveIds={}", snapshot.last_id);
+    let set_mode = |mode: &Value| own.ask::<Value>(Method::PUT, &target, &json!({"mode": mode}));
+    // Meanwhile no client gets an id that the import needs.
+    set_mode(&"IMPORT".into())?;
+    let mut writer = Writer { own, rejections: Vec::new(), rejected_versions: BTreeSet::new() };
+    let written = writer.write(&snapshot);
+    // An import that was killed has left its mode.
+    let restored = set_mode(&if mode == "IMPORT" { "READWRITE".into() } else { mode });
+    written?;
+    restored.map_err(|failure| {
+        failure.advice("repeat the command: the registry is still in import mode")
+    })?;
+    writer.check_complete(&snapshot)?;
+    let subjects = snapshot.versions.keys().map(|(subject, _)| subject);
+    let subjects: Vec<_> = subjects.filter(|subject| *subject != UNLISTED_SUBJECT).collect();
+    Ok(Imported { versions: subjects.len(), subjects: BTreeSet::from_iter(subjects).len() })
+}
+
+fn note(text: &str) {
+    eprintln!("note: {}", one_line(text));
+}
+
+/// Writes a snapshot to the cluster's registry, and collects what that rejects.
+struct Writer<'r> {
+    own: &'r Registry,
+    rejections: Vec<Rejection>,
+    rejected_versions: BTreeSet<VersionKey>,
+}
+
+impl Writer<'_> {
+    fn write(&mut self, snapshot: &Snapshot) -> Result<(), Failure> {
+        let known: BTreeSet<String> = self.own.get("/subjects?deleted=true")?;
+        let is_repeated = snapshot.versions.keys().any(|(subject, _)| known.contains(subject));
+        let ordered = in_order(&snapshot.versions);
+        for key in &ordered {
+            self.register(key, &snapshot.versions[*key])?;
+        }
+        for key in ordered.into_iter().rev() {
+            if snapshot.versions[key].deleted && !self.rejected_versions.contains(key) {
+                self.delete(key)?;
+            }
+        }
+        for (path, level) in &snapshot.levels {
+            self.set_level(path, level, is_repeated)?;
+        }
+        Ok(())
+    }
+
+    fn reject(&mut self, key: &VersionKey, code: u32, reason: &str) {
+        let (subject, number) = key;
+        let message = format!("version {number} of {subject}: {reason}");
+        self.rejections.push(Rejection { code, message });
+        self.rejected_versions.insert(key.clone());
+    }
+
+    fn register(&mut self, key: &VersionKey, version: &SourceVersion) -> Result<(), Failure> {
+        // The reference would resolve to whatever schema has that version here.
+        if let Some((subject, number)) =
+            version.referenced().find(|key| self.rejected_versions.contains(key))
+        {
+            let reason = format!("it refers to version {number} of {subject}, which was rejected");
+            self.reject(key, 0, &reason);
+            return Ok(());
+        }
+        let (subject, number) = key;
+        let mut body = json!(version);
+        body["version"] = (*number).into();
+        let target = format!("/subjects/{}/versions?force=true", escaped(subject));
+        match self.own.send::<Value>(Method::POST, &target, &body)? {
+            Ok(response) => {
+                if let Some(reason) = response["parseError"].as_str() {
+                    note(&format!(
+                        "version {number} of {subject} is served to clients, but duramen can neither decode its \
+                         records nor check compatibility with it: {reason}"
+                    ));
+                }
+            }
+            Err(rejection) => self.reject(key, rejection.code, &rejection.message),
+        }
+        Ok(())
+    }
+
+    /// Soft-deletes a version that an earlier import copied while it was not deleted.
+    fn delete(&mut self, key: &VersionKey) -> Result<(), Failure> {
+        let (subject, number) = key;
+        let target = format!("/subjects/{}/versions/{number}", escaped(subject));
+        match self.own.send::<Value>(Method::DELETE, &target, &Value::Null)? {
+            Ok(_) | Err(Rejection { code: ALREADY_DELETED, .. }) => {}
+            Err(rejection) => self.reject(key, rejection.code, &rejection.message),
+        }
+        Ok(())
+    }
+
+    fn set_level(&mut self, path: &str, level: &str, is_repeated: bool) -> Result<(), Failure> {
+        // The level may have been changed here since the first import.
+        if is_repeated
+            && let Some(config) = self.own.get_optional::<Value>(path)?
+            && let Some(kept) = config["compatibilityLevel"].as_str()
+        {
+            if kept != level {
+                note(&format!("{path} stays {kept}; the source has {level}"));
+            }
+            return Ok(());
+        }
+        let body = json!({"compatibility": level});
+        if let Err(Rejection { code, message }) =
+            self.own.send::<Value>(Method::PUT, path, &body)?
+        {
+            self.rejections.push(Rejection { code, message: format!("{path}: {message}") });
+        }
+        Ok(())
+    }
+
+    /// Fails if anything could not be read or written.
+    fn check_complete(&self, snapshot: &Snapshot) -> Result<(), Failure> {
+        let rejections = self.rejections.iter().map(|rejection| &rejection.message);
+        let problems = snapshot.problems.iter().chain(rejections);
+        let problems: Vec<&str> = problems.take(NAMED_MAX).map(String::as_str).collect();
+        if problems.is_empty() {
+            return Ok(());
+        }
+        let error = match self.rejected_versions.len() {
+            0 => "the import is not complete".into(),
+            count => format!("{count} of {} versions were not imported", snapshot.versions.len()),
+        };
+        let has = |code| self.rejections.iter().any(|rejection| rejection.code == code);
+        let advice = if has(NOT_PERMITTED) {
+            "an id or a version that is in use here must first go: `duramen schema delete SUBJECT --permanent`. So \
+             must a subject's own mode: DELETE /mode/SUBJECT"
+        } else if has(INVALID_SUBJECT) {
+            "the rest is imported; keep the source running for the clients of these subjects"
+        } else {
+            "the rest is imported; correct this in the source, and repeat the command"
+        };
+        Err(Failure::new(Class::Runtime, error).cause(problems.join("\n")).advice(advice))
+    }
+}
+
+/// Returns each version after those that it refers to.
+fn in_order(versions: &BTreeMap<VersionKey, SourceVersion>) -> Vec<&VersionKey> {
+    let mut ordered = Vec::new();
+    let mut seen = BTreeSet::new();
+    let mut stack: Vec<_> = versions.keys().rev().map(|key| (key.clone(), false)).collect();
+    while let Some((key, is_ready)) = stack.pop() {
+        let Some((key, version)) = versions.get_key_value(&key) else { continue };
+        if is_ready {
+            ordered.push(key);
+        } else if seen.insert(key) {
+            stack.push((key.clone(), true));
+            stack.extend(version.referenced().map(|key| (key, false)));
+        }
+    }
+    ordered
+}

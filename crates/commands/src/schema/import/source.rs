@@ -1,0 +1,371 @@
+//! Reads all of another registry.
+//!
+//! Registries truncate their lists without a sign, and older ones cannot page. So lists are only the starting point:
+//! the ids next to the known ones are requested too, and each one that exists leads to the subjects that have it.
+
+use super::note;
+use crate::schema::registry::{Registry, escaped};
+use crate::{Class, Failure};
+use duramen_schemas::{Format, Reference};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Holds the ids that the source serves without naming a subject, each as the soft-deleted version of its number.
+pub const UNLISTED_SUBJECT: &str = "_unlisted";
+/// The entries that are requested for one page of a list. The source may send fewer.
+const PAGE_ENTRIES: usize = 1_000;
+/// The entries of a list, and the versions in all. The cluster's registry holds no more.
+const ENTRIES_MAX: usize = 100_000;
+/// How many ids are requested on either side of a known one, and above the highest.
+const PROBES_BESIDE: u32 = 2;
+const PROBES_ABOVE: u32 = 16;
+/// The ids that are skipped if the source does not report its highest. Deleted schemas may have had them.
+const ID_GAP: u32 = 1_000_000;
+const ID_MAX: u32 = i32::MAX as u32;
+/// The beginning of a subject in another context, which has its own series of ids.
+const CONTEXT_PREFIX: &str = ":.";
+
+/// A subject and a version number.
+pub type VersionKey = (String, i32);
+
+/// A version, as it is sent to the cluster's registry. That judges the format and the text.
+#[derive(Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SourceVersion {
+    /// A response for an id does not repeat it.
+    #[serde(default)]
+    id: u32,
+    schema: String,
+    schema_type: Option<String>,
+    references: Option<Vec<Reference>>,
+    #[serde(skip_deserializing)]
+    pub deleted: bool,
+    #[serde(default, skip_serializing)]
+    metadata: Value,
+    #[serde(default, skip_serializing)]
+    rule_set: Value,
+}
+
+impl SourceVersion {
+    /// Returns the versions that this one refers to.
+    pub fn referenced(&self) -> impl Iterator<Item = VersionKey> {
+        self.references.iter().flatten().map(|it| (it.subject.clone(), it.version))
+    }
+}
+
+/// The content of the source.
+#[derive(Default)]
+pub struct Snapshot {
+    pub versions: BTreeMap<VersionKey, SourceVersion>,
+    /// The levels of compatibility, by the path that sets them.
+    pub levels: BTreeMap<String, String>,
+    /// No id that the source has given out is higher.
+    pub last_id: u32,
+    /// Why the snapshot may be incomplete.
+    pub problems: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct IdUse {
+    subject: String,
+    version: i32,
+}
+
+pub fn read(source: &Registry) -> Result<Snapshot, Failure> {
+    let mut reader = Reader {
+        source,
+        snapshot: Snapshot::default(),
+        subjects: BTreeSet::new(),
+        ids: BTreeSet::new(),
+        pending_ids: BTreeSet::from([1]),
+        probed_ids: BTreeSet::new(),
+        is_denial_noted: false,
+    };
+    let path = "/subjects?deleted=true";
+    let listed = reader.all_pages::<String>(path, source.get(path)?)?;
+    for subject in &listed {
+        reader.read_subject(subject)?;
+    }
+    let max_id = reader.max_id()?;
+    reader.pending_ids.extend(max_id);
+    reader.find_unlisted(listed.len())?;
+    reader.read_settings()?;
+    let highest = reader.highest_id();
+    let last_id = match max_id {
+        Some(max_id) => max_id.max(highest),
+        None => highest + ID_GAP.min((ID_MAX - highest) / 2),
+    };
+    Ok(Snapshot { last_id, ..reader.snapshot })
+}
+
+struct Reader<'r> {
+    source: &'r Registry,
+    snapshot: Snapshot,
+    /// The subjects whose lists of versions were read.
+    subjects: BTreeSet<String>,
+    /// The ids that are known to exist, those that are yet to be requested, and those that were.
+    ids: BTreeSet<u32>,
+    pending_ids: BTreeSet<u32>,
+    probed_ids: BTreeSet<u32>,
+    is_denial_noted: bool,
+}
+
+impl Reader<'_> {
+    /// Requests further pages until one brings nothing new. The first page must be requested without `limit`, which a
+    /// source may honour although it ignores `offset`.
+    fn all_pages<T: DeserializeOwned + Ord>(
+        &self,
+        path: &str,
+        first_page: Vec<T>,
+    ) -> Result<BTreeSet<T>, Failure> {
+        let mut entries = BTreeSet::new();
+        let mut page = first_page;
+        let mut offset = 0;
+        loop {
+            let known = entries.len();
+            offset += page.len();
+            entries.extend(page);
+            if entries.len() == known {
+                return Ok(entries);
+            }
+            check_size(entries.len())?;
+            let target = format!("{path}&offset={offset}&limit={PAGE_ENTRIES}");
+            page = self.source.get_optional(&target)?.unwrap_or_default();
+        }
+    }
+
+    fn read_subject(&mut self, subject: &str) -> Result<(), Failure> {
+        if !self.subjects.insert(subject.to_owned()) {
+            return Ok(());
+        }
+        let path = format!("/subjects/{}/versions", escaped(subject));
+        let with_deleted = format!("{path}?deleted=true");
+        let first_page = self.source.get_unless_missing(&with_deleted)?.unwrap_or_default();
+        let all = self.all_pages::<i32>(&with_deleted, first_page)?;
+        let first_page: Vec<i32> = self.source.get_unless_missing(&path)?.unwrap_or_default();
+        let mut live = BTreeSet::from_iter(first_page.iter().copied());
+        if !live.is_superset(&all) {
+            live = self.all_pages(&format!("{path}?deleted=false"), first_page)?;
+        }
+        for number in all.union(&live) {
+            if !self.read_version(subject, *number, !live.contains(number))? {
+                let problem =
+                    format!("the source lists version {number} of {subject}, but lacks it");
+                self.snapshot.problems.push(problem);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the source has the version.
+    fn read_version(&mut self, subject: &str, number: i32, deleted: bool) -> Result<bool, Failure> {
+        let target = format!("/subjects/{}/versions/{number}?deleted=true", escaped(subject));
+        let Some(version) = self.source.get_unless_missing::<SourceVersion>(&target)? else {
+            return Ok(false);
+        };
+        if !is_unset(&version.metadata) || !is_unset(&version.rule_set) {
+            note(&format!(
+                "version {number} of {subject} is copied without its metadata and rules"
+            ));
+        }
+        self.insert((subject.to_owned(), number), SourceVersion { deleted, ..version })?;
+        Ok(true)
+    }
+
+    /// Reads a version that something other than a list has named. Returns whether the source has it.
+    fn follow(&mut self, key: &VersionKey) -> Result<bool, Failure> {
+        let (subject, number) = key;
+        self.read_subject(subject)?;
+        if self.snapshot.versions.contains_key(key) {
+            return Ok(true);
+        }
+        let target = format!("/subjects/{}/versions/{number}", escaped(subject));
+        let is_deleted = self.source.get_unless_missing::<Value>(&target)?.is_none();
+        self.read_version(subject, *number, is_deleted)
+    }
+
+    fn insert(&mut self, key: VersionKey, version: SourceVersion) -> Result<(), Failure> {
+        if !key.0.starts_with(CONTEXT_PREFIX) {
+            self.add_id(version.id.min(ID_MAX));
+        }
+        self.snapshot.versions.insert(key, version);
+        check_size(self.snapshot.versions.len())
+    }
+
+    fn add_id(&mut self, id: u32) {
+        if self.ids.insert(id) {
+            self.pending_ids.extend(id.saturating_sub(PROBES_BESIDE)..=id + PROBES_BESIDE);
+        }
+    }
+
+    fn highest_id(&self) -> u32 {
+        self.ids.last().copied().unwrap_or(0)
+    }
+
+    /// Returns the highest id that the source has given out, if it reports one that can be right.
+    fn max_id(&self) -> Result<Option<u32>, Failure> {
+        let Some(highest) = self.ids.last() else { return Ok(None) };
+        let target = format!("/schemas/ids/{highest}?fetchMaxId=true");
+        let response = self.source.get_optional::<Value>(&target)?.unwrap_or_default();
+        let max_id = response["maxId"].as_u64().and_then(|id| u32::try_from(id).ok());
+        Ok(max_id.filter(|id| (*highest..=ID_MAX).contains(id)))
+    }
+
+    /// Reads the versions that the lists left out. `listed` is the number of subjects that they had.
+    fn find_unlisted(&mut self, listed: usize) -> Result<(), Failure> {
+        let listed_versions = self.snapshot.versions.len();
+        let referenced = self.snapshot.versions.values().flat_map(SourceVersion::referenced);
+        for key in BTreeSet::from_iter(referenced) {
+            if key.1 > 0 {
+                self.follow(&key)?;
+            }
+        }
+        let mut is_use_unknown = false;
+        while let Some(id) = self.next_probe() {
+            is_use_unknown |= !self.probe(id)?;
+        }
+        if is_use_unknown {
+            self.snapshot.problems.push(format!(
+                "the source lists {listed} subjects, but has more schemas and does not tell their subjects; raise \
+                 its limit for lists"
+            ));
+        } else if self.snapshot.versions.len() > listed_versions {
+            // A list may be truncated, and a missing subject may have only ids that others have too.
+            for id in self.ids.clone() {
+                self.follow_uses(id)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn next_probe(&mut self) -> Option<u32> {
+        let highest = self.highest_id();
+        let pending = std::iter::from_fn(|| self.pending_ids.pop_first());
+        let id = pending.chain(highest + 1..=highest + PROBES_ABOVE).find(|id| {
+            (1..=ID_MAX).contains(id) && !self.ids.contains(id) && !self.probed_ids.contains(id)
+        })?;
+        self.probed_ids.insert(id);
+        Some(id)
+    }
+
+    /// Reads an id that no known version has. Returns `false` if it exists and the source cannot tell its subjects.
+    fn probe(&mut self, id: u32) -> Result<bool, Failure> {
+        let Some(schema) = self.get_permitted::<SourceVersion>(&format!("/schemas/ids/{id}"))?
+        else {
+            return Ok(true);
+        };
+        let has_uses = self.follow_uses(id)?;
+        if self.ids.contains(&id) {
+            return Ok(has_uses);
+        }
+        let name = schema.schema_type.as_deref().unwrap_or_default();
+        if name.is_empty() || Format::ALL.iter().any(|format| format.to_string() == name) {
+            note(&format!(
+                "the source has the id {id} without a subject; it is kept in the deleted subject {UNLISTED_SUBJECT}"
+            ));
+            let key = (UNLISTED_SUBJECT.to_owned(), id.cast_signed());
+            self.insert(key, SourceVersion { id, deleted: true, ..schema })?;
+        } else {
+            // Apicurio numbers other documents, such as OpenAPI, in the same series.
+            self.add_id(id);
+            check_size(self.ids.len())?;
+        }
+        Ok(has_uses)
+    }
+
+    /// Reads the versions that have an id. Returns whether the source can list them.
+    fn follow_uses(&mut self, id: u32) -> Result<bool, Failure> {
+        let target = format!("/schemas/ids/{id}/versions?deleted=true");
+        let Some(uses) = self.get_permitted::<Vec<IdUse>>(&target)? else { return Ok(false) };
+        for IdUse { subject, version } in uses {
+            self.follow(&(subject, version))?;
+        }
+        Ok(true)
+    }
+
+    /// A user who may read only some subjects imports those.
+    fn get_permitted<T: DeserializeOwned>(&mut self, target: &str) -> Result<Option<T>, Failure> {
+        match self.source.get_optional(target) {
+            Err(Failure { class: Class::Permission, .. }) => {
+                if !std::mem::replace(&mut self.is_denial_noted, true) {
+                    note(&format!(
+                        "the source denies {target}; what this user may not read is not imported"
+                    ));
+                }
+                Ok(None)
+            }
+            result => result,
+        }
+    }
+
+    /// Reads the levels, and notes the settings that are not copied.
+    fn read_settings(&mut self) -> Result<(), Failure> {
+        self.read_config("/config".into())?;
+        let subjects = self.snapshot.versions.keys().map(|(subject, _)| subject.clone());
+        let subjects: BTreeSet<_> = subjects.filter(|name| name != UNLISTED_SUBJECT).collect();
+        for subject in &subjects {
+            self.read_config(format!("/config/{}", escaped(subject)))?;
+        }
+        if let Err(failure) = self.note_modes(&subjects) {
+            note(&format!(
+                "the subjects' modes are not copied, and cannot be read: {}",
+                failure.error
+            ));
+        }
+        Ok(())
+    }
+
+    fn read_config(&mut self, path: String) -> Result<(), Failure> {
+        let config = self.source.get_unless_missing::<Map<String, Value>>(&path)?;
+        let mut config = config.unwrap_or_default();
+        let level = config.remove("compatibilityLevel");
+        config.retain(|_, value| !is_unset(value));
+        if !config.is_empty() {
+            let names: Vec<&str> = config.keys().map(String::as_str).collect();
+            note(&format!("these settings of {path} are not copied: {}", names.join(", ")));
+        }
+        if let Some(Value::String(level)) = level {
+            self.snapshot.levels.insert(path, level);
+        }
+        Ok(())
+    }
+
+    /// Modes are not copied: operators freeze the source for the move, and a read-only subject takes no further import.
+    fn note_modes(&self, subjects: &BTreeSet<String>) -> Result<(), Failure> {
+        let mode_at = |path: &str| -> Result<Option<String>, Failure> {
+            let response = self.source.get_optional::<Value>(path)?.unwrap_or_default();
+            Ok(response["mode"].as_str().map(str::to_owned))
+        };
+        // Some registries report the global mode for a subject that has none.
+        let global = mode_at("/mode")?.unwrap_or_else(|| "READWRITE".into());
+        for subject in subjects {
+            let path = format!("/mode/{}", escaped(subject));
+            if let Some(mode) = mode_at(&path)?.filter(|mode| *mode != global) {
+                note(&format!(
+                    "the mode {mode} of {subject} is not copied; after the last import, set it with PUT {path}"
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_unset(value: &Value) -> bool {
+    match value {
+        Value::Object(fields) => fields.values().all(is_unset),
+        Value::Array(items) => items.is_empty(),
+        other => other.is_null() || other == "" || other == false,
+    }
+}
+
+fn check_size(entries: usize) -> Result<(), Failure> {
+    if entries <= ENTRIES_MAX {
+        return Ok(());
+    }
+    let error = format!("the source has more than {ENTRIES_MAX} subjects or versions");
+    Err(Failure::new(Class::BadInput, error)
+        .cause("the registry cannot hold them, and nothing was imported")
+        .advice("permanently delete what is no longer needed in the source"))
+}
