@@ -24,6 +24,11 @@ pub enum BackupError {
     /// The cluster has topics of the names that restored ones are to get.
     #[error("a restore never touches an existing topic, and the cluster has {}", .topics.join(", "))]
     TopicExists { topics: Vec<String> },
+    /// The registry cannot take the schemas of the records that are to be restored.
+    #[error(
+        "no topic was restored, because the records' schemas cannot be added to this cluster:\n{reason}"
+    )]
+    Schemas { reason: String },
     /// A standby's disk cannot take the next backup beside the one that it has.
     #[error("the next backup needs {needed_bytes} more bytes, and the disk has {free_bytes} free")]
     NoRoom { needed_bytes: u64, free_bytes: u64 },

@@ -69,11 +69,18 @@ impl Node {
         &self,
         call: impl AsyncFnOnce(Restores) -> Result<T, ClientError>,
     ) -> Result<T, BackupError> {
+        self.call_client(async |client| call(client.restores()).await).await
+    }
+
+    pub async fn call_client<T>(
+        &self,
+        call: impl AsyncFnOnce(Client) -> Result<T, ClientError>,
+    ) -> Result<T, BackupError> {
         let address = self.client.address();
         if self.is_silent.get() {
             return Err(silent(address));
         }
-        let Ok(answer) = timeout(CALL_MAX, Box::pin(call(self.client.restores()))).await else {
+        let Ok(answer) = timeout(CALL_MAX, Box::pin(call(self.client.clone()))).await else {
             self.is_silent.set(true);
             return Err(silent(address));
         };

@@ -4,6 +4,8 @@
 mod calls;
 mod files;
 mod positions;
+mod records;
+mod schemas;
 
 use super::error::{failed, interrupted};
 use super::run::COPIES_MAX;
@@ -16,6 +18,7 @@ use calls::{Nodes, again};
 use duramen_store::Store;
 use futures_util::{StreamExt, stream};
 use positions::Positions;
+use schemas::{BackupSchemas, SchemaSelection};
 use serde::Serialize;
 use std::cell::Cell;
 use std::time::Duration;
@@ -42,6 +45,8 @@ pub struct ClusterTarget {
     pub ends_retention: bool,
     /// Whether groups get their positions in them.
     pub has_positions: bool,
+    /// Whether their schemas are added to the registry. If not, their ids may mean other schemas.
+    pub has_schemas: bool,
     /// For how long failures are repeated while nothing is achieved.
     pub patience: Duration,
 }
@@ -55,6 +60,8 @@ pub struct RestoredTopics {
     pub lowered_positions: Vec<LoweredPosition>,
     /// The groups that took no positions, each with the reason.
     pub omitted_groups: Vec<String>,
+    /// How many schemas this run has added to the registry.
+    pub schemas: usize,
 }
 
 /// A restored topic.
@@ -90,12 +97,16 @@ struct Run<'r> {
     /// The new numbers of the topics, once they are known.
     ids: Vec<u32>,
     positions: Positions,
+    /// `None` if the backup has no schemas, or they are not wanted.
+    schemas: Option<&'r BackupSchemas>,
+    schema_selection: Option<SchemaSelection>,
+    restored_schemas: usize,
     /// When a file, a partition or a group was last done.
     advanced_at: Cell<Instant>,
     failed_rounds: usize,
 }
 
-/// Restores topics with their offsets, settings and groups' positions. Clients see all of them at once.
+/// Restores topics with their offsets, settings, schemas and groups' positions. Clients see all of them at once.
 ///
 /// # Errors
 /// [`BackupError`]. The topics stay hidden, and the same call continues.
@@ -118,6 +129,11 @@ pub async fn restore_into_cluster(
         true => Positions::read(store, manifest, &catalogue, &wanted).await?,
         false => Positions::of(std::iter::empty(), &wanted),
     };
+    let schemas = if target.has_schemas {
+        BackupSchemas::read(store, manifest, &catalogue).await?
+    } else {
+        None
+    };
     let (nodes, backup, advanced_at) =
         (Nodes::new(target), &*manifest.name, Cell::new(Instant::now()));
     let (ids, failed_rounds, has_begun) = (Vec::new(), 0, false);
@@ -131,6 +147,9 @@ pub async fn restore_into_cluster(
         has_begun,
         ids,
         positions,
+        schemas: schemas.as_ref(),
+        schema_selection: None,
+        restored_schemas: 0,
         advanced_at,
         failed_rounds,
     };
@@ -147,7 +166,8 @@ pub async fn restore_into_cluster(
         }
     });
     let (topics, Positions { lowered, omitted, .. }) = (topics.collect(), run.positions);
-    Ok(RestoredTopics { topics, lowered_positions: lowered, omitted_groups: omitted })
+    let schemas = run.restored_schemas;
+    Ok(RestoredTopics { topics, lowered_positions: lowered, omitted_groups: omitted, schemas })
 }
 
 fn partitions_of<'m>(manifest: &'m Manifest, topic: &Topic) -> &'m [Partition] {
@@ -174,12 +194,15 @@ impl<'m> Wanted<'m> {
         Err(BackupError::NotRestorable { topic: from.clone(), why })
     }
 
-    fn beginning(&self, backup: &str, ends_retention: bool) -> pb::BeginRestoreRequest {
+    fn beginning(&self, backup: &str, target: &ClusterTarget) -> pb::BeginRestoreRequest {
         let (mut settings, mut origin) =
             (self.old.settings.clone(), format!("--backup {backup} --topic {}", self.from));
-        if ends_retention {
+        if target.ends_retention {
             settings.end_retention();
             origin += " --no-retention";
+        }
+        if !target.has_schemas {
+            origin += " --no-schemas";
         }
         let terms = self.old.partitions.iter().map(|placement| placement.term);
         pb::BeginRestoreRequest {
@@ -263,11 +286,12 @@ impl Run<'_> {
         Ok(None)
     }
 
-    /// Begins the topics that have not begun, unless a name is taken.
-    async fn begin(&self, found: &[Option<&pb::RestoringTopic>]) -> Result<(), BackupError> {
+    /// Begins the topics that have not begun, unless a name is taken. Their schemas come first, so a topic that has
+    /// begun has them.
+    async fn begin(&mut self, found: &[Option<&pb::RestoringTopic>]) -> Result<(), BackupError> {
         let (mut beginnings, mut taken) = (Vec::new(), Vec::new());
         for (wanted, found) in self.wanted.iter().zip(found) {
-            let beginning = wanted.beginning(self.backup, self.target.ends_retention);
+            let beginning = wanted.beginning(self.backup, self.target);
             match found {
                 None => beginnings.push(beginning),
                 Some(topic) if topic.origin == beginning.origin => {}
@@ -279,6 +303,9 @@ impl Run<'_> {
         }
         if !taken.is_empty() {
             return Err(BackupError::TopicExists { topics: taken });
+        }
+        if !beginnings.is_empty() {
+            Box::pin(self.restore_schemas()).await?;
         }
         for beginning in beginnings {
             self.nodes.asked()?.call(async |mut it| it.begin_restore(beginning).await).await?;

@@ -1,12 +1,12 @@
 //! Finds the groups' positions in a backup, and brings them to the groups' coordinators.
 
 use super::calls::Node;
+use super::records::visit_records;
 use super::{Wanted, partitions_of};
 use crate::backup::error::interrupted;
-use crate::backup::history::read_file;
-use crate::backup::{BackupError, LoweredPosition, Manifest, load};
+use crate::backup::{BackupError, LoweredPosition, Manifest};
 use crate::cluster::Catalogue;
-use crate::log::batch::{self, BatchLimits};
+use crate::model::Record;
 use crate::model::escape::one_line;
 use crate::services::groups::{SERVICE, StoredPosition, stored_share_settings};
 use crate::wire::client::ClientError;
@@ -50,31 +50,21 @@ impl Positions {
         let (mut newest, mut settings) = (BTreeMap::new(), BTreeMap::new());
         for partition in of_groups.flat_map(|topic| partitions_of(manifest, topic)) {
             for file in &partition.files {
-                let (bytes, mut is_whole) = (load(store, partition, file).await?, true);
-                let read = read_file(file, bytes, partition.start, &mut |batches| {
-                    for record in batch::records(batches, BatchLimits::STORED) {
-                        let Ok((_, record)) = record.inspect_err(|_| is_whole = false) else {
-                            break;
-                        };
-                        let key = record.key.unwrap_or_default();
-                        let value = record.value.as_ref();
-                        match value.and_then(|value| stored_share_settings(&key, value)) {
-                            Some(found) => settings.insert(Bytes::copy_from_slice(&key), found),
-                            None => settings.remove(&key.0),
-                        };
-                        let stored = value.and_then(|value| StoredPosition::read(&key, value));
-                        match stored.and_then(|stored| Some((place_of(&stored)?, stored))) {
-                            // A copy, which does not keep the whole file in memory.
-                            Some(found) => newest.insert(Bytes::copy_from_slice(&key), found),
-                            None => newest.remove(&key.0),
-                        };
-                    }
-                });
-                if read.is_none() || !is_whole {
-                    let (object, reason) =
-                        (store.name(&partition.key(file)), "its records cannot be read".into());
-                    return Err(BackupError::Damaged { object, reason });
-                }
+                let visit = |record: Record| {
+                    let key = record.key.unwrap_or_default();
+                    let value = record.value.as_ref();
+                    match value.and_then(|value| stored_share_settings(&key, value)) {
+                        Some(found) => settings.insert(Bytes::copy_from_slice(&key), found),
+                        None => settings.remove(&key.0),
+                    };
+                    let stored = value.and_then(|value| StoredPosition::read(&key, value));
+                    match stored.and_then(|stored| Some((place_of(&stored)?, stored))) {
+                        // A copy, which does not keep the whole file in memory.
+                        Some(found) => newest.insert(Bytes::copy_from_slice(&key), found),
+                        None => newest.remove(&key.0),
+                    };
+                };
+                visit_records(store, partition, file, partition.start, visit).await?;
             }
         }
         let mut all = Self::of(newest.into_values(), wanted);

@@ -25,6 +25,11 @@ pub fn of_backup(error: BackupError) -> Failure {
             "restore one topic under another name with --as NEW, or delete the existing one first; a client that would \
              create it again must be stopped, or denied: `duramen acl add USER TOPIC create --deny`",
         ),
+        BackupError::Schemas { .. } => (
+            Class::Conflict,
+            "--no-schemas restores the records anyway; their consumers then need the old cluster's registry, or they \
+             may decode them with other schemas",
+        ),
         BackupError::NoRoom { .. } => (Class::Io, "make room on the standby's disk"),
         BackupError::NoBackup { .. } | BackupError::Unknown { .. } => {
             (Class::BadInput, "`duramen backup list URL` shows the complete backups")

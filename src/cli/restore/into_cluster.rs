@@ -7,10 +7,12 @@ use crate::cli::backup::report::size;
 use crate::cli::store_flags::note;
 use crate::cli::{Class, Failure, stdout};
 use duramen::access::AUDIT_TOPIC;
+use duramen::api::schemas;
 use duramen::backup::{ClusterTarget, Manifest, Meter, RestoredTopic, restore_into_cluster};
 use duramen::cluster::UNLIMITED;
 use duramen::model::escape::one_line;
 use duramen::model::{FIRST_TOPIC, Timestamp, TopicName};
+use duramen::services::groups;
 use duramen_store::Store;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -48,12 +50,13 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
         topics,
         ends_retention: args.no_retention,
         has_positions: !args.no_positions,
+        has_schemas: !args.no_schemas,
         patience: PATIENCE,
     };
     let meter = Meter::default();
     let restored = metered(
         &meter,
-        "reading positions",
+        "reading positions and schemas",
         restore_into_cluster(store, &manifest, &target, &meter),
     )
     .await;
@@ -77,6 +80,9 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
         format!("backup {name}, taken {taken}\n{}", lowered_text(&restored.lowered_positions));
     for group in &restored.omitted_groups {
         text += &format!("no positions for the group {}\n", one_line(group));
+    }
+    if restored.schemas > 0 {
+        text += &format!("schemas added to the registry: {}\n", restored.schemas);
     }
     for RestoredTopic { topic, from, partitions, records, bytes, groups } in &restored.topics {
         let name = if topic == from { String::new() } else { format!(" as {topic}") };
@@ -113,9 +119,10 @@ fn of_users(manifest: &Manifest) -> BTreeSet<TopicName> {
     let mut topics = manifest.snapshot().map(|(catalogue, _)| catalogue.topics).unwrap_or_default();
     topics.retain(|name, topic| {
         let has_records = || manifest.files().any(|(of, _)| of.topic == topic.id);
-        let is_positions = topic.internal() == Some(duramen::services::groups::SERVICE);
+        // The restored topics bring their part of these services along.
+        let is_included = matches!(topic.internal(), Some(groups::SERVICE | schemas::SERVICE));
         match topic.internal() {
-            Some(_) if !is_positions && has_records() => {
+            Some(_) if !is_included && has_records() => {
                 note(&format!("the internal topic {name} is left out"))
             }
             Some(_) => {}

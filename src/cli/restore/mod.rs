@@ -44,7 +44,7 @@ pub struct RestoreArgs {
     #[arg(required_unless_present = "finish")]
     url: Option<String>,
     /// The data directory of the new node. It must be new or empty.
-    #[arg(long, value_name = "DIR", value_parser = path::path(), conflicts_with_all = ["addr", "new_name", "all_topics", "no_positions"])]
+    #[arg(long, value_name = "DIR", value_parser = path::path(), conflicts_with_all = ["addr", "new_name", "all_topics", "no_positions", "no_schemas"])]
     data_dir: Option<PathBuf>,
     /// The backup, as `duramen backup list` names it [default: the newest, of any cluster].
     #[arg(long, value_name = "NAME")]
@@ -72,6 +72,9 @@ pub struct RestoreArgs {
     /// Give the groups no positions in the topics, as in a copy that they will not read.
     #[arg(long, help_heading = INTO_CLUSTER)]
     no_positions: bool,
+    /// Leave the schema registry as it is, and restore the records even if their schema ids mean other schemas there.
+    #[arg(long, help_heading = INTO_CLUSTER)]
+    no_schemas: bool,
     /// Keep running, and keep the newest backup of one cluster in the directory. --backup chooses that cluster.
     #[arg(long, conflicts_with_all = ["into_cluster", "topic", "no_retention"], help_heading = A_STANDBY)]
     follow: bool,

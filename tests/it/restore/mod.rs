@@ -6,6 +6,7 @@ mod from_kafka;
 mod from_survivor;
 mod into_cluster;
 mod kafka_source;
+mod schemas;
 
 use crate::harness::binary::run;
 use crate::partition_transactions::transactional;

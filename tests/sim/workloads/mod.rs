@@ -4,6 +4,7 @@
 mod access;
 mod backups;
 mod compaction;
+mod foreign_topic;
 mod groups;
 mod kafka;
 mod keys;

@@ -1,6 +1,7 @@
 //! A topic that is deleted and restored into the cluster, again and again. To every client it is absent or whole.
+//! Before that, a topic of another cluster is restored, which must bring its schema.
 
-use super::{Kind, Step, Workload};
+use super::{Kind, Step, Workload, foreign_topic};
 use crate::cluster::{ANSWER_MAX, Cluster, connect, machine_of, rpc_address};
 use crate::plan::up_to;
 use crate::rights::client_options;
@@ -12,6 +13,7 @@ use duramen::model::{Clock, Record, SystemClock, TopicName};
 use duramen::testing::Chance;
 use duramen::wire::client::{Admin, ClientError, Consistency, FetchOptions, Target};
 use duramen::wire::pb::duramen::v1 as pb;
+use duramen_store::Store;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -29,6 +31,7 @@ pub const KIND: Kind = Kind {
             cluster,
             seed: chance.next_u64(),
             backup,
+            foreign_backup: OnceCell::new(),
             stored,
             name,
             is_last,
@@ -53,6 +56,7 @@ struct Restores {
     cluster: Rc<Cluster>,
     seed: u64,
     backup: OnceCell<Manifest>,
+    foreign_backup: OnceCell<(Store, Manifest)>,
     /// The acknowledged values, by partition and offset.
     stored: RefCell<BTreeMap<(u32, u64), Bytes>>,
     /// The topic's present name.
@@ -65,6 +69,7 @@ impl Workload for Restores {
     fn prepare(&self) -> Step<'_> {
         Box::pin(async {
             let cluster = &self.cluster;
+            drop(self.foreign_backup.set(foreign_topic::back_up(cluster).await));
             cluster.admit_application().await;
             cluster.create_topic(TOPIC, PARTITIONS, &[]).await;
             self.name.replace(TOPIC.into());
@@ -91,6 +96,14 @@ impl Workload for Restores {
     fn load(&self) -> Step<'_> {
         Box::pin(async {
             let chance = &mut Chance::new(self.seed);
+            let (store, manifest) = self.foreign_backup.get().unwrap();
+            let topic = foreign_topic::TOPIC;
+            tokio::join!(self.restore(store, manifest, topic, topic, chance), async {
+                self.until_shown(topic, 0).await;
+                foreign_topic::check_schema(&self.cluster).await;
+            });
+            let store = &self.cluster.backups.0;
+            let manifest = self.backup.get().unwrap();
             for round in 0.. {
                 let old = self.name.borrow().clone();
                 let old_id = self.id_of(&old).await;
@@ -99,7 +112,8 @@ impl Workload for Restores {
                     self.name.replace(format!("{TOPIC}-{round}"));
                 }
                 let name = self.name.borrow().clone();
-                tokio::join!(self.restore(&name, chance), self.until_visible(&name, old_id));
+                let restore = self.restore(store, manifest, TOPIC, &name, chance);
+                tokio::join!(restore, self.until_visible(&name, old_id));
                 story::count(RESTORED, 1);
                 if self.is_last.get() {
                     break;
@@ -166,16 +180,23 @@ impl Restores {
     }
 
     /// Runs the command until it succeeds, and kills some runs.
-    async fn restore(&self, name: &str, chance: &mut Chance) {
-        let (store, manifest) = (&self.cluster.backups.0, self.backup.get().unwrap());
+    async fn restore(
+        &self,
+        store: &Store,
+        manifest: &Manifest,
+        from: &str,
+        name: &str,
+        chance: &mut Chance,
+    ) {
         let (waiting, mut has_run) = (story::Waiting::new(format!("the restore of {name}")), false);
         loop {
             let target = ClusterTarget {
                 addresses: self.addresses(),
                 options: client_options(),
-                topics: vec![(TopicName::new(TOPIC).unwrap(), TopicName::new(name).unwrap())],
+                topics: vec![(TopicName::new(from).unwrap(), TopicName::new(name).unwrap())],
                 ends_retention: false,
                 has_positions: true,
+                has_schemas: true,
                 patience: Duration::from_secs(10),
             };
             let is_abandoned = chance.below(3) == 0;
@@ -202,8 +223,8 @@ impl Restores {
         }
     }
 
-    /// Asks one node after the other. Once one shows a newer topic than `old_id`, all of it must be there.
-    async fn until_visible(&self, name: &str, old_id: u32) {
+    /// Asks one node after the other, until one shows a newer topic than `old_id`.
+    async fn until_shown(&self, name: &str, old_id: u32) {
         loop {
             let node = self.cluster.next_node();
             let look = async {
@@ -216,6 +237,11 @@ impl Restores {
             story::count(ABSENT, 1);
             sleep(LOOK_INTERVAL).await;
         }
+    }
+
+    /// Once a node shows the topic, all of it must be there.
+    async fn until_visible(&self, name: &str, old_id: u32) {
+        self.until_shown(name, old_id).await;
         self.judge_position(name).await;
         for partition in 0..PARTITIONS {
             let attempt = async || self.judge(self.cluster.next_node(), name, partition).await;

@@ -102,7 +102,12 @@ impl Workload for Schemas {
 }
 
 /// The answer, unless it is one to retry.
-async fn send(node: usize, request: &str, body: &str, as_admin: bool) -> Result<Value, String> {
+pub(super) async fn send(
+    node: usize,
+    request: &str,
+    body: &str,
+    as_admin: bool,
+) -> Result<Value, String> {
     let options = if as_admin { client_options() } else { application_options() };
     let sent = async {
         connection::http(

@@ -11,6 +11,7 @@ mod permission;
 mod read;
 mod register;
 mod request;
+mod restore;
 mod work;
 
 #[cfg(test)]
@@ -174,9 +175,9 @@ impl SchemaRegistry {
         client: &Client,
         request: &Arc<Request>,
     ) -> Result<Outcome, ApiError> {
-        use Operation::{Check, Decode, Lookup, Register};
+        use Operation::{Check, Decode, Lookup, Register, Restore};
         let parses = request.query.is_serialized
-            || matches!(request.operation, Register(_) | Lookup(_) | Check(..) | Decode);
+            || matches!(request.operation, Register(_) | Lookup(_) | Check(..) | Decode | Restore);
         let workers = match request.operation {
             Decode => &self.decoders,
             _ if parses => &self.parsers,

@@ -23,14 +23,14 @@ fn is_admin(auth: &AuthContext) -> Result<bool, Denied> {
 /// The check of the node that gets a request, which may have access settings of its own: the client must have the
 /// permission for some subject. `None`: the request is invalid.
 pub fn admit(auth: &AuthContext, operation: Option<&Operation>) -> Result<(), Denied> {
-    use Operation::{DeleteSubject, DeleteVersion, Register, Set, Unset};
+    use Operation::{DeleteSubject, DeleteVersion, Register, Restore, Set, Unset};
     let actions: &[Action] = match operation {
         Some(Set(Setting::Level, subject) | Unset(Setting::Level, subject))
             if &**subject != GLOBAL =>
         {
             &[Action::Alter]
         }
-        Some(Set(..) | Unset(..)) => &[Action::Admin],
+        Some(Set(..) | Unset(..) | Restore) => &[Action::Admin],
         Some(DeleteSubject(_) | DeleteVersion(..)) => &[Action::Delete],
         Some(Register(_)) => &[Action::Produce],
         _ => &[Action::Describe, Action::Produce, Action::Consume],

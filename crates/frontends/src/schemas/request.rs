@@ -75,6 +75,8 @@ pub enum Operation {
     Overview,
     /// Not Confluent's: converts keys and values to JSON.
     Decode,
+    /// Not Confluent's: adds the schemas of topics that are restored from a backup.
+    Restore,
 }
 
 #[derive(Debug, Default)]
@@ -166,6 +168,7 @@ fn operation(method: &str, parts: &[&str]) -> Result<Option<Operation>, ApiError
         }
         ("GET", ["v1", "schemas"]) => Overview,
         ("POST", ["v1", "schemas", "decode"]) => Decode,
+        ("POST", ["v1", "schemas", "restore"]) => Restore,
         _ => return Ok(None),
     }))
 }

@@ -68,6 +68,7 @@ impl Work<'_> {
             Unset(setting, subject) => self.unset(*setting, subject)?,
             Overview => self.overview()?.into(),
             Decode => self.decode()?.into(),
+            Restore => self.restore()?,
         };
         if outcome.body.len() > ANSWER_BYTES_MAX { Err(too_much()) } else { Ok(outcome) }
     }

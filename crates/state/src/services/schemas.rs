@@ -88,8 +88,8 @@ fn change_of(edit: &Edit) -> Change {
     Change { key: key.into(), value }
 }
 
-/// `None` for a record that this version does not know.
-fn edit_of(key: &[u8], value: Option<&[u8]>) -> Option<Edit> {
+/// Reads a record of the registry's topic. `None` for a record that this version does not know.
+pub fn edit_of(key: &[u8], value: Option<&[u8]>) -> Option<Edit> {
     fn read<T: DeserializeOwned>(value: Option<&[u8]>) -> Option<Option<T>> {
         value.map(serde_json::from_slice).transpose().ok()
     }

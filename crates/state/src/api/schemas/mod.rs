@@ -2,8 +2,10 @@
 //! nothing has changed meanwhile. So the replicated state never depends on a parser.
 
 mod registry;
+mod restore;
 
 pub use registry::{Config, Counter, Edit, GLOBAL, Mode, Registry, Stored, Version};
+pub use restore::{BackupVersion, RESTORE_PATH, RestoreRequest, RestoreResponse};
 
 use super::partition::LeaderHint;
 use std::fmt;

@@ -150,6 +150,11 @@ impl Registry {
         self.schemas.get(&id).map(|stored| &**stored)
     }
 
+    /// The ids of all schemas, in order.
+    pub fn all_ids(&self) -> impl Iterator<Item = u32> + use<'_> {
+        self.schemas.keys().copied()
+    }
+
     /// One version, also a deleted one.
     pub fn version(&self, subject: &str, number: i32) -> Option<Version> {
         self.versions.get(&(subject.into(), number)).copied()
@@ -195,6 +200,11 @@ impl Registry {
     /// What is set for a subject itself, or for [`GLOBAL`].
     pub fn config(&self, subject: &str) -> Config {
         self.configs.get(subject).copied().unwrap_or_default()
+    }
+
+    /// The names that have a configuration.
+    pub(super) fn configured_names(&self) -> impl Iterator<Item = &str> {
+        self.configs.keys().map(|name| &**name)
     }
 
     /// The level in force for a subject.

@@ -1,0 +1,279 @@
+//! `POST /v1/schemas/restore`: adds the schemas of topics that are restored into this cluster.
+//!
+//! Records name their schema by its id, so a schema keeps its id or is not added. Version numbers and references may
+//! change, because the cluster's own subjects take precedence.
+
+use super::error::ApiError;
+use super::import::stored_verbatim;
+use super::request::{Subject, named_subject};
+use super::work::{Answer, Outcome, VERSIONS_MAX, Work};
+use duramen_schemas::{Definition, Error, Import, Reference, Schema};
+use duramen_state::access::Action;
+use duramen_state::api::schemas::{
+    BackupVersion, Config, Counter, Edit, GLOBAL, Registry, RestoreRequest, RestoreResponse,
+    Stored, Version,
+};
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+const ID_MAX: u32 = i32::MAX as u32;
+
+/// A subject and a version number in the backup.
+type BackupKey = (String, i32);
+
+/// The changes of one request.
+struct RestorePlan<'r> {
+    request: &'r RestoreRequest,
+    versions: BTreeMap<BackupKey, &'r BackupVersion>,
+    /// The registry before the request.
+    before: &'r Registry,
+    /// The ids that earlier restores skipped for the backup's cluster.
+    reservations: Vec<RangeInclusive<u32>>,
+    /// The registry with `edits` applied.
+    after: Registry,
+    edits: Vec<Edit>,
+    /// The subject and the number that versions of the backup have in `after`.
+    places: BTreeMap<BackupKey, (Subject, i32)>,
+    changed_subjects: BTreeSet<Subject>,
+    response: RestoreResponse,
+}
+
+impl Work<'_> {
+    pub fn restore(&self) -> Answer {
+        self.check(Action::Admin, GLOBAL)?;
+        let request: RestoreRequest = self.request.body()?;
+        let mut plan = RestorePlan::new(&request, self.registry)?;
+        for version in &request.versions {
+            plan.add(version)?;
+        }
+        let is_blocked = request.versions.iter().any(|version| {
+            version.is_required && plan.response.conflicts.contains_key(&version.id)
+        });
+        let response = json!(plan.response);
+        if request.is_dry_run || is_blocked || plan.edits.is_empty() {
+            return Ok(response.into());
+        }
+        for subject in &plan.changed_subjects {
+            self.check_writable(subject)?;
+            if plan.after.versions(subject).count() > VERSIONS_MAX {
+                return Err(ApiError::not_permitted(format!(
+                    "the subject {subject} would have more than {VERSIONS_MAX} versions"
+                )));
+            }
+        }
+        plan.raise_counter();
+        Work { registry: &plan.after, ..*self }.check_room(0)?;
+        let subjects: Vec<&str> = plan.changed_subjects.iter().map(|name| &**name).collect();
+        let change = format!(
+            "restore versions of the subjects {:.1000} from a backup of the cluster {:.100}",
+            subjects.join(", "),
+            request.cluster_id
+        );
+        Ok(Outcome { edits: plan.edits, change, ..response.into() })
+    }
+}
+
+impl<'r> RestorePlan<'r> {
+    fn new(request: &'r RestoreRequest, registry: &'r Registry) -> Answer<Self> {
+        let is_valid =
+            |it: &BackupVersion| (1..=request.last_id).contains(&it.id) && it.number >= 1;
+        if request.last_id > ID_MAX || !request.versions.iter().all(is_valid) {
+            return Err(ApiError::new(
+                422,
+                "the backup has an id or a version that is out of range",
+            ));
+        }
+        Ok(Self {
+            request,
+            versions: request
+                .versions
+                .iter()
+                .map(|it| ((it.subject.clone(), it.number), it))
+                .collect(),
+            before: registry,
+            reservations: registry.reservations(&request.cluster_id),
+            after: registry.clone(),
+            edits: Vec::new(),
+            places: BTreeMap::new(),
+            changed_subjects: BTreeSet::new(),
+            response: RestoreResponse::default(),
+        })
+    }
+
+    fn apply(&mut self, edit: Edit) {
+        self.after.apply(edit.clone());
+        self.edits.push(edit);
+    }
+
+    fn add(&mut self, version: &BackupVersion) -> Answer<()> {
+        let subject = named_subject(&version.new_subject)?;
+        match self.add_schema(version) {
+            Ok(()) => {
+                let number = self.add_version(&subject, version)?;
+                self.places.insert((version.subject.clone(), version.number), (subject, number));
+            }
+            Err(reason) => {
+                self.response.conflicts.insert(version.id, reason);
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes the id mean the backup's schema, or returns why it cannot.
+    fn add_schema(&mut self, version: &BackupVersion) -> Result<(), String> {
+        let id = version.id;
+        if self.after.schema(id).is_some() {
+            if self.is_same_schema(id, version) {
+                return Ok(());
+            }
+            return Err(match self.after.uses(id).next() {
+                Some((subject, number)) => {
+                    format!("it is another schema here, version {number} of {subject}")
+                }
+                None => "it is another schema here".into(),
+            });
+        }
+        let is_unused = self.request.is_same_cluster
+            || id > self.before.counter().last_id
+            || self.reservations.iter().any(|ids| ids.contains(&id));
+        if !is_unused {
+            return Err(
+                "it was deleted permanently or skipped here, so other records may have it".into()
+            );
+        }
+        let original = &version.schema.definition;
+        let references = original.references.iter().map(|reference| self.translate(reference));
+        let references = references.collect::<Result<Vec<_>, _>>()?;
+        let stored = if references == original.references {
+            version.schema.clone()
+        } else {
+            // The backup's digest covers the old references, which mean other schemas here.
+            stored_verbatim(Definition { references, ..original.clone() })
+        };
+        self.apply(Edit::Schema(id, Some(Arc::new(stored))));
+        self.response.new_ids.insert(id);
+        Ok(())
+    }
+
+    /// Returns a reference that names the same schema here as `reference` does in the backup.
+    fn translate(&self, reference: &Reference) -> Result<Reference, String> {
+        let key = (reference.subject.clone(), reference.version);
+        let in_backup = self.versions.get(&key);
+        let is_equivalent =
+            match (in_backup, self.after.version(&reference.subject, reference.version)) {
+                (Some(version), Some(here)) => self.is_same_schema(here.id, version),
+                // An import may have stored a reference to a version that does not exist.
+                (None, None) => true,
+                _ => false,
+            };
+        if is_equivalent {
+            return Ok(reference.clone());
+        }
+        let Some((subject, number)) = self.places.get(&key) else {
+            return Err(format!(
+                "it refers to version {} of {}, which cannot be restored",
+                reference.version, reference.subject
+            ));
+        };
+        Ok(Reference {
+            name: reference.name.clone(),
+            subject: subject.to_string(),
+            version: *number,
+        })
+    }
+
+    /// Returns whether `id` means the backup's schema here. Digests cannot tell: they cover only the names of references.
+    fn is_same_schema(&self, id: u32, version: &BackupVersion) -> bool {
+        let Some(Stored { definition: here, .. }) = self.after.schema(id) else { return false };
+        let backup = &version.schema.definition;
+        if here.format != backup.format {
+            return false;
+        }
+        let imports_here = imports_of(here, |subject, number| {
+            self.after.schema(self.after.version(subject, number)?.id)
+        });
+        let imports_in_backup = imports_of(backup, |subject, number| {
+            self.versions.get(&(subject.to_owned(), number)).map(|version| &version.schema)
+        });
+        if imports_here != imports_in_backup {
+            return false;
+        }
+        let Some(imports) = imports_here else { return here == backup };
+        let form = |definition: &Definition| {
+            let schema = Schema::parse(definition.format, &definition.text, &imports);
+            schema.ok().map(|schema| schema.lookup_form(false))
+        };
+        here.text == backup.text || form(here).is_some_and(|it| Some(it) == form(backup))
+    }
+
+    /// Gives the subject a version with the schema, and returns its number.
+    fn add_version(&mut self, subject: &Subject, version: &BackupVersion) -> Answer<i32> {
+        let id = version.id;
+        let is_new_subject = self.before.versions(subject).next().is_none();
+        let occupant = self.after.version(subject, version.number);
+        if occupant.is_some_and(|it| it.id == id) {
+            return Ok(version.number);
+        }
+        let is_copied =
+            occupant.is_none() && (is_new_subject || self.precedes_latest(subject, version));
+        let existing = self.after.uses(id).find(|(name, _)| *name == subject);
+        if !is_copied && let Some((_, number)) = existing {
+            return Ok(number);
+        }
+        let number = if occupant.is_none() {
+            version.number
+        } else {
+            let last = self.after.versions(subject).next_back().map_or(0, |(number, _)| number);
+            let full = || ApiError::not_permitted(format!("{subject} has no free version number"));
+            last.checked_add(1).ok_or_else(full)?
+        };
+        // A soft-deleted version serves its id, but is never the latest and binds no new version.
+        let deleted = version.is_deleted || !is_copied;
+        self.apply(Edit::Version(Arc::clone(subject), number, Some(Version { id, deleted })));
+        let config = self.after.config(subject);
+        if is_new_subject && config.level.is_none() && version.level.is_some() {
+            let config = Config { level: version.level, ..config };
+            self.apply(Edit::Config(Arc::clone(subject), Some(config)));
+        }
+        self.changed_subjects.insert(Arc::clone(subject));
+        Ok(number)
+    }
+
+    /// Returns whether the subject's latest version came from the backup's cluster, and `version` is an older one. A
+    /// large subject arrives in several requests. In the backup's own cluster, a missing version was deleted on purpose.
+    fn precedes_latest(&self, subject: &str, version: &BackupVersion) -> bool {
+        let Some((number, latest)) = self.before.versions(subject).rfind(|(_, it)| !it.deleted)
+        else {
+            return false;
+        };
+        let in_backup = self.versions.get(&(version.subject.clone(), number));
+        !self.request.is_same_cluster
+            && version.number < number
+            && in_backup.is_some_and(|it| it.id == latest.id)
+    }
+
+    /// Skips all ids of the backup, so that its other topics can be restored later.
+    fn raise_counter(&mut self) {
+        let counter = self.before.counter();
+        let last_id = self.request.last_id;
+        if last_id > counter.last_id {
+            let skipped = counter.last_id + 1..=last_id;
+            self.apply(Edit::Counter(Counter { last_id, ..counter }));
+            self.apply(Edit::reservation(&self.request.cluster_id, &skipped));
+        }
+    }
+}
+
+/// Returns all that a schema refers to, or `None` if something is missing or beyond a limit.
+fn imports_of<'s>(
+    definition: &Definition,
+    find: impl Fn(&str, i32) -> Option<&'s Stored>,
+) -> Option<Vec<Import>> {
+    let imports = duramen_schemas::imports(definition, &mut |reference| {
+        let stored = find(&reference.subject, reference.version);
+        stored.map(|it| it.definition.clone()).ok_or_else(|| Error::new("it is missing"))
+    });
+    imports.ok()
+}

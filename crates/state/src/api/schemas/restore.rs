@@ -1,0 +1,80 @@
+//! The request that brings the schemas of restored topics into a running cluster, and the ids that it reserves.
+
+use super::{Config, Edit, Registry, Stored};
+use duramen_model::schema::Level;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+/// The path to which a [`RestoreRequest`] is posted.
+pub const RESTORE_PATH: &str = "/v1/schemas/restore";
+
+/// A reservation is stored as an empty configuration whose name has this prefix. No subject can have such a name, and
+/// every release keeps such a record, so reservations need no new cluster protocol.
+const RESERVATION_PREFIX: &str = ":.reserved:";
+
+/// Adds versions of a backup to the registry, with their ids. It can be repeated.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct RestoreRequest {
+    /// The cluster of the backup.
+    pub cluster_id: String,
+    /// Whether that is the cluster that gets the request.
+    pub is_same_cluster: bool,
+    /// The highest id that the backup's registry had given out.
+    pub last_id: u32,
+    /// Reports what would happen, and stores nothing.
+    pub is_dry_run: bool,
+    /// Each version comes after those that it refers to.
+    pub versions: Vec<BackupVersion>,
+}
+
+/// A version of a subject in a backup.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct BackupVersion {
+    /// Its subject in the backup, which references name.
+    pub subject: String,
+    /// Its subject in the cluster.
+    pub new_subject: String,
+    /// Its number in the backup.
+    pub number: i32,
+    /// The id of its schema.
+    pub id: u32,
+    /// Whether it is soft-deleted in the backup.
+    pub is_deleted: bool,
+    /// Whether restored records have its id. If such a version has a conflict, nothing is stored.
+    pub is_required: bool,
+    /// The subject's own level of compatibility.
+    pub level: Option<Level>,
+    /// Its schema.
+    pub schema: Stored,
+}
+
+/// The result of a [`RestoreRequest`]. It leaves out the ids that already have the backup's schema.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreResponse {
+    /// The ids that the registry lacked, and can take.
+    pub new_ids: BTreeSet<u32>,
+    /// The ids that it cannot take, each with the reason.
+    pub conflicts: BTreeMap<u32, String>,
+}
+
+impl Edit {
+    /// Records that the counter skips these ids because they belong to another cluster. Without it, a later restore
+    /// could not tell them from ids whose schemas were deleted permanently.
+    pub fn reservation(cluster_id: &str, ids: &RangeInclusive<u32>) -> Self {
+        let name = format!("{RESERVATION_PREFIX}{cluster_id}:{}-{}", ids.start(), ids.end());
+        Self::Config(name.into(), Some(Config::default()))
+    }
+}
+
+impl Registry {
+    /// Returns the ids that were skipped for the schemas of another cluster.
+    pub fn reservations(&self, cluster_id: &str) -> Vec<RangeInclusive<u32>> {
+        let prefix = format!("{RESERVATION_PREFIX}{cluster_id}:");
+        let parse = |name: &str| {
+            let (first, last) = name.strip_prefix(&prefix)?.split_once('-')?;
+            Some(first.parse().ok()?..=last.parse().ok()?)
+        };
+        self.configured_names().filter_map(parse).collect()
+    }
+}

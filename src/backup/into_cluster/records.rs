@@ -1,0 +1,36 @@
+//! Reads the records of a file in a backup.
+
+use crate::backup::history::read_file;
+use crate::backup::{BackupError, Partition, StoredFile, load};
+use crate::log::batch::{self, BatchLimits};
+use crate::model::{Offset, Record};
+use duramen_store::Store;
+
+/// Loads a file, and calls `visit` with each of its records from `start` on.
+pub(super) async fn visit_records(
+    store: &Store,
+    partition: &Partition,
+    file: &StoredFile,
+    start: Offset,
+    mut visit: impl FnMut(Record),
+) -> Result<(), BackupError> {
+    let bytes = load(store, partition, file).await?;
+    let mut is_whole = true;
+    let read = read_file(file, bytes, start, &mut |batches| {
+        for record in batch::records(batches, BatchLimits::STORED) {
+            match record {
+                Ok((offset, record)) if offset >= start => visit(record),
+                Ok(_) => {}
+                Err(_) => {
+                    is_whole = false;
+                    break;
+                }
+            }
+        }
+    });
+    if read.is_some() && is_whole {
+        return Ok(());
+    }
+    let object = store.name(&partition.key(file));
+    Err(BackupError::Damaged { object, reason: "its records cannot be read".into() })
+}

@@ -1,0 +1,300 @@
+//! Brings the schemas of restored topics into the cluster's registry.
+//!
+//! Records name their schema by an id, and in another cluster that id may mean another schema. A dry run shows which
+//! ids of the backup the cluster lacks or has given away. Only if there are any are the records searched for them.
+
+use super::calls::Node;
+use super::records::visit_records;
+use super::{Run, partitions_of};
+use crate::api::schemas::{
+    BackupVersion, RESTORE_PATH, Registry, RestoreRequest, RestoreResponse, SERVICE,
+};
+use crate::backup::error::{failed, interrupted};
+use crate::backup::run::COPIES_MAX;
+use crate::backup::{BackupError, Manifest};
+use crate::cluster::Catalogue;
+use crate::model::escape::one_line;
+use crate::model::{Offset, Record};
+use crate::services::schemas::edit_of;
+use crate::wire::pb::duramen::v1 as pb;
+use duramen_schemas::schema_id;
+use duramen_store::Store;
+use futures_util::{StreamExt, stream};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tokio::time::Instant;
+
+/// A request takes no further version once it has so many bytes of schemas, or so many versions.
+const REQUEST_BYTES: usize = 256 << 10;
+const REQUEST_VERSIONS: usize = 500;
+/// How many conflicts an error or a note names.
+const NAMED_MAX: usize = 10;
+/// A topic's subjects are its name with these endings.
+const SUBJECT_SUFFIXES: [&str; 2] = ["-key", "-value"];
+
+/// A subject and a version number in the backup.
+type VersionKey = (Arc<str>, i32);
+
+/// The schema registry of a backup.
+pub(super) struct BackupSchemas {
+    registry: Registry,
+    cluster_id: String,
+}
+
+/// What the restore adds to the cluster's registry. It is kept across rounds, so that records are searched once.
+pub(super) struct SchemaSelection {
+    is_same_cluster: bool,
+    versions: Vec<VersionKey>,
+    /// The ids that restored records have, and the cluster lacks.
+    required_ids: BTreeSet<u32>,
+}
+
+impl BackupSchemas {
+    /// Returns `None` if the backup has no schemas.
+    pub async fn read(
+        store: &Store,
+        manifest: &Manifest,
+        catalogue: &Catalogue,
+    ) -> Result<Option<Self>, BackupError> {
+        let mut registry = Registry::default();
+        let topics = catalogue.topics.values().filter(|topic| topic.internal() == Some(SERVICE));
+        for partition in topics.flat_map(|topic| partitions_of(manifest, topic)) {
+            for file in &partition.files {
+                let apply = |record: Record| {
+                    let key = record.key.unwrap_or_default();
+                    if let Some(edit) = edit_of(&key.0, record.value.as_ref().map(|it| &it.0[..])) {
+                        registry.apply(edit);
+                    }
+                };
+                visit_records(store, partition, file, partition.start, apply).await?;
+            }
+        }
+        let has_schemas = registry.all_ids().next().is_some();
+        Ok(has_schemas.then(|| Self { registry, cluster_id: manifest.cluster_id.clone() }))
+    }
+
+    /// Returns a version that has the id, if possible one that is not deleted.
+    fn version_with(&self, id: u32) -> Option<VersionKey> {
+        let is_deleted = |(subject, number): &(&Arc<str>, i32)| {
+            self.registry.version(subject, *number).is_none_or(|version| version.deleted)
+        };
+        let (subject, number) = self.registry.uses(id).min_by_key(is_deleted)?;
+        Some((Arc::clone(subject), number))
+    }
+
+    /// Takes versions from `left` for one request. It also gets all that they refer to, and the latest version of each
+    /// subject: a later request could not add that, because the subject then exists.
+    fn next_request(&self, left: &mut impl Iterator<Item = VersionKey>) -> Vec<VersionKey> {
+        let mut ordered = Vec::new();
+        let mut seen = BTreeSet::new();
+        let mut latest_versions = Vec::new();
+        let mut bytes = 0;
+        loop {
+            let has_room = bytes < REQUEST_BYTES && ordered.len() < REQUEST_VERSIONS;
+            let root = match latest_versions.pop() {
+                None if has_room => left.next(),
+                latest => latest,
+            };
+            let Some(root) = root else { return ordered };
+            let mut stack: Vec<(VersionKey, bool)> = vec![(root, false)];
+            while let Some((key, is_ready)) = stack.pop() {
+                let version = self.registry.version(&key.0, key.1);
+                let Some(schema) = version.and_then(|it| self.registry.schema(it.id)) else {
+                    continue;
+                };
+                if is_ready {
+                    bytes += schema.bytes();
+                    ordered.push(key);
+                } else if seen.insert(key.clone()) {
+                    let latest = self.registry.versions(&key.0).rfind(|(_, it)| !it.deleted);
+                    latest_versions.extend(latest.map(|(number, _)| (Arc::clone(&key.0), number)));
+                    stack.push((key, true));
+                    for reference in &schema.definition.references {
+                        stack.push(((reference.subject.as_str().into(), reference.version), false));
+                    }
+                }
+            }
+        }
+    }
+}
+
+impl Run<'_> {
+    /// Adds the topics' schemas to the registry, or fails without a change if records would get other schemas.
+    pub(super) async fn restore_schemas(&mut self) -> Result<(), BackupError> {
+        let Some(backup) = self.schemas else { return Ok(()) };
+        if self.schema_selection.is_none() {
+            self.schema_selection = Some(self.select_schemas(backup).await?);
+        }
+        let Some(selection) = &self.schema_selection else { return Ok(()) };
+        let response = self.send_schemas(backup, selection, false).await?.ok_or_else(too_old)?;
+        check_conflicts(&response, &selection.required_ids)?;
+        for (id, reason) in response.conflicts.iter().take(NAMED_MAX) {
+            let reason = one_line(reason);
+            self.meter.note(format!("schema {id}, which no record needs, is left out: {reason}"));
+        }
+        self.restored_schemas += response.new_ids.len();
+        Ok(())
+    }
+
+    async fn select_schemas(&self, backup: &BackupSchemas) -> Result<SchemaSelection, BackupError> {
+        let is_same_cluster = cluster_id(self.nodes.asked()?).await? == backup.cluster_id;
+        let nothing =
+            || SchemaSelection { is_same_cluster, versions: Vec::new(), required_ids: [].into() };
+        let versions = backup.registry.all_ids().filter_map(|id| backup.version_with(id)).collect();
+        let all = SchemaSelection { versions, ..nothing() };
+        let Some(survey) = self.send_schemas(backup, &all, true).await? else {
+            // In the backup's own cluster an id means the same schema, or none.
+            if is_same_cluster {
+                let note = "schemas that were deleted are not restored: the nodes are too old";
+                self.meter.note(note.into());
+                return Ok(nothing());
+            }
+            return Err(too_old());
+        };
+        let doubtful_ids = survey.new_ids.iter().chain(survey.conflicts.keys()).copied().collect();
+        let required_ids = self.ids_in_records(&doubtful_ids).await?;
+        check_conflicts(&survey, &required_ids)?;
+        if is_same_cluster && required_ids.is_empty() {
+            return Ok(nothing());
+        }
+        let mut versions = Vec::new();
+        let mut ids = BTreeSet::new();
+        for subject in self.subject_names().into_keys() {
+            for (number, version) in backup.registry.versions(&subject) {
+                versions.push((subject.as_str().into(), number));
+                ids.insert(version.id);
+            }
+        }
+        // Records may have schemas of any subject, as with Confluent's RecordNameStrategy.
+        versions.extend(required_ids.difference(&ids).filter_map(|id| backup.version_with(*id)));
+        Ok(SchemaSelection { is_same_cluster, versions, required_ids })
+    }
+
+    /// Maps the topics' subjects in the backup to their names in the cluster. Permissions go by these names.
+    fn subject_names(&self) -> BTreeMap<String, String> {
+        let mut names = BTreeMap::new();
+        for topic in &self.wanted {
+            for suffix in SUBJECT_SUFFIXES {
+                names.insert(format!("{}{suffix}", topic.from), format!("{}{suffix}", topic.name));
+            }
+        }
+        names
+    }
+
+    /// Returns those of `ids` that a key or a value in the restored topics has.
+    async fn ids_in_records(&self, ids: &BTreeSet<u32>) -> Result<BTreeSet<u32>, BackupError> {
+        let mut files = Vec::new();
+        for topic in &self.wanted {
+            for (partition, placement) in topic.partitions.iter().zip(&topic.old.partitions) {
+                let start: Offset = partition.start.max(placement.start);
+                files.extend(partition.files.iter().map(|file| (partition, file, start)));
+            }
+        }
+        self.meter.set(0, files.iter().map(|(_, file, _)| file.bytes).sum());
+        let searches = stream::iter(files).map(|(partition, file, start)| async move {
+            let mut found = BTreeSet::new();
+            let search = |record: Record| {
+                let parts = [record.key, record.value].into_iter().flatten();
+                found.extend(parts.filter_map(|it| schema_id(&it.0)).filter(|id| ids.contains(id)));
+            };
+            visit_records(self.store, partition, file, start, search).await?;
+            self.meter.advance(file.bytes);
+            self.advanced_at.set(Instant::now());
+            Ok::<_, BackupError>(found)
+        });
+        let mut searches = searches.buffer_unordered(COPIES_MAX);
+        let mut found = BTreeSet::new();
+        while found.len() < ids.len()
+            && let Some(in_file) = searches.next().await
+        {
+            found.extend(in_file?);
+        }
+        self.meter.set(0, 0);
+        Ok(found)
+    }
+
+    /// Returns the sum of the responses, or `None` if the registry's leader does not know the request.
+    async fn send_schemas(
+        &self,
+        backup: &BackupSchemas,
+        selection: &SchemaSelection,
+        is_dry_run: bool,
+    ) -> Result<Option<RestoreResponse>, BackupError> {
+        let registry = &backup.registry;
+        let names = self.subject_names();
+        let describe = |(subject, number): VersionKey| {
+            let version = registry.version(&subject, number)?;
+            Some(BackupVersion {
+                subject: subject.to_string(),
+                new_subject: names.get(&*subject).cloned().unwrap_or_else(|| subject.to_string()),
+                number,
+                id: version.id,
+                is_deleted: version.deleted,
+                is_required: selection.required_ids.contains(&version.id),
+                level: registry.config(&subject).level,
+                schema: registry.schema(version.id)?.clone(),
+            })
+        };
+        let mut left = selection.versions.iter().cloned();
+        let mut total = RestoreResponse::default();
+        loop {
+            let keys = backup.next_request(&mut left);
+            if keys.is_empty() {
+                return Ok(Some(total));
+            }
+            let request = RestoreRequest {
+                cluster_id: backup.cluster_id.clone(),
+                is_same_cluster: selection.is_same_cluster,
+                last_id: registry.counter().last_id,
+                is_dry_run,
+                versions: keys.into_iter().filter_map(describe).collect(),
+            };
+            let Some(response) = send(self.nodes.asked()?, &request).await? else {
+                return Ok(None);
+            };
+            self.advanced_at.set(Instant::now());
+            total.new_ids.extend(response.new_ids);
+            total.conflicts.extend(response.conflicts);
+        }
+    }
+}
+
+async fn cluster_id(node: &Node) -> Result<String, BackupError> {
+    let metadata = node.call_client(async |mut client| client.metadata(Vec::new()).await).await?;
+    if metadata.cluster_id.is_empty() {
+        return Err(interrupted("the node does not know its cluster yet"));
+    }
+    Ok(metadata.cluster_id)
+}
+
+async fn send(
+    node: &Node,
+    request: &RestoreRequest,
+) -> Result<Option<RestoreResponse>, BackupError> {
+    let body = json!(request).to_string().into();
+    let request = pb::SchemaRequest { method: "POST".into(), target: RESTORE_PATH.into(), body };
+    let response = node.call_client(async |client| client.schemas(request).await).await?;
+    let reason = || {
+        let error: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        format!("the registry says: {}", error["message"].as_str().unwrap_or("nothing"))
+    };
+    match response.status {
+        200 => serde_json::from_slice(&response.body).map(Some).map_err(failed),
+        404 => Ok(None),
+        500.. => Err(interrupted(reason())),
+        _ => Err(BackupError::Schemas { reason: reason() }),
+    }
+}
+
+fn check_conflicts(response: &RestoreResponse, ids: &BTreeSet<u32>) -> Result<(), BackupError> {
+    let conflicts = response.conflicts.iter().filter(|(id, _)| ids.contains(id)).take(NAMED_MAX);
+    let lines: Vec<_> = conflicts
+        .map(|(id, reason)| format!("records have the schema id {id}, but {reason}"))
+        .collect();
+    if lines.is_empty() { Ok(()) } else { Err(BackupError::Schemas { reason: lines.join("\n") }) }
+}
+
+fn too_old() -> BackupError {
+    BackupError::Schemas { reason: "the nodes are too old for that, and need an upgrade".into() }
+}
