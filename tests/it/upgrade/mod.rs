@@ -7,6 +7,7 @@ mod library;
 mod library_0_3_0;
 mod library_765f2046;
 mod paths;
+mod schemas;
 mod storage;
 mod writer;
 
@@ -134,6 +135,8 @@ fn verify_finds_the_directories_of_all_releases_whole() {
         ("765f2046/cluster", 3),
         ("0.3.0/alone", 1),
         ("0.3.0/cluster", 3),
+        ("f550718c/alone", 1),
+        ("f550718c/cluster", 3),
     ] {
         let fixture = fixture(name);
         for node in 0..nodes {

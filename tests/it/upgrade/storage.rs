@@ -1,6 +1,7 @@
 // Directories, stores and backups of 765f2046 and later releases (tests/fixtures/make-storage): killed with entries in
 // the journal, with compacted, fixed-length and tiered topics, transactions, users and rules.
 
+use super::schemas::assert_schemas_are_kept;
 use super::{ask, expected, fixture, lines, numbers, protocols, records, start_cluster_in};
 use crate::harness::binary::{Binary, EXE, run};
 use crate::harness::process::run_command;
@@ -88,14 +89,14 @@ fn assert_services_are_kept(node: &Binary, fixture: &Path) {
     assert_eq!(records(node, "ticks-again", 0), expected(fixture, "ticks", 0));
 }
 
-fn start_alone(release: &str, fixture: &Path) -> Binary {
+pub(super) fn start_alone(release: &str, fixture: &Path) -> Binary {
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
     let config = fixtures.join(release).join("node.toml");
     let flags = ["--node-name", "node-0", "--config", config.to_str().unwrap()];
     Binary::start_in(&fixture.join("n0"), &flags, ("DURAMEN_STORE_URL", &store(fixture)))
 }
 
-fn start_cluster(fixture: &Path) -> Vec<Binary> {
+pub(super) fn start_cluster(fixture: &Path) -> Vec<Binary> {
     start_cluster_in(fixture, &[("DURAMEN_STORE_URL", &store(fixture))])
 }
 
@@ -130,8 +131,24 @@ fn a_cluster_of_0_3_0_opens_whole() {
 }
 
 #[test]
+fn a_node_of_f550718c_opens_whole() {
+    let fixture = fixture("f550718c/alone");
+    let node = start_alone("f550718c", fixture.path());
+    assert_services_are_kept(&node, fixture.path());
+    assert_it_continues(&[node], fixture.path(), 15);
+}
+
+#[test]
+fn a_cluster_of_f550718c_opens_whole() {
+    let fixture = fixture("f550718c/cluster");
+    let nodes = start_cluster(fixture.path());
+    assert_services_are_kept(&nodes[1], fixture.path());
+    assert_it_continues(&nodes, fixture.path(), 15);
+}
+
+#[test]
 fn backups_of_the_releases_are_restored_whole() {
-    for name in ["765f2046/alone", "765f2046/cluster", "0.3.0/cluster"] {
+    for name in ["765f2046/alone", "765f2046/cluster", "0.3.0/cluster", "f550718c/cluster"] {
         let fixture = fixture(name);
         let (backup, new) = (fixture.path().join("backup"), fixture.path().join("restored"));
         let (backup, directory) = (backup.to_str().unwrap(), new.to_str().unwrap());
@@ -143,8 +160,11 @@ fn backups_of_the_releases_are_restored_whole() {
         }
         let node = Binary::start_in(&new, &[], ("DURAMEN_STORE_URL", &store(fixture.path())));
         TOPICS.iter().for_each(|topic| assert_kept(&node, fixture.path(), topic, 0));
-        if name.starts_with("0.3.0") {
+        if !name.starts_with("765f2046") {
             assert_services_are_kept(&node, fixture.path());
+        }
+        if name.starts_with("f550718c") {
+            assert_schemas_are_kept(&node, fixture.path());
         }
         assert_access_is_kept(&node, fixture.path());
     }

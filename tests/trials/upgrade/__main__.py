@@ -12,6 +12,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from .loads import Compacted, Group, Jobs, Load, Pipe, Tiered, Transactions
+from .schemas import Schemas
 from .site import NO_PERMISSION, Client, Node, Program, make_certificates
 
 # What each load must get done between two steps of the upgrade.
@@ -27,6 +28,7 @@ class Upgrade:
         self.nodes = [first, Node(home, "n2", "n2", first), Node(home, "n3", "n3", first)]
         self.root = Client(new, home, "root", self.nodes)
         self.loads: list[Load] = []
+        self.schemas = Schemas() if old.has("schema") else None
 
     def begin(self) -> None:
         for node in self.nodes:
@@ -59,6 +61,12 @@ class Upgrade:
             self.assert_guarded(node)
         if self.old.has("transaction"):
             self.root.run("topic", "compact", "users")
+        if self.schemas:
+            # Each node passes requests to the registry's leader, which runs either version.
+            self.schemas.add_more(replace(self.root, program=self.old))
+            self.schemas.import_again(self.root)
+            for node in self.nodes:
+                self.schemas.check(replace(self.root, nodes=[node]))
 
     def assert_guarded(self, node: Node) -> None:
         denied = Client(self.new, self.home, "stranger", [node]).attempt("consume", "lines")
@@ -70,8 +78,8 @@ class Upgrade:
         node.start(program)
         self.settle(f"{node.name} {'goes back' if program == self.old else 'is upgraded'}")
 
-    def back_up(self, program: Program, name: str) -> None:
-        """Takes a backup, and checks a node of the new version that is restored from it."""
+    def back_up(self, program: Program, name: str) -> int:
+        """Takes a backup, and checks a node of the new version that is restored from it. Returns its protocol."""
         steps = [load.stored() for load in self.loads]
         backup, node = str(self.home / name), Node(self.home, "n1", f"{name}-restored")
         replace(self.root, program=program).run("backup", "create", backup)
@@ -85,8 +93,12 @@ class Upgrade:
         assert replace(reader, name="app").read("lines"), "the rule that permits this is only in the backup"
         for load, done in zip(self.loads, steps, strict=True):
             load.check(reader, done)
+        if self.schemas:
+            self.schemas.check(reader)
+        protocol = int(reader.ask("cluster", "status")["protocol"])
         node.stop()
         print(f"  {name}: restored whole")
+        return protocol
 
     def run(self) -> None:
         self.begin()
@@ -102,9 +114,10 @@ class Upgrade:
             self.back_up(self.new, "backup-before-the-finish")
         self.root.run("cluster", "finish-upgrade")
         self.settle("the upgrade is finished")
-        assert self.root.ask("cluster", "status")["protocol"] > protocol
+        finished = self.root.ask("cluster", "status")["protocol"]
         self.restart(3, self.new)
-        self.back_up(self.new, "backup-after-the-finish")
+        # A restored node has the newest protocol, which the latest release may have too.
+        assert finished == self.back_up(self.new, "backup-after-the-finish")
         self.end()
 
     def end(self) -> None:

@@ -71,13 +71,13 @@ class Client:
         flags = [f"--rpc-addr={self.addresses('rpc')}", f"--tls-dir={self.file('')}"]
         return [self.program.path, *words, *flags]
 
-    def attempt(self, *words: str) -> subprocess.CompletedProcess[str]:
+    def attempt(self, *words: str, text: str = "") -> subprocess.CompletedProcess[str]:
         return subprocess.run(
-            self.words(*words), input="", capture_output=True, text=True, timeout=COMMAND_SECONDS_MAX, check=False
+            self.words(*words), input=text, capture_output=True, text=True, timeout=COMMAND_SECONDS_MAX, check=False
         )
 
-    def run(self, *words: str) -> str:
-        done = self.attempt(*words)
+    def run(self, *words: str, text: str = "") -> str:
+        done = self.attempt(*words, text=text)
         assert done.returncode == 0, (words, done.returncode, done.stderr)
         return done.stdout
 
