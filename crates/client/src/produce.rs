@@ -86,6 +86,7 @@ pub struct Acks {
     responses: Streaming<pb::ProduceResponse>,
     room: Arc<Semaphore>,
     next_id: u64,
+    is_over_quota: bool,
 }
 
 pub(super) async fn open(
@@ -109,7 +110,7 @@ pub(super) async fn open(
         next_id: 0,
         no_forward: false,
     };
-    Ok((sink, Acks { address, responses, room, next_id: 0 }))
+    Ok((sink, Acks { address, responses, room, next_id: 0, is_over_quota: false }))
 }
 
 impl ProducerSink {
@@ -164,6 +165,11 @@ impl Acks {
         answer
     }
 
+    /// Whether the last response was a rejection because of the client's quota.
+    pub(crate) fn is_over_quota(&self) -> bool {
+        self.is_over_quota
+    }
+
     async fn read(&mut self) -> Result<Option<Answer>, ClientError> {
         let received = self.responses.message().await;
         let response = received.map_err(|status| ClientError::of(status, &self.address))?;
@@ -176,6 +182,8 @@ impl Acks {
             return Err(ClientError::Protocol { what });
         }
         self.next_id += 1;
+        let reason = response.error.as_ref().map(|error| error.reason.as_str());
+        self.is_over_quota = matches!(reason, Some("BYTE_QUOTA" | "REQUEST_QUOTA"));
         Answer::read(response).map(Some)
     }
 }

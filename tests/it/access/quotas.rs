@@ -204,6 +204,19 @@ fn kafkas_requests_change_and_describe_the_same_quotas() {
 }
 
 #[test]
+fn produce_waits_for_a_quota_longer_than_its_deadline() {
+    let node = TestNode::start();
+    crate::schemas::printed(&node, "quota set --default --write-bytes 6KiB", "");
+    // Each line is a batch that takes 1.6 s of the quota, and all five are sent at once.
+    let lines = format!("{}\n", large()).repeat(5);
+    let address = node.rpc_addr().to_string();
+    let command = ["produce", "log", "--batch", "1", "--deadline", "5s", "--addr", &address];
+    let output = binary::run(&command, lines.as_bytes());
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && errors.contains("over its quota"), "{errors}");
+}
+
+#[test]
 fn kafkas_clients_are_slowed_down_and_not_failed() {
     let issuer = Issuer::new();
     let node = TestNode::builder().settings(issuer.trusted()).start();

@@ -1,7 +1,7 @@
 //! Sends the batches of one partition over a stream to its leader. When the stream ends, it opens
 //! another one, to the next leader. [`Window`] decides about the batches; this module does the I/O.
 
-use super::producer::{Delivered, ProducerOptions};
+use super::producer::{Delivered, ProducerOptions, QuotaListener};
 use super::window::Window;
 use super::{ClusterClient, Destination};
 use crate::{Acks, Answer, ClientError, ProducerSink, Refusal, Target};
@@ -43,6 +43,8 @@ pub struct Lane {
     cluster: ClusterClient,
     target: Target,
     options: ProducerOptions,
+    /// Set if pauses for a quota do not count towards deadlines.
+    quota_listener: Option<QuotaListener>,
     incoming: mpsc::Receiver<Submitted>,
     window: Window<Reply>,
     chance: Chance,
@@ -62,6 +64,7 @@ impl Lane {
         cluster: ClusterClient,
         target: Target,
         options: ProducerOptions,
+        quota_listener: Option<QuotaListener>,
         incoming: mpsc::Receiver<Submitted>,
     ) -> Self {
         let mut chance = chance_of_machine();
@@ -70,6 +73,7 @@ impl Lane {
             cluster,
             target,
             options,
+            quota_listener,
             incoming,
             window,
             chance,
@@ -195,6 +199,9 @@ impl Lane {
                             }
                         }
                         Ok(Some(Answer::Refused { refusal, .. })) => {
+                            if acks.is_over_quota() && self.window.refusal().is_none() {
+                                self.allow_for_quota(&refusal);
+                            }
                             self.window.refused(refusal);
                             // No later batch may overtake the refused one:
                             // read the remaining answers, then send all again.
@@ -217,6 +224,14 @@ impl Lane {
                 }
             }
         }
+    }
+
+    /// Restarts the deadlines after the pause that a quota demands, if the producer waits for quotas.
+    fn allow_for_quota(&mut self, refusal: &Refusal) {
+        let Some(QuotaListener(listener)) = &self.quota_listener else { return };
+        let Some(pause) = refusal.retry_after else { return };
+        listener(refusal);
+        self.window.postpone_deadlines(self.cluster.now() + pause + self.options.deadline);
     }
 
     /// Decides about the oldest batch after a stream has ended. Returns how long to pause.

@@ -7,7 +7,9 @@ use crate::{Ack, ClientError, Refusal, Target};
 use bytes::Bytes;
 use duramen_guards::Limiter;
 use std::collections::HashMap;
+use std::fmt;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -83,6 +85,16 @@ impl Future for Receipt {
     }
 }
 
+/// Is called with each rejection by a quota that a producer waits out.
+#[derive(Clone)]
+pub(super) struct QuotaListener(pub Arc<dyn Fn(&Refusal) + Send + Sync>);
+
+impl fmt::Debug for QuotaListener {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("QuotaListener")
+    }
+}
+
 /// Appends to the partitions of a topic: each batch once and in order, even if leaders change.
 /// Submitted batches are still sent after it is dropped, as long as the runtime lives.
 #[derive(Debug)]
@@ -92,11 +104,27 @@ pub struct ClusterProducer {
     options: ProducerOptions,
     lanes: HashMap<u32, mpsc::Sender<Submitted>>,
     turn: u32,
+    quota_listener: Option<QuotaListener>,
 }
 
 impl ClusterProducer {
     pub(super) fn new(cluster: ClusterClient, topic: &str, options: ProducerOptions) -> Self {
-        Self { cluster, topic: topic.into(), options, lanes: HashMap::new(), turn: 0 }
+        Self {
+            cluster,
+            topic: topic.into(),
+            options,
+            lanes: HashMap::new(),
+            turn: 0,
+            quota_listener: None,
+        }
+    }
+
+    /// Lets a quota slow the producer down without failing it: the deadlines of waiting batches restart after each
+    /// pause that the node demands. `listener` is called before each such pause.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn waiting_for_quotas(self, listener: impl Fn(&Refusal) + Send + Sync + 'static) -> Self {
+        Self { quota_listener: Some(QuotaListener(Arc::new(listener))), ..self }
     }
 
     /// Submits one encoded batch, once there is room for it. Batches
@@ -159,7 +187,10 @@ impl ClusterProducer {
                 options.outstanding_max = options.outstanding_max.min(OUTSTANDING_NUMBERED_MAX);
             }
             let target = Target { topic: self.topic.clone(), partition };
-            tokio::spawn(Lane::new(self.cluster.clone(), target, options, incoming).run());
+            let listener = self.quota_listener.clone();
+            tokio::spawn(
+                Lane::new(self.cluster.clone(), target, options, listener, incoming).run(),
+            );
             sender
         })
     }

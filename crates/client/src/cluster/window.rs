@@ -149,6 +149,13 @@ impl<R> Window<R> {
         Some(self.batches.front()?.deadline)
     }
 
+    /// Gives up no batch before this time.
+    pub fn postpone_deadlines(&mut self, until: Duration) {
+        for pending in &mut self.batches {
+            pending.deadline = pending.deadline.max(until);
+        }
+    }
+
     /// Gives up the oldest batch, and all others that may already be stored: without the oldest, the
     /// server cannot confirm them. The rest continue under a new producer id, because the server still
     /// expects the sequence numbers that were given up. Returns the batches given up, oldest first.

@@ -35,7 +35,7 @@ use std::fs::File;
 use std::io::{self, IsTerminal, Read};
 use std::num::{NonZeroU32, NonZeroUsize};
 use std::os::unix::ffi::OsStringExt;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 /// Arguments of `duramen produce`.
@@ -93,7 +93,7 @@ pub struct ProduceArgs {
     /// `key`; with --input records each record's own].
     #[arg(long, value_name = "N|key|any", value_parser = partition, requires_if("key", "keyed"))]
     partition: Option<Partition>,
-    /// How long to retry a batch, with new leaders if necessary.
+    /// How long to retry a batch, with new leaders if necessary. Waiting for a quota does not count.
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = positive_duration)]
     deadline: Duration,
     /// Do not number the batches, and do not resend a batch that was not answered. By default,
@@ -255,7 +255,7 @@ async fn send(
         schemas: Arc::new(schemas),
         progress: sending.progress.clone(),
     };
-    let mut producer = cluster.producer(
+    let producer = cluster.producer(
         &args.topic,
         ProducerOptions {
             idempotent: !args.no_idempotence,
@@ -266,6 +266,11 @@ async fn send(
             ..ProducerOptions::default()
         },
     );
+    let progress = sending.progress.clone();
+    let noted = Once::new();
+    let mut producer = producer.waiting_for_quotas(move |refusal| {
+        noted.call_once(|| progress.note(&format!("slowing down: {}", refusal.message)));
+    });
     let mut batches = encode::start(input, options)
         .map_err(|error| Failure::io("cannot start a thread", &error))?;
     sending.run(&mut producer, &mut batches).await

@@ -33,6 +33,8 @@ struct Shared {
     /// Whether the settings or any user have a quota.
     is_on: AtomicBool,
     has_settings: bool,
+    /// The setting `quota.bytes_per_second`.
+    bytes_per_second: Option<u32>,
     users: ArcSwap<UserQuotas>,
     /// Reports changes of `users`.
     changes: watch::Sender<()>,
@@ -64,6 +66,7 @@ impl Quotas {
         Self(Arc::new(Shared {
             is_on: AtomicBool::new(has_settings),
             has_settings,
+            bytes_per_second: limits.bytes,
             users: ArcSwap::default(),
             changes: watch::Sender::new(()),
             usage: Mutex::new(QuotaUsage::new(limits)),
@@ -151,10 +154,13 @@ impl Quotas {
         }
     }
 
-    /// Limits the size of an answer to what the client's user may read in a second.
+    /// Limits the size of an answer to what the client may read in a second, by its user's quota and by the settings.
     pub fn answer_bytes_max(&self, client: &AuthContext, asked: usize) -> usize {
-        let rate = self.limited(Some(client), Flow::Read).and_then(|limited| limited.rate);
-        rate.map_or(asked, |rate| asked.min(rate.per_second.try_into().unwrap_or(usize::MAX)))
+        let Some(limited) = self.limited(Some(client), Flow::Read) else { return asked };
+        let rates =
+            [limited.rate.map(|rate| rate.per_second), self.0.bytes_per_second.map(u64::from)];
+        let lowest = rates.into_iter().flatten().min().and_then(|rate| usize::try_from(rate).ok());
+        lowest.map_or(asked, |rate| asked.min(rate))
     }
 
     /// The clients that are being slowed down.

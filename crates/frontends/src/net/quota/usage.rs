@@ -12,6 +12,9 @@ use std::time::Duration;
 /// Clients that are remembered. If there are more, those that were idle longest are forgotten.
 const CLIENTS_MAX: usize = 4096;
 const SECOND: Duration = Duration::from_secs(1);
+/// A client's debt of bytes is forgotten once it has been quiet for so long. Kafka's window of 11 s has the same effect.
+/// The requests that caused the debt were told its full length, and clients that wait for that keep their rate.
+const DEBT_KEPT: Duration = Duration::from_secs(15);
 
 /// What each client may have in a second by the node's settings; `None`: any number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -161,6 +164,10 @@ struct ByteBucket {
     /// More than 1 only for rates that do not fit a token bucket.
     token_bytes: u64,
     tokens: TokenBucket,
+    /// Since then the client has used no more than one second's bytes.
+    quiet_since: Duration,
+    /// The bytes that it has used in that time.
+    quiet_bytes: u64,
 }
 
 impl ByteBucket {
@@ -168,15 +175,29 @@ impl ByteBucket {
         let token_bytes = (per_second >> u32::BITS) + 1;
         let tokens = u32::try_from(per_second / token_bytes).unwrap_or(u32::MAX);
         let options = TokenBucketOptions { capacity: tokens, refill_per_second: tokens };
-        Self { quota, per_second, token_bytes, tokens: TokenBucket::new(options, now) }
+        let tokens = TokenBucket::new(options, now);
+        Self { quota, per_second, token_bytes, tokens, quiet_since: now, quiet_bytes: 0 }
+    }
+
+    fn forget_old_debt(&mut self, now: Duration) {
+        if now >= self.quiet_since + DEBT_KEPT {
+            *self = Self::new(self.quota, self.per_second, now);
+        }
     }
 
     fn wait_for(&mut self, bytes: u64, now: Duration) -> Option<OverQuota> {
+        self.forget_old_debt(now);
         let wait = self.tokens.wait_for(bytes.div_ceil(self.token_bytes), now);
         OverQuota::of(self.quota, self.per_second, wait)
     }
 
     fn take(&mut self, bytes: u64, now: Duration) -> Option<OverQuota> {
+        self.forget_old_debt(now);
+        self.quiet_bytes = self.quiet_bytes.saturating_add(bytes);
+        if self.quiet_bytes > self.per_second {
+            self.quiet_since = now;
+            self.quiet_bytes = 0;
+        }
         self.tokens.take(bytes.div_ceil(self.token_bytes), now);
         self.wait_for(0, now)
     }
@@ -399,6 +420,25 @@ mod tests {
         assert_eq!(pause(usage.throttle(client(1), None, 1, 5000, now)), ms(4000));
         assert_eq!(pause(usage.throttle(client(1), None, 0, 0, now + ms(3999))), ms(1));
         assert_eq!(pause(usage.throttle(client(1), None, 0, 0, now + ms(4000))), ms(0));
+    }
+
+    #[test]
+    fn a_debt_is_forgotten_once_the_client_is_quiet_but_not_while_it_keeps_sending() {
+        let mut usage = usage(0, 0);
+        let write = rate(Flow::Write, 1000);
+        for number in [1, 2] {
+            assert_eq!(
+                pause(usage.throttle(client(number), write, 1, 271_000, ms(0))),
+                ms(270_000)
+            );
+        }
+        for second in 1..15 {
+            assert!(usage.throttle(client(1), write, 1, 10, ms(1000 * second)).is_some());
+            assert!(usage.admit(client(1), write, 5000, ms(1000 * second)).is_err());
+            usage.throttle(client(2), write, 1, 1000, ms(1000 * second));
+        }
+        assert_eq!(usage.admit(client(1), write, 1000, ms(15_000)), Ok(()));
+        assert_eq!(pause(usage.throttle(client(2), write, 1, 1000, ms(15_000))), ms(270_000));
     }
 
     #[test]
