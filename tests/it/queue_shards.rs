@@ -135,6 +135,31 @@ async fn shards_are_added_and_drained_while_priorities_keys_and_results_hold() {
 }
 
 #[tokio::test]
+async fn a_worker_that_settles_after_each_dequeue_gets_all_fairness_keys_of_all_shards() {
+    let (_directory, _node, mut work) = Work::start(2).await;
+    // Unique keys choose the shard. Each shard gets two fairness keys of its own, with 40 messages each.
+    let mut messages = Vec::new();
+    let mut counts = [0; 2];
+    for key in (0..1000).map(|number: u32| number.to_string()) {
+        let shard = duramen::wire::client::partition_of_key(key.as_bytes(), 2) as usize;
+        if counts[shard] < 80 {
+            let fairness_key = format!("{shard}-{}", counts[shard] / 40);
+            messages.push(pb::QueueMessage { fairness_key, ..message(0, &key) });
+            counts[shard] += 1;
+        }
+    }
+    let ids = work.add(messages.clone()).await;
+    let mut served = BTreeSet::new();
+    for _ in 0..40 {
+        let taken = work.take(1).await;
+        let index = ids.iter().position(|id| *id == taken[0]).unwrap();
+        served.insert(&messages[index].fairness_key);
+        work.finish(&taken, None).await;
+    }
+    assert_eq!(served.len(), 4, "{served:?}");
+}
+
+#[tokio::test]
 async fn workers_that_wait_get_the_messages_of_new_shards() {
     let (_directory, node, mut work) = Work::start(1).await;
     // Only queues with a message have statistics.

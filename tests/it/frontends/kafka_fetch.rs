@@ -180,6 +180,29 @@ fn a_session_reports_what_changed_and_gives_each_partition_its_turn() {
 }
 
 #[test]
+fn partitions_with_records_take_turns_whatever_requests_lie_between_the_fetches() {
+    let (node, mut consumer) = start(6);
+    let all: Vec<_> = (0..6).map(|index| (index, 0)).collect();
+    consumer.ask(&consumer.request(&all));
+    for index in [0, 1, 3] {
+        append(&node, index);
+    }
+    for requests_between in 0..3 {
+        let mut served = [0; 6];
+        for _ in 0..6 {
+            for (index, _, _, has_records) in consumer.ask(&consumer.request(&[]).with_max_bytes(1))
+            {
+                served[index as usize] += u32::from(has_records);
+            }
+            for _ in 0..requests_between {
+                block_on(consumer.client.ask(12, &metadata(TOPIC)));
+            }
+        }
+        assert_eq!(served, [2, 2, 0, 2, 0, 0]);
+    }
+}
+
+#[test]
 fn a_fetch_reads_only_the_partition_that_changed_with_and_without_a_session() {
     const PARTITIONS: i32 = 16;
     let (node, mut consumer) = start(PARTITIONS);
