@@ -68,6 +68,10 @@ impl Permissions for AuthContext {
         })
     }
 
+    fn is_granted_group(&self, group: &str) -> bool {
+        self.is_granted(Action::Consume, Named::Group, group)
+    }
+
     fn sees_group(&self, group: &str) -> Result<bool, GroupError> {
         self.permits_named(Action::Describe, Named::Group, group).map_err(group_error)
     }

@@ -78,6 +78,8 @@ declare! {
     IgnoreSchemaConflicts = "ignore-schema-conflicts",
     /// A share group's coordinator answers an acknowledgement that it stores only with its next change.
     AckBeforeCommit = "ack-before-commit",
+    /// A share fetch locks records first, and then waits for the object store to send them.
+    LockBeforeLoad = "lock-before-load",
     /// All threads share their connections to other nodes, also with a thread that hangs.
     ShareConnections = "share-connections",
     /// A backup shares the files of an earlier one although a pass has removed tombstones since.

@@ -341,6 +341,11 @@ impl PartitionApi for PartitionHandle {
         self.inner.published.tiering()
     }
 
+    fn disk_start(&self) -> Option<Offset> {
+        self.inner.published.tier()?;
+        Some(self.local_start(&*self.inner.published.view()?))
+    }
+
     fn high_watermark(&self) -> Offset {
         self.inner.published.high_watermark()
     }

@@ -195,8 +195,11 @@ impl Gathered {
     ) {
         let all: Vec<_> = group.partitions.iter().zip(measured).collect();
         let topics = all.chunk_by(|a, b| a.0.topic == b.0.topic).filter_map(|same| {
-            let counted =
-                || same.iter().filter_map(|(one, it)| Some((*it, lag::share::unsettled(one, it)?)));
+            let counted = || {
+                same.iter().filter_map(|(one, it)| {
+                    Some((*it, lag::share::unsettled(one, it, &group.terms)?))
+                })
+            };
             let unread = counted().map(|(_, count)| count).reduce(u64::saturating_add)?;
             let waiting = counted().filter(|(_, count)| *count > 0).map(|(measured, _)| measured);
             let each = same.iter().map(|(one, _)| [one.in_flight(), one.redelivered, one.dropped]);

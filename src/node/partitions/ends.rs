@@ -54,8 +54,18 @@ impl NodeEnds {
     fn extent_here(&self, at: &TopicPartition) -> Option<Extent> {
         let replica = self.replica(at)?;
         replica.readable().ok()?;
-        let (start, end) = (replica.known_start().ok(), replica.stable_offset());
-        Some(Extent { start, end, time: None, is_led: replica.leads().is_some() })
+        // In this order, so that an append in between is not taken for an open transaction.
+        let high_watermark = replica.high_watermark();
+        let end = replica.stable_offset();
+        let failing = replica.tiering().filter(|status| status.state.is_trouble());
+        Some(Extent {
+            start: replica.known_start().ok(),
+            end,
+            time: None,
+            is_led: replica.leads().is_some(),
+            uncommitted_end: (high_watermark > end).then_some(high_watermark),
+            unreadable_before: failing.map(|status| status.local_start),
+        })
     }
 
     /// The timestamp of the first record from `offset` on; `Some(None)` if there is none.
@@ -113,7 +123,14 @@ impl NodeEnds {
 fn extent_in(answer: &pb::EndsResponse, index: usize) -> Option<Extent> {
     let offset = |all: &[i64]| u64::try_from(*all.get(index)?).ok().map(Offset);
     let time = answer.times_ms.get(index).copied().filter(|ms| *ms >= 0).map(Timestamp);
-    Some(Extent { start: offset(&answer.starts), end: offset(&answer.ends)?, time, is_led: true })
+    Some(Extent {
+        start: offset(&answer.starts),
+        end: offset(&answer.ends)?,
+        time,
+        is_led: true,
+        uncommitted_end: offset(&answer.uncommitted_ends),
+        unreadable_before: offset(&answer.unreadable_before),
+    })
 }
 
 impl EndsApi for NodeEnds {

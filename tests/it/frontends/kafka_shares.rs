@@ -8,6 +8,7 @@ use crate::partition_transactions::{begin, end};
 use crate::schemas::printed;
 use duramen::api::partition::PartitionApi;
 use duramen::model::{Clock, Record, SystemClock, Timestamp};
+use duramen::ops::settings::ByteSize;
 use duramen::testing::{Cluster, TestNode, block_on, until};
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::share_fetch_request::{
@@ -18,7 +19,7 @@ use uuid::Uuid;
 
 pub const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
-const EARLIEST: (&str, &str) = ("share.auto.offset.reset", "earliest");
+pub const EARLIEST: (&str, &str) = ("share.auto.offset.reset", "earliest");
 const LONG_LOCKS: (&str, &str) = ("share.record.lock.duration.ms", "3600000");
 
 /// The first and the last offset of ranges, each with a count of deliveries or a kind of acknowledgement.
@@ -38,7 +39,7 @@ pub fn configuring(
     IncrementalAlterConfigsRequest::default().with_resources(vec![resource])
 }
 
-fn configure(client: &mut Client, settings: &[(&'static str, &'static str)]) {
+pub fn configure(client: &mut Client, settings: &[(&'static str, &'static str)]) {
     let request = configuring("work", settings);
     until("the group has its settings", || {
         block_on(client.ask(1, &request)).responses[0].error_code == 0
@@ -80,24 +81,28 @@ pub fn fetching(
         ])
 }
 
-/// A member of the group `work`, which reads `log`.
+/// A member of the group `work`.
 pub struct Member {
-    client: Client,
+    pub client: Client,
     id: &'static str,
     topic: Uuid,
     epoch: i32,
 }
 
 impl Member {
-    /// Joins at one of these nodes, and fetches from the first.
+    /// Joins at one of these nodes, and fetches `log` from the first.
     pub fn join(nodes: &[&TestNode], id: &'static str) -> Self {
+        Self::join_topic(nodes, id, "log")
+    }
+
+    pub fn join_topic(nodes: &[&TestNode], id: &'static str, name: &str) -> Self {
         let mut clients: Vec<_> =
             nodes.iter().map(|it| block_on(Client::connect(it.kafka_addr()))).collect();
         let joins = |client: &mut Client| {
-            block_on(client.ask(1, &joining("work", id, "log"))).error_code == 0
+            block_on(client.ask(1, &joining("work", id, name))).error_code == 0
         };
         until("it has joined", || clients.iter_mut().any(joins));
-        let topic = block_on(clients[0].ask(12, &metadata("log"))).topics[0].topic_id;
+        let topic = block_on(clients[0].ask(12, &metadata(name))).topics[0].topic_id;
         Self { client: clients.remove(0), id, topic, epoch: 0 }
     }
 
@@ -118,6 +123,56 @@ impl Member {
     pub fn fetch(&mut self, acks: &[(i64, i64, i8)]) -> Ranges<i16> {
         self.fetch_with(acks, |request| request)
     }
+
+    /// Sends a fetch for the first partitions of the topic, whose response may have errors.
+    pub fn fetch_partitions(
+        &mut self,
+        count: i32,
+        records_max: i32,
+        wait_ms: i32,
+    ) -> ShareFetchResponse {
+        let mut request = self.request(&[]).with_max_records(records_max).with_max_wait_ms(wait_ms);
+        request.topics[0].partitions =
+            (0..count).map(|index| FetchPartition::default().with_partition_index(index)).collect();
+        block_on(self.client.ask(1, &request))
+    }
+
+    /// Accepts records in a request of its own, and returns the error code.
+    fn commit(&mut self, partition: i32, first: i64, last: i64) -> i16 {
+        use share_acknowledge_request::{
+            AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch,
+        };
+        let batch = AcknowledgementBatch::default()
+            .with_first_offset(first)
+            .with_last_offset(last)
+            .with_acknowledge_types(vec![ACCEPT]);
+        let partition = AcknowledgePartition::default()
+            .with_partition_index(partition)
+            .with_acknowledgement_batches(vec![batch]);
+        let topic =
+            AcknowledgeTopic::default().with_topic_id(self.topic).with_partitions(vec![partition]);
+        let request = ShareAcknowledgeRequest::default()
+            .with_group_id(Some(group("work")))
+            .with_member_id(Some(self.id.into()))
+            .with_share_session_epoch(self.epoch)
+            .with_topics(vec![topic]);
+        self.epoch += 1;
+        block_on(self.client.ask(1, &request)).responses[0].partitions[0].error_code
+    }
+}
+
+/// The locked ranges of a response, each with its partition.
+pub fn locked(response: &ShareFetchResponse) -> Vec<(i32, (i64, i64, i16))> {
+    let mut all = Vec::new();
+    for part in response.responses.iter().flat_map(|topic| &topic.partitions) {
+        for range in &part.acquired_records {
+            all.push((
+                part.partition_index,
+                (range.first_offset, range.last_offset, range.delivery_count),
+            ));
+        }
+    }
+    all
 }
 
 fn acquired(answer: &ShareFetchResponse) -> Ranges<i16> {
@@ -182,11 +237,100 @@ fn a_fetch_gets_whole_batches_and_what_does_not_fit_is_not_counted() {
     assert_eq!(member.fetch(&[(1, 1, RELEASE)]), [(1, 1, 2), (12, 15, 1)]);
 }
 
+/// Creates the topic `jobs`, in which these partitions have 50 batches of one record.
+fn fill_jobs(node: &TestNode, partitions: i32, filled: &[i32]) {
+    printed(node, &format!("topic create jobs --partitions {partitions}"), "");
+    for partition in filled {
+        printed(
+            node,
+            &format!("produce jobs --batch 1 --partition {partition}"),
+            &"job\n".repeat(50),
+        );
+    }
+    for partition in 0..partitions as u32 {
+        node.until("the partition has a leader", |node| {
+            node.partitions().get("jobs", partition).is_some_and(|here| here.leads().is_some())
+        });
+    }
+}
+
+#[test]
+fn partitions_with_records_take_turns_whatever_requests_lie_between_the_fetches() {
+    let node = TestNode::start();
+    fill_jobs(&node, 6, &[0, 1, 3]);
+    let mut member = Member::join_topic(&[&node], "a", "jobs");
+    configure(&mut member.client, &[EARLIEST, LONG_LOCKS]);
+    for commits in [0, 1, 2, 5] {
+        let mut served = [0; 6];
+        for _ in 0..6 {
+            let (partition, (first, last, _)) = locked(&member.fetch_partitions(6, 1, 0))[0];
+            served[partition as usize] += 1;
+            for _ in 0..commits {
+                member.commit(partition, first, last);
+            }
+        }
+        assert_eq!(served, [2, 2, 0, 2, 0, 0], "with {commits} commits after each fetch");
+    }
+}
+
+#[test]
+fn a_worker_that_opens_a_session_for_each_fetch_gets_records_of_all_partitions() {
+    let node = TestNode::start();
+    fill_jobs(&node, 2, &[0, 1]);
+    let mut member = Member::join_topic(&[&node], "a", "jobs");
+    configure(&mut member.client, &[EARLIEST, LONG_LOCKS]);
+    let mut served = [0; 2];
+    for _ in 0..40 {
+        member.epoch = 0;
+        let (partition, (first, last, _)) = locked(&member.fetch_partitions(2, 1, 0))[0];
+        served[partition as usize] += 1;
+        assert_eq!(member.commit(partition, first, last), 0);
+    }
+    assert!(!served.contains(&0), "{served:?}");
+}
+
+#[test]
+fn a_partition_begins_by_time_although_another_always_has_records() {
+    let node = TestNode::start();
+    fill_jobs(&node, 2, &[0, 1]);
+    let mut member = Member::join_topic(&[&node], "a", "jobs");
+    configure(&mut member.client, &[("share.auto.offset.reset", "by_duration:PT1H"), LONG_LOCKS]);
+    assert_eq!(locked(&member.fetch_partitions(1, 1, 0)), [(0, (0, 0, 1))]);
+    let served = [0; 2].map(|_| locked(&member.fetch_partitions(2, 1, 0))[0].0);
+    assert_eq!(served, [0, 1]);
+}
+
+#[test]
+fn a_quota_delays_the_next_locks_and_no_acknowledgement() {
+    duramen_sim::simulate(|| {
+        let node = TestNode::builder()
+            .settings(|settings| settings.quota.bytes_per_second = Some(ByteSize(1024)))
+            .start();
+        let mut member = Member::join(&[&node], "a");
+        configure(&mut member.client, &[EARLIEST, ("share.record.lock.duration.ms", "5000")]);
+        // Each batch takes ten seconds of the quota, which is twice as long as a lock.
+        (0..3).for_each(|_| append(&node, 100));
+        let clock = SystemClock::new();
+        let began = clock.monotonic();
+        for first in [0, 100, 200] {
+            let got = loop {
+                let response = member.fetch_partitions(1, 500, 500);
+                if let [(_, got), ..] = locked(&response)[..] {
+                    break got;
+                }
+            };
+            assert_eq!(got, (first, first + 99, 1));
+            assert_eq!(member.commit(0, got.0, got.1), 0);
+        }
+        assert!((clock.monotonic() - began).as_secs() >= 18, "the quota is kept");
+    });
+}
+
 #[test]
 fn markers_are_never_delivered_and_aborted_records_only_if_the_group_reads_uncommitted() {
-    for (level, before, after) in [
-        ("read_committed", vec![(2, 2, 1)], vec![(3, 4, 1)]),
-        ("read_uncommitted", vec![(0, 0, 1), (2, 4, 1)], vec![]),
+    for (level, before, after, unsettled) in [
+        ("read_committed", vec![(2, 2, 1)], vec![(3, 4, 1)], "1 record to settle"),
+        ("read_uncommitted", vec![(0, 0, 1), (2, 4, 1)], vec![], "4 records to settle"),
     ] {
         let (node, mut member) = started(&[EARLIEST, ("share.isolation.level", level)]);
         begin(node.log(), 1, "aborted");
@@ -197,6 +341,8 @@ fn markers_are_never_delivered_and_aborted_records_only_if_the_group_reads_uncom
         let first = member.fetch_with(&[], |it| it.with_max_records(1));
         let all: Vec<_> = first.into_iter().chain(member.fetch(&[])).collect();
         assert_eq!(all, before, "{level}");
+        let explained = printed(&node, "explain group work", "");
+        assert!(explained.contains(unsettled), "{level}: {explained}");
         end(node.log(), 2, true);
         assert_eq!(member.fetch(&[]), after, "{level}");
         let acks: Vec<_> = all.iter().chain(&after).map(|it| (it.0, it.1, ACCEPT)).collect();
@@ -218,6 +364,28 @@ fn a_waiting_fetch_gets_the_records_of_a_member_whose_connection_ends_while_it_w
     drop(first);
     let answer = block_on(second.client.answer::<ShareFetchRequest>(1, 7));
     assert_eq!(acquired(&answer), [(0, 0, 2), (3, 3, 2)]);
+}
+
+#[test]
+fn records_that_are_locked_for_a_client_that_has_left_do_not_count_as_delivered() {
+    duramen_sim::simulate(|| {
+        let (node, mut leaving) = started(&[EARLIEST]);
+        append(&node, 2);
+        let request = leaving.request(&[]);
+        block_on(leaving.client.send(1, 7, &request));
+        drop(leaving);
+        let mut staying = Member::join(&[&node], "b");
+        let of_group =
+            describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup::default()
+                .with_group_id(group("work"))
+                .with_topics(None);
+        let offsets = DescribeShareGroupOffsetsRequest::default().with_groups(vec![of_group]);
+        until("the fetch has reached the coordinator", || {
+            !block_on(staying.client.ask(0, &offsets)).groups[0].topics.is_empty()
+        });
+        let got = node.until_some("the records arrive", |_| staying.fetch(&[]).pop());
+        assert_eq!(got, (0, 1, 1));
+    });
 }
 
 #[test]

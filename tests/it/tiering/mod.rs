@@ -5,6 +5,7 @@ mod alone;
 mod limits;
 mod marker;
 mod replicas;
+mod shares;
 
 use crate::frontends::kafka::{Client as Kafka, fetch, fetched};
 use crate::frontends::kafka_groups::topic;

@@ -496,6 +496,10 @@ impl Peer for Serving {
             answer.ends.push(number(extent.map(|known| known.end)).unwrap_or(-1));
             answer.starts.push(number(extent.and_then(|known| known.start)).unwrap_or(-1));
             answer.times_ms.push(extent.and_then(|known| known.time).map_or(-1, |time| time.0));
+            let uncommitted_end = extent.and_then(|known| known.uncommitted_end);
+            answer.uncommitted_ends.push(number(uncommitted_end).unwrap_or(-1));
+            let unreadable_before = extent.and_then(|known| known.unreadable_before);
+            answer.unreadable_before.push(number(unreadable_before).unwrap_or(-1));
         }
         Ok(Response::new(answer))
     }

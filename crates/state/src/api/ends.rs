@@ -32,12 +32,28 @@ pub struct Extent {
     pub time: Option<Timestamp>,
     /// Whether the leader says so. If not, a follower does, and the end may be old.
     pub is_led: bool,
+    /// The high watermark, while an open transaction keeps the stable offset below it.
+    pub uncommitted_end: Option<Offset>,
+    /// Set while the object store fails: the records before this offset are only there.
+    pub unreadable_before: Option<Offset>,
 }
 
 impl Extent {
     /// From a leader that names only the end.
     pub fn to(end: Offset) -> Self {
-        Self { start: None, end, time: None, is_led: true }
+        Self {
+            start: None,
+            end,
+            time: None,
+            is_led: true,
+            uncommitted_end: None,
+            unreadable_before: None,
+        }
+    }
+
+    /// Returns where the partition ends for a reader that does or does not wait for open transactions.
+    pub fn end_for(&self, reads_committed: bool) -> Offset {
+        if reads_committed { self.end } else { self.uncommitted_end.unwrap_or(self.end) }
     }
 }
 

@@ -105,6 +105,11 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
         None
     }
 
+    /// The first offset on this replica's disk, if its topic is tiered. Earlier records are only in the object store.
+    fn disk_start(&self) -> Option<Offset> {
+        None
+    }
+
     /// One past the newest committed record.
     fn high_watermark(&self) -> Offset;
 

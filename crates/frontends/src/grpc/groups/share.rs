@@ -10,7 +10,7 @@ use duramen_model::{NodeId, Timestamp};
 use duramen_state::access::Action;
 use duramen_state::api::groups::assigned::GroupType;
 use duramen_state::api::groups::share::{
-    ShareAnswer, ShareError, ShareGroup, SharePartition, ShareRequest,
+    ShareAnswer, ShareError, ShareGroup, SharePartition, ShareRequest, Terms,
 };
 use duramen_state::api::groups::{GroupError, Position, TopicPartition};
 use duramen_state::api::lag::{self, Progress, Times, share};
@@ -82,7 +82,8 @@ impl<T: TopicsApi> GroupsService<T> {
 fn description(share: ShareGroup, measured: &[Progress], wall: Timestamp) -> pb::GroupDescription {
     let findings = share::findings(&share, measured).into_iter().map(judged::finding).collect();
     let ShareGroup { group, partitions, terms, .. } = share;
-    let partitions = partitions.iter().zip(measured).map(|(one, it)| partition(one, it, wall));
+    let partitions =
+        partitions.iter().zip(measured).map(|(one, it)| partition(one, it, &terms, wall));
     let partitions: Vec<_> = partitions.collect();
     let lag = partitions.iter().filter_map(|one| one.lag).reduce(u64::saturating_add);
     pb::GroupDescription {
@@ -102,8 +103,14 @@ fn description(share: ShareGroup, measured: &[Progress], wall: Timestamp) -> pb:
     }
 }
 
-fn partition(one: &SharePartition, measured: &Progress, wall: Timestamp) -> pb::GroupPartition {
-    let (lag, in_flight) = (share::unsettled(one, measured), one.in_flight());
+fn partition(
+    one: &SharePartition,
+    measured: &Progress,
+    terms: &Terms,
+    wall: Timestamp,
+) -> pb::GroupPartition {
+    let lag = share::unsettled(one, measured, terms);
+    let in_flight = one.in_flight();
     let range = |offsets: &Range<u64>| pb::ShareRecords {
         first: offsets.start,
         last: offsets.end - 1,
@@ -124,7 +131,14 @@ fn partition(one: &SharePartition, measured: &Progress, wall: Timestamp) -> pb::
     };
     let plain = judged::partition(measured, wall);
     let oldest_unread_ms = plain.oldest_unread_ms.filter(|_| lag > Some(0));
-    pb::GroupPartition { lag, unread: lag, oldest_unread_ms, deliveries: Some(deliveries), ..plain }
+    pb::GroupPartition {
+        end: measured.extent.map(|extent| extent.end_for(terms.reads_committed).0),
+        lag,
+        unread: lag,
+        oldest_unread_ms,
+        deliveries: Some(deliveries),
+        ..plain
+    }
 }
 
 pub(super) fn summary(group: pb::GroupDescription) -> pb::GroupSummary {

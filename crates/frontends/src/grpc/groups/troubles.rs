@@ -24,7 +24,8 @@ pub fn of(group: &DescribedGroup, partitions: &[pb::GroupPartition]) -> Vec<pb::
         add("no_leader", sentence, None, format!("duramen explain partition {first}"));
     }
     if group.state == GroupState::Empty {
-        let topic = partitions.first().map_or("TOPIC", |at| &at.topic);
+        let example = partitions.iter().find(|at| at.unread.or(at.lag) > Some(0));
+        let topic = example.or(partitions.first()).map_or("TOPIC", |at| &at.topic);
         add("no_members", "it has no members".into(), None, start_consumers(topic));
     }
     if let Some(since) = group.rebalances_for {

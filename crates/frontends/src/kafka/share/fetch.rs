@@ -3,59 +3,59 @@
 //! ```text
 //! ┌─▶ exchange: acknowledgements and the partitions' ends, for locked offsets
 //! │     ├─ some ─▶ read ─▶ exchange again, if there were holes or not all did fit ─▶ answer
-//! └─────┴─ none ─▶ wait for a partition, or for the coordinator
+//! └─────┴─ none ─▶ wait for a partition, for the object store, or for the coordinator
 //! ```
+//!
+//! A lock counts as a delivery, and the member must acknowledge before it expires. So a fetch does all its waiting
+//! before it locks, also for a quota, and takes back every lock whose record it does not send.
 //!
 //! Any node takes acknowledgements, because the locks are not with the partition's leader.
 
+use super::part::{Contents, Part, read_refusal};
 use super::read::{Found, Room};
 use super::request::{Limits, Place, ShareRequest};
 use super::response::{self, Head};
 use super::sessions::{CLOSES, OPENS, Visit};
+use super::stored;
 use crate::kafka::admin::KafkaError;
 use crate::kafka::errors::{Code, of_denied, of_read};
 use crate::kafka::fields::Unanswerable;
 use crate::kafka::frame::{Answer, Request};
 use crate::kafka::leader::{NO_EPOCH, check_leads};
-use crate::kafka::redirect::{CurrentLeader, Redirects};
+use crate::kafka::redirect::Redirects;
 use crate::kafka::session::Session;
 use bytes::Bytes;
 use duramen_model::{NodeId, Offset, Timestamp, TopicId, TopicName};
 use duramen_state::access::Action;
 use duramen_state::api::groups::share::{
-    AckError, Acquired, Begin, Exchange, Offer, PartitionExchange, PartitionOutcome, RelayError,
-    Relayed, RelayedAnswer, Terms, Wait,
+    AckError, Begin, Exchange, Offer, PartitionExchange, PartitionOutcome, RelayError, Relayed,
+    RelayedAnswer, Terms, Wait,
 };
 use duramen_state::api::partition::{Isolation, PartitionApi, ReadError};
 use duramen_state::api::topics::TopicsApi;
 use duramen_state::cluster::Flow;
+use duramen_state::injected::{InjectedBug, is_injected};
+use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use kafka_protocol::messages::ApiKey;
 use std::collections::BTreeMap;
+use std::pin::pin;
+use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// Largest answer, unless it has one batch (unit: bytes).
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 /// Exchanges of one fetch that may follow the end of its wait, for holes and for a group that begins by time.
 const LATE_EXCHANGES_MAX: u32 = 4;
-
-/// One partition of a request.
-#[derive(Debug)]
-pub struct Part {
-    pub place: Place,
-    pub fetched: Result<(), KafkaError>,
-    /// `None`: it has no acknowledgements, or they are still to be sent.
-    pub acked: Option<Result<(), KafkaError>>,
-    pub batches: Vec<Bytes>,
-    pub acquired: Vec<Acquired>,
-    /// Set if the client has asked the wrong node.
-    pub leader: Option<CurrentLeader>,
-    /// What the next exchange is to say of it; `None` if the client may not ask.
-    pending: Option<PartitionExchange>,
-    is_fetched: bool,
-    begin: Option<u64>,
-}
+/// Reading locked records may take one in so many parts of the lock's duration. After that they are taken back.
+const READ_SHARE_OF_LOCK: u32 = 3;
+/// The same for finding where a group begins by time, while records of other partitions are locked.
+const SEARCH_SHARE_OF_LOCK: u32 = 10;
+/// How long one fetch waits for the client's quota. Acknowledgements on the same connection wait behind it.
+const QUOTA_WAIT_MAX: Duration = Duration::from_millis(250);
+/// The longest throttle time in a response. Some clients hold their acknowledgements back for that time.
+const THROTTLE_MAX: Duration = Duration::from_millis(100);
 
 /// A request in progress.
 struct Fetch<'r> {
@@ -64,14 +64,19 @@ struct Fetch<'r> {
     parts: Vec<Part>,
     /// As the coordinator last told them.
     terms: Terms,
+    is_client_gone: bool,
 }
 
 /// A partition that this node leads, as it was offered.
-struct Led<P> {
-    part: usize,
-    here: P,
-    offer: Offer,
+pub struct Led<P> {
+    pub part: usize,
+    pub here: P,
+    pub offer: Offer,
     changes: watch::Receiver<Offset>,
+    /// The first offset on this node's disk, if earlier records are in the object store.
+    pub disk_start: Option<u64>,
+    /// An offset that could not be loaded from there, and the reason.
+    pub load_failure: Option<(u64, ReadError)>,
 }
 
 fn refusal(code: Code) -> KafkaError {
@@ -99,8 +104,8 @@ pub async fn answer<T: TopicsApi>(
             part.leader = redirects.leader(&session.route, &name, part.place.1).await;
         }
     }
-    let bytes = || parts.iter().flat_map(|part| &part.batches).map(Bytes::len).sum();
-    let throttle_ms = session.throttle(Flow::Read, bytes);
+    let throttle = if is_fetch { session.shares.quota_pause() } else { Duration::ZERO };
+    let throttle_ms = throttle.min(THROTTLE_MAX).as_millis() as i32;
     let head = Head { is_fetch, throttle_ms, outcome, lock, redirects };
     Ok(Some(response::write(&request, &head, parts)))
 }
@@ -119,12 +124,24 @@ impl<T: TopicsApi> Session<T> {
         let principal = self.auth.caller().subject.clone();
         let visit = self.shares.visit(principal, &asked, (node.unwrap_or(NodeId(0)), now))?;
         let parts = self.share_parts(&mut asked, &visit);
-        let mut fetch = Fetch { group: &asked.group, visit, parts, terms: Terms::default() };
+        let mut fetch = Fetch {
+            group: &asked.group,
+            visit,
+            parts,
+            terms: Terms::default(),
+            is_client_gone: false,
+        };
+        self.take_back_unsent().await;
         match limits {
-            Some(limits) => self.collect_shared(&mut fetch, limits).await,
+            Some(limits) => self.fetch_within_quota(&mut fetch, limits).await,
             None => _ = self.exchange(&mut fetch, 0).await,
         }
         let Fetch { visit, mut parts, terms, .. } = fetch;
+        let unsent: Vec<_> = parts.iter().filter_map(Part::unsent).collect();
+        if !unsent.is_empty() {
+            let exchange = Exchange { by: visit.by.clone(), records_max: 0, partitions: unsent };
+            self.shares.keep_unsent(asked.group.clone(), exchange);
+        }
         if asked.epoch == CLOSES {
             // If this fails, the locks end by their time.
             let _ = self.relay(&asked.group, Relayed::Close(visit.by)).await;
@@ -137,9 +154,43 @@ impl<T: TopicsApi> Session<T> {
 
     /// Ends the sessions that this connection has opened, so that their records go to other members at once.
     pub(in crate::kafka) async fn end_share_sessions(&mut self) {
+        self.take_back_unsent().await;
         let ended = self.shares.end().into_iter();
         let closed = ended.map(async |(group, by)| self.relay(&group, Relayed::Close(by)).await);
         closed.collect::<FuturesUnordered<_>>().count().await;
+    }
+
+    /// Takes back the unsent records of earlier requests that had lost contact with the coordinator.
+    async fn take_back_unsent(&mut self) {
+        while let Some((group, exchange)) = self.shares.unsent().front() {
+            let relayed = self.app.groups.relay(group, Relayed::Exchange(exchange.clone()));
+            if relayed.await == Err(RelayError::Unavailable) {
+                return;
+            }
+            self.shares.forget_oldest_unsent();
+        }
+    }
+
+    /// Fetches, unless the client is over its quota. The pause for a quota delays only the connection's next locks.
+    /// Pausing the connection itself, as after other requests, would hold acknowledgements back until locks expire.
+    async fn fetch_within_quota(&mut self, fetch: &mut Fetch<'_>, limits: Limits) {
+        let pause = self.shares.quota_pause();
+        if !pause.is_zero() {
+            let resumes_at = Instant::now() + pause.min(QUOTA_WAIT_MAX);
+            self.exchange(fetch, 0).await;
+            sleep_until(resumes_at).await;
+            if pause > QUOTA_WAIT_MAX {
+                return;
+            }
+        }
+        let bytes_max = self.app.quotas.answer_bytes_max(&self.auth, limits.bytes_max);
+        self.collect_shared(fetch, Limits { bytes_max, ..limits }).await;
+        let offsets = fetch.parts.iter().filter_map(|part| Some((part.place, part.next_delivery?)));
+        fetch.visit.cursor.next_deliveries = offsets.collect();
+        self.shares.save_cursor(&fetch.visit);
+        let bytes = || fetch.parts.iter().flat_map(|part| &part.batches).map(Bytes::len).sum();
+        let pause = self.app.quotas.throttle(Some(&self.auth), Flow::Read, 1, bytes);
+        self.shares.pause_for_quota(pause.min(self.app.limits.request_deadline));
     }
 
     /// The partitions of the session, and those that the request acknowledges.
@@ -165,9 +216,19 @@ impl<T: TopicsApi> Session<T> {
                 }
             };
             let fetched = found.as_ref().err().filter(|_| is_fetched).cloned().map_or(Ok(()), Err);
-            let (batches, acquired, pending) = (Vec::new(), Vec::new(), found.ok());
-            let (leader, begin) = (None, None);
-            Part { place, fetched, acked, batches, acquired, leader, pending, is_fetched, begin }
+            Part {
+                place,
+                fetched,
+                acked,
+                batches: Vec::new(),
+                acquired: Vec::new(),
+                leader: None,
+                pending: found.ok(),
+                is_fetched,
+                begin: None,
+                next_delivery: visit.cursor.next_deliveries.get(&place).copied(),
+                may_hold_unsent: false,
+            }
         });
         parts.collect()
     }
@@ -192,24 +253,25 @@ impl<T: TopicsApi> Session<T> {
             let nothing =
                 PartitionExchange::new(pending.name.clone(), pending.topic, pending.partition);
             if *pending != nothing {
-                asked.push((index, !pending.acks.is_empty(), pending.offer.is_some()));
+                asked.push(index);
                 partitions.push(std::mem::replace(pending, nothing));
             }
         }
         if partitions.is_empty() {
             return BTreeMap::new();
         }
+        let contents: Vec<_> = partitions.iter().map(Contents::of).collect();
         let request = Exchange { by: fetch.visit.by.clone(), records_max, partitions };
         let (answer, is_repeated) = self.relay(fetch.group, Relayed::Exchange(request)).await;
         let Ok(RelayedAnswer::Exchanged(exchanged)) = answer else {
             let error = answer.err().unwrap_or(RelayError::Unavailable);
-            for (index, has_acks, was_offered) in asked {
-                fetch.parts[index].fail(&error, has_acks, was_offered);
+            for (index, contents) in asked.into_iter().zip(contents) {
+                fetch.parts[index].fail(&error, contents);
             }
             return BTreeMap::new();
         };
         fetch.terms = exchanged.terms;
-        let outcomes = asked.into_iter().map(|(index, ..)| index).zip(exchanged.partitions);
+        let outcomes = asked.into_iter().zip(exchanged.partitions);
         let noted = outcomes.inspect(|(index, outcome)| {
             if let Some(acked) = outcome.acked {
                 fetch.parts[*index].acked = Some(acked.map_err(|it| ack_refusal(it, is_repeated)));
@@ -223,20 +285,32 @@ impl<T: TopicsApi> Session<T> {
         let until = Instant::now() + limits.wait.min(self.app.limits.request_deadline);
         let mut late = 0;
         loop {
-            let led = self.offers(fetch);
+            let led = self.offers(fetch).await;
             let outcomes = self.exchange(fetch, limits.records_max).await;
-            let has_begun = self.find_begins(fetch, &led, &outcomes).await;
+            note_next_deliveries(&mut fetch.parts, &led, &outcomes);
+            let has_locked = outcomes.values().any(|outcome| !outcome.acquired.is_empty());
+            let search_max = fetch.terms.lock / SEARCH_SHARE_OF_LOCK;
+            let search = self.find_begins(fetch, &led, &outcomes);
+            let has_begun = if has_locked {
+                // The search may wait for the object store. Its loads go on, so a later fetch completes it.
+                timeout(search_max, search).await.unwrap_or(false)
+            } else {
+                search.await
+            };
             let has_passed = self.read_locked(fetch, &led, &outcomes, limits).await;
+            if fetch.is_client_gone {
+                return;
+            }
             let is_ready = |part: &Part| part.fetched.is_err() || !part.batches.is_empty();
             late += u32::from(Instant::now() >= until);
             if fetch.parts.iter().any(is_ready) || late > LATE_EXCHANGES_MAX || led.is_empty() {
                 return;
             }
-            if !(has_begun || has_passed) {
-                let has_locked = outcomes.values().any(|outcome| !outcome.acquired.is_empty());
-                if late > 0 || has_locked || !self.wait_shared(fetch, led, &outcomes, until).await {
-                    return;
-                }
+            // A request does not lock again what it has taken back, but it waits so that its client does not spin.
+            if !(has_begun || has_passed)
+                && (late > 0 || !self.wait_shared(fetch, led, &outcomes, until).await || has_locked)
+            {
+                return;
             }
             if !self.shares.is_open(&fetch.visit)
                 || self.check_group(Action::Consume, fetch.group).is_err()
@@ -247,16 +321,19 @@ impl<T: TopicsApi> Session<T> {
     }
 
     /// Notes for the next exchange what the partitions hold that this node leads.
-    fn offers(&mut self, fetch: &mut Fetch<'_>) -> Vec<Led<T::Partition>> {
+    async fn offers(&mut self, fetch: &mut Fetch<'_>) -> Vec<Led<T::Partition>> {
         let mut led = Vec::new();
         for (index, part) in fetch.parts.iter_mut().enumerate().filter(|(_, it)| it.is_fetched) {
-            let Some(pending) = &mut part.pending else { continue };
+            let Some(pending) = &part.pending else { continue };
             match self.offer(pending, index, part.begin) {
-                Ok(one) => {
-                    pending.offer = Some(one.offer);
-                    led.push(one);
-                }
+                Ok(one) => led.push(one),
                 Err(code) => part.fetched = Err(refusal(code)),
+            }
+        }
+        stored::offer_loaded(&mut led, &fetch.parts).await;
+        for one in &led {
+            if let Some(pending) = &mut fetch.parts[one.part].pending {
+                pending.offer = Some(one.offer);
             }
         }
         led
@@ -279,7 +356,12 @@ impl<T: TopicsApi> Session<T> {
         changes.mark_unchanged();
         let start = here.known_start().map_err(|error| of_read(&error))?.0;
         let (stable, end) = (here.stable_offset().0, here.high_watermark().0);
-        Ok(Led { part, offer: Offer { term, start, stable, end, begin }, here, changes })
+        let mut disk_start = here.disk_start().map(|at| at.0).filter(|at| *at > start);
+        if is_injected(InjectedBug::LockBeforeLoad) {
+            disk_start = None;
+        }
+        let offer = Offer { term, start, stable, end, begin, readable_from: disk_start };
+        Ok(Led { part, here, offer, changes, disk_start, load_failure: None })
     }
 
     /// Looks up where a group that begins by time does so. Returns whether that was needed.
@@ -295,7 +377,14 @@ impl<T: TopicsApi> Session<T> {
         let mut is_needed = false;
         for one in led.iter().filter(|it| outcomes.get(&it.part).is_some_and(|it| it.needs_begin)) {
             match one.here.find_time(at).await {
-                Ok(Offset(found)) => fetch.parts[one.part].begin = Some(found),
+                Ok(Offset(found)) => {
+                    let part = &mut fetch.parts[one.part];
+                    part.begin = Some(found);
+                    // The coordinator must learn it even if the request now ends with records of other partitions.
+                    if let Some(pending) = &mut part.pending {
+                        pending.offer = Some(Offer { begin: part.begin, ..one.offer });
+                    }
+                }
                 Err(error) => fetch.parts[one.part].fetched = Err(read_refusal(&error)),
             }
             is_needed = true;
@@ -311,34 +400,56 @@ impl<T: TopicsApi> Session<T> {
         outcomes: &BTreeMap<usize, PartitionOutcome>,
         limits: Limits,
     ) -> bool {
-        let isolation = match fetch.terms.reads_committed {
-            true => Isolation::CommittedWithMarkers,
-            false => Isolation::Everything,
+        let isolation = if fetch.terms.reads_committed {
+            Isolation::CommittedWithMarkers
+        } else {
+            Isolation::Everything
         };
-        let mut room = Room { used: 0, max: limits.bytes_max.min(ANSWER_BYTES_MAX) };
-        let (mut all, mut has_holes) = (Vec::new(), false);
-        for Led { part: index, here, .. } in led {
-            let locked = outcomes.get(index).map_or(&[][..], |outcome| &outcome.acquired);
-            let part = &mut fetch.parts[*index];
-            let (Some(pending), false) = (&mut part.pending, locked.is_empty()) else { continue };
-            let mut found = Found::read(here, locked, isolation, &mut room).await;
-            has_holes |= !found.holes.is_empty();
-            (pending.holes, pending.unsent_from) =
-                (std::mem::take(&mut found.holes), found.unsent_from);
-            pending.rest_of_batch = found.rest_of_batch(locked).filter(|_| !limits.is_strict);
-            match found.error.take().filter(|_| found.batches.is_empty()) {
-                // Retention has just removed it: the next fetch begins later.
-                None | Some(ReadError::OutOfRange { .. }) => {}
-                Some(error) => part.fetched = Err(read_refusal(&error)),
+        let mut all_locked = Vec::new();
+        for one in led {
+            if let Some(outcome) = outcomes.get(&one.part).filter(|it| !it.acquired.is_empty()) {
+                all_locked.push((one, &outcome.acquired));
             }
-            all.push((*index, locked, found));
+        }
+        let Some((first, _)) = all_locked.first() else { return false };
+        fetch.visit.cursor.last_turn = Some(fetch.parts[first.part].place);
+        let mut reading = pin!(async {
+            let mut room = Room { used: 0, max: limits.bytes_max.min(ANSWER_BYTES_MAX) };
+            let mut all = Vec::with_capacity(all_locked.len());
+            for (one, locked) in &all_locked {
+                all.push(Found::read(&one.here, locked, isolation, &mut room).await);
+            }
+            all
+        });
+        let mut read_max = fetch.terms.lock / READ_SHARE_OF_LOCK;
+        if is_injected(InjectedBug::LockBeforeLoad) {
+            read_max = self.app.limits.request_deadline;
+        }
+        let in_time = timeout(read_max, &mut reading).await.ok();
+        fetch.is_client_gone = self.shares.is_gone().notified().now_or_never().is_some();
+        let is_sent = in_time.is_some() && !fetch.is_client_gone;
+        if !is_sent {
+            for (one, _) in &all_locked {
+                if let Some(pending) = &mut fetch.parts[one.part].pending {
+                    pending.unsent_from = Some(0);
+                }
+            }
+            self.exchange(fetch, 0).await;
+        }
+        let mut all_found = match in_time {
+            Some(all_found) => all_found,
+            // If the read were dropped, each fetch would leave another thread waiting for a stalled disk.
+            None => reading.await,
+        };
+        let has_holes = all_found.iter().any(|found| !found.holes.is_empty());
+        for ((one, locked), found) in all_locked.iter().zip(&mut all_found) {
+            let may_take_rest = is_sent && !limits.is_strict;
+            fetch.parts[one.part].note_read(found, locked, may_take_rest);
         }
         let later = self.exchange(fetch, 0).await;
-        for (index, locked, found) in all {
-            let part = &mut fetch.parts[index];
-            part.acquired = found.within(later.get(&index).map_or(locked, |it| &it.acquired));
-            if !part.acquired.is_empty() {
-                part.batches = found.batches.into_iter().map(|(_, bytes)| bytes).collect();
+        if is_sent {
+            for ((one, locked), found) in all_locked.iter().zip(all_found) {
+                fetch.parts[one.part].deliver(found, locked, later.get(&one.part));
             }
         }
         has_holes
@@ -348,11 +459,13 @@ impl<T: TopicsApi> Session<T> {
     async fn wait_shared(
         &mut self,
         fetch: &Fetch<'_>,
-        mut led: Vec<Led<T::Partition>>,
+        led: Vec<Led<T::Partition>>,
         outcomes: &BTreeMap<usize, PartitionOutcome>,
         until: Instant,
     ) -> bool {
-        let partitions = led.iter().filter_map(|one| {
+        // The coordinator would end the wait at once for records that are still in the object store.
+        let readable = led.iter().filter(|one| one.stored_offset(&fetch.parts).is_none());
+        let partitions = readable.filter_map(|one| {
             let of = fetch.parts[one.part].pending.as_ref()?;
             Some((of.topic, of.partition, one.offer.end_for(&fetch.terms)))
         });
@@ -366,9 +479,12 @@ impl<T: TopicsApi> Session<T> {
             }
         };
         // At the limit of locks, new records change nothing.
-        led.retain(|one| outcomes.get(&one.part).is_none_or(|outcome| !outcome.is_full));
-        let mut changes: FuturesUnordered<_> =
-            led.iter_mut().map(|it| it.changes.changed()).collect();
+        let mut watched: Vec<_> = led
+            .iter()
+            .filter(|one| outcomes.get(&one.part).is_none_or(|outcome| !outcome.is_full))
+            .map(|one| one.changes.clone())
+            .collect();
+        let mut changes: FuturesUnordered<_> = watched.iter_mut().map(|it| it.changed()).collect();
         let has_changes = !changes.is_empty();
         tokio::select! {
             biased;
@@ -376,27 +492,27 @@ impl<T: TopicsApi> Session<T> {
             () = self.shares.is_gone().notified() => false,
             () = self.app.drain.clone().begun() => false,
             changed = changes.next(), if has_changes => matches!(changed, Some(Ok(()))),
+            () = stored::any_load_ends(&led, &fetch.parts) => true,
             () = released => true,
         }
     }
 }
 
-impl Part {
-    /// Notes that an exchange has failed.
-    fn fail(&mut self, error: &RelayError, has_acks: bool, was_offered: bool) {
-        // Clients take codes that they do not expect here for bugs.
-        let (of_acks, of_fetch) = match error {
-            RelayError::Unavailable => (Code::RequestTimedOut, Code::NotLeaderOrFollower),
-            RelayError::UnknownGroup => {
-                (Code::UnknownTopicOrPartition, Code::UnknownTopicOrPartition)
-            }
-            _ => (Code::UnknownServerError, Code::UnknownServerError),
-        };
-        if has_acks {
-            self.acked = Some(Err((of_acks, error.to_string())));
-        }
-        if was_offered {
-            self.fetched = Err((of_fetch, error.to_string()));
+/// Notes where the group continues in the offered partitions, and fails those where that offset cannot be loaded.
+fn note_next_deliveries<P>(
+    parts: &mut [Part],
+    led: &[Led<P>],
+    outcomes: &BTreeMap<usize, PartitionOutcome>,
+) {
+    for one in led {
+        let Some(outcome) = outcomes.get(&one.part) else { continue };
+        let part = &mut parts[one.part];
+        part.next_delivery = outcome.next_delivery;
+        if let Some((offset, error)) = &one.load_failure
+            && outcome.next_delivery == Some(*offset)
+            && outcome.acquired.is_empty()
+        {
+            part.fetched = Err(read_refusal(error));
         }
     }
 }
@@ -414,8 +530,4 @@ fn ack_refusal(error: AckError, is_repeated: bool) -> KafkaError {
         AckError::NotDelivered => (Code::InvalidRequest, error.to_string()),
         AckError::TooMany => (Code::RequestTimedOut, error.to_string()),
     }
-}
-
-fn read_refusal(error: &ReadError) -> KafkaError {
-    (of_read(error), error.to_string())
 }

@@ -8,6 +8,8 @@
 //! request.rs    ShareFetch and ShareAcknowledge as they come …
 //! sessions.rs   … what a node keeps between them
 //! fetch.rs      … their exchanges with the coordinator
+//! part.rs       … the state of each of their partitions
+//! stored.rs     … loading records from the object store before they are locked
 //! read.rs       … the batches that hold the locked records
 //! response.rs   … and their answers
 //! ```
@@ -15,11 +17,13 @@
 mod fetch;
 mod members;
 mod offsets;
+mod part;
 mod read;
 mod request;
 mod response;
 mod sessions;
 mod settings;
+mod stored;
 
 pub use fetch::answer;
 pub use members::{describe, heartbeat};

@@ -9,7 +9,7 @@ use crate::kafka::groups::Connection;
 use crate::kafka::session::Session;
 use duramen_model::TopicName;
 use duramen_state::api::groups::TopicPartition;
-use duramen_state::api::groups::share::{ShareAnswer, SharePartition, ShareRequest};
+use duramen_state::api::groups::share::{ShareAnswer, ShareGroup, SharePartition, ShareRequest};
 use duramen_state::api::topics::TopicsApi;
 use kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
@@ -85,12 +85,12 @@ fn all_of(starts: &Starts) -> Asked {
 impl<T: TopicsApi> Session<T> {
     /// In the topics that the client may consume. As in Kafka, a group that does not exist has none.
     async fn starts(&self, group: &str, with_lag: bool) -> Result<Starts, KafkaError> {
-        let all = match self.share_group(group).await {
-            Err((Code::GroupIdNotFound, _)) => Vec::new(),
-            found => found?.partitions,
+        let ShareGroup { partitions, terms, .. } = match self.share_group(group).await {
+            Err((Code::GroupIdNotFound, _)) => return Ok(Starts::new()),
+            found => found?,
         };
         let mut shown: Vec<SharePartition> = Vec::new();
-        for one in all {
+        for one in partitions {
             if one.next.is_some() && self.shows(&one.at.topic)? {
                 shown.push(one);
             }
@@ -103,7 +103,7 @@ impl<T: TopicsApi> Session<T> {
         };
         extents.resize(shown.len(), None);
         let starts = shown.into_iter().zip(extents).filter_map(|(one, extent)| {
-            let lag = extent.and_then(|it| one.lag(it.start.map_or(0, |start| start.0)..it.end.0));
+            let lag = extent.and_then(|extent| one.lag_in(extent, &terms));
             let at = (one.at.topic.to_string().into(), one.at.partition as i32);
             Some((at, (one.start()?, lag)))
         });

@@ -5,6 +5,7 @@ use duramen_model::Offset;
 use duramen_model::batch::{self, BatchHeader};
 use duramen_state::api::groups::share::{Acquired, Offsets};
 use duramen_state::api::partition::{Isolation, PartitionApi, ReadError};
+use duramen_state::injected::{InjectedBug, is_injected};
 
 /// The first read; later ones go by the size of the records so far.
 const READ_BYTES_MIN: usize = 32 << 10;
@@ -28,11 +29,14 @@ pub struct Found {
     /// From here on, nothing was read or did fit.
     pub unsent_from: Option<u64>,
     pub error: Option<ReadError>,
+    /// The read has stopped at records that are being loaded from the object store.
+    pub is_loading: bool,
     /// Offsets before this are in `batches` or `holes`, or not locked.
     next: u64,
 }
 
 impl Found {
+    /// Reads what is on the disk or in the cache. It does not wait for the object store, because the locks are expiring.
     pub async fn read<P: PartitionApi>(
         here: &P,
         locked: &[Acquired],
@@ -51,8 +55,13 @@ impl Found {
             let from = wanted.as_ref().map_or(found.next, |wanted| wanted.start);
             let bytes = wanted.map_or(READ_BYTES_MAX, |wanted| found.bytes_for(&wanted));
             found.next = from;
-            match here.read_isolated(Offset(from), bytes, isolation).await {
-                Ok(chunk) if chunk.next.0 > from => {
+            let read = if is_injected(InjectedBug::LockBeforeLoad) {
+                here.read_isolated(Offset(from), bytes, isolation).await.map(Some)
+            } else {
+                here.read_or_load(Offset(from), bytes, isolation).await
+            };
+            match read {
+                Ok(Some(chunk)) if chunk.next.0 > from => {
                     if found.take(&chunk.batches, chunk.next.0, locked, room).is_none() {
                         hole_reads = HOLE_READS_MAX;
                         // A read must not be repeated for ever.
@@ -60,7 +69,11 @@ impl Found {
                             found.unsent_from.or((found.next == from).then_some(from));
                     }
                 }
-                other => (found.unsent_from, found.error) = (Some(from), other.err()),
+                other => {
+                    found.unsent_from = Some(from);
+                    found.is_loading = matches!(other, Ok(None));
+                    found.error = other.err();
+                }
             }
         }
         found.unsent_from = found.unsent_from.filter(|_| found.first_wanted(locked).is_some());

@@ -1,6 +1,6 @@
 //! The answers to `ShareFetch` and `ShareAcknowledge`.
 
-use super::fetch::Part;
+use super::part::Part;
 use super::request::RENEWS_SINCE;
 use crate::kafka::admin::{KafkaError, code_and_text};
 use crate::kafka::errors::{Code, outcome_of};

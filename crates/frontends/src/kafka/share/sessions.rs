@@ -4,12 +4,14 @@
 use super::request::{Place, ShareRequest};
 use crate::kafka::admin::KafkaError;
 use crate::kafka::errors::Code;
-use duramen_model::{NodeId, Timestamp};
-use duramen_state::api::groups::share::{Fetcher, PARTITIONS_MAX};
+use duramen_model::{Chance, NodeId, Timestamp};
+use duramen_state::api::groups::share::{Exchange, Fetcher, PARTITIONS_MAX};
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 /// The epochs with which a request opens and closes its session.
 pub const OPENS: i32 = 0;
@@ -18,6 +20,8 @@ pub const CLOSES: i32 = -1;
 const SESSIONS_MAX: usize = 10_000;
 /// … and the partitions in all of them.
 const PLACES_MAX: usize = 1_000_000;
+/// Requests of one connection whose unsent records are still to be taken back. The locks of later ones expire.
+const UNSENT_MAX: usize = 8;
 /// Longest name of a group or a member (unit: bytes).
 const NAME_BYTES_MAX: usize = 255;
 /// A stamp has milliseconds, a counter, and in its last bits the node.
@@ -44,14 +48,26 @@ struct Kept {
     id: u64,
     epoch: i32,
     places: BTreeSet<Place>,
+    cursor: Cursor,
+}
+
+/// Where a session's next fetch continues.
+#[derive(Debug, Clone, Default)]
+pub struct Cursor {
+    /// The first partition that had records for the last fetch. The next fetch begins after it, so each partition with
+    /// records comes first in turn, whatever other requests or empty partitions lie between.
+    pub last_turn: Option<Place>,
+    /// The offsets at which the group continues in tiered partitions.
+    pub next_deliveries: BTreeMap<Place, u64>,
 }
 
 /// A request that its session has let pass.
 #[derive(Debug)]
 pub struct Visit {
     pub by: Fetcher,
-    /// The partitions to fetch from. Each request begins with another, so that none waits for the others.
+    /// The partitions to fetch from, in the order of their turns.
     pub places: Vec<Place>,
+    pub cursor: Cursor,
     key: Key,
 }
 
@@ -61,6 +77,10 @@ pub struct OpenedSessions {
     all: ShareSessions,
     own: BTreeMap<Key, u64>,
     is_gone: Arc<Notify>,
+    /// The connection locks no records before this time, because its client is over a quota.
+    paused_until: Option<Instant>,
+    /// Exchanges that take back unsent records, each with its group, oldest first.
+    unsent: VecDeque<(String, Exchange)>,
 }
 
 impl Table {
@@ -83,7 +103,12 @@ impl Table {
             }
             OPENS => {
                 self.remove(key);
-                Ok(Kept { id: stamp, epoch: OPENS, places: BTreeSet::new() })
+                Ok(Kept {
+                    id: stamp,
+                    epoch: OPENS,
+                    places: BTreeSet::new(),
+                    cursor: Cursor::default(),
+                })
             }
             epoch
                 if epoch != CLOSES
@@ -98,7 +123,13 @@ impl Table {
 
 impl OpenedSessions {
     pub fn new(all: ShareSessions) -> Self {
-        Self { all, own: BTreeMap::new(), is_gone: Arc::default() }
+        Self {
+            all,
+            own: BTreeMap::new(),
+            is_gone: Arc::default(),
+            paused_until: None,
+            unsent: VecDeque::new(),
+        }
     }
 
     /// Tells a waiting fetch that the connection has ended. Otherwise it would keep the member's locks, and take more.
@@ -126,14 +157,18 @@ impl OpenedSessions {
         let by = Fetcher { member: asked.member.clone(), session: kept.id, stamp };
         if asked.epoch == CLOSES {
             self.own.remove(&key);
-            return Ok(Visit { by, places: Vec::new(), key });
+            return Ok(Visit { by, places: Vec::new(), cursor: Cursor::default(), key });
         }
-        let mut places = Vec::new();
+        let mut places: Vec<Place> = Vec::new();
         if asked.limits.is_some() {
             kept.places.extend(asked.partitions.iter().map(|(place, _)| *place));
             asked.forgotten.iter().for_each(|place| _ = kept.places.remove(place));
             places.extend(&kept.places);
-            let first = kept.epoch.unsigned_abs() as usize % places.len().max(1);
+            let first = match kept.cursor.last_turn {
+                Some(last) => places.partition_point(|place| *place <= last),
+                // At random, because a worker may open a new session for each fetch.
+                None => Chance::new(stamp).below(places.len() as u64) as usize,
+            };
             places.rotate_left(first);
         }
         if table.sessions.len() >= SESSIONS_MAX
@@ -151,8 +186,42 @@ impl OpenedSessions {
         }
         kept.epoch = kept.epoch.checked_add(1).unwrap_or(1);
         table.places += kept.places.len();
+        let cursor = kept.cursor.clone();
         table.sessions.insert(key.clone(), kept);
-        Ok(Visit { by, places, key })
+        Ok(Visit { by, places, cursor, key })
+    }
+
+    /// Keeps the cursor of a finished fetch for the next one of its session.
+    pub(super) fn save_cursor(&self, visit: &Visit) {
+        let mut table = self.all.0.lock();
+        if let Some(kept) = table.sessions.get_mut(&visit.key)
+            && kept.id == visit.by.session
+        {
+            kept.cursor.clone_from(&visit.cursor);
+        }
+    }
+
+    /// Returns how long the connection must still wait before it locks records.
+    pub(super) fn quota_pause(&self) -> Duration {
+        self.paused_until.map_or(Duration::ZERO, |at| at.saturating_duration_since(Instant::now()))
+    }
+
+    pub(super) fn pause_for_quota(&mut self, pause: Duration) {
+        self.paused_until = (!pause.is_zero()).then(|| Instant::now() + pause);
+    }
+
+    pub(super) fn unsent(&self) -> &VecDeque<(String, Exchange)> {
+        &self.unsent
+    }
+
+    pub(super) fn keep_unsent(&mut self, group: String, exchange: Exchange) {
+        if self.unsent.len() < UNSENT_MAX {
+            self.unsent.push_back((group, exchange));
+        }
+    }
+
+    pub(super) fn forget_oldest_unsent(&mut self) {
+        self.unsent.pop_front();
     }
 
     /// Whether the session of a request has not ended meanwhile.
@@ -203,7 +272,7 @@ mod tests {
         assert_eq!(visit(&mut second, "alice", 2).unwrap_err(), Code::InvalidShareSessionEpoch);
         let next = visit(&mut second, "alice", 1).unwrap();
         assert!(next.by.session == opened.by.session && next.by.stamp > opened.by.stamp);
-        assert_eq!(next.places, [([0; 16], 1), ([0; 16], 0)]);
+        assert_eq!(BTreeSet::from_iter(&next.places), [&([0; 16], 0), &([0; 16], 1)].into());
         drop(first);
         assert!(!second.is_open(&next));
         assert_eq!(all.0.lock().places, 0);

@@ -159,6 +159,11 @@ pub trait Permissions: Send + Sync + fmt::Debug {
         Ok(())
     }
 
+    /// Whether an ACL lets the client join this group. False for an open group, which no ACL names.
+    fn is_granted_group(&self, _group: &str) -> bool {
+        false
+    }
+
     /// Whether lists may show this group to the client.
     ///
     /// # Errors

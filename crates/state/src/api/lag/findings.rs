@@ -26,6 +26,8 @@ pub enum Kind {
     Stuck,
     /// No leader answers for a partition.
     NoLeader,
+    /// The group's next records are in the object store, which fails.
+    StoreFailing,
     KeepsRebalancing,
     NoMembers,
     /// A record of a share group is delivered again and again.
@@ -57,6 +59,7 @@ impl Kind {
         match self {
             Self::Stuck => "stuck",
             Self::NoLeader => "no_leader",
+            Self::StoreFailing => "store_failing",
             Self::KeepsRebalancing => "keeps_rebalancing",
             Self::NoMembers => "no_members",
             Self::ComesBack => "comes_back",
@@ -131,6 +134,32 @@ impl Finding {
     pub(super) fn advice(self, advice: impl Into<String>) -> Self {
         Self { advice: advice.into(), ..self }
     }
+
+    /// Reports the partitions that the group cannot read because the object store fails, if there are any.
+    pub(super) fn store_failing<'p>(all: impl IntoIterator<Item = &'p Progress>) -> Option<Self> {
+        let waiting: Vec<_> = all.into_iter().filter(|one| one.waits_for_store()).collect();
+        let advice = format!("duramen explain partition {}", place(waiting.first()?));
+        let sentence = format!(
+            "its next records in {} are in the object store, which fails",
+            places(&waiting)
+        );
+        Some(Self::new(Kind::StoreFailing, Severity::Warning, sentence, &waiting).advice(advice))
+    }
+
+    /// The finding for a group without a backlog. `verb` says what its members do with records.
+    pub(super) fn caught_up<'p>(verb: &str, all: impl IntoIterator<Item = &'p Progress>) -> Self {
+        let sentence = format!("its members have {verb} everything");
+        let waiting: Vec<_> = all.into_iter().filter(|one| one.waits_for_transaction()).collect();
+        if waiting.is_empty() {
+            return Self::new(Kind::Fine, Severity::Ok, sentence, &[]);
+        }
+        let sentence = format!(
+            "its members have {verb} the records before an open transaction in {}; later ones wait \
+             for it to end",
+            places(&waiting)
+        );
+        Self::new(Kind::Fine, Severity::Ok, sentence, &waiting).advice("duramen transaction list")
+    }
 }
 
 /// The findings on a group, the most serious first; at least one. They mention no partitions but these. The last look
@@ -145,11 +174,11 @@ pub fn findings(
     let mut found = case.of_members();
     found.extend(case.of_partitions());
     found.extend(case.of_reading());
-    if found.is_empty() {
-        let sentence = match unread(partitions) {
-            Some(0) => "its members have read everything".into(),
-            _ => format!("it keeps up; {}", case.left(&case.with(|_| true))),
-        };
+    found.extend(Finding::store_failing(partitions));
+    if found.is_empty() && unread(partitions) == Some(0) {
+        found.push(Finding::caught_up("read", partitions));
+    } else if found.is_empty() {
+        let sentence = format!("it keeps up; {}", case.left(&case.with(|_| true)));
         found.push(Finding::new(Kind::Fine, Severity::Ok, sentence, &[]));
     }
     found.sort_by_key(|one| (one.severity, one.kind));
@@ -257,7 +286,8 @@ impl<'a> Case<'a> {
             [] => (Severity::Info, "it has no members".into()),
             _ => (Severity::Warning, format!("it has no members; {}", self.left(&waiting))),
         };
-        let topic = self.partitions.first().map_or("TOPIC", |one| one.at.topic.as_str());
+        let example = waiting.first().copied().or(self.partitions.first());
+        let topic = example.map_or("TOPIC", |one| one.at.topic.as_str());
         Finding::new(Kind::NoMembers, severity, sentence, &waiting).advice(start_consumers(topic))
     }
 
@@ -296,7 +326,10 @@ impl<'a> Case<'a> {
     fn of_reading(&self) -> Vec<Finding> {
         let (mut members, is_memberless) = (BTreeMap::new(), self.is_read_without_members());
         for one in self.partitions.iter().filter(|one| one.member.is_some() || is_memberless) {
-            if let Some(trail) = self.trail(one) {
+            // No member is to blame for records that the node cannot read.
+            if let Some(trail) = self.trail(one)
+                && !one.waits_for_store()
+            {
                 let id = one.member.as_deref().unwrap_or_default();
                 members.entry(id).or_insert_with(Vec::new).push((one, trail));
             }

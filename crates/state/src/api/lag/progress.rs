@@ -75,6 +75,19 @@ impl Progress {
         self.extent.is_some_and(|extent| extent.is_led)
     }
 
+    /// Whether the group's next record is only in the object store, and the store fails.
+    pub(super) fn waits_for_store(&self) -> bool {
+        let unreadable_before = self.extent.and_then(|extent| extent.unreadable_before);
+        // A leader that has never reached the store does not know the partition's start.
+        unreadable_before.is_some_and(|before| self.next().unwrap_or(0) < before.0)
+    }
+
+    /// Whether an open transaction has records that the group has not passed.
+    pub(super) fn waits_for_transaction(&self) -> bool {
+        let uncommitted_end = self.extent.and_then(|extent| extent.uncommitted_end);
+        uncommitted_end.is_some_and(|end| self.next().unwrap_or(0) < end.0)
+    }
+
     /// The first unread record, if there is one and its leader answers.
     fn first_unread(&self) -> Option<(TopicPartition, Offset)> {
         let next = self.next().filter(|_| self.has_unread() && self.is_led())?;

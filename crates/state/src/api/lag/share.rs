@@ -3,7 +3,7 @@
 use super::Progress;
 use super::findings::{Finding, Kind, Severity};
 use super::wording::{named, place, places, quoted, start_consumers, time};
-use crate::api::groups::share::{ShareGroup, SharePartition, Unsettled};
+use crate::api::groups::share::{ShareGroup, SharePartition, Terms, Unsettled};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
@@ -29,9 +29,8 @@ pub fn progress_of(group: &ShareGroup) -> Vec<Progress> {
 }
 
 /// The records of a measured partition that are not settled; `None` before the first fetch, or if its end is not known.
-pub fn unsettled(one: &SharePartition, measured: &Progress) -> Option<u64> {
-    let extent = measured.extent?;
-    one.lag(extent.start.map_or(0, |start| start.0)..extent.end.0)
+pub fn unsettled(one: &SharePartition, measured: &Progress, terms: &Terms) -> Option<u64> {
+    one.lag_in(measured.extent?, terms)
 }
 
 /// Offsets for people: `7`, or `7-9` with both ends.
@@ -50,15 +49,19 @@ fn records(count: u64) -> String {
 pub fn findings(group: &ShareGroup, measured: &[Progress]) -> Vec<Finding> {
     let case = Case { group, all: group.partitions.iter().zip(measured).collect() };
     let mut found = case.of_waiting();
+    found.extend(Finding::store_failing(measured));
     found.extend(case.coming_back().take(SAME_KIND_MAX));
     found.extend(case.of_members());
     found.extend(case.dropped().take(SAME_KIND_MAX));
     if found.iter().all(|one| one.severity == Severity::Info && one.kind == Kind::Dropped) {
-        let sentence = match case.waiting(|_| true).1 {
-            0 => "its members have settled everything".into(),
-            count => format!("its members work; {} to settle", records(count)),
+        let fine = match case.waiting(|_| true).1 {
+            0 => Finding::caught_up("settled", measured),
+            count => {
+                let sentence = format!("its members work; {} to settle", records(count));
+                Finding::new(Kind::Fine, Severity::Ok, sentence, &[])
+            }
         };
-        found.insert(0, Finding::new(Kind::Fine, Severity::Ok, sentence, &[]));
+        found.insert(0, fine);
     } else {
         found.sort_by_key(|one| (one.severity, one.kind));
     }
@@ -74,7 +77,10 @@ impl<'a> Case<'a> {
     /// Those of these partitions that have unsettled records, and the number of the records.
     fn waiting(&self, is: impl Fn(&SharePartition) -> bool) -> (Vec<&'a Progress>, u64) {
         let counted = self.all.iter().filter(|(one, _)| is(one)).filter_map(|(one, measured)| {
-            Some((*measured, unsettled(one, measured).filter(|count| *count > 0)?))
+            Some((
+                *measured,
+                unsettled(one, measured, &self.group.terms).filter(|count| *count > 0)?,
+            ))
         });
         let (partitions, counts): (Vec<_>, Vec<_>) = counted.unzip();
         (partitions, counts.into_iter().sum())
@@ -84,7 +90,8 @@ impl<'a> Case<'a> {
         let mut found = Vec::new();
         let (unread, count) = self.waiting(|one| !one.is_subscribed);
         if self.group.members.is_empty() {
-            let topic = self.all.first().map_or("TOPIC", |(one, _)| one.at.topic.as_str());
+            let example = unread.first().or(self.all.first().map(|(_, measured)| measured));
+            let topic = example.map_or("TOPIC", |one| one.at.topic.as_str());
             let (severity, sentence) = match count {
                 0 => (Severity::Info, "it has no members".into()),
                 _ => {
@@ -109,7 +116,7 @@ impl<'a> Case<'a> {
         }
         found.extend(self.unfetched());
         let (mut standing, count) = self.waiting(|one| one.is_subscribed);
-        standing.retain(|one| one.is_led());
+        standing.retain(|one| one.is_led() && !one.waits_for_store());
         // Busy members work through one partition while the others wait.
         let idle = self.all.iter().filter(|(one, _)| standing.iter().any(|it| it.at == one.at));
         let since = idle.map(|(one, _)| one.idle_for).min();
@@ -125,7 +132,9 @@ impl<'a> Case<'a> {
 
     /// The partitions in which the group has yet to begin.
     fn unfetched(&self) -> Option<Finding> {
-        let all = self.all.iter().filter(|(one, measured)| one.next.is_none() && measured.is_led());
+        let all = self.all.iter().filter(|(one, measured)| {
+            one.next.is_none() && measured.is_led() && !measured.waits_for_store()
+        });
         let (idle, at): (Vec<_>, Vec<_>) = all.map(|(one, it)| (one.idle_for, *it)).unzip();
         let severity =
             if *idle.iter().max()? > STUCK_MIN { Severity::Warning } else { Severity::Info };

@@ -152,6 +152,33 @@ fn a_member_that_began_at_the_end_is_stuck_only_where_records_arrive() {
 }
 
 #[test]
+fn a_failing_store_is_no_fault_of_the_member_that_waits_for_it() {
+    let mut world = World::of(&[(Some(3), 9)]);
+    world.extent(0).unreadable_before = Some(Offset(5));
+    assert_eq!(world.idle(120), ["store_failing"]);
+    world.extent(0).unreadable_before = Some(Offset(3));
+    assert_eq!(world.idle(1), ["stuck"]);
+}
+
+#[test]
+fn records_behind_an_open_transaction_are_not_called_read() {
+    let mut world = World::of(&[(Some(3), 3)]);
+    world.extent(0).uncommitted_end = Some(Offset(9));
+    assert!(world.sentence().contains("before an open transaction in t/0"), "{}", world.sentence());
+    world.partitions[0].position = Some(9);
+    assert_eq!(world.sentence(), "its members have read everything");
+}
+
+#[test]
+fn the_advice_for_a_group_without_members_names_a_topic_with_a_backlog() {
+    let mut world = World::of(&[(Some(3), 3), (Some(0), 3)]);
+    world.group.state = GroupState::Empty;
+    world.partitions[1].at.topic = TopicName::new("u").unwrap();
+    let found = world.findings().into_iter().find(|one| one.kind == Kind::NoMembers).unwrap();
+    assert!(found.advice.contains("duramen consume u`"), "{}", found.advice);
+}
+
+#[test]
 fn a_partition_without_a_leader_is_not_fine_and_no_fault_of_its_member() {
     let mut world = World::of(&[(Some(0), 0), (Some(0), 9), (Some(0), 9)]);
     world.extent(1).is_led = false;

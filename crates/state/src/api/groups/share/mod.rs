@@ -12,6 +12,7 @@ pub use settings::{Begin, SHARE_SETTINGS, ShareSetting, ShareSettings, Terms};
 
 use super::assigned::{Assigned, TopicPartitions};
 use super::{DescribedGroup, GroupError, TopicPartition};
+use crate::api::ends::Extent;
 use duramen_model::{TopicId, TopicName};
 use std::ops::Range;
 use std::pin::Pin;
@@ -118,6 +119,11 @@ impl SharePartition {
     /// How many records are locked.
     pub fn in_flight(&self) -> u64 {
         self.unsettled.iter().filter(|one| one.lock.is_some()).map(Unsettled::count).sum()
+    }
+
+    /// Returns the lag in a partition with this extent, up to the end that the group's isolation level sees.
+    pub fn lag_in(&self, extent: Extent, terms: &Terms) -> Option<u64> {
+        self.lag(extent.start.map_or(0, |start| start.0)..extent.end_for(terms.reads_committed).0)
     }
 
     /// How many records are not settled, in a partition that holds these offsets. Holes after `next` count too.

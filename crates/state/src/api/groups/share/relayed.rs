@@ -95,6 +95,10 @@ pub struct Offer {
     /// The offset for [`super::Begin::Ago`], once the coordinator has asked for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub begin: Option<u64>,
+    /// Set if the partition has records that are only in the object store. The leader can read at this offset without
+    /// waiting for the store, so no earlier record is locked. Coordinators of earlier releases ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub readable_from: Option<u64>,
 }
 
 impl Offer {
@@ -162,6 +166,9 @@ pub struct PartitionOutcome {
     /// As many records are unsettled as may be.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_full: bool,
+    /// The first offset that is left to deliver. Only reported for an offer with [`Offer::readable_from`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_delivery: Option<u64>,
 }
 
 /// Consecutive records, and the number of this delivery of each.

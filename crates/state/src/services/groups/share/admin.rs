@@ -76,28 +76,29 @@ impl Share {
     fn described_partitions(&self, turn: &GroupStep) -> Vec<SharePartition> {
         let subscribed: BTreeSet<_> = self.members.values().flat_map(|it| &it.names).collect();
         let mut all = BTreeMap::new();
-        let mut add =
-            |(topic, partition): (TopicId, u32), known: &Deliveries, next: Option<u64>| {
-                let ago = |at: Duration| turn.now.monotonic.saturating_sub(at);
-                let unsettled = known.runs.iter().map(|Run { offsets, count, lock }| Unsettled {
-                    offsets: offsets.clone(),
-                    deliveries: *count,
-                    lock: lock.as_ref().map(|lock| (lock.by.member.clone(), ago(lock.since))),
-                });
-                let at = TopicPartition { topic: known.topic.clone(), partition };
-                all.entry(at.clone()).or_insert_with(|| SharePartition {
-                    is_subscribed: subscribed.contains(&at.topic),
-                    at,
-                    topic,
-                    next,
-                    unsettled: unsettled.collect(),
-                    redelivered: known.redelivered,
-                    dropped: known.dropped,
-                    last_dropped: known.last_dropped.clone(),
-                    dropped_ago: known.dropped_at.map(ago),
-                    idle_for: ago(known.active_at),
-                });
-            };
+        let mut add = |(topic, partition): (TopicId, u32),
+                       known: &Deliveries,
+                       next: Option<u64>| {
+            let ago = |at: Duration| turn.now.monotonic.saturating_sub(at);
+            let unsettled = known.runs.iter().map(|Run { offsets, count, lock, .. }| Unsettled {
+                offsets: offsets.clone(),
+                deliveries: *count,
+                lock: lock.as_ref().map(|lock| (lock.by.member.clone(), ago(lock.since))),
+            });
+            let at = TopicPartition { topic: known.topic.clone(), partition };
+            all.entry(at.clone()).or_insert_with(|| SharePartition {
+                is_subscribed: subscribed.contains(&at.topic),
+                at,
+                topic,
+                next,
+                unsettled: unsettled.collect(),
+                redelivered: known.redelivered,
+                dropped: known.dropped,
+                last_dropped: known.last_dropped.clone(),
+                dropped_ago: known.dropped_at.map(ago),
+                idle_for: ago(known.active_at),
+            });
+        };
         self.partitions.iter().for_each(|(key, known)| add(*key, known, Some(known.next)));
         let list = &turn.topic_list;
         for topic in subscribed.iter().filter_map(|name| list.get(list.number(name)?)) {
@@ -112,6 +113,23 @@ impl Share {
         let read = self.partitions.values().map(|known| &known.topic);
         let all: BTreeSet<_> = read.chain(self.members.values().flat_map(|it| &it.names)).collect();
         all.into_iter().cloned().collect()
+    }
+
+    /// Checks that the client may use these topics in the group. Changing or deleting a group takes the permission for
+    /// all its topics, so whoever adds one could lock the owner out. Unless an ACL grants the group to the client, it
+    /// must therefore be permitted to consume all topics that the group has already.
+    pub(super) fn check_new_topics<'t>(
+        &self,
+        topics: impl IntoIterator<Item = &'t TopicName>,
+        client: Option<&dyn Permissions>,
+    ) -> Result<(), GroupError> {
+        let Some(client) = client else { return Ok(()) };
+        let present = self.topics();
+        let adds_topic = topics.into_iter().any(|topic| present.binary_search(topic).is_err());
+        if !adds_topic || client.is_granted_group(&self.id) {
+            return Ok(());
+        }
+        present.iter().try_for_each(|topic| client.check_consume(Some(topic)))
     }
 
     /// Checks that the group has no members, and that the client may consume these topics.
@@ -131,6 +149,7 @@ impl Share {
         turn: &mut GroupStep,
     ) -> Result<(), ShareError> {
         self.check_idle(starts.iter().map(|(at, _)| &at.topic), client)?;
+        self.check_new_topics(starts.iter().map(|(at, _)| &at.topic), client)?;
         // The topic may have been deleted since the front end found it.
         let numbered = starts.into_iter().filter_map(|(at, start)| {
             Some(((turn.topics.number(&at.topic)?, at.partition), (at.topic, start)))

@@ -42,6 +42,8 @@ pub(super) struct Run {
     pub offsets: Offsets,
     pub count: u16,
     pub lock: Option<Lock>,
+    /// The number of records in their first delivery. Not stored, so a new coordinator does not know it.
+    pub first_delivery_len: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,6 +68,10 @@ impl At<'_> {
 }
 
 impl Run {
+    pub fn new(offsets: Offsets, count: u16, lock: Option<Lock>) -> Self {
+        Self { offsets, count, lock, first_delivery_len: None }
+    }
+
     fn len(&self) -> u64 {
         self.offsets.end - self.offsets.start
     }
@@ -75,11 +81,13 @@ impl Run {
     }
 
     /// How many of these waiting records one fetch may take, if they have failed so often that one of them may be the
-    /// cause. Their number halves with each attempt, and the last attempt is for one alone.
+    /// cause. As in Kafka, the size of their first delivery halves with each attempt, and the last attempt is for one
+    /// record alone.
     fn suspect_max(&self, terms: &Terms) -> Option<u64> {
         let attempts = self.count.checked_sub(terms.deliveries_max.div_ceil(2).max(2))?;
         let is_last = self.count + 1 >= terms.deliveries_max;
-        Some(if is_last { 1 } else { (self.len() >> (attempts + 1)).max(1) })
+        let first_len = self.first_delivery_len.unwrap_or_else(|| self.len());
+        Some(if is_last { 1 } else { (first_len >> (attempts + 1)).max(1) })
     }
 }
 
@@ -106,8 +114,17 @@ impl Deliveries {
 
     /// Whether a fetch would get a record from a partition that ends here.
     pub fn has_records(&self, end: u64, terms: &Terms) -> bool {
-        self.runs.iter().any(|run| run.lock.is_none() && run.offsets.start < end)
-            || self.next < end && self.room(terms) > 0
+        self.next_delivery(end, terms).is_some()
+    }
+
+    /// Returns the first offset that a fetch would get from a partition that ends at `end`.
+    pub fn next_delivery(&self, end: u64, terms: &Terms) -> Option<u64> {
+        let first = match self.runs.iter().find(|run| run.lock.is_none()) {
+            Some(waiting) => waiting.offsets.start,
+            None if self.room(terms) > 0 => self.next,
+            None => return None,
+        };
+        (first < end).then_some(first)
     }
 
     /// When the first lock ends.
@@ -154,6 +171,7 @@ impl Deliveries {
                 && (before.count, &before.lock) == (run.count, &run.lock);
             if joins {
                 before.offsets.end = run.offsets.end;
+                before.first_delivery_len = before.first_delivery_len.max(run.first_delivery_len);
             }
             joins
         });
@@ -240,25 +258,34 @@ impl Deliveries {
         }
     }
 
+    /// Records the size of the ranges that this request delivers for the first time.
+    pub fn note_first_deliveries(&mut self, by: &Fetcher) {
+        for run in self.runs.iter_mut().filter(|run| run.count == 1 && run.is_of_request(by)) {
+            run.first_delivery_len = Some(run.len());
+        }
+    }
+
     /// What this request has locked.
     pub fn locked_by(&self, by: &Fetcher) -> Vec<Acquired> {
         let own = self.runs.iter().filter(|run| run.is_of_request(by));
         own.map(|run| Acquired(run.offsets.clone(), run.count)).collect()
     }
 
-    /// Locks at most `left` records before `end`, the oldest first, and lowers `left`. Suspect records are delivered
+    /// Locks at most `left` records within `readable`, the oldest first, and lowers `left`. Suspect records are delivered
     /// without others, so only if `is_first`.
     pub fn acquire(
         &mut self,
-        end: u64,
-        (left, mut is_first): (&mut u64, bool),
+        readable: Offsets,
+        left: &mut u64,
+        mut is_first: bool,
         by: &Arc<Fetcher>,
         at: At<'_>,
     ) {
+        let end = readable.end;
         if self.runs.is_empty() && self.next >= end {
             self.active_at = at.now;
         }
-        let mut index = 0;
+        let mut index = self.runs.partition_point(|run| run.offsets.start < readable.start);
         while *left > 0
             && let Some(run) = self.runs.get(index).filter(|run| run.offsets.start < end)
         {
@@ -273,7 +300,9 @@ impl Deliveries {
             }
             index += 1;
         }
-        *left -= self.lock_new(end.min(self.next.saturating_add(*left)), by, at);
+        if self.next >= readable.start {
+            *left -= self.lock_new(end.min(self.next.saturating_add(*left)), by, at);
+        }
     }
 
     /// Locks records that were never delivered, up to `end` and the limit. Returns how many.
@@ -284,7 +313,7 @@ impl Deliveries {
             (self.next, self.is_changed) = (offsets.end, true);
             let own = self.runs.last().filter(|last| last.is_of_request(by));
             let lock = own.map_or_else(|| at.lock(by), |last| last.lock.clone());
-            self.runs.push(Run { offsets, count: 1, lock });
+            self.runs.push(Run::new(offsets, 1, lock));
         }
         taken
     }

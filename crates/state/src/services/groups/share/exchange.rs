@@ -45,7 +45,8 @@ impl Share {
         let wanted = if is_repeated { 0 } else { u64::from(asked.records_max) };
         let (mut left, mut partitions) = (wanted, Vec::with_capacity(asked.partitions.len()));
         for one in asked.partitions {
-            if turn.is_full() {
+            // Unsent records are always taken back. Their locks did fit into one step.
+            if turn.is_full() && one.unsent_from.is_none() {
                 let acked = (!one.acks.is_empty()).then_some(Err(AckError::TooMany));
                 partitions.push(PartitionOutcome { acked, ..Default::default() });
                 continue;
@@ -73,11 +74,22 @@ impl Share {
                 known.take_over(offer.term, &by, at);
                 known.pass(&(0..offer.start));
                 let is_first = left == wanted;
-                known.acquire(offer.end_for(&terms), (&mut left, is_first), &by, at);
+                let readable = offer.readable_from.unwrap_or(0)..offer.end_for(&terms);
+                known.acquire(readable, &mut left, is_first, &by, at);
             }
             known.tidy(at);
+            known.note_first_deliveries(&by);
+            let next_delivery = offer
+                .filter(|offer| offer.readable_from.is_some())
+                .and_then(|offer| known.next_delivery(offer.end_for(&terms), &terms));
             let (acquired, is_full) = (known.locked_by(&by), known.room(&terms) == 0);
-            partitions.push(PartitionOutcome { acked, acquired, needs_begin, is_full });
+            partitions.push(PartitionOutcome {
+                acked,
+                acquired,
+                needs_begin,
+                is_full,
+                next_delivery,
+            });
             self.store_deliveries(key, turn);
         }
         Exchanged { terms, partitions }

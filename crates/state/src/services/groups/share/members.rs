@@ -60,6 +60,9 @@ impl Share {
             let names = beat.names.iter().flatten().chain(known.iter().flat_map(|it| &it.names));
             check_all(names, client).map_err(GroupError::for_subscription)?;
         }
+        if let Some(names) = &beat.names {
+            self.check_new_topics(names, client)?;
+        }
         let mut member = match known {
             _ if self.epoch.is_none() && beat.epoch != JOINS => {
                 return Err(GroupError::UnknownGroup.into());

@@ -148,7 +148,7 @@ pub(super) fn deliveries(all: &Deliveries) -> Bytes {
         *number = next;
     }
     put_len(&mut value, all.runs.len());
-    for Run { offsets, count, lock } in &all.runs {
+    for Run { offsets, count, lock, .. } in &all.runs {
         put_offsets(&mut value, offsets);
         value.put_u16(*count);
         value.put_u32(lock.as_ref().map_or(0, |lock| members[lock.by.member.as_str()]));
@@ -170,13 +170,13 @@ pub(super) fn read_deliveries(value: &[u8]) -> Result<Deliveries, Unreadable> {
     all.runs = list(&mut reader, |reader| {
         let (offsets, count) = (offsets(reader)?, reader.0.try_get_u16()?);
         let Some(index) = reader.0.try_get_u32()?.checked_sub(1) else {
-            return Ok(Run { offsets, count, lock: None });
+            return Ok(Run::new(offsets, count, None));
         };
         let member = members.get(index as usize).ok_or(Unreadable)?.clone();
         let (session, stamp) = (reader.0.try_get_u64()?, reader.0.try_get_u64()?);
         let by = Arc::new(Fetcher { member, session, stamp });
         let lock = Some(Lock { by, since: Duration::ZERO, until: Duration::ZERO });
-        Ok(Run { offsets, count, lock })
+        Ok(Run::new(offsets, count, lock))
     })?;
     let bounds = all.runs.iter().flat_map(|run| [run.offsets.start, run.offsets.end]);
     if bounds.chain([all.next]).is_sorted() { reader.end(all) } else { Err(Unreadable) }

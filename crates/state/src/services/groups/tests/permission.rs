@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 /// A client that may consume these topics. Its name is the first of them.
 #[derive(Debug)]
-struct Consumes(&'static [&'static str]);
+pub struct Consumes(pub &'static [&'static str]);
 
 impl Permissions for Consumes {
     fn name(&self) -> &str {
@@ -22,6 +22,10 @@ impl Permissions for Consumes {
     fn check_consume(&self, topic: Option<&TopicName>) -> Result<(), GroupError> {
         let may = topic.map_or(!self.0.is_empty(), |topic| self.0.contains(&topic.as_str()));
         if may { Ok(()) } else { Err(GroupError::Denied("no".into())) }
+    }
+
+    fn is_granted_group(&self, group: &str) -> bool {
+        self.0.contains(&group)
     }
 }
 

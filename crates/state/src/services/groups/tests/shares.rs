@@ -1,6 +1,8 @@
 //! Share groups: locks, counts, limits, and what survives the coordinator.
 
+use super::permission::Consumes;
 use super::world::*;
+use crate::api::ends::Extent;
 use crate::api::groups::assigned::Assigned;
 use crate::api::groups::share::AckKind::{Accept, Gap, Reject, Release, Renew};
 use crate::api::groups::share::*;
@@ -10,6 +12,7 @@ use crate::services::fold::Ticket;
 use crate::services::groups::{Answer, Request, correction};
 use duramen_model::{Chance, Offset, Timestamp, TopicId, TopicName};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The group `g` with the members `a` and `b`, which read `t/0` from its start.
@@ -76,7 +79,14 @@ impl Shared {
         records_max: u32,
         one: PartitionExchange,
     ) -> PartitionOutcome {
-        let offer = Offer { term: 1, start: 0, stable: self.end, end: self.end, begin: None };
+        let offer = Offer {
+            term: 1,
+            start: 0,
+            stable: self.end,
+            end: self.end,
+            begin: None,
+            readable_from: None,
+        };
         let partitions = vec![PartitionExchange { offer: one.offer.or(Some(offer)), ..one }];
         let answer = self.relay(Relayed::Exchange(Exchange { by, records_max, partitions }));
         let Ok(RelayedAnswer::Exchanged(mut exchanged)) = answer else { panic!("{answer:?}") };
@@ -108,9 +118,13 @@ impl Shared {
     }
 
     fn findings(&mut self) -> Vec<(Kind, String)> {
-        let (mut group, end) = (self.described(), Offset(self.end));
+        self.findings_in(Extent::to(Offset(self.end)))
+    }
+
+    fn findings_in(&mut self, extent: Extent) -> Vec<(Kind, String)> {
+        let mut group = self.described();
         group.partitions.truncate(1);
-        let extent = Some(crate::api::ends::Extent { start: None, end, time: None, is_led: true });
+        let extent = Some(extent);
         let measured = [Progress { extent, ..lag::share::progress_of(&group).remove(0) }];
         lag::share::findings(&group, &measured)
             .into_iter()
@@ -185,7 +199,8 @@ fn a_members_locks_end_when_it_fetches_from_a_new_leader_but_not_from_a_deposed_
     assert_eq!([it.fetch("a", 2), it.fetch("b", 2)], [[Acquired(0..2, 1)], [Acquired(2..4, 1)]]);
     for (term, expected) in [(3, Acquired(0..2, 2)), (2, Acquired(4..6, 1))] {
         let by = Fetcher { session: term, ..it.by("a") };
-        let offer = Some(Offer { term, start: 0, stable: 9, end: 9, begin: None });
+        let offer =
+            Some(Offer { term, start: 0, stable: 9, end: 9, begin: None, readable_from: None });
         assert_eq!(
             it.exchange(by, 2, PartitionExchange { offer, ..nothing() }).acquired,
             [expected]
@@ -264,11 +279,125 @@ fn holes_and_records_that_were_not_sent_do_not_count_as_deliveries() {
         PartitionExchange { holes: vec![0..2, 8..1_000_000], unsent_from: Some(5), ..nothing() };
     assert_eq!(it.exchange(by, 0, told).acquired, [Acquired(2..5, 1)]);
     assert_eq!(it.fetch("b", 4), [Acquired(5..8, 1), Acquired(1_000_000..1_000_001, 1)]);
-    let offer = Some(Offer { term: 1, start: 1_500_000, stable: it.end, end: it.end, begin: None });
+    let offer = Some(Offer {
+        term: 1,
+        start: 1_500_000,
+        stable: it.end,
+        end: it.end,
+        begin: None,
+        readable_from: None,
+    });
     let by = it.by("a");
     let after_retention = it.exchange(by, 1, PartitionExchange { offer, ..nothing() });
     assert_eq!(after_retention.acquired, [Acquired(1_500_000..1_500_001, 1)]);
     assert_eq!(it.described().partitions[0].redelivered, 0);
+}
+
+#[test]
+fn records_that_the_leader_cannot_read_yet_are_named_and_not_locked() {
+    let mut it = Shared::new(9, &[]);
+    let fetch_from = |it: &mut Shared, offset| {
+        let offer = Offer {
+            term: 1,
+            start: 0,
+            stable: 9,
+            end: 9,
+            begin: None,
+            readable_from: Some(offset),
+        };
+        let by = it.by("a");
+        let outcome = it.exchange(by, 6, PartitionExchange { offer: Some(offer), ..nothing() });
+        (outcome.acquired, outcome.next_delivery)
+    };
+    assert_eq!(fetch_from(&mut it, 5), (vec![], Some(0)));
+    let stored = it.world.log.len();
+    assert_eq!(fetch_from(&mut it, 5), (vec![], Some(0)));
+    assert_eq!(it.world.log.len(), stored, "waiting for the store costs no write");
+    assert_eq!(fetch_from(&mut it, 0), (vec![Acquired(0..6, 1)], Some(6)));
+    it.ack("a", &[Ack(1..2, Release)]).unwrap();
+    assert_eq!(fetch_from(&mut it, 5), (vec![Acquired(6..9, 1)], Some(1)));
+    assert_eq!(fetch_from(&mut it, 1), (vec![Acquired(1..2, 2)], None));
+}
+
+#[test]
+fn redeliveries_halve_the_size_of_the_first_delivery() {
+    let mut it = Shared::new(512, &[("share.delivery.count.limit", "10")]);
+    let mut sizes = Vec::new();
+    for _ in 0..10 {
+        let Acquired(offsets, _) = it.fetch("a", 512).remove(0);
+        sizes.push(offsets.end - offsets.start);
+        it.ack("a", &[Ack(offsets, Release)]).unwrap();
+    }
+    assert_eq!(sizes, [512, 512, 512, 512, 512, 256, 128, 64, 32, 1]);
+}
+
+#[test]
+fn a_failing_store_is_not_blamed_on_the_members() {
+    let mut it = Shared::new(9, &[]);
+    it.fetch("a", 0);
+    it.pass(40);
+    let failing =
+        |before| Extent { unreadable_before: Some(Offset(before)), ..Extent::to(Offset(9)) };
+    let sentence = "its next records in t/0 are in the object store, which fails";
+    assert_eq!(it.findings_in(failing(5)), [(Kind::StoreFailing, sentence.into())]);
+    assert_eq!(it.findings_in(failing(0))[0].0, Kind::Stuck, "its records are on the disk");
+}
+
+#[test]
+fn records_behind_an_open_transaction_are_not_called_settled() {
+    let extent = Extent { uncommitted_end: Some(Offset(7)), ..Extent::to(Offset(0)) };
+    for (level, expected) in [
+        ("read_uncommitted", "its members work; 7 records to settle"),
+        ("read_committed", "an open transaction in t/0; later ones wait for it to end"),
+    ] {
+        let mut it = Shared::new(0, &[("share.isolation.level", level)]);
+        it.fetch("a", 1);
+        let (_, sentence) = it.findings_in(extent).remove(0);
+        assert!(sentence.ends_with(expected), "{sentence}");
+    }
+}
+
+#[test]
+fn the_advice_for_a_group_without_members_names_a_topic_with_a_backlog() {
+    let mut it = Shared::new(0, &[]);
+    it.beat("a", -1).and(it.beat("b", -1)).unwrap();
+    it.ask(ShareRequest::SetStarts(vec![(partition("t", 0), 5), (partition("u", 0), 0)])).unwrap();
+    let group = it.described();
+    let mut measured = lag::share::progress_of(&group);
+    for one in &mut measured {
+        one.extent = Some(Extent::to(Offset(5)));
+    }
+    let advice = lag::share::findings(&group, &measured).remove(0).advice;
+    assert!(advice.contains("duramen consume u`"), "{advice}");
+}
+
+#[test]
+fn a_stranger_cannot_add_its_topic_to_an_open_group() {
+    let ask = |it: &mut Shared, topics: &'static [&'static str], request: ShareRequest| {
+        let by = Some(Arc::new(Consumes(topics)) as _);
+        let ticket = it.world.send(Request::Share("g".into(), request, by));
+        let Some(Answer::Share(answer)) = it.world.any_answer(ticket) else { panic!() };
+        answer.map(drop)
+    };
+    let join = |member: &str, topic| {
+        let names = Some(vec![name(topic)]);
+        ShareRequest::Heartbeat(ShareHeartbeat {
+            member: member.into(),
+            names,
+            ..Default::default()
+        })
+    };
+    let denied = Err(GroupError::Denied("no".into()).into());
+    let mut it = Shared::new(5, &[]);
+    assert_eq!(ask(&mut it, &["u"], join("x", "u")), denied);
+    it.fetch("a", 1);
+    it.beat("a", -1).and(it.beat("b", -1)).unwrap();
+    assert_eq!(ask(&mut it, &["u"], join("x", "u")), denied, "nor while it has no members");
+    let starts = ShareRequest::SetStarts(vec![(partition("u", 0), 0)]);
+    assert_eq!(ask(&mut it, &["u"], starts), denied);
+    assert_eq!(ask(&mut it, &["t", "u"], join("owner", "u")), Ok(()));
+    assert_eq!(ask(&mut it, &["u"], join("x", "u")), Ok(()), "the group has this topic now");
+    assert_eq!(ask(&mut it, &["v", "g"], join("y", "v")), Ok(()), "an ACL grants it the group");
 }
 
 #[test]

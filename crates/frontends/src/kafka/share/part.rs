@@ -1,0 +1,119 @@
+//! One partition of a `ShareFetch` or `ShareAcknowledge`: what the coordinator is still to be told, and the response.
+
+use super::read::Found;
+use super::request::Place;
+use crate::kafka::admin::KafkaError;
+use crate::kafka::errors::{Code, of_read};
+use crate::kafka::redirect::CurrentLeader;
+use bytes::Bytes;
+use duramen_state::api::groups::share::{
+    Acquired, PartitionExchange, PartitionOutcome, RelayError,
+};
+use duramen_state::api::partition::ReadError;
+
+/// One partition of a request.
+#[derive(Debug)]
+pub struct Part {
+    pub place: Place,
+    pub fetched: Result<(), KafkaError>,
+    /// `None`: it has no acknowledgements, or they are still to be sent.
+    pub acked: Option<Result<(), KafkaError>>,
+    pub batches: Vec<Bytes>,
+    pub acquired: Vec<Acquired>,
+    /// Set if the client has asked the wrong node.
+    pub leader: Option<CurrentLeader>,
+    /// What the next exchange is to say of it; `None` if the client may not ask.
+    pub pending: Option<PartitionExchange>,
+    pub is_fetched: bool,
+    pub begin: Option<u64>,
+    /// The offset at which the group continues in a tiered partition, as last heard.
+    pub next_delivery: Option<u64>,
+    /// An exchange got no response, so the request may hold locks on records that it does not send.
+    pub may_hold_unsent: bool,
+}
+
+/// What an exchange has said about one partition.
+#[derive(Clone, Copy)]
+pub struct Contents {
+    has_acks: bool,
+    has_offer: bool,
+    changes_locks: bool,
+}
+
+impl Contents {
+    pub fn of(sent: &PartitionExchange) -> Self {
+        let has_offer = sent.offer.is_some();
+        let changes_locks = has_offer || sent.unsent_from.is_some() || sent.rest_of_batch.is_some();
+        Self { has_acks: !sent.acks.is_empty(), has_offer, changes_locks }
+    }
+}
+
+impl Part {
+    /// Prepares the exchange that follows a read.
+    pub fn note_read(&mut self, found: &mut Found, locked: &[Acquired], may_take_rest: bool) {
+        let Some(pending) = &mut self.pending else { return };
+        pending.holes = std::mem::take(&mut found.holes);
+        pending.unsent_from = found.unsent_from;
+        if may_take_rest {
+            pending.rest_of_batch = found.rest_of_batch(locked);
+        }
+        if found.is_loading || self.next_delivery.is_some() {
+            self.next_delivery = found.unsent_from.or(self.next_delivery);
+        }
+        match found.error.take() {
+            // Retention has just removed it: the next fetch begins later.
+            None | Some(ReadError::OutOfRange { .. }) => {}
+            Some(error) if found.batches.is_empty() => self.fetched = Err(read_refusal(&error)),
+            Some(_) => {}
+        }
+    }
+
+    /// Puts the records that were read into the response, with the rest of the last batch if `later` has locked it.
+    /// They are sent even if their locks have expired meanwhile, because the delivery has been counted.
+    pub fn deliver(&mut self, found: Found, locked: &[Acquired], later: Option<&PartitionOutcome>) {
+        let end = locked.last().map_or(0, |Acquired(offsets, _)| offsets.end);
+        let rest = later
+            .and_then(|outcome| outcome.acquired.last())
+            .filter(|Acquired(offsets, _)| offsets.end > end)
+            .map(|Acquired(offsets, count)| Acquired(offsets.start.max(end)..offsets.end, *count));
+        let all: Vec<_> = locked.iter().cloned().chain(rest).collect();
+        self.acquired = found.within(&all);
+        if !self.acquired.is_empty() {
+            self.batches = found.batches.into_iter().map(|(_, bytes)| bytes).collect();
+        }
+    }
+
+    /// Returns what takes back the locks that the request may hold beyond the records that it sends.
+    pub fn unsent(&self) -> Option<PartitionExchange> {
+        if !self.may_hold_unsent {
+            return None;
+        }
+        let of = self.pending.as_ref()?;
+        let sent_end = self.acquired.last().map_or(0, |Acquired(offsets, _)| offsets.end);
+        let nothing = PartitionExchange::new(of.name.clone(), of.topic, of.partition);
+        Some(PartitionExchange { unsent_from: Some(sent_end), ..nothing })
+    }
+
+    /// Notes that an exchange has failed.
+    pub fn fail(&mut self, error: &RelayError, sent: Contents) {
+        self.may_hold_unsent |= sent.changes_locks && *error == RelayError::Unavailable;
+        // Clients take codes that they do not expect here for bugs.
+        let (of_acks, of_fetch) = match error {
+            RelayError::Unavailable => (Code::RequestTimedOut, Code::NotLeaderOrFollower),
+            RelayError::UnknownGroup => {
+                (Code::UnknownTopicOrPartition, Code::UnknownTopicOrPartition)
+            }
+            _ => (Code::UnknownServerError, Code::UnknownServerError),
+        };
+        if sent.has_acks {
+            self.acked = Some(Err((of_acks, error.to_string())));
+        }
+        if sent.has_offer {
+            self.fetched = Err((of_fetch, error.to_string()));
+        }
+    }
+}
+
+pub fn read_refusal(error: &ReadError) -> KafkaError {
+    (of_read(error), error.to_string())
+}

@@ -1,0 +1,60 @@
+//! Records that are only in the object store. They are loaded before they are locked: a lock counts as a delivery, and
+//! would expire while the store is slow or down.
+//!
+//! An offer for a tiered partition covers only the records on the leader's disk. The coordinator responds with the
+//! offset at which the group continues. Once the node has loaded that offset, its offers begin there.
+
+use super::fetch::Led;
+use super::part::Part;
+use duramen_model::Offset;
+use duramen_state::api::partition::{Isolation, PartitionApi, ReadError};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+
+/// Partitions for which one fetch loads records, in the order of their turns. Loading for all partitions of a large
+/// session would evict records from the cache before they are delivered.
+const LOADS_MAX: usize = 4;
+
+impl<P> Led<P> {
+    /// Returns the offset at which the group continues, if only the object store has it.
+    pub fn stored_offset(&self, parts: &[Part]) -> Option<u64> {
+        let disk_start = self.disk_start?;
+        parts[self.part].next_delivery.filter(|offset| *offset < disk_start)
+    }
+}
+
+/// Starts the loads that are due, and extends the offers by the records that have arrived. Does not wait for the store.
+pub async fn offer_loaded<P: PartitionApi>(led: &mut [Led<P>], parts: &[Part]) {
+    let mut loads = 0;
+    for one in led {
+        let Some(offset) = one.stored_offset(parts) else { continue };
+        match one.here.read_or_load(Offset(offset), 1, Isolation::Everything).await {
+            Ok(loaded) => {
+                if loaded.is_some() {
+                    one.offer.readable_from = Some(offset);
+                }
+                loads += 1;
+            }
+            // Retention has removed it, and the coordinator will name a later offset.
+            Err(ReadError::OutOfRange { .. }) => {}
+            Err(error) => one.load_failure = Some((offset, error)),
+        }
+        if loads == LOADS_MAX {
+            break;
+        }
+    }
+}
+
+/// Resolves when one of the loads that are due has succeeded or failed; never if there is none.
+pub async fn any_load_ends<P: PartitionApi>(led: &[Led<P>], parts: &[Part]) {
+    let mut loads = FuturesUnordered::new();
+    for one in led {
+        if loads.len() < LOADS_MAX
+            && let Some(offset) = one.stored_offset(parts)
+        {
+            loads.push(one.here.read_isolated(Offset(offset), 1, Isolation::Everything));
+        }
+    }
+    if loads.next().await.is_none() {
+        std::future::pending::<()>().await;
+    }
+}
