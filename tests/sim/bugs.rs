@@ -26,6 +26,7 @@ pub const FOUND_WITH: &[(InjectedBug, &str)] = &[
     (ReuseSchemaIds, "schemas,backups"),
     (IgnoreSchemaConflicts, "schemas"),
     (AckBeforeCommit, "shares"),
+    (LockBeforeLoad, "shares"),
     (IgnoreProposalsInFlight, "keys"),
     (LeaderNotConfirmed, "keys"),
     (CatalogueNotConfirmed, "keys"),

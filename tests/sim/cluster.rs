@@ -90,6 +90,15 @@ impl Cluster {
         [&self.tier, &self.backups.1].iter().for_each(|store| store.set_away(is_away));
     }
 
+    pub fn set_tier_away(&self, is_away: bool) {
+        self.tier.set_away(is_away);
+    }
+
+    /// Lets all requests to the store of tiered topics hang, or continue.
+    pub fn set_tier_hanging(&self, is_hanging: bool) {
+        self.tier.hold(is_hanging);
+    }
+
     /// Excuses the node's present process for its life, and those that start before the result is dropped.
     pub fn excuse(&self, node: usize, excuse: Excuse) -> Rc<Excuse> {
         if let Some(process) = self.process(node) {

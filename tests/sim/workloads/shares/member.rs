@@ -1,7 +1,6 @@
 //! A member of the share group, with a session for one partition at a time.
 
 use super::history::{Delivery, Place};
-use super::{GROUP, TOPIC};
 use crate::kafka::{Client, Connection, Target, frame_of, group_id, response_in, topic_name};
 use crate::story;
 use duramen::log::batch;
@@ -21,8 +20,16 @@ const ANSWER_MAX: Duration = Duration::from_secs(8);
 const HEARTBEAT: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
+/// A share group, and the topic that it reads.
+#[derive(Clone, Copy)]
+pub struct Subscription {
+    pub group: &'static str,
+    pub topic: &'static str,
+}
+
 pub struct Member {
     pub client: Client,
+    subscription: Subscription,
     id: String,
     epoch: i32,
     beat_at: Option<Duration>,
@@ -43,21 +50,31 @@ pub struct Fetched {
 }
 
 impl Member {
-    pub fn new(client: Client, id: String) -> Self {
-        Self { client, id, epoch: 0, beat_at: None, topic: Uuid::nil(), session: None }
+    pub fn new(client: Client, subscription: Subscription, id: String) -> Self {
+        Self {
+            client,
+            subscription,
+            id,
+            epoch: 0,
+            beat_at: None,
+            topic: Uuid::nil(),
+            session: None,
+        }
     }
 
     /// Sends a heartbeat if one is due, and joins if it is no member.
     async fn stay(&mut self) {
         while self.topic.is_nil() || self.beat_at.is_none_or(|at| at + HEARTBEAT < elapsed()) {
             let request = ShareGroupHeartbeatRequest::default()
-                .with_group_id(group_id(GROUP))
+                .with_group_id(group_id(self.subscription.group))
                 .with_member_id(self.id.clone().into())
                 .with_member_epoch(self.epoch)
-                .with_subscribed_topic_names(Some(vec![topic_name(TOPIC)]));
+                .with_subscribed_topic_names(Some(vec![topic_name(self.subscription.topic)]));
             match self
                 .client
-                .ask(&Target::Group(GROUP.into()), (1, request), |it| it.error_code)
+                .ask(&Target::Group(self.subscription.group.into()), (1, request), |it| {
+                    it.error_code
+                })
                 .await
             {
                 Ok(answer) => {
@@ -107,7 +124,10 @@ impl Member {
             Some(session) => session,
             None if !acks.is_empty() => return None,
             None => {
-                let node = self.client.node_of(&Target::Partition(TOPIC, partition)).await;
+                let node = self
+                    .client
+                    .node_of(&Target::Partition(self.subscription.topic, partition))
+                    .await;
                 let connection = timeout(ANSWER_MAX, Connection::open(node)).await.ok()??;
                 Session { connection, partition, epoch: 0 }
             }
@@ -150,7 +170,7 @@ impl Member {
             .with_acknowledgement_batches(acks.collect());
         let topic = share_fetch_request::FetchTopic::default().with_topic_id(self.topic);
         ShareFetchRequest::default()
-            .with_group_id(Some(group_id(GROUP)))
+            .with_group_id(Some(group_id(self.subscription.group)))
             .with_member_id(Some(self.id.clone().into()))
             .with_share_session_epoch(session.epoch)
             .with_max_wait_ms(300)
@@ -162,13 +182,13 @@ impl Member {
     /// The offset before which the group has settled all records of a partition.
     pub async fn start(&mut self, partition: usize) -> i64 {
         use describe_share_group_offsets_request::*;
-        let topic =
-            DescribeShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(TOPIC));
+        let topic = DescribeShareGroupOffsetsRequestTopic::default()
+            .with_topic_name(topic_name(self.subscription.topic));
         let group = DescribeShareGroupOffsetsRequestGroup::default()
-            .with_group_id(group_id(GROUP))
+            .with_group_id(group_id(self.subscription.group))
             .with_topics(Some(vec![topic.with_partitions(vec![partition as i32])]));
         let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![group]);
-        let target = Target::Group(GROUP.into());
+        let target = Target::Group(self.subscription.group.into());
         let answer = self.client.ask(&target, (0, request), |it| it.groups[0].error_code).await;
         answer.unwrap().groups[0].topics[0].partitions[0].start_offset
     }

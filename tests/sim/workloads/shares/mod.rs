@@ -1,8 +1,10 @@
 //! A share group whose members accept, reject and release records, let locks end, and lose their connections. No record
 //! is lost, none that was settled returns, none is locked by two members, and counts of deliveries only rise.
+//! In a cluster with a store the topic is tiered, and a second group reads a backlog while the store is down.
 
 mod history;
 mod member;
+mod outage;
 
 pub use history::prove;
 
@@ -17,7 +19,7 @@ use duramen_sim::elapsed;
 use futures_util::future::{join, join_all};
 use history::{Delivery, History, LOCK, Place, Verdict};
 use kafka_protocol::messages::{IncrementalAlterConfigsRequest, incremental_alter_configs_request};
-use member::{ACCEPT, Fetched, Member, REJECT, RELEASE};
+use member::{ACCEPT, Fetched, Member, REJECT, RELEASE, Subscription};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -28,7 +30,7 @@ pub const KIND: Kind = Kind {
     name: "shares",
     fits: |_| true,
     needs_fixed_members: false,
-    counters: &[SETTLED, AGAIN, LATE],
+    counters: &[SETTLED, AGAIN, LATE, outage::FETCHES],
     create: |cluster, mut chance| {
         let (history, served_at) = Default::default();
         Box::new(Shares { cluster, seed: chance.next_u64(), history, served_at })
@@ -39,8 +41,10 @@ const SETTLED: &str = "shared records settled";
 const AGAIN: &str = "shared records delivered again";
 const LATE: &str = "acknowledgements of shared records rejected";
 
-const GROUP: &str = "workers";
 const TOPIC: &str = "work";
+const WORKERS: Subscription = Subscription { group: "workers", topic: TOPIC };
+/// Nearly all records leave the disks, so that members read from the store.
+const TIERED: &[(&str, &str)] = &[("local_retention_bytes", "1KiB")];
 const PARTITIONS: usize = 2;
 const MEMBERS: u64 = 3;
 const GROUP_RESOURCE: i8 = 32;
@@ -65,20 +69,29 @@ fn judge(verdict: Verdict) {
     verdict.unwrap_or_else(|(rule, how)| story::broken(rule, how));
 }
 
+async fn configure(cluster: &Rc<Cluster>, subscription: Subscription) {
+    use incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+    let configs = SETTINGS.map(|(name, value)| {
+        AlterableConfig::default().with_name(name.into()).with_value(Some(value.into()))
+    });
+    let group = AlterConfigsResource::default().with_resource_type(GROUP_RESOURCE);
+    let group = group.with_resource_name(subscription.group.into()).with_configs(configs.into());
+    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![group]);
+    let any = Target::Partition(subscription.topic, 0);
+    Client::new(cluster).ask(&any, (1, request), |it| it.responses[0].error_code).await.unwrap();
+}
+
 impl Workload for Shares {
     fn prepare(&self) -> Step<'_> {
-        use incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
         Box::pin(async {
             self.cluster.admit_application().await;
-            self.cluster.create_topic(TOPIC, PARTITIONS as u32, &[]).await;
-            let configs = SETTINGS.map(|(name, value)| {
-                AlterableConfig::default().with_name(name.into()).with_value(Some(value.into()))
-            });
-            let group = AlterConfigsResource::default().with_resource_type(GROUP_RESOURCE);
-            let group = group.with_resource_name(GROUP.into()).with_configs(configs.into());
-            let request = IncrementalAlterConfigsRequest::default().with_resources(vec![group]);
-            let (mut client, any) = (Client::new(&self.cluster), Target::Partition(TOPIC, 0));
-            client.ask(&any, (1, request), |it| it.responses[0].error_code).await.unwrap();
+            let has_store = self.cluster.shape.has_store;
+            let settings = if has_store { TIERED } else { &[] };
+            self.cluster.create_topic(TOPIC, PARTITIONS as u32, settings).await;
+            configure(&self.cluster, WORKERS).await;
+            if has_store {
+                outage::prepare(&self.cluster).await;
+            }
         })
     }
 
@@ -92,7 +105,12 @@ impl Workload for Shares {
     }
 
     fn check(&self) -> Step<'_> {
-        Box::pin(self.check_rest(Client::new(&self.cluster), elapsed()))
+        Box::pin(async {
+            self.check_rest(Client::new(&self.cluster), elapsed()).await;
+            if self.cluster.shape.has_store {
+                outage::check(&self.cluster).await;
+            }
+        })
     }
 
     fn check_restored<'a>(&'a self, restored: &'a Restored) -> Step<'a> {
@@ -120,7 +138,7 @@ impl Shares {
 
     async fn work(&self, number: u64) {
         let mut chance = Chance::new(self.seed ^ (number + 1));
-        let mut member = Member::new(Client::new(&self.cluster), format!("m{number}"));
+        let mut member = Member::new(Client::new(&self.cluster), WORKERS, format!("m{number}"));
         let mut held: Vec<(Place, Delivery)> = Vec::new();
         loop {
             let kind = |chance: &mut Chance| {
@@ -164,7 +182,7 @@ impl Shares {
     /// A new member accepts all that is left of the records which were produced before `since`.
     async fn check_rest(&self, client: Client, since: Duration) {
         let is_due = |record: &history::Record| record.produced_at.is_some_and(|at| at < since);
-        let (mut member, mut got) = (Member::new(client, "last".into()), BTreeSet::new());
+        let (mut member, mut got) = (Member::new(client, WORKERS, "last".into()), BTreeSet::new());
         for partition in 0..PARTITIONS {
             let is_last = |(at, it): &(&Place, &_)| at.0 == partition && is_due(it);
             let last = self.history.borrow().0.iter().rfind(is_last).map(|(at, _)| at.1);
