@@ -1,6 +1,6 @@
 // The schema registry and its commands, on whole nodes. `crates/frontends/src/schemas/tests.rs` has the API.
 
-use crate::harness::binary::{http, run};
+use crate::harness::binary::{http, http_with, run};
 use duramen::testing::{Cluster, TestNode, block_on, until};
 use duramen::wire::pb::duramen::v1 as pb;
 use serde_json::{Value, json};
@@ -111,6 +111,46 @@ fn encode_reads_the_strings_and_arrays_that_decode_prints_and_the_numbers_of_csv
         printed(&node, "consume rows --decode", ""),
         "{\"id\":1,\"größe\":1.5}\n{\"id\":2,\"größe\":null}\n"
     );
+}
+
+#[test]
+fn the_commands_report_an_ambiguous_message_index() {
+    let node = TestNode::builder().start();
+    let address = node.http_addr().to_string();
+    let nested = "message Paid { int64 paid = 1; } message Refunded { int64 refunded = 1; }";
+    let map = "map<string, string> tags = 1;";
+    let file = |body: String| format!("syntax = \"proto3\"; message Event {{ {body} }}");
+    assert_eq!(http(&address, "PUT", "/mode", r#"{"mode":"IMPORT"}"#).0, 200);
+    let import = json!({
+        "id": 1, "schemaType": "PROTOBUF", "schema": file(format!("{map} {nested}")), "ambiguousIndexes": true
+    });
+    assert_eq!(
+        http(&address, "POST", "/subjects/events-value/versions", &import.to_string()).0,
+        200
+    );
+    assert_eq!(http(&address, "PUT", "/mode", r#"{"mode":"READWRITE"}"#).0, 200);
+    printed(&node, "topic create events", "");
+
+    let encode = "produce events --encode --message Event.Refunded";
+    let (code, _, errors) = typed(&node, encode, r#"{"refunded":9}"#);
+    assert!(code == 64 && errors.contains("ambiguous"), "{errors}");
+    printed(&node, "produce events", "\0\0\0\0\x01\x04\0\x02\x08\x07\n");
+    let (_, _, notes) = typed(&node, "consume events --decode", "");
+    assert!(notes.contains("means Event.Refunded for Java"), "{notes}");
+
+    printed(&node, "schema add events-value -", &file(format!("{nested} {map}")));
+    printed(&node, encode, r#"{"refunded":9}"#);
+    assert_eq!(printed(&node, "consume events --decode -o 1", ""), "{\"refunded\":9}\n");
+}
+
+#[test]
+fn a_registry_client_gets_an_empty_object_at_the_root() {
+    let node = TestNode::builder().start();
+    let address = node.http_addr().to_string();
+    let accept = "accept: application/vnd.schemaregistry.v1+json, application/json\r\n";
+    assert_eq!(http_with(&address, "GET", "/", accept, ""), (200, "{}".into()));
+    assert_eq!(http_with(&address, "GET", "/", accept, r#"{"offset":0}"#).0, 404);
+    assert_eq!(http(&address, "GET", "/", "").0, 400);
 }
 
 #[test]

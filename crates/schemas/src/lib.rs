@@ -119,6 +119,27 @@ impl Schema {
         Some(schema.serialized())
     }
 
+    /// Returns whether a nested Protobuf message follows a `map<K, V>` field. Such a field takes no message index,
+    /// but clients that count the messages of a descriptor give it one.
+    pub fn has_message_after_map(&self) -> bool {
+        matches!(&self.parsed, Parsed::Protobuf(schema) if schema.has_message_after_map())
+    }
+
+    /// Declares that the schema's id may also have been given to clients that give each map a message index. Records
+    /// whose indexes then fit two messages are reported, and not decoded or encoded.
+    pub fn mark_indexes_ambiguous(&mut self) {
+        if let Parsed::Protobuf(schema) = &mut self.parsed {
+            schema.mark_indexes_ambiguous();
+        }
+    }
+
+    /// Returns the text with `map<K, V>` fields in place of spelled-out map entries, as Confluent's `normalize=true`
+    /// stores it. `None` means that this would change no message index.
+    pub fn text_without_map_entries(&self) -> Option<&str> {
+        let Parsed::Protobuf(schema) = &self.parsed else { return None };
+        schema.has_message_after_spelled_entry().then_some(&self.canonical)
+    }
+
     /// Chooses the Protobuf message that [`Schema::encode`] writes, in place of the first one.
     ///
     /// # Errors

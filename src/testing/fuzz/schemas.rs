@@ -16,7 +16,8 @@ const JSON: &str = r##"{"type":"object","required":["b"],"additionalProperties":
 "c":{"items":{"enum":["A","B"]},"uniqueItems":true},"d":{"not":{"maxLength":1}},"e":{"if":true,"then":{}}}}"##;
 const PROTOBUF: &str = r#"syntax = "proto3"; package n; import "google/protobuf/timestamp.proto";
 message R { optional R a = 1; map<string, double> b = 2; repeated E c = 3 [packed = false];
-oneof o { string d = 4; bytes f = 6; } google.protobuf.Timestamp e = 5; enum E { A = 0; B = 1; } reserved 9; }"#;
+oneof o { string d = 4; bytes f = 6; } google.protobuf.Timestamp e = 5; enum E { A = 0; B = 1; } reserved 9;
+message N { repeated MEntry m = 1; message MEntry { option map_entry = true; bool key = 1; R value = 2; } message O {} } }"#;
 const RECORD: &str = r#"{"a":null,"b":{"k":1.5},"c":["B"],"d":"12.5","e":"2026-12-18T22:00:00Z"}"#;
 
 pub(super) fn run(bytes: &[u8]) {

@@ -83,7 +83,7 @@ impl Decoding {
         decoder.decode(bytes, |id| {
             outage.clone().map_or(Ok(()), Err)?;
             let fetched = registry.get::<Definition>(&format!("/schemas/ids/{id}"));
-            fetched.and_then(|definition| registry.parse(&definition)).map_err(
+            fetched.and_then(|definition| registry.parse_for_records(id, &definition)).map_err(
                 |Failure { class, error, cause, .. }| {
                     let error = Error::new(
                         [Some(error), cause].into_iter().flatten().collect::<Vec<_>>().join(": "),

@@ -74,7 +74,8 @@ impl Latest {
                     .advice(format!("`duramen schema add {subject} FILE` registers a schema")),
                 _ => failure,
             })?;
-        Ok(Self { id: found.id, schema: registry.parse(&found.definition)?, subject })
+        let schema = registry.parse_for_records(found.id, &found.definition)?;
+        Ok(Self { id: found.id, schema, subject })
     }
 
     fn misfit(&self, what: String, error: &duramen_schemas::Error) -> Failure {

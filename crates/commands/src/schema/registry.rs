@@ -302,6 +302,27 @@ impl Registry {
             })?;
         Ok(Schema::parse(definition.format, &definition.text, &imports)?)
     }
+
+    /// Parses the schema of an id for use with that id's records.
+    pub fn parse_for_records(&self, id: u32, definition: &Definition) -> Result<Schema, Failure> {
+        let mut schema = self.parse(definition)?;
+        if schema.has_message_after_map() && self.has_ambiguous_indexes(id)? {
+            schema.mark_indexes_ambiguous();
+        }
+        Ok(schema)
+    }
+
+    /// Returns whether a Protobuf schema's id may have been given to clients that count message indexes differently.
+    pub fn has_ambiguous_indexes(&self, id: u32) -> Result<bool, Failure> {
+        let target = format!("/schemas/ids/{id}?checkIndexes=true");
+        match self.send::<Value>(Method::GET, &target, &Value::Null)? {
+            // Other registries ignore the parameter. They give each way of counting its own id.
+            Ok(response) => Ok(response["ambiguousIndexes"] == true),
+            // The releases of duramen that gave out ambiguous ids reject the parameter.
+            Err(Rejection { code: 422, .. }) => Ok(true),
+            Err(rejection) => Err(rejection.into()),
+        }
+    }
 }
 
 impl Response {

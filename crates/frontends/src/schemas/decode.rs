@@ -37,7 +37,7 @@ impl Work<'_> {
             let fetch = |id| {
                 let parsed = self.stored(id).and_then(|stored| {
                     self.check_sees_id(id)?;
-                    self.parse(&stored.definition, budget)
+                    self.parse_for_records(stored, budget)
                 });
                 has_schema.extend(parsed.is_ok().then_some(id));
                 parsed.map_err(|error| Error::new(error.message()))

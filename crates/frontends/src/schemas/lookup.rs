@@ -4,6 +4,7 @@
 //! spellings are the same schema is decided by [`Schema::lookup_form`], which is not stored.
 
 use super::error::ApiError;
+use super::indexes;
 use super::register::Candidate;
 use super::request::Operation;
 use super::work::{Answer, Work};
@@ -64,7 +65,7 @@ impl Work<'_> {
         if stored.definition == candidate.stored.definition {
             return true;
         }
-        if stored.digest != candidate.stored.digest {
+        if indexes::hash_of(stored) != indexes::hash_of(&candidate.stored) {
             return false;
         }
         // Only a Protobuf digest leaves something out that records depend on: the indexes of messages.
@@ -80,7 +81,8 @@ impl Work<'_> {
     pub fn ids_of(&self, candidate: &Candidate) -> BTreeSet<u32> {
         let budget = &mut Budget::default();
         let mut ids = BTreeSet::new();
-        for id in self.registry.ids(&candidate.stored.digest) {
+        let digests = indexes::digests_like(&candidate.stored);
+        for id in digests.iter().flat_map(|digest| self.registry.ids(digest)) {
             let stored = self.registry.schema(id);
             if stored.is_some_and(|stored| self.is_same_schema(stored, candidate, budget)) {
                 ids.insert(id);
@@ -122,6 +124,10 @@ impl Work<'_> {
                 continue;
             }
             match self.parse(&stored.definition, budget) {
+                // Declaring the nested messages before the maps is the way to leave an ambiguous id behind.
+                Ok(known)
+                    if indexes::is_ambiguous(stored, &known) && !schema.has_message_after_map() => {
+                }
                 Ok(known) if known.lookup_form(normalize) == wanted => {
                     return SearchResult::Found(number, version);
                 }

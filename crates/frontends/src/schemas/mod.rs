@@ -6,6 +6,7 @@ mod decode;
 mod delete;
 mod error;
 mod import;
+mod indexes;
 mod lookup;
 mod permission;
 mod read;
@@ -177,6 +178,7 @@ impl SchemaRegistry {
     ) -> Result<Outcome, ApiError> {
         use Operation::{Check, Decode, Lookup, Register, Restore};
         let parses = request.query.is_serialized
+            || request.query.check_indexes
             || matches!(request.operation, Register(_) | Lookup(_) | Check(..) | Decode | Restore);
         let workers = match request.operation {
             Decode => &self.decoders,

@@ -1,6 +1,7 @@
 //! The requests that read schemas and subjects. Lists leave out what the client may not read.
 
 use super::ANSWER_BYTES_MAX;
+use super::indexes::is_ambiguous;
 use super::request::{Subject, Which};
 use super::work::{Answer, Work, too_much};
 use duramen_schemas::{Budget, Format};
@@ -12,10 +13,18 @@ const LISTED_MAX: usize = 1_000;
 
 impl Work<'_> {
     fn definition(&self, id: u32, budget: &mut Budget) -> Answer<Value> {
-        let definition = &self.stored(id)?.definition;
-        let mut shown = json!(definition);
-        if self.request.query.is_serialized && definition.format == Format::Protobuf {
-            shown["schema"] = self.parse(definition, budget)?.serialized().into();
+        let query = &self.request.query;
+        let stored = self.stored(id)?;
+        let mut shown = json!(stored.definition);
+        if stored.definition.format != Format::Protobuf {
+            return Ok(shown);
+        }
+        if query.is_serialized {
+            shown["schema"] = self.parse_for_records(stored, budget)?.serialized().into();
+        }
+        if query.check_indexes {
+            let schema = self.parse(&stored.definition, budget)?;
+            shown["ambiguousIndexes"] = is_ambiguous(stored, &schema).into();
         }
         Ok(shown)
     }
@@ -41,6 +50,9 @@ impl Work<'_> {
         let mut shown = self.definition(id, &mut Budget::default())?;
         if self.request.query.fetch_max_id {
             shown["maxId"] = self.registry.counter().last_id.into();
+        }
+        if self.request.query.include_subjects {
+            shown["subjects"] = self.subjects_of(id)?;
         }
         Ok(shown)
     }

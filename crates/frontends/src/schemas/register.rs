@@ -2,6 +2,7 @@
 
 use super::error::ApiError;
 use super::import::stored_verbatim;
+use super::indexes::marked_digest;
 use super::request::{Subject, Which, named_subject};
 use super::work::{Answer, Outcome, VERSIONS_MAX, Work};
 use base64::Engine;
@@ -38,6 +39,9 @@ struct Body {
     rule_set: Value,
     #[serde(default)]
     schema_tags_to_add: Value,
+    /// Not Confluent's: the imported id had ambiguous message indexes at its source.
+    #[serde(default)]
+    ambiguous_indexes: bool,
 }
 
 /// A request's schema.
@@ -105,15 +109,24 @@ impl Work<'_> {
         }
         let id = body.id.filter(|id| *id > 0).map(i32::unsigned_abs);
         let references = references.into_iter().map(|it| self.resolve(it, id.is_some()));
-        let definition =
+        let mut definition =
             Definition { format, text, references: references.collect::<Answer<_>>()? };
         let mut schema = self.parse(&definition, budget);
+        // With `normalize.schemas`, Java's serializer spells map entries out but does not count them.
+        if self.request.query.normalize
+            && id.is_none()
+            && let Some(text) = schema.as_ref().ok().and_then(Schema::text_without_map_entries)
+        {
+            definition.text = text.into();
+            schema = self.parse(&definition, budget);
+        }
         let stored = match &mut schema {
             Ok(schema) => {
                 let identity =
                     json!([format, schema.canonical, BTreeSet::from_iter(&definition.references)]);
+                let hash = STANDARD.encode(digest(&SHA256, identity.to_string().as_bytes())).into();
                 let digest =
-                    STANDARD.encode(digest(&SHA256, identity.to_string().as_bytes())).into();
+                    if body.ambiguous_indexes { hash } else { marked_digest(hash, schema) };
                 let text = std::mem::take(&mut schema.text);
                 Stored { definition: Definition { text, ..definition }, digest }
             }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 const BODY_BYTES_MAX: usize = 3 << 20;
 const TARGET_BYTES_MAX: usize = 8 << 10;
 const SUBJECT_BYTES_MAX: usize = 255;
+const DEFAULT_CONTEXT: &str = ":.:";
 /// The first parts of Confluent's paths, also of those that are not supported.
 const ROOTS: [&str; 10] = [
     "subjects",
@@ -90,6 +91,10 @@ pub struct Query {
     pub latest_only: bool,
     pub default_to_global: bool,
     pub fetch_max_id: bool,
+    /// Karapace's: a schema that is fetched by id comes with its subjects.
+    pub include_subjects: bool,
+    /// Not Confluent's: a Protobuf schema comes with whether its id has ambiguous message indexes.
+    pub check_indexes: bool,
     /// Not Confluent's: with the global mode, the ids up to this one are never given out.
     pub reserved_ids: Option<u32>,
     pub is_serialized: bool,
@@ -159,7 +164,7 @@ fn operation(method: &str, parts: &[&str]) -> Result<Option<Operation>, ApiError
         }
         ("GET" | "PUT" | "DELETE", [root @ ("config" | "mode"), rest @ ..]) if rest.len() <= 1 => {
             let setting = if *root == "mode" { Setting::Mode } else { Setting::Level };
-            let of = rest.first().map_or(Ok(GLOBAL.into()), |name| subject(name))?;
+            let of = rest.first().map_or(Ok(GLOBAL.into()), |name| subject_or_global(name))?;
             match method {
                 "GET" => Get(setting, of),
                 "PUT" => Set(setting, of),
@@ -189,12 +194,26 @@ fn subject(part: &str) -> Result<Subject, ApiError> {
     named_subject(&percent_decode_str(part).decode_utf8().unwrap_or_default())
 }
 
-/// Checks the name of a subject. `:.:` before it is the default context.
-pub fn named_subject(name: &str) -> Result<Subject, ApiError> {
-    let name = name.strip_prefix(":.:").unwrap_or(name);
+/// The settings of the default context are the global ones.
+fn subject_or_global(part: &str) -> Result<Subject, ApiError> {
+    if percent_decode_str(part).eq(DEFAULT_CONTEXT.bytes()) {
+        return Ok(GLOBAL.into());
+    }
+    subject(part)
+}
+
+/// Removes the default context from the start of a name, and rejects any other context.
+fn without_context(name: &str) -> Result<&str, ApiError> {
+    let name = name.strip_prefix(DEFAULT_CONTEXT).unwrap_or(name);
     if name.starts_with(":.") {
         return Err(ApiError::unsupported(42208, "contexts"));
     }
+    Ok(name)
+}
+
+/// Checks the name of a subject.
+pub fn named_subject(name: &str) -> Result<Subject, ApiError> {
+    let name = without_context(name)?;
     if !(1..=SUBJECT_BYTES_MAX).contains(&name.len()) || name.contains(char::is_control) {
         let message = format!(
             "a subject has 1 to {SUBJECT_BYTES_MAX} bytes of UTF-8, without control characters"
@@ -227,6 +246,8 @@ impl Query {
                 "latestOnly" => query.latest_only = flag()?,
                 "defaultToGlobal" => query.default_to_global = flag()?,
                 "fetchMaxId" => query.fetch_max_id = flag()?,
+                "includeSubjects" => query.include_subjects = flag()?,
+                "checkIndexes" => query.check_indexes = flag()?,
                 "reserveIds" => {
                     query.reserved_ids = Some(
                         value
@@ -243,12 +264,14 @@ impl Query {
                 }
                 "offset" => query.offset = count()?.unwrap_or(0),
                 "limit" => query.limit = count()?,
-                // KafkaJS's client adds the name of the reference that it resolves.
-                "name" => {}
-                // These choose or name a context.
-                "subject" | "referenceFormat" | "reference_format" => {}
-                _ if flag() == Ok(false) => {}
-                _ => return Err(wrong()),
+                // It chooses the context in which an id is looked up. Another context has other ids.
+                "subject" => _ = without_context(&value)?,
+                // Confluent's parameters that would change the result, and that are not supported.
+                "format" | "findTags" | "ruleType" | "recursive" if flag() != Ok(false) => {
+                    return Err(wrong());
+                }
+                // Clients send the parameters of other registries and of later versions, which Confluent's ignores.
+                _ => {}
             }
         }
         Ok(query)

@@ -1,6 +1,7 @@
 //! Confluent's API on a registry in memory.
 
 mod lookup;
+mod protobuf;
 
 use super::error::ApiError;
 use super::request::Request;
@@ -123,6 +124,9 @@ fn what_is_not_supported_is_rejected() {
         ("GET /subjects/a%0A/versions", json!(42208)),
         ("GET /schemas/ids/1?format=resolved", json!(422)),
         ("GET /schemas?aliases=false", json!([])),
+        ("GET /schemas?ruleType=ENCRYPT", json!(422)),
+        ("DELETE /mode?recursive=true", json!(422)),
+        ("PUT /mode/:.dev:", json!(42208)),
     ]);
     let with = |name: &str, value| json!({"schema": "\"int\"", name: value});
     assert_eq!(api.register("a", &with("ruleSet", json!({"domainRules": [{}]}))), Err(42210));
@@ -135,6 +139,37 @@ fn what_is_not_supported_is_rejected() {
     );
     assert_eq!(api.send("PUT /config", &json!({"compatibility": "ALL"})), Err(42203));
     assert_eq!(api.register("a", &with("ruleSet", json!({"domainRules": null}))), Ok(1));
+}
+
+#[test]
+fn unknown_parameters_are_ignored_but_another_context_is_not() {
+    let mut api = Api::default();
+    api.register("a", &json!({"schema": "\"int\""})).unwrap();
+    let schema = json!({"schemaType": "AVRO", "schema": "\"int\""});
+    api.expect(&[
+        ("GET /schemas/ids/1?_=1700000000&future=true", schema.clone()),
+        ("GET /schemas/ids/1?subject=a", schema.clone()),
+        ("GET /schemas/ids/1?subject=:.:a", schema),
+        (
+            "GET /schemas/ids/1?includeSubjects=True",
+            json!({"schemaType": "AVRO", "schema": "\"int\"", "subjects": ["a"]}),
+        ),
+        ("GET /schemas/ids/1?subject=:.dev:a", json!(42208)),
+        ("GET /schemas/ids/1/versions?subject=%3A.dev%3A", json!(42208)),
+        ("GET /subjects?deleted=maybe", json!(422)),
+    ]);
+}
+
+#[test]
+fn the_settings_of_the_default_context_are_the_global_ones() {
+    let mut api = Api::default();
+    api.send("PUT /config/:.:", &json!({"compatibility": "FULL"})).unwrap();
+    api.send("PUT /mode/%3A.%3A", &json!({"mode": "READONLY"})).unwrap();
+    api.expect(&[
+        ("GET /config", json!({"compatibilityLevel": "FULL"})),
+        ("GET /mode", json!({"mode": "READONLY"})),
+        ("GET /mode/:.:", json!({"mode": "READONLY"})),
+    ]);
 }
 
 #[test]

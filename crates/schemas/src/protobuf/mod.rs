@@ -2,15 +2,20 @@
 
 mod builtin;
 mod compare;
+mod indexes;
+mod map_entries;
 mod nesting;
 mod print;
 mod records;
 mod shape;
+mod source;
 
 use crate::limits::SCHEMA_BYTES_MAX;
 use crate::{Error, Import, Parsed, Schema};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use indexes::{Counting, MessageIndexes};
+use print::Order;
 use prost::Message;
 use prost_reflect::prost_types::FileDescriptorProto;
 use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor, ReflectMessage, Value};
@@ -24,6 +29,9 @@ const SYNTAXES: &str = "; only proto2 and proto3 are supported";
 #[derive(Debug)]
 pub struct Protobuf {
     file: FileDescriptor,
+    indexes: MessageIndexes,
+    /// Whether records may have been written with indexes that count all map entries.
+    is_ambiguous: bool,
     /// The message that is encoded.
     chosen: Option<MessageDescriptor>,
 }
@@ -32,7 +40,7 @@ pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Error> {
     let printed;
     let source = match STANDARD.decode(source.trim()).ok().filter(|bytes| !bytes.is_empty()) {
         Some(descriptor) => {
-            printed = print::file(&compile(of_descriptor(&descriptor)?, imports)?);
+            printed = print::source(&compile(of_descriptor(&descriptor)?, imports)?);
             if printed.len() > SCHEMA_BYTES_MAX {
                 return Err(Error::limit(format!(
                     "as text it has more than {SCHEMA_BYTES_MAX} bytes"
@@ -43,16 +51,16 @@ pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Error> {
         None => source,
     };
     nesting::check(source)?;
-    let file = compile(File::from_source(ROOT, source).map_err(explained)?, imports)?;
-    let (canonical, chosen) = (print::file(&file), file.messages().next());
+    let root = source::parse(ROOT, source).map_err(explained)?;
+    let implicit_entries = map_entries::implicit(root.file_descriptor_proto());
+    let file = compile(root, imports)?;
     // With the imports that are built in.
     let bytes = file.parent_pool().file_descriptor_protos().map(Message::encoded_len).sum();
-    Ok(Schema {
-        bytes,
-        text: source.into(),
-        canonical,
-        parsed: Parsed::Protobuf(Protobuf { file, chosen }),
-    })
+    let canonical = print::canonical(&file);
+    let indexes = MessageIndexes::new(file.clone(), implicit_entries);
+    let chosen = file.messages().next();
+    let protobuf = Protobuf { file, indexes, is_ambiguous: false, chosen };
+    Ok(Schema { bytes, text: source.into(), canonical, parsed: Parsed::Protobuf(protobuf) })
 }
 
 fn reflected(descriptor: &[u8]) -> Result<DynamicMessage, Error> {
@@ -80,15 +88,20 @@ fn compile(root: File, imports: &[Import]) -> Result<FileDescriptor, Error> {
     for Import { name, text } in imports {
         nesting::check(text).map_err(|error| error.of_reference(name))?;
     }
+    // The compiler itself can panic at an invalid map entry, if an option has such a map.
+    map_entries::check(root.file_descriptor_proto())?;
     let sources = imports.iter().map(|import| (import.name.clone(), import.text.clone())).collect();
     let mut compiler = protox::Compiler::with_file_resolver(Files { root, sources });
     compiler.open_file(ROOT).map_err(explained)?;
-    compiler.descriptor_pool().get_file_by_name(ROOT).ok_or_else(|| Error::new("it is empty"))
+    let pool = compiler.descriptor_pool();
+    // A file that defines `MessageOptions` itself can set the option under another name.
+    pool.file_descriptor_protos().try_for_each(map_entries::check)?;
+    pool.get_file_by_name(ROOT).ok_or_else(|| Error::new("it is empty"))
 }
 
 /// Only the error's `Debug` has the line.
 fn explained(error: protox::Error) -> Error {
-    let mut text = format!("{error:?}");
+    let mut text = if error.file().is_some() { format!("{error:?}") } else { error.to_string() };
     if let Some(rest) = text.strip_prefix(ROOT).and_then(|rest| rest.strip_prefix(':')) {
         let has_line = rest.starts_with(|c: char| c.is_ascii_digit());
         text = format!("{}{}", if has_line { "line " } else { "" }, rest.trim_start());
@@ -114,20 +127,45 @@ impl FileResolver for Files {
         // Before references: the library relies on the fields of the well-known types.
         GoogleFileResolver::new().open_file(name).or_else(|missing| {
             let source = self.sources.get(name).cloned().or_else(|| builtin::source(name));
-            File::from_source(name, &source.ok_or(missing)?)
+            let file = source::parse(name, &source.ok_or(missing)?)?;
+            map_entries::check(file.file_descriptor_proto())
+                .map_err(|error| protox::Error::new(error.of_reference(name)))?;
+            Ok(file)
         })
     }
 }
 
 impl Protobuf {
-    pub fn lookup_form(&self, _normalize: bool) -> String {
-        print::file(&self.file)
+    /// Returns the schema as Confluent prints it, followed by the index of each nested message.
+    pub fn lookup_form(&self, normalize: bool) -> String {
+        let order = if normalize { Order::Sorted } else { Order::OneofsLast };
+        let mut form = print::for_comparison(&self.file, order);
+        for (message, index) in self.indexes.nested(Counting::Text) {
+            form.push_str(&format!("{} at {index}\n", message.full_name()));
+        }
+        form
+    }
+
+    pub fn has_message_after_map(&self) -> bool {
+        self.indexes.differ_with(Counting::AllEntries)
+    }
+
+    pub fn has_message_after_spelled_entry(&self) -> bool {
+        self.indexes.differ_with(Counting::NoEntries)
+    }
+
+    pub fn mark_indexes_ambiguous(&mut self) {
+        self.is_ambiguous = self.has_message_after_map();
     }
 
     pub fn serialized(&self) -> String {
         let whole = self.file.encode_to_vec();
         let lean = reflected(&whole).map(|mut descriptor| {
             descriptor.clear_field_by_name("source_code_info");
+            // Clients that count all entries have read an ambiguous id in the compiler's order, and still must.
+            if !self.is_ambiguous {
+                self.indexes.reorder(&mut descriptor);
+            }
             descriptor.encode_to_vec()
         });
         STANDARD.encode(lean.unwrap_or(whole))

@@ -1,22 +1,65 @@
-//! Writes a compiled file as source, in one spelling. Messages keep their order: records name them by position.
+//! Writes a compiled file as source, in one spelling. Messages keep their order: records name them by index.
 
 use prost_reflect::prost_types::field_descriptor_proto::Label;
 use prost_reflect::prost_types::{DescriptorProto, FieldDescriptorProto};
 use prost_reflect::{
     DynamicMessage, EnumDescriptor, ExtensionDescriptor, FieldDescriptor, FileDescriptor, Kind,
-    MessageDescriptor, ServiceDescriptor, Syntax, Value,
+    MessageDescriptor, OneofDescriptor, ServiceDescriptor, Syntax, Value,
 };
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// The order in which fields and other declarations are printed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Order {
+    /// As in the schema.
+    Declared,
+    /// As Confluent prints them: plain fields, then oneofs, then nested messages.
+    OneofsLast,
+    /// As Confluent normalizes them: fields, enum values and ranges are also sorted by number.
+    Sorted,
+}
 
 struct Printer {
     text: String,
     depth: usize,
     syntax: Syntax,
+    order: Order,
+    /// The full names of the map entries that are printed as messages.
+    spelled_entries: BTreeSet<String>,
 }
 
-pub fn file(file: &FileDescriptor) -> String {
-    let (proto, syntax) = (file.file_descriptor_proto(), file.syntax());
-    let mut printer = Printer { text: String::new(), depth: 0, syntax };
+/// Prints the normal form whose hash is stored, which must stay as released. Every map is a `map<K, V>` field in it.
+pub fn canonical(file: &FileDescriptor) -> String {
+    print(file, Order::Declared, BTreeSet::new())
+}
+
+/// Prints a descriptor as source in which each message keeps its index: map entries before a message are spelled out.
+pub fn source(file: &FileDescriptor) -> String {
+    let mut spelled_entries = BTreeSet::new();
+    let mut parents = Vec::from_iter(file.messages());
+    while let Some(parent) = parents.pop() {
+        let mut entries = Vec::new();
+        for child in parent.child_messages() {
+            if child.is_map_entry() {
+                entries.push(child.full_name().to_owned());
+            } else {
+                spelled_entries.extend(entries.drain(..));
+                parents.push(child);
+            }
+        }
+    }
+    print(file, Order::Declared, spelled_entries)
+}
+
+/// Prints a text that is only compared. It does not show the indexes of nested messages.
+pub fn for_comparison(file: &FileDescriptor, order: Order) -> String {
+    print(file, order, BTreeSet::new())
+}
+
+fn print(file: &FileDescriptor, order: Order, spelled_entries: BTreeSet<String>) -> String {
+    let proto = file.file_descriptor_proto();
+    let syntax = file.syntax();
+    let mut printer = Printer { text: String::new(), depth: 0, syntax, order, spelled_entries };
     printer.line(&format!(
         "syntax = \"{}\";",
         if syntax == Syntax::Proto3 { "proto3" } else { "proto2" }
@@ -32,7 +75,7 @@ pub fn file(file: &FileDescriptor) -> String {
     printer.options(&file.options());
     file.messages().for_each(|message| printer.message(&message));
     file.enums().for_each(|of| printer.enumeration(&of));
-    file.extensions().for_each(|extension| printer.extension(&extension));
+    printer.extensions(file.extensions());
     file.services().for_each(|service| printer.service(&service));
     printer.text
 }
@@ -64,44 +107,92 @@ impl Printer {
     fn body(&mut self, message: &MessageDescriptor) {
         let proto = message.descriptor_proto();
         self.options(&message.options());
-        let (mut nested, mut oneofs) =
-            (VecDeque::from_iter(message.child_messages()), BTreeSet::new());
-        for field in proto.field.iter().filter_map(|field| message.get_field(field.number() as u32))
-        {
-            match field.containing_oneof().filter(|oneof| !oneof.is_synthetic()) {
-                Some(oneof) if oneofs.insert(oneof.name().to_owned()) => {
-                    oneof.fields().for_each(|field| self.nested_before(&field, &mut nested));
+        let mut nested = VecDeque::from_iter(message.child_messages());
+        let groups = groups_of(message);
+        let mut printed_oneofs = BTreeSet::new();
+        let declared = proto.field.iter().filter_map(|it| message.get_field(it.number() as u32));
+        for field in self.ordered_fields(declared) {
+            match real_oneof(&field) {
+                Some(oneof) if printed_oneofs.insert(oneof.name().to_owned()) => {
+                    let members = self.ordered_fields(oneof.fields());
+                    members.iter().for_each(|it| self.nested_before(it, &mut nested, &groups));
                     self.block(&format!("oneof {}", oneof.name()), |printer| {
                         printer.options(&oneof.options());
-                        oneof.fields().for_each(|field| printer.field(&field));
+                        members.iter().for_each(|member| printer.field(member));
                     });
                 }
                 Some(_) => {}
                 None => {
-                    self.nested_before(&field, &mut nested);
+                    self.nested_before(&field, &mut nested, &groups);
                     self.field(&field);
                 }
             }
         }
-        nested.iter().filter(|it| !it.is_map_entry()).for_each(|message| self.message(message));
+        if self.order != Order::Declared {
+            nested.retain(|child| !groups.contains(child.full_name()));
+        }
+        self.nested_messages(nested);
         message.child_enums().for_each(|of| self.enumeration(&of));
-        message.child_extensions().for_each(|extension| self.extension(&extension));
+        self.extensions(message.child_extensions());
         self.ranges(proto);
     }
 
-    /// A map or a group declares a message too. Those before it are written first.
-    fn nested_before(&mut self, field: &FieldDescriptor, nested: &mut VecDeque<MessageDescriptor>) {
-        if let Kind::Message(own) = field.kind()
-            && (field.is_map() || field.is_group())
+    fn ordered_fields(
+        &self,
+        fields: impl Iterator<Item = FieldDescriptor>,
+    ) -> Vec<FieldDescriptor> {
+        let mut fields = self.sorted_by(fields, FieldDescriptor::number);
+        if self.order != Order::Declared {
+            fields.sort_by_key(|field| real_oneof(field).is_some());
+        }
+        fields
+    }
+
+    /// Collects declarations, and sorts them if the order is [`Order::Sorted`].
+    fn sorted_by<T, K: Ord>(&self, all: impl Iterator<Item = T>, key: impl Fn(&T) -> K) -> Vec<T> {
+        let mut all = Vec::from_iter(all);
+        if self.order == Order::Sorted {
+            all.sort_by_key(key);
+        }
+        all
+    }
+
+    /// Returns whether a message is printed only as the `map<K, V>` field that uses it.
+    fn is_implicit_entry(&self, message: &MessageDescriptor) -> bool {
+        message.is_map_entry() && !self.spelled_entries.contains(message.full_name())
+    }
+
+    fn nested_messages(&mut self, messages: impl IntoIterator<Item = MessageDescriptor>) {
+        for message in messages {
+            if !self.is_implicit_entry(&message) {
+                self.message(&message);
+            }
+        }
+    }
+
+    /// A `map<K, V>` field or a group declares a message too. This prints the messages that come before that one.
+    fn nested_before(
+        &mut self,
+        field: &FieldDescriptor,
+        nested: &mut VecDeque<MessageDescriptor>,
+        groups: &BTreeSet<String>,
+    ) {
+        if self.order == Order::Declared
+            && let Kind::Message(own) = field.kind()
+            && (field.is_group() || field.is_map() && self.is_implicit_entry(&own))
             && let Some(position) = nested.iter().position(|message| *message == own)
         {
-            let before = nested.drain(..=position).take(position);
-            before.filter(|it| !it.is_map_entry()).for_each(|message| self.message(&message));
+            nested.remove(position);
+            // A group's message is printed with its field, so a map cannot bring it forward.
+            let can_precede =
+                |it: &&MessageDescriptor| field.is_group() || !groups.contains(it.full_name());
+            let count = nested.iter().take(position).take_while(can_precede).count();
+            self.nested_messages(nested.drain(..count));
         }
     }
 
     fn ranges(&mut self, proto: &DescriptorProto) {
-        for range in &proto.extension_range {
+        for range in self.sorted_by(proto.extension_range.iter(), |range| range.start()) {
             self.line(&format!(
                 "extensions {};",
                 span(range.start(), range.end().saturating_sub(1))
@@ -112,9 +203,12 @@ impl Printer {
     }
 
     fn reserved(&mut self, ranges: impl Iterator<Item = (i32, i32)>, names: &[String]) {
-        let all =
-            ranges.map(|(first, last)| span(first, last)).chain(names.iter().map(|it| quoted(it)));
-        all.for_each(|what| self.line(&format!("reserved {what};")));
+        for (first, last) in self.sorted_by(ranges, |range| *range) {
+            self.line(&format!("reserved {};", span(first, last)));
+        }
+        for name in self.sorted_by(names.iter(), |name| *name) {
+            self.line(&format!("reserved {};", quoted(name)));
+        }
     }
 
     fn label(&self, proto: &FieldDescriptorProto) -> &'static str {
@@ -131,7 +225,7 @@ impl Printer {
         let (proto, kind) = (field.field_descriptor_proto(), field.kind());
         let (label, rest) = (self.label(proto), number_and_options(proto, &kind, &field.options()));
         match &kind {
-            Kind::Message(entry) if field.is_map() => {
+            Kind::Message(entry) if field.is_map() && self.is_implicit_entry(entry) => {
                 let [key, value] = [entry.map_entry_key_field(), entry.map_entry_value_field()];
                 let (key, value) = (type_name(&key.kind()), type_name(&value.kind()));
                 self.line(&format!("map<{key}, {value}> {} {rest};", field.name()));
@@ -150,6 +244,15 @@ impl Printer {
         }
     }
 
+    fn extensions(&mut self, all: impl Iterator<Item = ExtensionDescriptor>) {
+        let mut all = self.sorted_by(all, ExtensionDescriptor::number);
+        if self.order != Order::Declared {
+            // Confluent prints one block for each message that is extended.
+            all.sort_by_cached_key(|it| it.containing_message().full_name().to_owned());
+        }
+        all.iter().for_each(|extension| self.extension(extension));
+    }
+
     fn extension(&mut self, extension: &ExtensionDescriptor) {
         let (proto, kind) = (extension.field_descriptor_proto(), extension.kind());
         let rest = number_and_options(proto, &kind, &extension.options());
@@ -163,7 +266,8 @@ impl Printer {
         let proto = of.enum_descriptor_proto();
         self.block(&format!("enum {}", of.name()), |printer| {
             printer.options(&of.options());
-            for value in proto.value.iter().filter_map(|value| of.get_value_by_name(value.name())) {
+            let values = printer.sorted_by(proto.value.iter(), |it| (it.number, it.name.clone()));
+            for value in values.iter().filter_map(|value| of.get_value_by_name(value.name())) {
                 let options = bracketed(assignments(&value.options()));
                 printer.line(&format!("{} = {}{options};", value.name(), value.number()));
             }
@@ -186,6 +290,17 @@ impl Printer {
             }
         });
     }
+}
+
+/// Returns the oneof that the schema declares around a field. The compiler adds others for `optional` in proto3.
+pub fn real_oneof(field: &FieldDescriptor) -> Option<OneofDescriptor> {
+    field.containing_oneof().filter(|oneof| !oneof.is_synthetic())
+}
+
+/// Returns the full names of the messages that a message's group fields declare.
+fn groups_of(message: &MessageDescriptor) -> BTreeSet<String> {
+    let groups = message.fields().filter(FieldDescriptor::is_group);
+    groups.filter_map(|field| Some(field.kind().as_message()?.full_name().to_owned())).collect()
 }
 
 pub fn type_name(kind: &Kind) -> String {

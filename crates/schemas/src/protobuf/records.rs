@@ -1,16 +1,20 @@
-//! Converts Protobuf's records. Each begins with the position of its message in the file.
+//! Converts Protobuf's records. Each begins with the indexes of its message in the file.
 
 use super::Protobuf;
+use super::indexes::Counting;
 use crate::{Error, text};
 use prost::Message;
-use prost::encoding::{decode_varint, encode_varint};
 use prost_reflect::{
-    Cardinality, DynamicMessage, MessageDescriptor, ReflectMessage, SerializeOptions, Value,
+    Cardinality, DynamicMessage, Kind, MessageDescriptor, ReflectMessage, SerializeOptions, Value,
 };
 use serde::{Serialize, Serializer};
+use serde_json::Value as Json;
 
 /// The library takes up to 200 bytes of memory for each byte of many small messages.
 const RECORD_BYTES_MAX: usize = 1 << 20;
+
+/// A message that a record's indexes name, and the bytes after them.
+type Reading<'b> = (MessageDescriptor, &'b [u8]);
 
 struct Shown(DynamicMessage);
 
@@ -28,50 +32,119 @@ impl Protobuf {
                 "only up to {RECORD_BYTES_MAX} bytes of Protobuf are decoded"
             )));
         }
-        let mut rest = body;
-        let (message, bytes) = match self.named_message(&mut rest) {
-            Some(message) => (message, rest),
-            // The registry client of KafkaJS writes no position. Its first tag reads as four or more levels.
+        if let Some(readings) = self.competing_readings(body) {
+            return decode_ambiguous(readings);
+        }
+        // Indexes that name no message by Confluent's rule come from a client that counts differently.
+        let countings = [Counting::Text, Counting::AllEntries, Counting::NoEntries];
+        let named = countings.into_iter().find_map(|counting| self.indexes.read(body, counting));
+        let (message, bytes) = match named {
+            Some(reading) => reading,
+            // The registry client of KafkaJS writes no indexes. Its first tag reads as four or more levels.
             None => (self.file.messages().next().ok_or_else(no_message)?, body),
         };
         text::line(&Shown(DynamicMessage::decode(message, bytes).map_err(Error::new)?))
     }
 
-    /// Reads the number of levels, and an index for each. No level means the first message.
-    fn named_message(&self, bytes: &mut &[u8]) -> Option<MessageDescriptor> {
-        let mut next =
-            || decode_varint(bytes).ok().filter(|it| it % 2 == 0).map(|it| (it / 2) as usize);
-        let levels = next()?;
-        let mut message = self.file.messages().nth(if levels == 0 { 0 } else { next()? })?;
-        for _ in 1..levels {
-            let index = next()?;
-            // Some serializers count the entries of maps, and some do not.
-            let counted = message.child_messages().nth(index).filter(|it| !it.is_map_entry());
-            message = counted
-                .or_else(|| message.child_messages().filter(|it| !it.is_map_entry()).nth(index))?;
+    /// Returns the two messages that a record's indexes can mean, if the schema's id is ambiguous and they differ.
+    fn competing_readings<'b>(&self, body: &'b [u8]) -> Option<[Reading<'b>; 2]> {
+        if !self.is_ambiguous {
+            return None;
         }
-        Some(message)
+        let by_text = self.indexes.read(body, Counting::Text)?;
+        let with_entries = self.indexes.read(body, Counting::AllEntries)?;
+        (by_text.0 != with_entries.0).then_some([by_text, with_entries])
     }
 
     pub fn encode(&self, json: &[u8], output: &mut Vec<u8>) -> Result<(), Error> {
         let chosen = self.chosen.as_ref().ok_or_else(no_message)?;
-        let mut input = serde_json::Deserializer::from_slice(json);
-        let mut track = serde_path_to_error::Track::new();
-        let tracked = serde_path_to_error::Deserializer::new(&mut input, &mut track);
-        let read = DynamicMessage::deserialize(chosen.clone(), tracked);
-        let message = read.and_then(|message| input.end().map(|()| message)).map_err(|error| {
-            let (reason, path) = (error.to_string(), track.path().to_string());
-            let reason = reason.rsplit_once(" at line ").map_or(&*reason, |(reason, _)| reason);
-            Error::new(reason).within(path.trim_matches(['.', '?']))
+        let message = from_json(chosen, json).or_else(|error| {
+            let Ok(mut value) = text::value_of(json) else { return Err(error) };
+            if !round_largest_floats(&mut value, &Kind::Message(chosen.clone())) {
+                return Err(error);
+            }
+            from_json(chosen, value.to_string().as_bytes())
         })?;
         check_required(&message)?;
-        // A path has the number of a field of the descriptor before each index.
-        let indexes: Vec<_> =
-            chosen.path().iter().skip(1).step_by(2).map(|it| *it as u64).collect();
-        let indexes = if indexes == [0] { &[] } else { &indexes[..] };
-        encode_varint(2 * indexes.len() as u64, output);
-        indexes.iter().for_each(|index| encode_varint(2 * index, output));
-        message.encode(output).map_err(Error::new)
+        let start = output.len();
+        self.indexes.write(chosen, output);
+        message.encode(output).map_err(Error::new)?;
+        if let Some(readings) = self.competing_readings(&output[start..]) {
+            // Write nothing that cannot be read back.
+            decode_ambiguous(readings)?;
+        }
+        Ok(())
+    }
+}
+
+fn from_json(descriptor: &MessageDescriptor, json: &[u8]) -> Result<DynamicMessage, Error> {
+    let mut input = serde_json::Deserializer::from_slice(json);
+    let mut track = serde_path_to_error::Track::new();
+    let tracked = serde_path_to_error::Deserializer::new(&mut input, &mut track);
+    let read = DynamicMessage::deserialize(descriptor.clone(), tracked);
+    read.and_then(|message| input.end().map(|()| message)).map_err(|error| {
+        let reason = error.to_string();
+        let reason = reason.rsplit_once(" at line ").map_or(&*reason, |(reason, _)| reason);
+        Error::new(reason).within(track.path().to_string().trim_matches(['.', '?']))
+    })
+}
+
+/// The largest `float` prints as 3.4028235e38, which is slightly larger, and `prost-reflect` rejects that number.
+/// This replaces it with the exact value, and returns whether there was any.
+fn round_largest_floats(json: &mut Json, kind: &Kind) -> bool {
+    let is_float = match kind {
+        Kind::Message(message) => message.full_name() == "google.protobuf.FloatValue",
+        other => *other == Kind::Float,
+    };
+    if let Some(number) = json.as_f64()
+        && is_float
+        && (number as f32).abs() == f32::MAX
+    {
+        *json = f64::from(number as f32).into();
+        return true;
+    }
+    let mut has_changed = false;
+    match (json, kind) {
+        (Json::Array(items), _) => {
+            for item in items {
+                has_changed |= round_largest_floats(item, kind);
+            }
+        }
+        (Json::Object(members), Kind::Message(message)) => {
+            for (name, member) in members {
+                let field = if message.is_map_entry() {
+                    Some(message.map_entry_value_field())
+                } else {
+                    message.get_field_by_json_name(name).or_else(|| message.get_field_by_name(name))
+                };
+                has_changed |= field.is_some_and(|it| round_largest_floats(member, &it.kind()));
+            }
+        }
+        _ => {}
+    }
+    has_changed
+}
+
+/// Decodes a record if only one of two messages can hold it, or if both give the same JSON.
+fn decode_ambiguous(readings: [Reading<'_>; 2]) -> Result<String, Error> {
+    let decoded = readings.each_ref().map(|(descriptor, bytes)| {
+        let message = DynamicMessage::decode(descriptor.clone(), *bytes).ok()?;
+        let fits = message.unknown_fields().next().is_none();
+        fits.then(|| text::line(&Shown(message)))
+    });
+    match decoded {
+        [Some(json), None] | [None, Some(json)] => json,
+        [Some(first), Some(second)] if first == second => first,
+        _ => {
+            let [(by_text, _), (with_entries, _)] = &readings;
+            Err(Error::new(format!(
+                "its message index is ambiguous: it means {} for Java and JavaScript, but {} for Python, and an \
+                 earlier duramen gave this schema id to all of them; for new records, register a version that \
+                 declares its nested messages before its map fields",
+                by_text.full_name(),
+                with_entries.full_name()
+            )))
+        }
     }
 }
 

@@ -4,7 +4,9 @@ mod input;
 mod json_schema;
 mod limits;
 mod parsing;
+mod protobuf;
 mod random;
+mod random_protobuf;
 mod records;
 mod released;
 

@@ -6,7 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use prost::Message;
 use prost_reflect::prost_types::FileDescriptorProto;
 
-const RICH: &str = r#"syntax = "proto2"; package shop.v1;
+pub const RICH: &str = r#"syntax = "proto2"; package shop.v1;
     import "confluent/meta.proto"; import public "google/type/money.proto";
     option java_package = "a\"b"; option optimize_for = SPEED;
     message Order {
@@ -28,10 +28,11 @@ const RICH: &str = r#"syntax = "proto2"; package shop.v1;
 fn protobuf_as_source_and_as_descriptor_is_the_same_schema() {
     let source = Schema::parse(Protobuf, RICH, &[]).unwrap();
     let descriptor = Schema::parse(Protobuf, &source.serialized().unwrap(), &[]).unwrap();
-    assert_eq!((&descriptor.text, &descriptor.canonical), (&source.canonical, &source.canonical));
+    assert_eq!(descriptor.lookup_form(false), source.lookup_form(false));
+    assert_eq!(descriptor.text, descriptor.canonical);
     assert_eq!(source.text, RICH);
     let order =
-        ["message First", "map<string, .shop.v1.Order.First>", "message Second", "group Extra"];
+        ["message First", "message Second", "map<string, .shop.v1.Order.First>", "group Extra"];
     assert!(
         order.map(|part| descriptor.text.find(part).unwrap()).is_sorted(),
         "{}",

@@ -140,7 +140,7 @@ fn a_protobuf_record_names_its_message_by_position() {
         "M(string a = 1;) message N { map<int32, int32> m = 1; message O { bool b = 1; } }",
     );
     file.choose_message("N.O").unwrap();
-    assert_eq!(file.encode(1, br#"{"b":true}"#).unwrap(), b"\0\0\0\0\x01\x04\x02\x02\x08\x01");
+    assert_eq!(file.encode(1, br#"{"b":true}"#).unwrap(), b"\0\0\0\0\x01\x04\x02\x00\x08\x01");
     for position in [&b"\x04\x02\x02"[..], b"\x04\x02\x00"] {
         assert_eq!(file.decode(&[position, b"\x08\x01"].concat()).unwrap(), r#"{"b":true}"#);
     }

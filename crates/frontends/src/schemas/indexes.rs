@@ -1,0 +1,46 @@
+//! Tells which Protobuf schema ids have ambiguous message indexes.
+//!
+//! A nested message that follows a `map<K, V>` field has one index in the text, and another in a descriptor. Earlier
+//! releases gave both spellings the same id, so the records of such an id can count either way. A new id of such a
+//! text has a suffix on its digest. The suffix tells it from an old id, and keeps a leader of an earlier release from
+//! giving it to the other spelling.
+
+use super::work::{Answer, Work};
+use duramen_schemas::{Budget, Schema};
+use duramen_state::api::schemas::Stored;
+use std::sync::Arc;
+
+/// Base64 has no colon, so no digest of an earlier release ends like this.
+const SUFFIX: &str = ":text-indexes";
+
+/// Returns the digest to store for a new id, given the hash of the schema's normal form.
+pub fn marked_digest(hash: Arc<str>, schema: &Schema) -> Arc<str> {
+    if schema.has_message_after_map() { format!("{hash}{SUFFIX}").into() } else { hash }
+}
+
+/// Returns the hash of the normal form, which is the whole digest in earlier releases.
+pub fn hash_of(stored: &Stored) -> &str {
+    stored.digest.strip_suffix(SUFFIX).unwrap_or(&stored.digest)
+}
+
+/// Returns all digests that schemas with the same normal form can have.
+pub fn digests_like(stored: &Stored) -> [Arc<str>; 2] {
+    let hash = hash_of(stored);
+    [hash.into(), format!("{hash}{SUFFIX}").into()]
+}
+
+/// `schema` is the parsed form of `stored`.
+pub fn is_ambiguous(stored: &Stored, schema: &Schema) -> bool {
+    !stored.digest.ends_with(SUFFIX) && schema.has_message_after_map()
+}
+
+impl Work<'_> {
+    /// Parses the schema of an id for use with that id's records.
+    pub fn parse_for_records(&self, stored: &Stored, budget: &mut Budget) -> Answer<Schema> {
+        let mut schema = self.parse(&stored.definition, budget)?;
+        if is_ambiguous(stored, &schema) {
+            schema.mark_indexes_ambiguous();
+        }
+        Ok(schema)
+    }
+}

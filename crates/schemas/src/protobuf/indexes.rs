@@ -1,0 +1,137 @@
+//! Message indexes. A record begins with the path to its message: the number of levels, and an index for each level.
+//!
+//! Confluent's Java serializers define the rule: an index counts the messages of the schema's text. A map entry that
+//! the text spells out takes an index, and a `map<K, V>` field takes none. A compiled descriptor does not keep that
+//! difference, so [`MessageIndexes`] does.
+
+use prost::encoding::{decode_varint, encode_varint};
+use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor, Value};
+use std::collections::BTreeSet;
+
+/// Which map entries take an index.
+#[derive(Debug, Clone, Copy)]
+pub enum Counting {
+    /// Those that the text spells out. This is Confluent's rule.
+    Text,
+    /// All, as in Python's serializer.
+    AllEntries,
+    /// None, as in JavaScript's serializer.
+    NoEntries,
+}
+
+#[derive(Debug)]
+pub struct MessageIndexes {
+    file: FileDescriptor,
+    /// The full names of the entries of `map<K, V>` fields.
+    implicit_entries: BTreeSet<String>,
+}
+
+impl MessageIndexes {
+    pub fn new(file: FileDescriptor, implicit_entries: BTreeSet<String>) -> Self {
+        Self { file, implicit_entries }
+    }
+
+    /// Returns the nested messages that take an index, in order.
+    fn children<'a>(
+        &'a self,
+        parent: &'a MessageDescriptor,
+        counting: Counting,
+    ) -> impl Iterator<Item = MessageDescriptor> + 'a {
+        parent.child_messages().filter(move |child| match counting {
+            Counting::Text => !self.implicit_entries.contains(child.full_name()),
+            Counting::AllEntries => true,
+            Counting::NoEntries => !child.is_map_entry(),
+        })
+    }
+
+    /// Returns the message that a record names, and the bytes after its indexes.
+    pub fn read<'b>(
+        &self,
+        mut body: &'b [u8],
+        counting: Counting,
+    ) -> Option<(MessageDescriptor, &'b [u8])> {
+        // No level means the first message.
+        let levels = read_number(&mut body)?;
+        let first = if levels == 0 { 0 } else { read_number(&mut body)? };
+        let mut message = self.file.messages().nth(first)?;
+        for _ in 1..levels {
+            let child = self.children(&message, counting).nth(read_number(&mut body)?);
+            message = child.filter(|child| !child.is_map_entry())?;
+        }
+        Some((message, body))
+    }
+
+    /// Writes the indexes of one of the file's messages.
+    pub fn write(&self, message: &MessageDescriptor, output: &mut Vec<u8>) {
+        let mut indexes = Vec::new();
+        let mut current = message.clone();
+        while let Some(parent) = current.parent_message() {
+            indexes.extend(self.children(&parent, Counting::Text).position(|it| it == current));
+            current = parent;
+        }
+        indexes.extend(self.file.messages().position(|it| it == current));
+        if indexes == [0] {
+            indexes.clear();
+        }
+        write_number(indexes.len(), output);
+        for index in indexes.into_iter().rev() {
+            write_number(index, output);
+        }
+    }
+
+    /// Lists the nested messages other than map entries, each with its index in its parent.
+    pub fn nested(&self, counting: Counting) -> Vec<(MessageDescriptor, usize)> {
+        let mut nested = Vec::new();
+        let mut parents = Vec::from_iter(self.file.messages());
+        while let Some(parent) = parents.pop() {
+            for (index, child) in self.children(&parent, counting).enumerate() {
+                if !child.is_map_entry() {
+                    parents.push(child.clone());
+                    nested.push((child, index));
+                }
+            }
+        }
+        nested
+    }
+
+    /// Returns whether `counting` gives any message another index than Confluent's rule does.
+    pub fn differ_with(&self, counting: Counting) -> bool {
+        self.nested(counting) != self.nested(Counting::Text)
+    }
+
+    /// Reorders the file's `FileDescriptorProto` so that each message is at its index: the entries that take none
+    /// come last.
+    pub fn reorder(&self, descriptor: &mut DynamicMessage) {
+        let Some(Value::List(messages)) = descriptor.get_field_by_name_mut("message_type") else {
+            return;
+        };
+        for (message, proto) in self.file.messages().zip(messages) {
+            self.reorder_nested(&message, proto);
+        }
+    }
+
+    fn reorder_nested(&self, message: &MessageDescriptor, proto: &mut Value) {
+        let nested = proto.as_message_mut().and_then(|it| it.get_field_by_name_mut("nested_type"));
+        let Some(Value::List(nested)) = nested else { return };
+        let mut implicit = Vec::new();
+        for (child, mut proto) in message.child_messages().zip(std::mem::take(nested)) {
+            if self.implicit_entries.contains(child.full_name()) {
+                implicit.push(proto);
+            } else {
+                self.reorder_nested(&child, &mut proto);
+                nested.push(proto);
+            }
+        }
+        nested.extend(implicit);
+    }
+}
+
+/// Numbers are in zigzag encoding, so the odd ones are negative.
+fn read_number(bytes: &mut &[u8]) -> Option<usize> {
+    let encoded = decode_varint(bytes).ok().filter(|encoded| encoded % 2 == 0)?;
+    usize::try_from(encoded / 2).ok()
+}
+
+fn write_number(number: usize, output: &mut Vec<u8>) {
+    encode_varint(2 * number as u64, output);
+}
