@@ -1,11 +1,14 @@
 //! Whether a reader's Protobuf file reads the records of a writer's. Fields are matched by number, messages by name.
 
 use super::Protobuf;
-use super::print::type_name;
+use super::print::{real_oneof, type_name};
 use crate::Error;
 use crate::limits::{Budget, OBSTACLES_MAX};
-use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, OneofDescriptor};
+use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 use std::collections::BTreeSet;
+
+/// The reader's message, if it has one, and the writer's message that it must read.
+type MessagePair = (Option<MessageDescriptor>, MessageDescriptor);
 
 impl Protobuf {
     /// Adds the obstacles to `found`. Imported messages are compared as far as fields have them.
@@ -21,17 +24,22 @@ impl Protobuf {
                 "the writer's package is {wrote:?}, the reader's {reads:?}"
             )));
         }
-        let (mut open, mut seen) = (writer.messages(), BTreeSet::new());
-        open.reverse();
-        while let Some(wrote) = open.pop().filter(|_| found.len() < OBSTACLES_MAX) {
-            if !seen.insert(wrote.full_name().to_owned()) {
-                continue;
-            }
+        let mut open = Vec::new();
+        for wrote in writer.messages().into_iter().rev() {
+            open.push((self.file.parent_pool().get_message_by_name(wrote.full_name()), wrote));
+        }
+        let mut seen = BTreeSet::new();
+        while found.len() < OBSTACLES_MAX
+            && let Some((reads, wrote)) = open.pop()
+        {
             let name = writer.relative(wrote.full_name());
-            let Some(reads) = self.file.parent_pool().get_message_by_name(wrote.full_name()) else {
+            let Some(reads) = reads else {
                 found.push(Error::new(format!("the reader lacks the message {name}")));
                 continue;
             };
+            if !seen.insert((reads.full_name().to_owned(), wrote.full_name().to_owned())) {
+                continue;
+            }
             budget.spend(1 + 4 * (reads.fields().len() + wrote.fields().len()))?;
             let obstacles = obstacles(&reads, &wrote, &mut open);
             found.extend(obstacles.into_iter().map(|error| error.within(name)));
@@ -43,9 +51,10 @@ impl Protobuf {
 fn obstacles(
     reads: &MessageDescriptor,
     wrote: &MessageDescriptor,
-    open: &mut Vec<MessageDescriptor>,
+    open: &mut Vec<MessagePair>,
 ) -> Vec<Error> {
     let is_required = |field: &FieldDescriptor| field.cardinality() == Cardinality::Required;
+    let surviving_oneofs = surviving_oneofs(reads, wrote);
     let mut found = Vec::new();
     let mut report =
         |field: &FieldDescriptor, reason: &str| found.push(Error::new(reason).within(field.name()));
@@ -59,9 +68,7 @@ fn obstacles(
             None if is_required(&written) => {
                 report(&written, "the writer requires it, and the reader lacks it")
             }
-            None if oneof(&written)
-                .is_some_and(|of| reads.oneofs().any(|it| it.name() == of.name())) =>
-            {
+            None if real_oneof(&written).is_some_and(|of| surviving_oneofs.contains(of.name())) => {
                 report(&written, "the reader's oneof lacks it");
             }
             None => {}
@@ -75,8 +82,8 @@ fn obstacles(
     for of in reads.oneofs() {
         let mut written = of.fields().filter_map(|read| wrote.get_field(read.number()));
         let Some(first) = written.next() else { continue };
-        if let Some(other) =
-            written.find(|other| oneof(other).is_none() || oneof(other) != oneof(&first))
+        if let Some(other) = written
+            .find(|other| real_oneof(other).is_none() || real_oneof(other) != real_oneof(&first))
         {
             let (first, of) = (first.name(), of.name());
             report(
@@ -90,15 +97,28 @@ fn obstacles(
     found
 }
 
-fn oneof(field: &FieldDescriptor) -> Option<OneofDescriptor> {
-    field.containing_oneof().filter(|oneof| !oneof.is_synthetic())
+/// Returns the names of the writer's oneofs that the reader still has: by name, or renamed with some of their members.
+fn surviving_oneofs(reads: &MessageDescriptor, wrote: &MessageDescriptor) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    for read in reads.fields() {
+        let Some(oneof) = real_oneof(&read) else { continue };
+        names.insert(oneof.name().to_owned());
+        let written = wrote.get_field(read.number()).and_then(|written| real_oneof(&written));
+        names.extend(written.map(|oneof| oneof.name().to_owned()));
+    }
+    names
+}
+
+/// Returns a message's name without the package of its file.
+fn local_name(message: &MessageDescriptor) -> &str {
+    message.full_name()[message.package_name().len()..].trim_start_matches('.')
 }
 
 /// Why a field cannot be read. Messages that must be compared too are added to `open`.
 fn mismatch(
     read: &FieldDescriptor,
     written: &FieldDescriptor,
-    open: &mut Vec<MessageDescriptor>,
+    open: &mut Vec<MessagePair>,
 ) -> Option<String> {
     let (reads, wrote) = (read.kind(), written.kind());
     if let (Kind::Message(reads), Kind::Message(wrote)) = (&reads, &wrote)
@@ -111,15 +131,16 @@ fn mismatch(
             mismatch(&reads.map_entry_value_field(), &wrote.map_entry_value_field(), open)
         });
     }
-    let is_named = |kind: &Kind| matches!(kind, Kind::Message(_) | Kind::Enum(_));
-    let is_other = is_named(&reads) && is_named(&wrote) && type_name(&reads) != type_name(&wrote);
+    // An enum is a number whatever its name is, and a message may move to another package.
+    let messages = reads.as_message().zip(wrote.as_message());
+    let is_other = messages.is_some_and(|(reads, wrote)| local_name(reads) != local_name(wrote));
     if is_other || encoding(&reads) != encoding(&wrote) || read.is_group() != written.is_group() {
         let shown = |kind| type_name(kind).trim_start_matches('.').to_owned();
         return Some(format!("{} cannot be read as {}", shown(&wrote), shown(&reads)));
     }
     let is_delimited = matches!(reads, Kind::String | Kind::Bytes | Kind::Message(_));
-    if let Kind::Message(message) = wrote {
-        open.push(message);
+    if let Some((reads, wrote)) = messages {
+        open.push((Some(reads.clone()), wrote.clone()));
     }
     let is_changed = !is_delimited && read.is_list() != written.is_list();
     is_changed.then(|| "a number cannot change between single and repeated".into())
