@@ -69,6 +69,9 @@ struct OutRecord {
 
 /// Serves `/`.
 pub async fn handle<T: TopicsApi>(State(app): State<Arc<App<T>>>, request: Request) -> Response {
+    if let Some(response) = super::schemas::root(&request) {
+        return response;
+    }
     let (head, body) = request.into_parts();
     let allowed = matches!(head.method, Method::GET | Method::POST);
     if !allowed {

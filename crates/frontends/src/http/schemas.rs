@@ -9,10 +9,12 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_state::api::topics::TopicsApi;
-use http::{StatusCode, header};
+use http::{Method, StatusCode, header};
+use http_body::Body;
 use std::sync::Arc;
 
 const CONTENT_TYPE: &str = "application/vnd.schemaregistry.v1+json";
+const MEDIA_TYPE_PREFIX: &str = "application/vnd.schemaregistry";
 
 /// Answers all paths that have no route.
 pub async fn serve_or_reject<T: TopicsApi>(
@@ -38,6 +40,19 @@ pub async fn serve_or_reject<T: TopicsApi>(
         }
         Err(error) => rejection(&error),
     }
+}
+
+/// Responds to `GET /` from a registry client, which checks with it that the registry is up. The path belongs to
+/// proglog's API otherwise, so the request must have no body and name the registry's media type.
+pub fn root(request: &Request) -> Option<Response> {
+    let headers = request.headers();
+    let mut media_types =
+        headers.get_all(header::ACCEPT).iter().chain(headers.get(header::CONTENT_TYPE));
+    let is_registry_client =
+        media_types.any(|value| value.to_str().is_ok_and(|it| it.contains(MEDIA_TYPE_PREFIX)));
+    let is_root_request = request.method() == Method::GET && request.body().is_end_stream();
+    (is_registry_client && is_root_request)
+        .then(|| response(StatusCode::OK, Bytes::from_static(b"{}")))
 }
 
 /// An error of the port, such as a denial.
