@@ -1,6 +1,7 @@
 """The registry's clients against three nodes with TLS and passwords. usage: trial.py DURAMEN TOOLS
 
 Each client's program writes and reads its topics, and prints as JSON what `duramen consume --decode` must show.
+indexes.py checks Protobuf's message indexes.
 Then fastavro checks the registry's verdicts, and lookups are timed among 1,000 and among 10,000 schemas.
 """
 
@@ -18,6 +19,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
+import indexes
 import resolution
 from nodes import Cluster, Node, start_secured, wait
 
@@ -115,6 +117,7 @@ def main(duramen: str, tools: str) -> None:
     with tempfile.TemporaryDirectory() as place:
         with ExitStack() as stack:
             with_clients(duramen, Path(tools), Path(place), start_secured(duramen, Path(place), stack))
+        indexes.check(duramen, Path(tools), Path(tempfile.mkdtemp(dir=place)))
         with_many(duramen, Path(place))
 
 
