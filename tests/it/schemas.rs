@@ -138,6 +138,11 @@ fn the_commands_report_an_ambiguous_message_index() {
     let (_, _, notes) = typed(&node, "consume events --decode", "");
     assert!(notes.contains("means Event.Refunded for Java"), "{notes}");
 
+    let copy = TestNode::builder().start();
+    printed(&copy, &format!("schema import --from http://{address}"), "");
+    let through_copy = format!("consume events --decode --registry http://{}", copy.http_addr());
+    assert_eq!(typed(&node, &through_copy, "").2, notes);
+
     printed(&node, "schema add events-value -", &file(format!("{nested} {map}")));
     printed(&node, encode, r#"{"refunded":9}"#);
     assert_eq!(printed(&node, "consume events --decode -o 1", ""), "{\"refunded\":9}\n");

@@ -315,12 +315,13 @@ impl Registry {
     /// Returns whether a Protobuf schema's id may have been given to clients that count message indexes differently.
     pub fn has_ambiguous_indexes(&self, id: u32) -> Result<bool, Failure> {
         let target = format!("/schemas/ids/{id}?checkIndexes=true");
-        match self.send::<Value>(Method::GET, &target, &Value::Null)? {
-            // Other registries ignore the parameter. They give each way of counting its own id.
-            Ok(response) => Ok(response["ambiguousIndexes"] == true),
-            // The releases of duramen that gave out ambiguous ids reject the parameter.
-            Err(Rejection { code: 422, .. }) => Ok(true),
-            Err(rejection) => Err(rejection.into()),
+        let response = self.exchange(Method::GET, &target, &Value::Null)?;
+        match response.status {
+            // The releases of duramen that gave out ambiguous ids reject the parameter with this status.
+            422 => Ok(true),
+            // Other registries give each way of counting its own id. Most ignore the parameter.
+            400 | 404 => Ok(false),
+            _ => Ok(response.parse::<Value>()??["ambiguousIndexes"] == true),
         }
     }
 }

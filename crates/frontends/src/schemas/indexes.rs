@@ -18,6 +18,14 @@ pub fn marked_digest(hash: Arc<str>, schema: &Schema) -> Arc<str> {
     if schema.has_message_after_map() { format!("{hash}{SUFFIX}").into() } else { hash }
 }
 
+/// Gives a copy that has a new digest the suffix of its original, if that has one.
+pub fn with_mark_of(original: &Stored, mut copy: Stored) -> Stored {
+    if original.digest.ends_with(SUFFIX) {
+        copy.digest = format!("{}{SUFFIX}", copy.digest).into();
+    }
+    copy
+}
+
 /// Returns the hash of the normal form, which is the whole digest in earlier releases.
 pub fn hash_of(stored: &Stored) -> &str {
     stored.digest.strip_suffix(SUFFIX).unwrap_or(&stored.digest)
@@ -32,6 +40,12 @@ pub fn digests_like(stored: &Stored) -> [Arc<str>; 2] {
 /// `schema` is the parsed form of `stored`.
 pub fn is_ambiguous(stored: &Stored, schema: &Schema) -> bool {
     !stored.digest.ends_with(SUFFIX) && schema.has_message_after_map()
+}
+
+/// Returns whether `requested` needs its own id although it is a spelling of `stored`, whose parsed form is `known`.
+/// Declaring the nested messages before the maps is the way to leave an ambiguous id behind.
+pub fn avoids_ambiguous_id(requested: &Schema, stored: &Stored, known: &Schema) -> bool {
+    is_ambiguous(stored, known) && !requested.has_message_after_map()
 }
 
 impl Work<'_> {

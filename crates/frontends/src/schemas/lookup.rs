@@ -124,11 +124,10 @@ impl Work<'_> {
                 continue;
             }
             match self.parse(&stored.definition, budget) {
-                // Declaring the nested messages before the maps is the way to leave an ambiguous id behind.
                 Ok(known)
-                    if indexes::is_ambiguous(stored, &known) && !schema.has_message_after_map() => {
-                }
-                Ok(known) if known.lookup_form(normalize) == wanted => {
+                    if known.lookup_form(normalize) == wanted
+                        && !indexes::avoids_ambiguous_id(schema, stored, &known) =>
+                {
                     return SearchResult::Found(number, version);
                 }
                 Err(_) if budget.is_used_up() => return SearchResult::GaveUpAt(number),

@@ -113,7 +113,7 @@ impl Work<'_> {
             Definition { format, text, references: references.collect::<Answer<_>>()? };
         let mut schema = self.parse(&definition, budget);
         // With `normalize.schemas`, Java's serializer spells map entries out but does not count them.
-        if self.request.query.normalize
+        if self.normalizes()
             && id.is_none()
             && let Some(text) = schema.as_ref().ok().and_then(Schema::text_without_map_entries)
         {

@@ -5,6 +5,7 @@
 
 use super::error::ApiError;
 use super::import::stored_verbatim;
+use super::indexes::with_mark_of;
 use super::request::{Subject, named_subject};
 use super::work::{Answer, Outcome, VERSIONS_MAX, Work};
 use duramen_schemas::{Definition, Error, Import, Reference, Schema};
@@ -150,7 +151,8 @@ impl<'r> RestorePlan<'r> {
             version.schema.clone()
         } else {
             // The backup's digest covers the old references, which mean other schemas here.
-            stored_verbatim(Definition { references, ..original.clone() })
+            let stored = stored_verbatim(Definition { references, ..original.clone() });
+            with_mark_of(&version.schema, stored)
         };
         self.apply(Edit::Schema(id, Some(Arc::new(stored))));
         self.response.new_ids.insert(id);

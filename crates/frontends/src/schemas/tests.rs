@@ -73,6 +73,10 @@ impl Api {
         }
     }
 
+    fn look_up(&mut self, target: &str, body: &Value) -> Result<u64, u32> {
+        Ok(self.send(&format!("POST /subjects/{target}"), body)?["id"].as_u64().unwrap())
+    }
+
     fn register(&mut self, subject: &str, body: &Value) -> Result<u64, u32> {
         Ok(self.send(&format!("POST /subjects/{subject}/versions"), body)?["id"].as_u64().unwrap())
     }

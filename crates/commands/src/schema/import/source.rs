@@ -42,6 +42,8 @@ pub struct SourceVersion {
     references: Option<Vec<Reference>>,
     #[serde(skip_deserializing)]
     pub deleted: bool,
+    #[serde(skip_deserializing)]
+    ambiguous_indexes: bool,
     #[serde(default, skip_serializing)]
     metadata: Value,
     #[serde(default, skip_serializing)]
@@ -186,9 +188,14 @@ impl Reader<'_> {
         self.read_version(subject, *number, is_deleted)
     }
 
-    fn insert(&mut self, key: VersionKey, version: SourceVersion) -> Result<(), Failure> {
+    fn insert(&mut self, key: VersionKey, mut version: SourceVersion) -> Result<(), Failure> {
         if !key.0.starts_with(CONTEXT_PREFIX) {
             self.add_id(version.id.min(ID_MAX));
+            // Only a Protobuf schema with a map can have ambiguous message indexes.
+            if version.schema_type.as_deref() == Some("PROTOBUF") && version.schema.contains("map")
+            {
+                version.ambiguous_indexes = self.source.has_ambiguous_indexes(version.id)?;
+            }
         }
         self.snapshot.versions.insert(key, version);
         check_size(self.snapshot.versions.len())

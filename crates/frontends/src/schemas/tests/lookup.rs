@@ -22,10 +22,6 @@ fn written_out() -> Value {
 }
 
 impl Api {
-    fn look_up(&mut self, target: &str, body: &Value) -> Result<u64, u32> {
-        Ok(self.send(&format!("POST /subjects/{target}"), body)?["id"].as_u64().unwrap())
-    }
-
     /// Adds a version as a release has stored it.
     fn load(&mut self, subject: &str, number: i32, id: u32, mut body: Value, digest: &str) {
         body["digest"] = digest.into();

@@ -33,10 +33,6 @@ impl Api {
         api
     }
 
-    fn look_up(&mut self, target: &str, body: &Value) -> Result<u64, u32> {
-        Ok(self.send(&format!("POST /subjects/{target}"), body)?["id"].as_u64().unwrap())
-    }
-
     /// Decodes a record of the nested message with the index 1. Returns the JSON or the error.
     fn decode_index_1(&mut self, id: u8) -> String {
         let record = STANDARD.encode([0, 0, 0, 0, id, 4, 0, 2, 8, 9]);
