@@ -122,7 +122,7 @@ fn make(file: &Path, kid: Option<String>, kind: Kind) -> Result<(), Failure> {
     let secret = Secret::generate(kind, &kid).map_err(|error| odd(error.to_string()))?;
     let written =
         File::options().write(true).create_new(true).mode(0o600).open(file).and_then(|mut file| {
-            file.write_all(secret.text().as_bytes()).and_then(|()| file.sync_all())
+            file.write_all(secret.text().as_bytes()).and_then(|()| duramen_model::sync_all(&file))
         });
     written.map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => {

@@ -32,7 +32,7 @@ pub use record::{Header, Payload, Record};
 pub use text::{lines_of, text_of, unmarked};
 pub use throttle::LogThrottle;
 pub use topic::{FIRST_TOPIC, TopicName, TopicNameError};
-pub use unsyncable::offers_no_directory_sync;
+pub use unsyncable::{offers_no_directory_sync, sync_all, sync_data};
 
 use std::fmt;
 

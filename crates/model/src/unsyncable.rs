@@ -1,5 +1,7 @@
-//! File systems that cannot sync a directory.
+//! File systems that lack a kind of sync: that of a directory, or macOS's `F_FULLFSYNC`.
 
+use rustix::io::{Errno, retry_on_intr};
+use std::fs::File;
 use std::io;
 
 const EBADF: i32 = 9;
@@ -12,9 +14,47 @@ pub fn offers_no_directory_sync(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(EINVAL | EBADF))
 }
 
+/// As [`File::sync_all`], which on macOS is `F_FULLFSYNC`. Where the file system lacks that, as SMB does, it uses `fsync`.
+///
+/// # Errors
+/// The sync has failed.
+pub fn sync_all(file: &File) -> io::Result<()> {
+    or_fsync(file.sync_all(), file)
+}
+
+/// The same for [`File::sync_data`].
+///
+/// # Errors
+/// The sync has failed.
+pub fn sync_data(file: &File) -> io::Result<()> {
+    or_fsync(file.sync_data(), file)
+}
+
+/// Only a call that is not supported is replaced. A sync that has failed is never repeated: the next one would succeed
+/// without the lost data.
+fn or_fsync(outcome: io::Result<()>, file: &File) -> io::Result<()> {
+    match outcome {
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::NOTSUP) => {
+            Ok(retry_on_intr(|| rustix::fs::fsync(file))?)
+        }
+        outcome => outcome,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    #[allow(clippy::disallowed_methods, reason = "any real file will do")]
+    fn only_an_unsupported_sync_is_replaced_by_fsync() {
+        let file = File::open(concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml")).unwrap();
+        assert!(or_fsync(Err(Errno::NOTSUP.into()), &file).is_ok());
+        for failure in [Errno::IO, Errno::NOSPC, Errno::INVAL] {
+            let error = or_fsync(Err(failure.into()), &file).unwrap_err();
+            assert_eq!(Errno::from_io_error(&error), Some(failure));
+        }
+    }
 
     #[test]
     fn a_failed_sync_differs_from_one_that_is_not_offered() {

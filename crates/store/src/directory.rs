@@ -12,6 +12,7 @@ use crate::error::{Cause, Kind};
 use crate::{LISTED_OBJECTS_MAX, Object, READ_BYTES_MAX};
 use async_trait::async_trait;
 use bytes::Bytes;
+use duramen_model::{offers_no_directory_sync, sync_all};
 use std::fs::{self, DirBuilder, File};
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, BufWriter, ErrorKind, Read, Seek, SeekFrom, Write};
@@ -29,9 +30,6 @@ const STEP_MAX: Duration = Duration::from_secs(300);
 const UPLOAD_IDLE_MAX: Duration = Duration::from_secs(24 * 3600);
 /// A deletion may remove an empty folder just when an upload is moved into it.
 const RENAME_TRIES_MAX: usize = 5;
-/// EBADF and EINVAL, by which shared folders of virtual machines and old CIFS say that they cannot
-/// sync a directory. The log excuses the same (`duramen_model`'s `offers_no_directory_sync`).
-const NO_DIRECTORY_SYNC: [i32; 2] = [9, 22];
 
 pub(crate) struct Directory {
     root: Arc<Path>,
@@ -166,7 +164,7 @@ impl UploadFile {
     }
 
     fn publish(self, root: &Path, key: &str) -> io::Result<()> {
-        self.file.sync_all()?;
+        sync_all(&self.file)?;
         let folders: Vec<_> = Path::new(key).ancestors().skip(1).map(|f| root.join(f)).collect();
         let rename = || {
             folders.iter().rev().skip(1).try_for_each(|folder| create_folder(folder))?;
@@ -217,10 +215,8 @@ fn create_root(root: &Path) -> io::Result<()> {
 }
 
 fn sync_folder(folder: &File) -> io::Result<()> {
-    match folder.sync_all() {
-        Err(error) if error.raw_os_error().is_some_and(|it| NO_DIRECTORY_SYNC.contains(&it)) => {
-            Ok(())
-        }
+    match sync_all(folder) {
+        Err(error) if offers_no_directory_sync(&error) => Ok(()),
         result => result,
     }
 }

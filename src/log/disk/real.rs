@@ -1,9 +1,9 @@
-//! The machine's file system. Syncs use the standard library's calls, which on macOS are `F_FULLFSYNC`: a plain `fsync`
+//! The machine's file system. On macOS syncs are `F_FULLFSYNC` wherever the file system has it: a plain `fsync`
 //! leaves the data in the drive's cache there.
 
 use super::write_behind::WriteBehind;
 use super::{Disk, DiskFile, Map, page_cache};
-use crate::model::offers_no_directory_sync;
+use crate::model::{offers_no_directory_sync, sync_all, sync_data};
 use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, OFlags};
 use rustix::io::Errno;
@@ -93,7 +93,7 @@ impl Disk for RealDisk {
 
     #[allow(clippy::disallowed_methods, reason = "the real disk is the edge to the file system")]
     fn sync_dir(&self, directory: &Path) -> io::Result<()> {
-        match File::open(directory)?.sync_all() {
+        match sync_all(&File::open(directory)?) {
             Err(error) if offers_no_directory_sync(&error) => Ok(()),
             outcome => outcome,
         }
@@ -157,7 +157,7 @@ impl DiskFile for RealFile {
 
     fn sync_data(&self) -> io::Result<()> {
         *self.behind.lock() = WriteBehind::default();
-        self.file.sync_data()
+        sync_data(&self.file)
     }
 
     fn drop_cache(&self) -> io::Result<()> {

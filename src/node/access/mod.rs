@@ -322,7 +322,7 @@ pub(super) fn set_mark(directory: &Path, is_on: bool) -> io::Result<()> {
         return Ok(());
     }
     if is_on {
-        fs::File::create(&mark)?.sync_all()?;
+        crate::model::sync_all(&fs::File::create(&mark)?)?;
     } else {
         fs::remove_file(&mark)?;
     }

@@ -300,7 +300,7 @@ impl Shared {
             text.push('\n');
         }
         file.write_all(text.as_bytes())?;
-        file.sync_data()?;
+        duramen_model::sync_data(file)?;
         self.written.add(lines);
         *bytes += text.len() as u64;
         let number = chain.number;

@@ -51,7 +51,7 @@ impl AuditTail {
                 break;
             }
             // A line that was copied and then lost in a power cut would look as if it had been removed.
-            file.sync_data()?;
+            duramen_model::sync_data(file)?;
             *place += whole as u64;
             for line in String::from_utf8_lossy(&bytes[..whole]).lines() {
                 let Ok(entry) = verify_line(&mut None, line) else { continue };

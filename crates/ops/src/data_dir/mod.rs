@@ -179,7 +179,8 @@ impl DataDir {
     /// just created or renamed may be lost in a power cut. Blocks briefly.
     #[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
     pub fn keeps_names(&self) -> bool {
-        let synced = File::open(&self.path).and_then(|directory| directory.sync_all());
+        let synced =
+            File::open(&self.path).and_then(|directory| duramen_model::sync_all(&directory));
         !synced.is_err_and(|error| offers_no_directory_sync(&error))
     }
 
@@ -391,7 +392,7 @@ pub fn write_whole(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()>
     let new = directory.join(format!("{name}.new"));
     let mut file = File::create(&new)?;
     file.write_all(bytes)?;
-    file.sync_all()?;
+    duramen_model::sync_all(&file)?;
     fs::rename(&new, directory.join(name))?;
     if is_injected(InjectedBug::DirectoryNotSynced) {
         return Ok(());
@@ -402,7 +403,7 @@ pub fn write_whole(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()>
 /// Syncs the names in a directory, if its file system supports that.
 #[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
 pub fn sync_directory(directory: &Path) -> io::Result<()> {
-    match File::open(directory)?.sync_all() {
+    match duramen_model::sync_all(&File::open(directory)?) {
         Err(error) if offers_no_directory_sync(&error) => Ok(()),
         outcome => outcome,
     }

@@ -127,7 +127,7 @@ impl ReplicaFile {
     pub(super) fn open(path: &Path, cluster: Option<&Cluster>) -> Self {
         // A process may have been killed before it synced its last line break, and this one acts on that line.
         if let Ok(Some(file)) = open_existing(&path.join(REPLICAS)) {
-            let _ = file.sync_data();
+            let _ = duramen_model::sync_data(&file);
         }
         Self { end: None, known: given(path, cluster).ok().map(Index::of) }
     }
@@ -230,7 +230,7 @@ fn append(path: &Path, bytes: u64, line: &[u8]) -> io::Result<()> {
     }
     for part in [line, b"\n"] {
         file.write_all(part)?;
-        file.sync_data()?;
+        duramen_model::sync_data(&file)?;
     }
     Ok(())
 }
