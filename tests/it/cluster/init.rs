@@ -130,3 +130,21 @@ fn it_overwrites_nothing_and_a_failure_leaves_nothing() {
     assert_eq!(run(home, "cluster init n1=a --dir missing/c", "").unwrap_err().0, 64);
     assert_eq!(listing(home), ["c private"]);
 }
+
+#[test]
+fn a_validity_that_apples_clients_reject_gets_a_warning() {
+    let home = tempfile::tempdir().unwrap();
+    for (line, warns) in [
+        ("cluster init n1=a --dir short --days 824", false),
+        ("cluster init n1=a --dir long --days 825", true),
+        ("tls init --node-name n1 --days 3000", true),
+        ("tls node n2 --days 3000", true),
+        ("tls client ada --days 3000", false),
+    ] {
+        let mut command = Command::new(EXE);
+        let output = run_command(command.current_dir(home.path()).args(line.split(' ')), b"");
+        let errors = String::from_utf8(output.stderr).unwrap();
+        assert!(output.status.success(), "{line}: {errors}");
+        assert_eq!(errors.contains("--days 824 or less"), warns, "{line}: {errors}");
+    }
+}

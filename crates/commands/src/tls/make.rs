@@ -14,6 +14,8 @@ use std::path::{Path, PathBuf};
 
 /// For how many days a CA is valid.
 pub const CA_DAYS: u32 = 3650;
+/// Apple's systems reject a server certificate that is valid for more than 825 days. Ours begin an hour in the past.
+const APPLE_DAYS_MAX: u32 = 824;
 /// The names of a node on its own machine.
 const OWN_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
@@ -33,6 +35,16 @@ impl From<IssueError> for Failure {
 
 pub fn now() -> Timestamp {
     SystemClock::new().wall()
+}
+
+/// Warns if some clients will reject a node's certificate that is valid for so many days.
+pub fn warn_of_long_validity(days: u32) {
+    if days > APPLE_DAYS_MAX {
+        eprintln!(
+            "warning: Safari and other clients that use the TLS of macOS or iOS reject a node's certificate that is \
+             valid for {days} days; for them, use --days {APPLE_DAYS_MAX} or less"
+        );
+    }
 }
 
 pub(super) fn init(args: InitArgs) -> Result<(), Failure> {
@@ -61,6 +73,7 @@ pub(super) fn init(args: InitArgs) -> Result<(), Failure> {
     for (stem, issued) in [("ca", &ca), ("node", &node), ("client", &first)] {
         put(dir, stem, issued)?;
     }
+    warn_of_long_validity(made.days);
     let shown = dir.display();
     stdout::write_text(&format!(
         "created in {shown}: a CA, and certificates for the node {name} and the client {client}\n\n  \
@@ -90,6 +103,7 @@ pub(super) fn node(args: NodeArgs) -> Result<(), Failure> {
     let hosts = hosts(&host)?;
     let wanted = CertificateOwner::Node { name: name.clone(), hosts, also_client: client };
     issue_into(&made, &to, "node", &wanted)?;
+    warn_of_long_validity(made.days);
     let to = to.display();
     stdout::write_text(&format!(
         "created in {to}: the certificate of the node {name}\n\n  \
@@ -214,7 +228,7 @@ pub fn create(file: &Path, bytes: &[u8], mode: u32) -> Result<(), Failure> {
         io::ErrorKind::AlreadyExists => exists(file),
         _ => failed("cannot create", file, &error),
     })?;
-    let written = opened.write_all(bytes).and_then(|()| opened.sync_all());
+    let written = opened.write_all(bytes).and_then(|()| duramen_model::sync_all(&opened));
     written.map_err(|error| failed("cannot write", file, &error))
 }
 
@@ -223,7 +237,7 @@ fn replace(file: &Path, bytes: &[u8]) -> Result<(), Failure> {
     let write = || {
         let mut aside = tempfile::NamedTempFile::new_in(file.parent().unwrap_or(Path::new(".")))?;
         aside.write_all(bytes)?;
-        aside.as_file().sync_all()?;
+        duramen_model::sync_all(aside.as_file())?;
         aside.persist(file).map_err(|error| error.error).map(|_| ())
     };
     write().map_err(|error| failed("cannot write", file, &error))

@@ -30,6 +30,12 @@ pub fn read_all(arguments: &[String]) -> Result<Vec<Machine>, Failure> {
     Ok(all)
 }
 
+/// Whether this machine has the address. Nothing is sent.
+pub fn is_own_address(ip: IpAddr) -> bool {
+    let bound = std::net::UdpSocket::bind((ip, 0));
+    !bound.is_err_and(|error| error.kind() == std::io::ErrorKind::AddrNotAvailable)
+}
+
 impl Machine {
     fn read(text: &str) -> Result<Self, &'static str> {
         let (name, host) = text.split_once('=').ok_or("expected NAME=HOST")?;
@@ -67,7 +73,10 @@ impl Machine {
         Some(if self.name.eq_ignore_ascii_case(name) {
             format!("another node is called {name} too")
         } else if self.host == other.host {
-            format!("{name} has the same host; on one machine, use 127.0.0.1, 127.0.0.2 and so on")
+            format!(
+                "{name} has the same host; on one machine, use 127.0.0.1, 127.0.0.2 and so on (on \
+                 macOS after `sudo ifconfig lo0 alias 127.0.0.2 up`)"
+            )
         } else if self.is_loopback() != other.is_loopback() {
             format!(
                 "only one of it and {name} has a loopback address, which the other cannot reach"
@@ -89,6 +98,16 @@ impl Machine {
 
     pub fn is_loopback(&self) -> bool {
         self.ip().is_some_and(|ip| ip.is_loopback())
+    }
+
+    /// How to add the node's loopback address, if this machine lacks it. macOS has only 127.0.0.1 by default.
+    pub fn alias_note(&self, exists: impl Fn(IpAddr) -> bool) -> Option<String> {
+        let ip = self.ip().filter(|ip| ip.is_loopback() && ip.is_ipv4() && !exists(*ip))?;
+        Some(format!(
+            "{} cannot start until this machine has the address {ip}; on macOS, after each reboot: \
+             sudo ifconfig lo0 alias {ip} up",
+            self.name
+        ))
     }
 
     /// The host, as in a certificate.
@@ -123,6 +142,14 @@ impl Machine {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_loopback_address_that_the_machine_lacks_gets_the_command_that_adds_it() {
+        let as_on_macos = |ip: IpAddr| ip == Ipv4Addr::LOCALHOST;
+        let note = |text| Machine::read(text).unwrap().alias_note(as_on_macos);
+        assert!(note("n2=127.0.0.2").unwrap().ends_with("sudo ifconfig lo0 alias 127.0.0.2 up"));
+        assert_eq!(["n1=localhost", "n1=10.0.0.1", "n1=a"].map(note), [None, None, None]);
+    }
 
     #[test]
     fn nodes_that_cannot_form_a_cluster_are_rejected_with_the_reason() {

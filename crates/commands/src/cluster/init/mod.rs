@@ -53,6 +53,10 @@ pub(super) fn run(Init { nodes, dir, days }: &Init) -> Result<(), Failure> {
     write(aside.path(), &machines, *days)?;
     publish(aside.path(), &target).map_err(failed)?;
     aside.disable_cleanup(true);
+    make::warn_of_long_validity(*days);
+    for note in machines.iter().filter_map(|machine| machine.alias_note(machine::is_own_address)) {
+        eprintln!("note: {note}");
+    }
     stdout::write_text(&texts::steps(&machines, dir, &target.join(ADMIN_DIR), *days))
 }
 
