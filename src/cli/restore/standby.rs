@@ -79,7 +79,9 @@ pub(super) async fn follow(
             Failure::new(Class::Unavailable, format!("cannot listen on {address}"))
                 .cause(error.to_string())
         };
-        let listener = socket.insert(TcpListener::bind(address).await.map_err(taken)?);
+        let bound = duramen::net::listener::listen(address).map_err(taken)?;
+        bound.set_nonblocking(true).map_err(taken)?;
+        let listener = socket.insert(TcpListener::from_std(bound).map_err(taken)?);
         note(&format!("metrics are at http://{}/metrics", listener.local_addr().map_err(taken)?));
     }
     let metrics = async {

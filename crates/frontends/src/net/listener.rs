@@ -15,7 +15,7 @@ use futures_util::stream::FuturesUnordered;
 use slog::{Logger, debug, info, warn};
 use std::future::Future;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -34,9 +34,33 @@ const BACKLOG: i32 = 4096;
 /// # Errors
 /// When the address is in use, or does not belong to this machine.
 pub fn listen(addr: SocketAddr) -> io::Result<std::net::TcpListener> {
+    // On macOS and the BSDs, `SO_REUSEADDR` lets `127.0.0.1:9092` be bound beside another program's `*:9092`, and the
+    // narrower address then takes that program's connections.
+    if !cfg!(target_os = "linux") && is_served(addr) {
+        return Err(rustix::io::Errno::ADDRINUSE.into());
+    }
     let socket = std::net::TcpListener::bind(addr)?;
     rustix::net::listen(&socket, BACKLOG)?;
     Ok(socket)
+}
+
+/// How long [`is_served`] waits. This machine accepts or refuses a connection at once, unless a firewall drops it.
+const PROBE_MAX: Duration = Duration::from_millis(200);
+
+/// Whether a program on this machine accepts connections at the address. Blocks briefly.
+fn is_served(mut addr: SocketAddr) -> bool {
+    match addr.ip() {
+        IpAddr::V4(ip) if ip.is_unspecified() => addr.set_ip(Ipv4Addr::LOCALHOST.into()),
+        IpAddr::V6(ip) if ip.is_unspecified() => addr.set_ip(Ipv6Addr::LOCALHOST.into()),
+        _ => {}
+    }
+    // A mistyped address must not lead to a connection to another machine.
+    let is_local = || std::net::UdpSocket::bind((addr.ip(), 0)).is_ok();
+    addr.port() != 0
+        && is_local()
+        // A connection whose own port happens to be the probed one is connected to itself.
+        && std::net::TcpStream::connect_timeout(&addr, PROBE_MAX)
+            .is_ok_and(|stream| stream.local_addr().is_ok_and(|own| own != addr))
 }
 
 /// How long accepting pauses after an error such as "too many open files".
@@ -451,4 +475,21 @@ pub(super) async fn accepted(
         tokio::time::sleep(ACCEPT_ERROR_PAUSE).await;
     }
     found.ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_port_is_taken_only_while_a_program_listens_on_it() {
+        let other = tokio::net::TcpSocket::new_v4().unwrap();
+        other.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+        let addr = other.local_addr().unwrap();
+        let wildcard = SocketAddr::from((Ipv4Addr::UNSPECIFIED, addr.port()));
+        assert!(!is_served(addr) && !is_served(wildcard));
+        let _listener = other.listen(8).unwrap();
+        assert!(is_served(addr) && is_served(wildcard));
+        assert_eq!(listen(wildcard).unwrap_err().kind(), io::ErrorKind::AddrInUse);
+    }
 }
