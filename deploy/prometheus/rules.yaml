@@ -5,17 +5,32 @@
 groups:
   - name: duramen
     rules:
-      # A node that is down raises nothing itself. While others run, they report it.
+      # `up` of the targets that are nodes. It feeds on itself, so a target is remembered for as long as it is configured.
+      - record: duramen:up
+        expr: >-
+          up{job!=""} and on (namespace, job, instance)
+          (duramen_build_info{job!=""} or last_over_time(duramen:up{job!=""}[1d]))
+      # A node that is down raises nothing itself. While others run, they report it. The second line covers targets that
+      # service discovery has dropped, for a day.
       - alert: DuramenDown
         expr: >-
-          count by (namespace, job) (last_over_time(duramen_build_info{job!=""}[1d]))
+          (count by (namespace, job) (duramen:up{job!=""})
+          or count by (namespace, job) (last_over_time(duramen_build_info{job!=""}[1d])))
           unless count by (namespace, job) (duramen_build_info{job!=""})
         for: 1m
         labels: {severity: page}
         annotations:
           summary: No node of the cluster answers.
           runbook: docs/runbooks.md#a-majority-is-lost
-      # Nor does one that ends before anything has lasted.
+      # The other nodes do not notice one that runs but cannot be scraped, and its own alerts are lost.
+      - alert: DuramenNodeNotScraped
+        expr: duramen:up{job!=""} == 0 and on (namespace, job) duramen_build_info{job!=""}
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Prometheus gets no metrics from a node, and so none of its alerts.
+          runbook: docs/runbooks.md#a-node-cannot-be-scraped
+      # A node that exits before the cause of an alert has lasted raises nothing either.
       - alert: DuramenKeepsRestarting
         expr: changes(process_start_time_seconds{job!=""}[10m]) > 4 and on (job, instance) duramen_build_info{job!=""}
         labels: {severity: page}
