@@ -78,7 +78,7 @@ impl Member {
             host: join.host,
             session_timeout: join.session_timeout,
             // A rebalance that ends at once would never see anybody join.
-            rebalance_timeout: join.rebalance_timeout.max(SESSION_TIMEOUT_MIN),
+            rebalance_timeout: rebalance_timeout(join.rebalance_timeout),
             subscription: Subscription::of(&join.protocols),
             protocols: join.protocols,
             assignment: Payload::default(),
@@ -130,6 +130,12 @@ impl Member {
 /// The size of names and metadata.
 pub(super) fn bytes_of(protocols: &[Protocol]) -> usize {
     protocols.iter().map(|protocol| protocol.name.len() + protocol.metadata.len()).sum()
+}
+
+/// The rebalance timeout of a member that has asked for this one. Zero means that the client gave none, and would remove
+/// the member before it could send its next request.
+pub(super) fn rebalance_timeout(asked: Duration) -> Duration {
+    if asked.is_zero() { SESSION_TIMEOUT_MIN } else { asked }
 }
 
 /// Checks what can be judged without the group.

@@ -4,7 +4,8 @@ use super::group::{Group, Phase};
 use super::member::{Member, Waits};
 use super::turn::GroupStep;
 use crate::api::groups::{
-    GROUP_BYTES_MAX, GroupAnswer, GroupError, Joined, JoinedMember, SyncGroup, Synced,
+    GROUP_BYTES_MAX, GroupAnswer, GroupError, Joined, JoinedMember, SESSION_TIMEOUT_MIN, SyncGroup,
+    Synced,
 };
 use crate::services::fold::Ticket;
 use duramen_model::Payload;
@@ -35,7 +36,14 @@ impl Group {
     /// When the next generation begins even if members are missing.
     pub fn joining_ends(&self) -> Option<Duration> {
         let Phase::Preparing { since, gathers_until } = self.phase else { return None };
-        let latest = since + self.rebalance_timeout();
+        // A group of only absent static members starts its wait again and again, so that wait must not be tiny.
+        let is_absent = |member: &Member| member.instance.is_some() && !member.has_joined();
+        let least = if self.members.values().all(is_absent) && !self.members.is_empty() {
+            SESSION_TIMEOUT_MIN
+        } else {
+            Duration::ZERO
+        };
+        let latest = since + self.rebalance_timeout().max(least);
         Some(gathers_until.map_or(latest, |until| until.min(latest)))
     }
 

@@ -8,8 +8,8 @@ use super::subscription::Subscription;
 use crate::api::groups::assigned::{Assigned, ConsumerError, Heartbeat, JOINS, LEAVES, PAUSES};
 use crate::api::groups::{
     GroupAnswer, GroupError, LeavingMember, MEMBER_TEXT_BYTES_MAX, MEMBERS_MAX, Permissions,
-    SESSION_TIMEOUT_MIN,
 };
+use crate::services::groups::member::rebalance_timeout;
 use crate::services::groups::turn::GroupStep;
 use std::time::Duration;
 
@@ -196,7 +196,7 @@ impl Consumers {
             // New targets may take a moment.
             member.target.retain(|at| member.subscription.has(at.0));
         }
-        if let Some(timeout) = beat.rebalance_timeout.map(|time| time.max(SESSION_TIMEOUT_MIN)) {
+        if let Some(timeout) = beat.rebalance_timeout.map(rebalance_timeout) {
             is_changed |= std::mem::replace(&mut member.rebalance_timeout, timeout) != timeout;
         }
         if beat.rack.is_some() && beat.rack != member.rack {

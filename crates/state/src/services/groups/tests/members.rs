@@ -99,6 +99,22 @@ fn a_rebalance_waits_for_the_largest_timeout_and_goes_on_without_members_that_st
 }
 
 #[test]
+fn a_rebalance_timeout_below_a_second_applies_as_given() {
+    let mut world = World::new(1);
+    let timeout = std::time::Duration::from_millis(200);
+    let quick = |name| JoinGroup { rebalance_timeout: timeout, ..client(name) };
+    let first = world.begin(join(quick("away")));
+    world.pass(timeout);
+    let place = joined(world.answer(first).unwrap());
+    world.ask(sync(&place, &[])).unwrap();
+    let new = world.begin(join(quick("new")));
+    world.pass(timeout / 2);
+    assert!(world.answer(new).is_none());
+    world.pass(timeout / 2);
+    assert_eq!(joined(world.answer(new).unwrap()).members.len(), 1);
+}
+
+#[test]
 fn a_member_that_leaves_or_is_silent_gives_up_its_partitions() {
     let mut world = World::new(1);
     let [leader, other] = pair(&mut world);
