@@ -1,15 +1,19 @@
-"""A client signs in by SCRAM over TLS, without a certificate of its own, and not with a wrong password."""
+"""A client signs in by SCRAM over TLS, without a certificate of its own, and not with a wrong password.
+
+kafka-python also does so in its release 2.0.2, which sends raw tokens after `SaslHandshake` 0, and with `PLAIN` too.
+"""
 
 import os
 import re
 import subprocess
 import tempfile
-from contextlib import AbstractContextManager
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
 import java_tools
 from nodes import Node, wait
-from programs import PATIENCE_S, Client, Running, running
+from programs import PATIENCE_S, Client, Running, old_kafka_python, running
 
 MECHANISMS = ("SCRAM-SHA-256", "SCRAM-SHA-512")
 PASSWORD = "s3cret,with=signs"
@@ -104,6 +108,25 @@ class Trial:
         assert PASSWORD not in self.node.log.read_text(), "the password is in the node's log"
         return seen
 
+    def run_with_raw_tokens(self) -> str:
+        wait("a user", PATIENCE_S, lambda: self.as_root("user add alice", PASSWORD).returncode == 0)
+        self.as_root("acl add alice * *").check_returncode()
+        self.as_root("topic create signed --partitions 3").check_returncode()
+        mechanisms = ("PLAIN", *MECHANISMS)
+        for mechanism in mechanisms:
+            self.succeed(self.client.produce, mechanism, f"{mechanism}\n")
+            self.until_consumed(mechanism, mechanism)
+        # Raw tokens have no error code: the client sees only that the connection is closed.
+        for mechanism in mechanisms:
+            with self.start(self.client.produce, mechanism, "wrong", "alice") as one:
+                one.process.communicate("never\n", timeout=PATIENCE_S)
+                assert one.process.returncode != 0, f"{mechanism} accepts a wrong password"
+        stored = sorted(self.as_root("consume signed").stdout.split())
+        assert stored == sorted(mechanisms), f"{stored} is stored"
+        assert "SASL authentication failed" in self.node.log.read_text(), "the node's log lacks the reason"
+        assert PASSWORD not in self.node.log.read_text(), "the password is in the node's log"
+        return "so does 2.0.2, also with PLAIN"
+
     def change_users(self, tools: str) -> None:
         weak, strong = MECHANISMS
         configs = tools + "ConfigCommand --bootstrap-server {nodes} --entity-type users --entity-name bob"
@@ -123,9 +146,19 @@ class Trial:
 
 
 def run(client: Client, duramen: str, installed: Path, errors: Path) -> str:
+    with new_trial(client, duramen, errors) as trial:
+        seen = trial.run(installed)
+    if client.name == "kafka-python":
+        with new_trial(old_kafka_python(installed), duramen, errors) as trial:
+            seen += f"; {trial.run_with_raw_tokens()}"
+    return seen
+
+
+@contextmanager
+def new_trial(client: Client, duramen: str, errors: Path) -> Iterator[Trial]:
     with tempfile.TemporaryDirectory() as place:
         trial = Trial(client, duramen, Path(place), errors)
         try:
-            return trial.run(installed)
+            yield trial
         finally:
             trial.node.kill()

@@ -48,6 +48,12 @@ def program(name: str, command: str, idempotent: str = "") -> Client:
     return Client(name, create, produce, consume + " {group}", idempotent, command)
 
 
+def old_kafka_python(installed: Path) -> Client:
+    """kafka-python 2.0.2. Of its program only `produce` and `consume` work."""
+    python = f"env PYTHONPATH={installed}/old-python {installed}/python/bin/python"
+    return program("kafka-python", f"{python} {HERE}/python/kafka_python.py")
+
+
 def clients(installed: Path) -> list[Client]:
     python, java = f"{installed}/python/bin/python {HERE}/python", java_tools.command(installed)
     to = " --bootstrap-server {nodes} --topic {topic} "

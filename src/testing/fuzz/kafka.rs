@@ -82,6 +82,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         request(1, 4, &fetch),
         request(2, 1, &[&[0xff; 4][..], &topic, &[0; 4], &[0xff; 8]].concat()),
         request(3, 1, &[&one[..], &[0, 3], TOPIC.as_bytes()].concat()),
+        [request(17, 0, b"\0\x0bOAUTHBEARER"), b"\0\0\0\x0eauth=Bearer ab".to_vec()].concat(),
         request(3, 12, &[0, 2, 0, 0, 0]),
         request(18, 3, &[0, 2, b'x', 2, b'1', 0]),
         request(22, 2, &[0, 0, 0, 0, 0, 9, 0]),

@@ -12,6 +12,7 @@ pub mod passwords;
 mod ports;
 mod quotas;
 pub mod raw;
+mod raw_sasl;
 mod revocation;
 mod schemas;
 mod stale;

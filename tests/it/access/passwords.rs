@@ -23,7 +23,7 @@ use kafka_protocol::messages::{
 use ring::{digest, hmac};
 use tonic::Code;
 
-const PASSWORD: &str = "grün: a pass,word=";
+pub(super) const PASSWORD: &str = "grün: a pass,word=";
 const WRONG: &str = "the name or the password is wrong";
 
 /// Gives a user a password, once there is a cluster.
@@ -38,7 +38,7 @@ pub fn basic(name: &str, password: &str) -> String {
 }
 
 /// A node at which `ada` has a password, and may read `log`.
-fn start(issuer: &Issuer) -> TestNode {
+pub(super) fn start(issuer: &Issuer) -> TestNode {
     let node = TestNode::builder().settings(issuer.trusted()).start();
     issuer.enforce(node.rpc_addr(), "p, ada, log, consume\np, ada, *, peer");
     set_user(&mut issuer.admin(node.rpc_addr()), "ada", PASSWORD);
@@ -68,14 +68,25 @@ fn plain(node: &TestNode, name: &str, password: &str) -> Result<Kafka, String> {
     say(&mut client, format!("\0{name}\0{password}")).map(|_| client)
 }
 
-/// Signs in as RFC 5802 says, and verifies the node's signature.
 fn scram(node: &TestNode, mechanism: Scram, name: &str, password: &str) -> Result<Kafka, String> {
+    let mut client = connect(node, mechanism.name());
+    scram_exchange(|message| say(&mut client, message), mechanism, name, password)?;
+    Ok(client)
+}
+
+/// Signs in as RFC 5802 says, and verifies the node's signature.
+pub(super) fn scram_exchange(
+    mut say: impl FnMut(String) -> Result<String, String>,
+    mechanism: Scram,
+    name: &str,
+    password: &str,
+) -> Result<(), String> {
     let algorithm = if mechanism == Scram::Sha256 { hmac::HMAC_SHA256 } else { hmac::HMAC_SHA512 };
     let sign = |key: &[u8], text: &str| {
         hmac::sign(&hmac::Key::new(algorithm, key), text.as_bytes()).as_ref().to_vec()
     };
-    let (mut client, first) = (connect(node, mechanism.name()), format!("n={name},r=abc"));
-    let challenge = say(&mut client, format!("n,,{first}"))?;
+    let first = format!("n={name},r=abc");
+    let challenge = say(format!("n,,{first}"))?;
     let fields: Vec<_> = challenge.split(',').map(|field| &field[2..]).collect();
     let (salt, iterations) = (STANDARD.decode(fields[1]).unwrap(), fields[2].parse().unwrap());
     let salted = mechanism.salted_password(password.as_bytes(), &salt, iterations);
@@ -83,17 +94,17 @@ fn scram(node: &TestNode, mechanism: Scram, name: &str, password: &str) -> Resul
     let (transcript, key) = (format!("{first},{challenge},{last}"), sign(&salted, "Client Key"));
     let signature = sign(digest::digest(algorithm.digest_algorithm(), &key).as_ref(), &transcript);
     let proof: Vec<u8> = key.iter().zip(signature).map(|(one, other)| one ^ other).collect();
-    let answer = say(&mut client, format!("{last},p={}", STANDARD.encode(proof)))?;
+    let answer = say(format!("{last},p={}", STANDARD.encode(proof)))?;
     let expected = sign(&sign(&salted, "Server Key"), &transcript);
     assert_eq!(answer, format!("v={}", STANDARD.encode(expected)));
-    Ok(client)
+    Ok(())
 }
 
-fn sees_log(client: &mut Kafka) -> bool {
+pub(super) fn sees_log(client: &mut Kafka) -> bool {
     block_on(client.ask(9, &metadata("log"))).topics[0].error_code == 0
 }
 
-fn http_status(node: &TestNode, name: &str, password: &str) -> u16 {
+pub(super) fn http_status(node: &TestNode, name: &str, password: &str) -> u16 {
     let header = format!("authorization: {}\r\n", basic(name, password));
     binary::http_with(&node.http_addr().to_string(), "GET", "/v1/topics/log/records", &header, "").0
 }

@@ -147,6 +147,14 @@ impl Client {
         self.answer::<Q>(version, version.into()).await
     }
 
+    /// Sends a raw SASL token. Returns the node's, or `None` if it closes the connection.
+    pub async fn exchange_token(&mut self, token: &[u8]) -> Option<Vec<u8>> {
+        self.write(&[&(token.len() as u32).to_be_bytes(), token].concat()).await;
+        let mut reply = vec![0; self.0.read_u32().await.ok()? as usize];
+        self.0.read_exact(&mut reply).await.unwrap();
+        Some(reply)
+    }
+
     pub async fn is_closed(&mut self) -> bool {
         self.0.read(&mut [0]).await.unwrap_or(0) == 0
     }

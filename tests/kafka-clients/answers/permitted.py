@@ -182,7 +182,6 @@ OPERATORS = [
     *row(
         "SASL",
         "SaslHandshake: *: Mechanisms",
-        ("SaslHandshake: *: ErrorCode", ANY, 35),
         f"{BROKER}[sasl.enabled.mechanisms].(Value|Synonyms[0].Value)",
     ),
     *row(

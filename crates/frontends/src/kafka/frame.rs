@@ -20,6 +20,8 @@ use tokio_util::io::poll_read_buf;
 const PREFIX_BYTES: usize = 4;
 /// Key, version and correlation id.
 const HEADER_BYTES_MIN: usize = 8;
+/// The largest raw SASL token. With its length it needs no reservation of memory.
+const RAW_TOKEN_BYTES_MAX: usize = UNRESERVED_BYTES_MAX - PREFIX_BYTES;
 /// How a client begins that wants TLS.
 const TLS_HANDSHAKE: [u8; 2] = [22, 3];
 /// What an idle connection has room for.
@@ -60,6 +62,8 @@ pub struct Frames<S> {
     /// The client has not proved a name yet, although it must. It cannot reserve memory that others would wait for:
     /// its incomplete requests share the budget of the other ports, in which the oldest is rejected.
     pub is_stranger: bool,
+    /// The next frame is a raw SASL token, which has no header and a much lower limit.
+    pub expects_raw_token: bool,
     buffer: BytesMut,
     arriving: Arriving,
     memory: RequestMemory,
@@ -78,6 +82,7 @@ impl<S: AsyncRead + Unpin> Frames<S> {
         Self {
             stream,
             is_stranger: false,
+            expects_raw_token: false,
             buffer,
             arriving,
             memory,
@@ -196,6 +201,13 @@ impl<S: AsyncRead + Unpin> Frames<S> {
         };
         let length = i32::from_be_bytes(*prefix);
         match usize::try_from(length) {
+            Ok(length @ 1..=RAW_TOKEN_BYTES_MAX) if self.expects_raw_token => {
+                Ok(PREFIX_BYTES + length)
+            }
+            _ if self.expects_raw_token => Err(Unanswerable::Invalid(format!(
+                "after SaslHandshake 0 it announced a SASL token of {length} bytes, and the limit is 1 to \
+                 {RAW_TOKEN_BYTES_MAX}"
+            ))),
             Ok(length) if (HEADER_BYTES_MIN..=self.bytes_max).contains(&length) => {
                 Ok(PREFIX_BYTES + length)
             }
@@ -296,6 +308,14 @@ impl Answer {
         Self { parts, outcome: Outcome::Ok }
     }
 
+    /// A raw SASL token, which has a length and no header.
+    pub fn raw_token(token: Bytes) -> Self {
+        let mut frame = BytesMut::with_capacity(PREFIX_BYTES + token.len());
+        frame.put_i32(token.len() as i32);
+        frame.put(token);
+        Self { parts: [frame.freeze()].into(), outcome: Outcome::Ok }
+    }
+
     /// The same, with an outcome.
     #[must_use]
     pub fn with(self, outcome: Outcome) -> Self {
@@ -383,6 +403,21 @@ mod tests {
             let mut frames = Frames::new(&sent[..], arriving, RequestMemory::new(1000), 1000);
             let error = frames.next().await.unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_raw_token_needs_no_header_and_has_a_limit_of_its_own() {
+        let too_long = RAW_TOKEN_BYTES_MAX + 1;
+        for (length, is_read) in [(0, false), (1, true), (too_long - 1, true), (too_long, false)] {
+            let sent = frame(length);
+            let arriving = RequestBudget::new(usize::MAX).of_frames(&PROTOCOL, LONG);
+            let mut frames = Frames::new(&sent[..], arriving, RequestMemory::new(1 << 20), 1 << 20);
+            frames.expects_raw_token = true;
+            match frames.next().await {
+                Ok(token) => assert!(is_read && token.unwrap().bytes.len() == length, "{length}"),
+                Err(error) => assert!(!is_read && error.to_string().contains("SASL"), "{error}"),
+            }
         }
     }
 

@@ -1,8 +1,12 @@
 //! `SaslHandshake` and `SaslAuthenticate`: a client proves its name by a user's password (SCRAM, `PLAIN`) or by one of the
 //! node's access tokens (`OAUTHBEARER`, or as the password of `PLAIN`).
+//!
+//! After version 0 of the handshake, SASL's messages are *raw tokens*: a length and the message, without a request header
+//! or an error code. Both forms are verified by [`Session::sign_in`].
 
 use super::errors::{Code, OK};
 use super::fields::Unanswerable;
+use super::frame::Answer;
 use super::session::Session;
 use crate::cluster::wait_until;
 use crate::net::authenticator::{AuthContext, PendingScram};
@@ -14,20 +18,56 @@ use kafka_protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
 use kafka_protocol::protocol::StrBytes;
+use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// Since then SASL's messages come in requests of their own. Before, they came as bare bytes, which this node does not
-/// read.
-const MESSAGES_IN_REQUESTS: i16 = 1;
+/// The version of `SaslHandshake` after which a client sends raw tokens.
+const RAW_HANDSHAKE: i16 = 0;
+/// The longest pause between two checks of a token's expiry. The wall clock can jump, which a timer does not notice.
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How far a connection's sign-in is.
 #[derive(Debug, Default)]
 pub struct Sasl {
     mechanism: Option<Mechanism>,
     scram: Option<PendingScram>,
-    /// Gets the first sign-in as a user, whose end closes the connection.
+    framing: Framing,
+    /// Gets the first sign-in whose end closes the connection: see [`until_invalid`].
     pub signed_in: Option<oneshot::Sender<AuthContext>>,
+}
+
+/// How a connection carries the messages of SASL.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+enum Framing {
+    /// In `SaslAuthenticate` requests.
+    #[default]
+    Requests,
+    /// As raw tokens. No request is read until the sign-in is complete.
+    RawTokens,
+    /// The client has signed in with raw tokens, and cannot sign in again.
+    RawCompleted,
+}
+
+impl Sasl {
+    /// Whether the next frame is a raw token instead of a request.
+    pub fn expects_raw_token(&self) -> bool {
+        self.framing == Framing::RawTokens
+    }
+}
+
+/// The node's reply to a message that it has accepted.
+struct Reply {
+    message: String,
+    /// When the client must authenticate again, if it can.
+    lifetime: Option<Duration>,
+}
+
+/// Why a message was not accepted.
+enum SignInError {
+    Rejected(Code, String),
+    /// The node cannot verify it yet. Clients take a rejection for final, so the connection is closed instead.
+    NotKnownYet(Denied),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,55 +138,77 @@ pub async fn handshake<T: TopicsApi>(
     let all = mechanisms().into_iter().map(StrBytes::from_static_str);
     let response = SaslHandshakeResponse::default().with_mechanisms(all.collect());
     let mechanism = Mechanism::ALL.into_iter().find(|known| known.name() == &*asked.mechanism);
-    (session.sasl.mechanism, session.sasl.scram) = (mechanism, None);
-    response.with_error_code(match mechanism {
-        _ if session.version < MESSAGES_IN_REQUESTS => Code::UnsupportedVersion.code(),
-        None => Code::UnsupportedSaslMechanism.code(),
-        Some(_) => OK,
-    })
+    let is_raw = session.version == RAW_HANDSHAKE;
+    let has_signed_in = session.auth.caller().proof == Proof::Token;
+    // As in Kafka, raw tokens are only for a connection's one and only sign-in.
+    let is_repeated = session.sasl.framing == Framing::RawCompleted || is_raw && has_signed_in;
+    if is_repeated {
+        session.is_ending = true;
+        return response.with_error_code(Code::IllegalSaslState.code());
+    }
+    session.sasl.mechanism = mechanism;
+    session.sasl.scram = None;
+    if mechanism.is_none() {
+        // A raw token that the client has already sent must not be read as a request.
+        session.is_ending = is_raw;
+        return response.with_error_code(Code::UnsupportedSaslMechanism.code());
+    }
+    if is_raw {
+        session.sasl.framing = Framing::RawTokens;
+    }
+    response.with_error_code(OK)
 }
 
-/// Verifies a message. From then on the connection acts for the name that it proves; a later sign-in must have the same.
-/// A node that does not know the users closes the connection: clients take a rejection for final.
+/// Verifies the message in a request.
+///
+/// # Errors
+/// The node does not know the users yet.
 pub async fn authenticate<T: TopicsApi>(
     session: &mut Session<T>,
     asked: SaslAuthenticateRequest,
 ) -> Result<SaslAuthenticateResponse, Unanswerable> {
-    let Some(mechanism) = session.sasl.mechanism else {
-        return Ok(refused(Code::IllegalSaslState, "SaslHandshake comes first".into()));
-    };
-    let shown = match mechanism.read(std::str::from_utf8(&asked.auth_bytes).unwrap_or_default()) {
-        Ok(shown) => shown,
-        Err(message) => return Ok(refused(Code::SaslAuthenticationFailed, message)),
-    };
-    let (auth, answer) = match session.verified(&shown).await {
-        Ok(verified) => verified,
-        Err(denied @ Denied::NotKnownYet { .. }) => return Err(Unanswerable::denied(&denied)),
-        Err(denied) => return Ok(refused(Code::SaslAuthenticationFailed, denied.to_string())),
-    };
-    let response = SaslAuthenticateResponse::default().with_auth_bytes(answer.into());
-    // Without access control invalid credentials are no error. They change nothing either.
-    let Some(auth) = auth.filter(|auth| auth.caller().proof == Proof::Token) else {
-        return Ok(response);
-    };
-    let earlier = session.auth.caller();
-    if earlier.proof == Proof::Token && earlier.subject != auth.caller().subject {
-        let message = format!(
-            "the connection belongs to {earlier}, and a new sign-in must have that name: open \
-             another connection for {}",
-            auth.caller()
-        );
-        session.auth.was_denied("authenticate".into(), message.clone());
-        return Ok(refused(Code::SaslAuthenticationFailed, message));
+    match session.sign_in(&asked.auth_bytes).await {
+        Ok(Reply { message, lifetime }) => Ok(SaslAuthenticateResponse::default()
+            .with_auth_bytes(message.into())
+            .with_session_lifetime_ms(lifetime.map_or(0, |left| left.as_millis() as i64))),
+        Err(SignInError::Rejected(code, message)) => Ok(refused(code, message)),
+        Err(SignInError::NotKnownYet(denied)) => Err(Unanswerable::denied(&denied)),
     }
-    if let Some(signed_in) = session.sasl.signed_in.take_if(|_| auth.is_user()) {
-        // The receiver lives as long as the connection.
-        let _ = signed_in.send(auth.clone());
+}
+
+/// Verifies a raw token, and returns the node's token.
+///
+/// # Errors
+/// Any failure. Raw tokens have no error code, so it closes the connection.
+pub async fn authenticate_raw<T: TopicsApi>(
+    session: &mut Session<T>,
+    token: &[u8],
+) -> Result<Answer, Unanswerable> {
+    let reply = session.sign_in(token).await.map_err(|error| match error {
+        SignInError::Rejected(_, reason) => {
+            Unanswerable::Invalid(format!("its SASL authentication failed: {reason}"))
+        }
+        SignInError::NotKnownYet(denied) => Unanswerable::denied(&denied),
+    })?;
+    if session.sasl.scram.is_none() {
+        session.sasl.framing = Framing::RawCompleted;
+        session.sasl.mechanism = None;
     }
-    // Clients that can get a new token do so in time, and authenticate again on the same connection.
-    let lifetime = auth.token_lifetime().filter(|_| mechanism == Mechanism::OauthBearer);
-    (session.pass, session.auth) = (auth.pass(false), auth);
-    Ok(response.with_session_lifetime_ms(lifetime.map_or(0, |left| left.as_millis() as i64)))
+    Ok(Answer::raw_token(reply.message.into()))
+}
+
+/// Resolves, with the reason, when a sign-in no longer holds: its user was deleted or has another password, or its
+/// access token has expired.
+pub async fn until_invalid(auth: &AuthContext) -> Denied {
+    while let Some(left) = auth.token_lifetime() {
+        // Without access control an expired token does no harm.
+        if left.is_zero() && auth.is_judged() {
+            return Denied::Unauthenticated("the token has expired: get a new one".into());
+        }
+        let pause = if left.is_zero() { EXPIRY_CHECK_INTERVAL } else { left };
+        tokio::time::sleep(pause.min(EXPIRY_CHECK_INTERVAL)).await;
+    }
+    auth.until_signed_out().await
 }
 
 fn refused(code: Code, message: String) -> SaslAuthenticateResponse {
@@ -155,6 +217,48 @@ fn refused(code: Code, message: String) -> SaslAuthenticateResponse {
 }
 
 impl<T: TopicsApi> Session<T> {
+    /// Verifies a message. From then on the connection acts for the name that it proves; a later sign-in must have the
+    /// same name.
+    async fn sign_in(&mut self, message: &[u8]) -> Result<Reply, SignInError> {
+        let failed = |reason| SignInError::Rejected(Code::SaslAuthenticationFailed, reason);
+        let Some(mechanism) = self.sasl.mechanism else {
+            let reason = "SaslHandshake comes first".into();
+            return Err(SignInError::Rejected(Code::IllegalSaslState, reason));
+        };
+        let shown = mechanism.read(str::from_utf8(message).unwrap_or_default()).map_err(failed)?;
+        let (auth, message) = self.verified(&shown).await.map_err(|denied| match denied {
+            Denied::NotKnownYet { .. } => SignInError::NotKnownYet(denied),
+            _ => failed(denied.to_string()),
+        })?;
+        // Without access control invalid credentials are no error. They change nothing either.
+        let Some(auth) = auth.filter(|auth| auth.caller().proof == Proof::Token) else {
+            return Ok(Reply { message, lifetime: None });
+        };
+        let earlier = self.auth.caller();
+        if earlier.proof == Proof::Token && earlier.subject != auth.caller().subject {
+            let reason = format!(
+                "the connection belongs to {earlier}, and a new sign-in must have that name: open \
+                 another connection for {}",
+                auth.caller()
+            );
+            self.auth.was_denied("authenticate".into(), reason.clone());
+            return Err(failed(reason));
+        }
+        // A client with raw tokens cannot renew its access token, so its connection ends when that expires. Others
+        // authenticate again on the same connection, also after it was idle beyond the expiry.
+        if (auth.is_user() || self.sasl.expects_raw_token())
+            && let Some(signed_in) = self.sasl.signed_in.take()
+        {
+            // The receiver lives as long as the connection.
+            let _ = signed_in.send(auth.clone());
+        }
+        let is_renewable = mechanism == Mechanism::OauthBearer;
+        let lifetime = if is_renewable { auth.token_lifetime() } else { None };
+        self.pass = auth.pass(false);
+        self.auth = auth;
+        Ok(Reply { message, lifetime })
+    }
+
     /// Verifies a message. Returns the client, unless another message must follow, and the answer. Where too many
     /// attempts from this address failed, it waits: clients take a rejection for final.
     async fn verified(

@@ -5,6 +5,7 @@ use super::fetch::FetchCache;
 use super::fields::Unanswerable;
 use super::frame::{Answer, Frame, FrameError, Frames, Request};
 use super::memory::{RequestMemory, Reservation};
+use super::sasl;
 use super::session::{App, KafkaLimits, Session};
 use super::table::{Answering, Api, Beginning, PROTOCOL, Serve};
 use super::topics::TopicIds;
@@ -194,6 +195,7 @@ impl<T: TopicsApi, S: AsyncRead + AsyncWrite + Unpin> Conversation<T, S> {
                 (!self.waiting.is_empty(), self.waiting.len() < outstanding_max);
             let auth = &self.session.auth;
             self.frames.is_stranger = auth.caller().subject.is_none() && auth.is_judged();
+            self.frames.expects_raw_token = self.session.sasl.expects_raw_token();
             let frame = tokio::select! {
                 biased;
                 answer = first(&mut self.waiting), if is_due => {
@@ -204,6 +206,7 @@ impl<T: TopicsApi, S: AsyncRead + AsyncWrite + Unpin> Conversation<T, S> {
                 frame = next(&mut self.frames, &mut self.session.paused_until), if has_room => frame?,
             };
             match frame {
+                Some(frame) if self.frames.expects_raw_token => self.serve_raw_token(frame).await?,
                 Some(frame) => self.serve(frame).await?,
                 None => return Ok(()),
             }
@@ -211,6 +214,21 @@ impl<T: TopicsApi, S: AsyncRead + AsyncWrite + Unpin> Conversation<T, S> {
                 return Ok(());
             }
         }
+    }
+
+    /// Verifies a raw SASL token. It is counted as a `SaslAuthenticate` request, and like that does not protect the
+    /// connection from eviction.
+    async fn serve_raw_token(&mut self, token: Frame) -> Result<(), FrameError> {
+        let found = Api::<T>::find(ApiKey::SaslAuthenticate as i16);
+        let method = found.map_or(Api::<T>::ALL.len(), |(method, _)| method);
+        let call = self.session.app.calls.open(CallHead { method, trace: None });
+        let _on_connection = self.slot.call();
+        let stops = stopping(self.session.app.drain.clone());
+        let reply = tokio::select! {
+            reply = sasl::authenticate_raw(&mut self.session, &token.bytes) => reply.map(Some),
+            () = stops => Err(Unanswerable::NotNow("the node stops".into())),
+        };
+        Ok(self.write(finish(call, reply)?).await?)
     }
 
     async fn serve(&mut self, Frame { bytes, reservation }: Frame) -> Result<(), FrameError> {
@@ -367,11 +385,11 @@ async fn stopping(drain: Drain) {
     tokio::time::sleep(FAREWELL).await;
 }
 
-/// Resolves when the connection has to end because its user was deleted or has another password. Further requests are
-/// denied at once, but one in progress may finish: it may be the one that made the change.
+/// Resolves when the connection has to end because its sign-in no longer holds. Further requests are denied at once, but
+/// one in progress may finish: it may be the one that changed the password.
 async fn signed_out(user: oneshot::Receiver<AuthContext>) -> Unanswerable {
     let Ok(user) = user.await else { return std::future::pending().await };
-    let reason = user.until_signed_out().await;
+    let reason = sasl::until_invalid(&user).await;
     tokio::time::sleep(FAREWELL).await;
     Unanswerable::Invalid(reason.to_string())
 }
