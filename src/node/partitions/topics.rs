@@ -228,6 +228,13 @@ impl TopicsApi for NodeTopics {
         self.control().is_current() && self.control().catalogue().is_founded()
     }
 
+    fn awaits_first_leader(&self, topic: &str, partition: u32) -> bool {
+        self.group(topic, partition).is_some_and(|group| {
+            let known = self.groups.view.leadership.of(group);
+            self.known_leader(group).is_none() && known.is_none_or(|known| known.term <= Term(1))
+        })
+    }
+
     fn nodes(&self) -> Vec<NodeAt> {
         let catalogue = self.control().catalogue();
         let members = catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);

@@ -127,3 +127,24 @@ fn the_timeout_holds_for_all_topics_of_a_request_together() {
         assert_eq!(topic.error_code, Code::RequestTimedOut.code(), "{topic:?}");
     }
 }
+
+#[test]
+fn metadata_waits_for_the_first_leaders_of_a_topic_that_another_client_creates() {
+    // The longest wait, after which a slow machine may answer without leaders.
+    const WAIT_MAX: Duration = Duration::from_secs(2);
+    let node = TestNode::start();
+    let mut client = block_on(Client::connect(node.kafka_addr()));
+    let request = metadata("new").with_allow_auto_topic_creation(false);
+    let address = node.rpc_addr().to_string();
+    let began = Instant::now();
+    std::thread::scope(|scope| {
+        let create = ["topic", "create", "new", "--partitions", "32", "--addr", &address];
+        scope.spawn(move || assert!(crate::harness::binary::run(&create, b"").status.success()));
+        until("all partitions have leaders", || {
+            let topic = block_on(client.ask(9, &request)).topics.remove(0);
+            let has_leaders = topic.partitions.iter().all(|partition| partition.error_code == 0);
+            assert!(has_leaders || began.elapsed() >= WAIT_MAX, "{topic:?}");
+            has_leaders && topic.error_code == 0
+        });
+    });
+}

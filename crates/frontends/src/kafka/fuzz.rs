@@ -51,6 +51,7 @@ pub async fn converse<T: TopicsApi>(
             slog::Logger::root(slog::Discard, slog::o!()),
         ),
         ids,
+        first_elections: Default::default(),
         fetches: FetchCache::new(Arc::default()),
         quotas,
         limits,

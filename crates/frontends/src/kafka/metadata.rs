@@ -35,7 +35,7 @@ pub async fn answer<T: TopicsApi>(
     let is_informed = informed.is_ok();
     let named = asked.topics.filter(|topics| session.version > 0 || !topics.is_empty());
     let may_create = asked.allow_auto_topic_creation && is_informed;
-    let found: Vec<Found> = match named {
+    let mut found: Vec<Found> = match named {
         None => {
             informed?;
             let all = session.all_topics().map_err(|denied| Unanswerable::denied(&denied))?;
@@ -43,6 +43,7 @@ pub async fn answer<T: TopicsApi>(
         }
         Some(named) => session.find_all(named, may_create, is_informed).await,
     };
+    session.await_first_leaders(found.iter_mut().flatten().collect()).await;
     let brokers = session.brokers_and_recent();
     if brokers.is_empty() {
         return Err(Unanswerable::NotNow(CATALOGUE_BEHIND.into()));

@@ -23,6 +23,7 @@ mod faults;
 mod features;
 mod fetch;
 mod fields;
+mod first_elections;
 mod frame;
 #[cfg(any(debug_assertions, fuzzing))]
 pub mod fuzz;

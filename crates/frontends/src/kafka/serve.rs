@@ -102,6 +102,7 @@ impl<T: TopicsApi> KafkaFrontend<T> {
             transactions,
             late_ends: LateEnds::new(clock, logger.clone()),
             ids,
+            first_elections: Default::default(),
             fetches,
             quotas,
             limits,

@@ -6,6 +6,7 @@ use super::errors::Code;
 use super::faults::KafkaFaults;
 use super::fetch::{FetchCache, KeptFetch};
 use super::fields::Unanswerable;
+use super::first_elections::FirstElections;
 use super::groups::Connection;
 use super::pipelines::Pipelines;
 use super::racks::RackChecks;
@@ -93,6 +94,7 @@ pub struct App<T> {
     pub transactions: Option<Arc<dyn TransactionsApi>>,
     pub late_ends: LateEnds,
     pub ids: TopicIds,
+    pub first_elections: FirstElections,
     /// Bounds what connections keep between their fetches.
     pub fetches: FetchCache,
     /// Limits what each client appends and reads.

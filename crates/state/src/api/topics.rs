@@ -71,6 +71,11 @@ pub trait TopicsApi: Clone + Send + Sync + Unpin + 'static {
         self.cluster().nodes
     }
 
+    /// Whether the partition exists and, as far as this node knows, has never had a leader.
+    fn awaits_first_leader(&self, _topic: &str, _partition: u32) -> bool {
+        false
+    }
+
     /// Whether this node reaches no majority of the nodes. The others may then serve without it.
     fn is_cut_off(&self) -> bool {
         is_minority(&self.nodes())

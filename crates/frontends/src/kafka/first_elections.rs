@@ -1,0 +1,73 @@
+//! Lets `Metadata` wait for the first leaders of new partitions. Kafka chooses them when it creates a topic, so its
+//! clients do not expect `LEADER_NOT_AVAILABLE` from a topic that another client has just created.
+
+use super::session::Session;
+use duramen_state::api::topics::{TopicView, TopicsApi};
+use parking_lot::Mutex;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How long requests wait for new partitions, counted from the first request that found them.
+const WAIT_MAX: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The period in which requests wait. All connections share it, so that a partition which never gets a leader delays
+/// them only once.
+#[derive(Debug, Default)]
+pub struct FirstElections(Mutex<Option<WaitPeriod>>);
+
+#[derive(Debug, Clone, Copy)]
+struct WaitPeriod {
+    /// The number of the catalogue's newest replica when the period began.
+    last_incarnation: u32,
+    end: Instant,
+}
+
+impl FirstElections {
+    /// Returns the end of the period. A new one begins if replicas were added to the catalogue since the last began.
+    fn deadline(&self, last_incarnation: u32, now: Instant) -> Instant {
+        let mut period = self.0.lock();
+        period.take_if(|period| period.last_incarnation < last_incarnation);
+        period.get_or_insert(WaitPeriod { last_incarnation, end: now + WAIT_MAX }).end
+    }
+}
+
+impl<T: TopicsApi> Session<T> {
+    /// Waits until the partitions that have never had a leader have one, and updates their topics.
+    pub(super) async fn await_first_leaders(&self, views: Vec<&mut TopicView>) {
+        let topics = &self.app.topics;
+        let is_electing = |view: &TopicView| {
+            let mut leaderless = view.partitions.iter().filter(|it| it.leader.is_none());
+            leaderless.any(|it| topics.awaits_first_leader(&view.name, it.partition))
+        };
+        let lacks_leader = |view: &TopicView| view.partitions.iter().any(|it| it.leader.is_none());
+        let incomplete: Vec<_> = views.into_iter().filter(|view| lacks_leader(view)).collect();
+        if incomplete.iter().any(|view| is_electing(view)) && !topics.is_cut_off() {
+            let last_incarnation = self.app.control.catalogue().last_incarnation;
+            let deadline = self.app.first_elections.deadline(last_incarnation, Instant::now());
+            while Instant::now() < deadline && incomplete.iter().any(|view| is_electing(view)) {
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+        for view in incomplete {
+            if let Some(current) = topics.topic(&view.name).filter(|it| it.id == view.id) {
+                *view = current;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_partition_that_gets_no_leader_delays_requests_only_once() {
+        let elections = FirstElections::default();
+        let start = Instant::now();
+        let later = start + 10 * WAIT_MAX;
+        assert_eq!(elections.deadline(7, start), start + WAIT_MAX);
+        assert_eq!(elections.deadline(7, later), start + WAIT_MAX);
+        assert_eq!(elections.deadline(8, later), later + WAIT_MAX);
+    }
+}
