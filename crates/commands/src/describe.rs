@@ -29,7 +29,7 @@ pub fn run(args: &DescribeArgs) -> Result<(), Failure> {
         Ok((cluster.describe(&args.topic).await?, Names::of(&cluster)))
     })?;
     let text = if args.json { as_json(&described, &names) } else { as_table(&described, &names) };
-    stdout::write_text(&text)
+    stdout::write_as(args.json, &text)
 }
 
 fn durability(partition: &Partition) -> &'static str {

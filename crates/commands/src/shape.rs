@@ -2,6 +2,7 @@
 
 use super::{Failure, stdout};
 use clap::Args;
+use duramen_model::escape;
 use serde::Serialize;
 use std::io::IsTerminal;
 
@@ -36,19 +37,24 @@ impl Shape {
     }
 }
 
-/// An answer as one line of JSON. Also escapes the control characters that JSON permits.
+/// An answer as one line of JSON, [escaped](escape_json) for a terminal.
 pub fn json_line<T: Serialize>(answer: &T) -> String {
     let written = serde_json::to_string(answer).expect("an answer has text keys and plain values");
-    let mut line = String::with_capacity(written.len() + 1);
-    for c in written.chars() {
-        if c.is_control() {
-            line.push_str(&format!("\\u{:04x}", u32::from(c)));
+    escape_json(&written) + "\n"
+}
+
+/// Escapes the characters that JSON permits in a string, but that would move a terminal's cursor or reverse its direction
+/// of writing. The result means the same to a parser. Line breaks between values stay.
+pub fn escape_json(json: &str) -> String {
+    let mut escaped = String::with_capacity(json.len() + 1);
+    for c in json.chars() {
+        if escape::is_odd(c) && c != '\n' {
+            escaped.push_str(&format!("\\u{:04x}", u32::from(c)));
         } else {
-            line.push(c);
+            escaped.push(c);
         }
     }
-    line.push('\n');
-    line
+    escaped
 }
 
 #[cfg(test)]
@@ -57,9 +63,9 @@ mod tests {
 
     #[test]
     fn json_moves_no_cursor_and_is_read_back_the_same() {
-        let text = "\x1b[2J\u{9b}2J\x7f\né";
+        let text = "\x1b[2J\u{9b}2J\x7f\né\u{202e}\u{2066}\u{2028}";
         let line = json_line(&text);
-        assert_eq!(line.chars().filter(|c| c.is_control()).count(), 1, "the newline: {line:?}");
+        assert_eq!(line.chars().filter(|c| escape::is_odd(*c)).count(), 1, "the newline: {line:?}");
         assert_eq!(serde_json::from_str::<String>(&line).unwrap(), text);
     }
 }

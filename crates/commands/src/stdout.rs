@@ -27,6 +27,16 @@ pub fn write_text(text: &str) -> Result<(), Failure> {
     write(escape::lines(text).as_bytes())
 }
 
+/// Writes JSON. [`write_text`] would escape the same characters, but in a form that no JSON parser accepts.
+pub fn write_json(json: &str) -> Result<(), Failure> {
+    write(crate::shape::escape_json(json).as_bytes())
+}
+
+/// Writes JSON or human-readable text, each with its own escapes.
+pub fn write_as(is_json: bool, text: &str) -> Result<(), Failure> {
+    if is_json { write_json(text) } else { write_text(text) }
+}
+
 /// The outcome of a write: `true` to go on, `false` if the reader has gone, or a failure.
 pub fn settle(outcome: io::Result<()>) -> Result<bool, Failure> {
     match outcome {

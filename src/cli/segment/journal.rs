@@ -28,12 +28,18 @@ pub fn verify(data_dir: &Path, as_json: bool) -> Result<(), Failure> {
         }
         Err(error) => {
             let reason = with_causes(&error);
-            stdout::write_text(&match as_json {
-                true => {
-                    format!("{}\n", json!({"file": file, "verdict": "corrupt", "reason": reason}))
-                }
-                false => format!("journal corrupt: {reason}\n"),
-            })?;
+            stdout::write_as(
+                as_json,
+                &match as_json {
+                    true => {
+                        format!(
+                            "{}\n",
+                            json!({"file": file, "verdict": "corrupt", "reason": reason})
+                        )
+                    }
+                    false => format!("journal corrupt: {reason}\n"),
+                },
+            )?;
             Err(Failure::new(
                 Class::Io,
                 format!("the journal in {} is damaged", data_dir.display()),

@@ -74,7 +74,7 @@ fn all_logs(data_dir: &Path, as_json: bool) -> Result<(), Failure> {
                     }
                     false => format!("{} corrupt: {reason}", name(log)),
                 };
-                stdout::write_text(&format!("{line}\n"))?;
+                stdout::write_as(as_json, &format!("{line}\n"))?;
                 Err(Failure::new(class, file).cause(reason))
             }
         };
@@ -155,7 +155,7 @@ fn print(
         }
         text.push('\n');
     }
-    stdout::write_text(&text)
+    stdout::write_as(as_json, &text)
 }
 
 /// The name of a tail, and its reason.

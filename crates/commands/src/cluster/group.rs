@@ -167,7 +167,7 @@ pub fn run(args: GroupArgs) -> Result<(), Failure> {
             block_on(deleted).map_err(|failure| unknown(failure, &name))?;
             consent.tell(&format!("group {name} was deleted with all its positions"));
             if about.shape.is_json() {
-                return stdout::write_text(&format!("{}\n", serde_json::json!({"deleted": name})));
+                return stdout::write_json(&format!("{}\n", serde_json::json!({"deleted": name})));
             }
             stdout::write_text(&format!("group {name} is deleted\n"))
         }

@@ -184,7 +184,7 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
             about.ask(async |admin| admin.delete_topic(request).await)?;
             consent.tell(&format!("topic {name} was deleted with all its records, on every node"));
             if about.shape.is_json() {
-                return stdout::write_text(&format!("{}\n", serde_json::json!({"deleted": name})));
+                return stdout::write_json(&format!("{}\n", serde_json::json!({"deleted": name})));
             }
             stdout::write_text(&format!("topic {name} is deleted\n"))
         }
@@ -332,7 +332,8 @@ fn space_note(topic: &TopicDescription, key: &str) -> Option<String> {
             "closed segments beyond this limit go within a minute. An open segment that is larger \
              stays until it is full (segment_bytes_max), and then goes with all its records. To \
              remove it now: duramen topic alter {name} --set segment_age_max=1s, and once it is \
-             gone, --set segment_age_max="
+             gone, --set segment_age_max=\n      A file of restored or compacted records stays \
+             until the newer records alone reach the limit"
         ),
         _ => return None,
     };

@@ -97,7 +97,8 @@ pub fn run(args: &CrashArgs) -> Result<(), Failure> {
             }
         }
     };
-    stdout::write_text(&text)
+    let (CrashCommand::List { place } | CrashCommand::Show { place, .. }) = &args.command;
+    stdout::write_as(place.shape.is_json(), &text)
 }
 
 fn list_json(listed: &[Summary]) -> String {

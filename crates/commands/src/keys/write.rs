@@ -105,7 +105,7 @@ fn write(args: KeyArgs, value: Option<Bytes>, condition: Option<Condition>) -> R
     let current = match written {
         Written::Stored { version, partition, offset } if args.json => {
             let stored = json!({"stored": true, "version": version, "partition": partition, "offset": offset.0});
-            return stdout::write_text(&format!("{stored}\n"));
+            return stdout::write_json(&format!("{stored}\n"));
         }
         Written::Stored { version, .. } => {
             return version.map_or(Ok(()), |version| stdout::write_text(&format!("{version}\n")));
@@ -113,7 +113,7 @@ fn write(args: KeyArgs, value: Option<Bytes>, condition: Option<Condition>) -> R
         Written::Conflict { current } => current,
     };
     if args.json {
-        stdout::write_text(&format!("{}\n", json!({"stored": false, "version": current})))?;
+        stdout::write_json(&format!("{}\n", json!({"stored": false, "version": current})))?;
     }
     let cause = current.map_or("there is no such key".into(), |version| {
         format!("the key has the version {version}")
