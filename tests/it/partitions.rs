@@ -202,6 +202,32 @@ fn an_old_catalogue_neither_removes_newer_partitions_nor_restores_dropped_ones()
     assert_eq!(here(&node), ["log/0", "orders/0"], "that outlasts a restart");
 }
 
+/// A copy of the mark plays a file system that ignores case, on which `Orders/0` is `orders/0`.
+#[test]
+fn a_topic_whose_name_differs_only_in_case_deletes_no_file_of_the_other() {
+    let node = TestNode::start();
+    let mut catalogue = catalogue();
+    add(&mut catalogue, "orders", 1);
+    follow(&node, &catalogue);
+    let first = node.partitions().directory("orders", 0).unwrap();
+    let shared = node.data_dir().join("partitions/Orders/0");
+    let mark = fs::read(first.join("replica")).unwrap();
+    if !shared.exists() {
+        fs::create_dir_all(&shared).unwrap();
+        fs::write(shared.join("replica"), &mark).unwrap();
+    }
+    fs::write(shared.join("records"), "kept").unwrap();
+    add(&mut catalogue, "Orders", 2);
+    follow(&node, &catalogue);
+    assert!(node.partitions().get("Orders", 0).is_none(), "it is not started");
+    serves(&node, "Orders", 1);
+    catalogue.topics.remove("Orders");
+    follow(&node, &catalogue);
+    assert_eq!(here(&node), ["log/0", "orders/0"]);
+    assert_eq!(fs::read(shared.join("replica")).unwrap(), mark);
+    assert_eq!(fs::read(shared.join("records")).unwrap(), b"kept");
+}
+
 #[test]
 fn other_settings_of_a_topic_take_effect_and_its_records_stay() {
     let node = TestNode::start();

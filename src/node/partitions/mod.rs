@@ -19,6 +19,7 @@ mod tables;
 pub(super) mod tombstones;
 pub(super) mod topic_settings;
 pub(super) mod topics;
+mod twins;
 
 use super::supervisor;
 use super::task::blocking;
@@ -123,7 +124,8 @@ impl Partitions {
             let plan = plan_of(known);
             // If that fails, the catalogue leads to another attempt.
             if plan.is_dropped(&context)
-                && delete(std::slice::from_ref(&plan), &context, &data_dir).is_ok()
+                && delete(std::slice::from_ref(&plan), &Registry::new(&[]), &context, &data_dir)
+                    .is_ok()
             {
                 continue;
             }
@@ -296,13 +298,16 @@ impl Partitions {
         self.record(change, new.clone()).await?;
         *seen = seen_incarnation.max(*seen);
         let mut started = Vec::with_capacity(new.len());
+        let mut names = self.0.registry.topics();
+        names.extend(new.iter().filter_map(|plan| Some(plan.place.as_ref()?.0.clone())));
+        names.dedup();
         for plan in new {
             info!(self.0.logger, "a replica was given to this node"; "partition" => plan.name(),
                 "replica" => %plan.me);
             let Some((topic, partition)) = plan.place.clone() else { continue };
             let inner = Arc::clone(&self.0);
-            let local = match plan.is_filled_here() {
-                // Without its files it must not start empty.
+            let local = match plan.is_filled_here() || twins::has_twin(&plan, &names) {
+                // Without its files it must not start empty, nor on those of another replica.
                 true => blocking(move || recover(&inner.parent, &inner.context, plan)).await,
                 false => start(&inner.parent, &inner.context, plan),
             };
@@ -329,7 +334,8 @@ impl Partitions {
         }
         let plans: Vec<_> = closed.iter().map(|(_, _, local)| local.plan.clone()).collect();
         let (context, data_dir) = (self.0.context.clone(), Arc::clone(&self.0.data_dir));
-        blocking(move || delete(&plans, &context, &data_dir)).await?;
+        let registry = self.0.registry.clone();
+        blocking(move || delete(&plans, &registry, &context, &data_dir)).await?;
         for (_, _, local) in &closed {
             // If the group lives on elsewhere, keep its leader: other nodes report that only once.
             if !placements.contains_key(&local.plan.group) {
@@ -374,7 +380,9 @@ impl Partitions {
         new: Vec<PartitionPlan>,
     ) -> Result<(), ReconcileError> {
         let (context, data_dir) = (self.0.context.clone(), Arc::clone(&self.0.data_dir));
+        let registry = self.0.registry.clone();
         blocking(move || {
+            let new = twins::with_own_directory(&new, &registry, &context);
             at_once(&new, |plan| plan.prepare(&context))?;
             data_dir.change_replicas(recorded).map_err(ReconcileError::from)
         })
@@ -449,13 +457,15 @@ impl Partitions {
 /// Deletes closed replicas and their records. The files go first, which makes room on a full disk. Blocks.
 fn delete(
     plans: &[PartitionPlan],
+    registry: &Registry,
     context: &PartitionContext,
     data_dir: &DataDir,
 ) -> Result<(), ReconcileError> {
-    at_once(plans, |plan| plan.drop_files(context))?;
+    let with_files = twins::with_own_directory(plans, registry, context);
+    at_once(&with_files, |plan| plan.drop_files(context))?;
     let removed = plans.iter().map(|plan| plan.me).collect();
     data_dir.change_replicas(ReplicasChange { removed, ..ReplicasChange::default() })?;
-    at_once(plans, |plan| {
+    at_once(&with_files, |plan| {
         plan.remove_directory(context);
         Ok(())
     })

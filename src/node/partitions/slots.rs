@@ -22,7 +22,11 @@ pub(super) fn recover(
     let links = files::refuse_links(&context.settings.data_dir, &directory);
     let reason = match links.and_then(|()| Mark::read(&*context.disk, &directory)) {
         Ok(Some(mark)) if mark == wanted => return start(parent, context, plan),
-        Ok(Some(_)) => format!("{} holds the files of another replica", directory.display()),
+        Ok(Some(_)) => format!(
+            "{} holds the files of another replica (if the file system ignores case, and another \
+             topic's name differs only in case, delete this topic and choose another name)",
+            directory.display()
+        ),
         Ok(None) if plan.is_dropped(context) => {
             let (path, reason) = (parent.path().child(&plan.name()), DROPPED.into());
             return Arc::new(LocalReplica { slot: ReplicaSlot::Absent(path, reason), plan });
