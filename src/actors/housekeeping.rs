@@ -101,7 +101,8 @@ impl HousekeepingActor {
             self.reminded.insert(log.path().clone(), before);
             let has_records =
                 view.as_ref().is_some_and(|it| !it.is_empty()) || cold.view().is_some();
-            let is_turn = (*has_age_limit || *has_excess) && round.is_multiple_of(AGE_ROUNDS);
+            let is_turn = (*has_age_limit || *has_excess)
+                && (round.is_multiple_of(AGE_ROUNDS) || cold.state().awaits_settings());
             let is_due = (is_turn || cold.state().wants_reminder()) && has_records
                 || published.transactions().needs_housekeeping();
             let is_changed = before.flushes != now.flushes;

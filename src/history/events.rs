@@ -119,6 +119,9 @@ pub struct Facts<'f> {
     /// The node may write cold files, and has caught up with the catalogue. Before, a replica may run with settings
     /// that were replaced.
     pub is_current: bool,
+    /// The replica has got confirmed settings since the node started or was last cut off. Otherwise the
+    /// cluster may have raised the retention, or turned compaction on or off.
+    pub has_current_settings: bool,
     /// How often clients have asked for a pass.
     pub requests: u64,
     /// The log has too many aborted transactions.

@@ -63,6 +63,8 @@ pub struct History {
     /// What a reader found wrong with a cold file. It names the file.
     damage: Option<String>,
     wants_reminder: bool,
+    /// The last housekeeping left the limits of retention aside: see [`Facts::has_current_settings`].
+    awaits_settings: bool,
     expiry: Expiry,
     tier: Option<TierState>,
 }
@@ -174,6 +176,11 @@ impl History {
     /// Whether housekeeping should come in every round, also without writes.
     pub fn wants_reminder(&self) -> bool {
         self.wants_reminder
+    }
+
+    /// Whether retention was put off until the replica's settings are known to be current.
+    pub fn awaits_settings(&self) -> bool {
+        self.awaits_settings
     }
 
     /// Whether this damage of a cold file is known.

@@ -29,6 +29,9 @@ pub struct Removal {
     /// Retention would leave a gap behind the files that a pass writes. It also removes no cold file meanwhile, or
     /// the pass of a busy topic might never end. A queued pass counts too: it may begin during the housekeeping.
     pub is_passing: bool,
+    /// Whether records go for their age or for the partition's size. Those that a client has deleted, or that a service
+    /// has released, go in any case.
+    pub applies_limits: bool,
     /// In a tiered replica: the store is known to have the records below this offset.
     pub granted: Option<Offset>,
 }
@@ -120,7 +123,10 @@ impl History {
             return (plan, commands);
         }
         plan.discards_copies = self.forget_stale_copies(facts.now);
+        // A tiered replica removes only copies of what the store has.
+        self.awaits_settings = !facts.has_current_settings && self.tier.is_none();
         plan.removal = Some(Removal {
+            applies_limits: !self.awaits_settings,
             keeps_list: self.wanted.is_some() || self.is_copying,
             is_passing: self.pass.is_some(),
             granted: self.tier.as_ref().map(TierState::granted),
@@ -180,7 +186,7 @@ impl History {
             self.wait(not_compacted(), measuring.held);
             return None;
         }
-        if !facts.is_current {
+        if !facts.is_current || !facts.has_current_settings {
             let reason = "passes wait until the node has caught up with its cluster's catalogue";
             self.wait((State::Queued, reason.into()), measuring.held);
             return None;

@@ -48,6 +48,7 @@ struct World {
     disk: Disk,
     store: Listing,
     is_held: bool,
+    has_current_settings: bool,
     leads: bool,
     requests: u64,
     has_faults: bool,
@@ -67,6 +68,7 @@ impl World {
             disk: Disk { start: Offset(0), closed_end: Offset(0) },
             store: Listing::default(),
             is_held: false,
+            has_current_settings: true,
             leads: true,
             requests: 0,
             has_faults: true,
@@ -87,6 +89,7 @@ impl World {
             is_held: self.is_held,
             names: &crate::api::names::Names::default(),
             is_current: true,
+            has_current_settings: self.has_current_settings,
             requests: self.requests,
             wants_purge: false,
             cold: &ColdList::default(),
@@ -287,4 +290,32 @@ fn local_records_go_only_when_stored_and_the_store_ends_within_its_limit() {
         let is_tidy = store.bytes() <= 5 * SEGMENT && store.needless(1).is_empty();
         is_tidy && store.end() == disk.closed_end && disk.start == disk.closed_end
     });
+}
+
+#[test]
+fn neither_retention_nor_a_pass_runs_on_settings_that_may_be_outdated() {
+    let mut world = World::new(1, false);
+    for is_current in [false, true] {
+        world.has_current_settings = is_current;
+        let followers = Followers::default();
+        let (plan, _) = world.decide(|history, facts| history.housekeeping(&followers, facts));
+        assert_eq!(plan.removal.unwrap().applies_limits, is_current);
+        assert_eq!(plan.measure.is_some(), is_current);
+        assert_eq!(world.history.awaits_settings(), !is_current);
+    }
+}
+
+#[test]
+fn no_object_is_deleted_until_the_controller_confirms_the_settings() {
+    let mut world = World::new(1, true);
+    world.has_faults = false;
+    world.disk.closed_end = Offset(10 * SEGMENT);
+    for _ in 0..5_000 {
+        if world.running.request.take_if(|it| matches!(it, StoreRequest::Confirm)).is_some() {
+            world.tell(Event::Store(StoreAnswer::Confirmed(false)));
+        }
+        world.step();
+    }
+    assert!(world.counts["SettingsConfirmed"] > 0);
+    assert_eq!((world.store.start(), world.store.bytes()), (Offset(0), 10 * SEGMENT));
 }

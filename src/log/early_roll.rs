@@ -6,6 +6,16 @@ use super::commit_log::Log;
 use super::view::LogView;
 use crate::model::Offset;
 
+/// Retention by size removes whole files, so it needs at least this many.
+pub(crate) const FILES_PER_RETENTION: u64 = 4;
+/// No segment is closed for it below this size, the lowest `log.segment_bytes_max`.
+const EARLY_ROLL_BYTES_MIN: u64 = 64 << 10;
+
+/// The size of segments that suits a limit on the log's size.
+pub(crate) fn segment_bytes_for(retention_bytes: u64) -> u64 {
+    (retention_bytes / FILES_PER_RETENTION).max(EARLY_ROLL_BYTES_MIN)
+}
+
 #[derive(Debug, Clone, Copy)]
 pub(super) struct EarlyRoll {
     bytes: u64,

@@ -41,6 +41,12 @@ impl Local {
         cold + log.sum::<u64>()
     }
 
+    /// About how many bytes the records after the cold files have. The segments that a pass has just covered are still in
+    /// the log, and do not count.
+    pub(crate) fn bytes_after_cold(&self) -> u64 {
+        self.bytes_from(self.cold.end())
+    }
+
     pub(crate) fn reader(&self) -> LocalReader<'_> {
         LocalReader { log: &self.log, cold: &self.cold }
     }

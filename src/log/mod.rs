@@ -80,6 +80,7 @@ mod zeros;
 
 pub use commit_log::Log;
 pub use duramen_model::batch;
+pub(crate) use early_roll::{FILES_PER_RETENTION, segment_bytes_for};
 pub use entry::{
     Appended, Chunk, Entry, EntryPayload, Placed, ReadMode, ReadOutcome, Recovered, Removed,
     ResetTo, StoredEntry, Synced, Written,

@@ -29,7 +29,17 @@ pub(super) fn too_large(known: &PartitionFacts, facts: &Facts) -> Option<Explana
     let setting = if excess.is_local_limit { "local_retention_bytes" } else { "retention_bytes" };
     let (open, closes_at) = (size(excess.open_bytes), size(excess.open_bytes_max));
     let mut advice = String::new();
-    let next = if excess.open_bytes > excess.limit_bytes && !excess.closes_for_store {
+    let next = if let Some(file_bytes) = excess.kept_file_bytes {
+        advice = format!(
+            "to remove all records of the topic now: duramen topic alter {topic} --set \
+             retention_age=1s, and once they are gone, set retention_age back"
+        );
+        format!(
+            "its oldest file of restored or compacted records has {}, and stays until the newer \
+             records alone reach the limit",
+            size(file_bytes)
+        )
+    } else if excess.open_bytes > excess.limit_bytes && !excess.closes_for_store {
         advice = format!(
             "to remove all records of that segment now: duramen topic alter {topic} --set \
              segment_age_max=1s, and once they are gone, --set segment_age_max="
@@ -48,7 +58,7 @@ pub(super) fn too_large(known: &PartitionFacts, facts: &Facts) -> Option<Explana
         "space comes free as soon as the oldest segments are in the store".into()
     } else {
         "the oldest segments go within a minute, unless a backup, a transaction, compaction or a \
-         follower needs them"
+         follower needs them, or the node is cut off from its cluster"
             .into()
     };
     let (has, limit) = (size(excess.size_bytes), size(excess.limit_bytes));

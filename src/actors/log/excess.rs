@@ -18,6 +18,8 @@ pub struct Excess {
     pub closes_for_store: bool,
     /// Whether new segments are closed at a share of `retention_bytes`.
     pub rolls_early: bool,
+    /// The size of the oldest cold file, if it stays because less than the limit would remain without it.
+    pub kept_file_bytes: Option<u64>,
 }
 
 impl LogPlan {
@@ -38,6 +40,17 @@ impl LogPlan {
             // Beyond `retention_bytes`, the store would lose all its records at once.
             closes_for_store: limit_bytes < open_bytes && open_bytes <= total_bytes,
             rolls_early: self.shared.early_roll_bytes.is_some(),
+            kept_file_bytes: self.kept_file_bytes(limit_bytes),
         })
+    }
+
+    fn kept_file_bytes(&self, limit_bytes: u64) -> Option<u64> {
+        if self.published.tier().is_some() {
+            return None;
+        }
+        let local = self.published.local()?;
+        let oldest = local.cold.list().files.first()?;
+        let rest = local.cold.size_bytes() - oldest.bytes + local.bytes_after_cold();
+        (rest < limit_bytes).then_some(oldest.bytes)
     }
 }

@@ -58,7 +58,9 @@ impl OpenLog {
     }
 
     /// In a tiered replica, returns up to where retention would remove records if the store had them.
-    fn remove_old(&mut self, removal: Removal) -> Result<Option<Offset>, LogError> {
+    fn remove_old(&mut self, mut removal: Removal) -> Result<Option<Offset>, LogError> {
+        // A node with a full disk may be unable to learn newer settings until retention has made room.
+        removal.applies_limits = removal.applies_limits || self.is_short_of_space();
         let published = &self.plan.published;
         let committed = published.removable();
         self.log.keep_after(published.committed_index());
@@ -77,7 +79,9 @@ impl OpenLog {
         let has_cold = removal.is_passing || !self.cold.store.view().is_empty();
         let retained = match needed_from.min(committed) {
             _ if has_cold => self.release_to_cold(committed),
-            Offset(0) => self.retain_segments(committed, removal.granted, &mut wanted),
+            Offset(0) if removal.applies_limits => {
+                self.retain_segments(committed, removal.granted, &mut wanted)
+            }
             needed_from => self.log.release(needed_from),
         };
         let removed = self.unless_fatal(retained, "retention removed nothing")?;
@@ -96,6 +100,12 @@ impl OpenLog {
                 "bytes" => removed.bytes, "log_start" => self.log.view().start().0);
         }
         Ok(wanted)
+    }
+
+    /// Whether less than twice the reserve is free, at which a backup's hold ends too.
+    fn is_short_of_space(&self) -> bool {
+        let free_bytes_min = self.plan.options.reserve_free_bytes.saturating_mul(2);
+        self.plan.disk.free_bytes(&self.plan.directory).is_ok_and(|free| free <= free_bytes_min)
     }
 
     /// As `Log::retain`. A tiered replica removes only what the store is known to have.

@@ -43,6 +43,7 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
     notes::before_restore(&manifest, &topics)?;
     if !args.no_retention {
         note_retention(&manifest, &topics);
+        super::retention::note_over_limit(&manifest, &topics);
     }
     let target = ClusterTarget {
         addresses,

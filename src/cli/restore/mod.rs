@@ -4,6 +4,7 @@
 mod into_cluster;
 mod notes;
 mod recover;
+mod retention;
 mod standby;
 
 pub use recover::{RecoverArgs, run_recover};
@@ -53,8 +54,8 @@ pub struct RestoreArgs {
     /// and a namespace of the work queue only if its topic is named.
     #[arg(long, value_name = "TOPIC", value_parser = TopicName::new)]
     topic: Vec<TopicName>,
-    /// Take `delete` out of each topic's setting `cleanup`. Otherwise the nodes remove the records that are older than
-    /// their retention within seconds.
+    /// Take `delete` out of each topic's setting `cleanup`. Otherwise the nodes remove the records that are beyond
+    /// their retention, by age or by size, within seconds.
     #[arg(long)]
     no_retention: bool,
     /// Print JSON.
@@ -137,7 +138,11 @@ impl RestoreArgs {
         directory: &Path,
         build: impl FnOnce(Manifest, OnProgress<'_>) -> Result<Restored, RestoreError>,
     ) -> Result<(), Failure> {
-        notes::before_restore(&manifest, &notes::topics_of_new_node(&manifest, &self.topic))?;
+        let topics = notes::topics_of_new_node(&manifest, &self.topic);
+        notes::before_restore(&manifest, &topics)?;
+        if !self.no_retention {
+            retention::note_over_limit(&manifest, &topics);
+        }
         // `build` reports a catalogue that cannot be read.
         let access = manifest.snapshot().ok();
         let access =
@@ -246,7 +251,7 @@ fn beside_runtime(work: Work) -> Result<(), Failure> {
 }
 
 fn print_json(value: &serde_json::Value) -> Result<(), Failure> {
-    stdout::write(format!("{value}\n").as_bytes())
+    stdout::write_json(&format!("{value}\n"))
 }
 
 fn lowered_text(positions: &[LoweredPosition]) -> String {

@@ -106,8 +106,9 @@ impl ColdView {
         Ok(None)
     }
 
-    /// The change that removes the oldest files, while all their records are older than `age_max`, or
-    /// files and log together are larger than `bytes_max`. `None` when nothing is to go.
+    /// The change that removes the oldest files, while all their records are older than `age_max`, or at least
+    /// `bytes_max` remain without them. That is Kafka's rule: a restored file can be larger than the limit, and hold all
+    /// records. `log_bytes` are those of the records after the files. `None` when nothing is to go.
     pub fn retain(
         &self,
         age_max: Option<Duration>,
@@ -118,13 +119,46 @@ impl ColdView {
         if age_max.is_none() && bytes_max.is_none() {
             return None;
         }
-        let (mut size, mut start) = (self.size_bytes().saturating_add(log_bytes), self.start());
+        let is_surplus = |size: u64, file_bytes: u64| {
+            bytes_max.is_some_and(|max| size.saturating_sub(file_bytes) >= max)
+        };
+        self.remove_oldest(age_max, log_bytes, now, &is_surplus)
+    }
+
+    /// As [`ColdView::retain`], for a tiered replica. Its records stay in the store, so files go for as long as files and
+    /// log together are larger than `bytes_max`.
+    pub(crate) fn evict(
+        &self,
+        age_max: Option<Duration>,
+        bytes_max: Option<u64>,
+        log_bytes: u64,
+        now: Timestamp,
+    ) -> Option<Change> {
+        if age_max.is_none() && bytes_max.is_none() {
+            return None;
+        }
+        self.remove_oldest(age_max, log_bytes, now, &|size, _| {
+            bytes_max.is_some_and(|max| size > max)
+        })
+    }
+
+    /// `is_surplus` gets the size of all that is left, and that of the oldest file in it.
+    fn remove_oldest(
+        &self,
+        age_max: Option<Duration>,
+        log_bytes: u64,
+        now: Timestamp,
+        is_surplus: &dyn Fn(u64, u64) -> bool,
+    ) -> Option<Change> {
+        let mut size = self.size_bytes().saturating_add(log_bytes);
+        let mut start = self.start();
         for file in &self.list.files {
-            let is_too_large = bytes_max.is_some_and(|max| size > max);
-            if !is_too_large && !age_max.is_some_and(|age| is_older(file.newest, age, now)) {
+            let is_expired = age_max.is_some_and(|age| is_older(file.newest, age, now));
+            if !is_expired && !is_surplus(size, file.bytes) {
                 return self.remove_before(start);
             }
-            (size, start) = (size.saturating_sub(file.bytes), file.end);
+            size = size.saturating_sub(file.bytes);
+            start = file.end;
         }
         self.remove_before(self.end())
     }

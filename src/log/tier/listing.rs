@@ -2,6 +2,7 @@
 
 use super::object::{Object, conflict_name, parse_conflict, parse_start, start_name};
 use crate::log::cold::is_older;
+use crate::log::segment_bytes_for;
 use crate::model::{Offset, Timestamp};
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -153,7 +154,8 @@ impl Listing {
         let (mut size, mut start) = (self.bytes.saturating_add(local_bytes), self.start());
         for object in &self.needed {
             let is_too_old = limits.age_max.is_some_and(|age| is_older(object.newest, age, now));
-            if !is_too_old && limits.bytes_max.is_none_or(|max| size <= max) {
+            let is_surplus = limits.bytes_max.is_some_and(|max| is_surplus(object, size, max));
+            if !is_too_old && !is_surplus {
                 break;
             }
             (size, start) = (size.saturating_sub(object.bytes), object.end);
@@ -167,5 +169,15 @@ impl Listing {
         let objects = below.filter(|object| object.end <= self.start()).map(Object::name);
         let starts = self.starts.iter().filter(|start| **start < self.start());
         objects.chain(starts.copied().map(start_name)).take(count).collect()
+    }
+}
+
+/// Whether size retention removes the oldest object of a partition that has `size` bytes. An object that is larger than the
+/// segments made for this limit, as restored records give, goes only if the whole limit remains without it.
+fn is_surplus(oldest: &Object, size: u64, limit: u64) -> bool {
+    if oldest.bytes <= segment_bytes_for(limit) {
+        size > limit
+    } else {
+        size.saturating_sub(oldest.bytes) >= limit
     }
 }

@@ -59,6 +59,15 @@ fn retention_counts_local_bytes_too_and_an_object_within_another_not_at_all() {
 }
 
 #[test]
+fn a_large_object_goes_only_if_the_whole_limit_remains_without_it() {
+    let names = [name(0, 10), name(10, 20)];
+    let listed = Listing::new(&mut names.iter().map(|name| (name.as_str(), 1_000_000)));
+    let limits = Retention { age_max: None, bytes_max: Some(600_000) };
+    let start = |local_bytes| listed.retained(limits, local_bytes, Timestamp(100)).0;
+    assert_eq!([0, 599_999, 600_000].map(start), [10, 10, 20]);
+}
+
+#[test]
 fn a_changed_name_is_ignored_or_read_back_as_it_is() {
     for seed in 0..2_000 {
         let (mut chance, mut bytes) = (Chance::new(seed), name(5, 17).into_bytes());

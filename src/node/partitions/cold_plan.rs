@@ -6,9 +6,9 @@ use crate::actors::published::Published;
 use crate::actors::tier::Tier;
 use crate::cluster::{LOCAL_RETENTION, LOCAL_RETENTION_BYTES, TopicSettings};
 use crate::history::{History, Policy, TierState};
-use crate::log::LogOptions;
 use crate::log::compact::{Mode, Rules};
 use crate::log::tier::Retention;
+use crate::log::{FILES_PER_RETENTION, LogOptions, segment_bytes_for};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,10 +16,6 @@ use std::time::Duration;
 const SEGMENT_AGE: Duration = Duration::from_secs(24 * 60 * 60);
 /// What a pass leaves free beyond the log's reserve, so that it stops before appends are rejected.
 const SPARE_BYTES: u64 = 48 << 20;
-/// Retention by size removes whole files, so it needs at least this many.
-const FILES_PER_RETENTION: u64 = 4;
-/// No segment is closed for it below this size, the lowest `log.segment_bytes_max`.
-const EARLY_ROLL_BYTES_MIN: u64 = 64 << 10;
 
 /// An idle replica with a time below this in its settings is looked at in every round of housekeeping.
 const SHORT: Duration = Duration::from_secs(600);
@@ -27,7 +23,7 @@ const SHORT: Duration = Duration::from_secs(600);
 /// The size at which new segments are closed for the sake of the topic's `retention_bytes`, if they are.
 pub(super) fn early_roll_bytes(topic: &TopicSettings, options: &LogOptions) -> Option<u64> {
     let limit = options.retention_bytes_max.filter(|_| topic.rolls_early())?;
-    Some((limit / FILES_PER_RETENTION).max(EARLY_ROLL_BYTES_MIN).min(options.segment_bytes_max))
+    Some(segment_bytes_for(limit).min(options.segment_bytes_max))
 }
 
 /// Publishes the first state of the replica's history. In a tiered topic, the limits in `options` become the local

@@ -149,6 +149,15 @@ impl ColdPeers for NodeCompaction {
         self.topics.is_current()
     }
 
+    fn is_cut_off(&self) -> bool {
+        // A mirror is no member of the cluster whose nodes it lists.
+        if self.topics.read_only.is_some() {
+            return false;
+        }
+        let leadership = &self.topics.groups.view.leadership;
+        leadership.leaderless_since(GroupId::CONTROLLER).is_some() || self.topics.is_cut_off()
+    }
+
     fn read(
         &self,
         node: NodeId,

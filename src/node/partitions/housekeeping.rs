@@ -23,7 +23,8 @@ pub(crate) fn spawn(root: &Supervisor, partitions: Registry, home: Option<Arc<Cl
                 options.retention_age_max.is_some() || options.segment_age_max.is_some()
             },
             has_excess: partition.plan.excess().is_some_and(|excess| {
-                excess.closes_for_store || excess.size_bytes > excess.open_bytes
+                let has_closed = excess.size_bytes > excess.open_bytes;
+                excess.closes_for_store || has_closed && excess.kept_file_bytes.is_none()
             }),
         });
         watched.collect()

@@ -12,6 +12,10 @@ use std::time::Duration;
 
 /// Pause before failed changes are tried again.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
+/// How often a node that has just started checks whether its catalogue is current.
+const CURRENT_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long the controller may take to confirm the catalogue, before it is asked again.
+const CONFIRM_MAX: Duration = Duration::from_secs(2);
 
 /// Puts the task below `root`.
 pub(crate) fn spawn(
@@ -29,6 +33,8 @@ pub(crate) fn spawn(
 async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Logger) {
     let mut catalogues = control.watch_with_restoring();
     let mut before: Option<Arc<Catalogue>> = None;
+    let history = Arc::clone(&partitions.0.context.history);
+    let mut is_confirmed = false;
     loop {
         let catalogue = catalogues.borrow_and_update().clone();
         let me = control.node();
@@ -38,6 +44,10 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
             None => Ok(()),
         };
         step.end(followed.is_ok());
+        // Also after a failure: one replica's trouble must not stop the retention of all others.
+        if std::mem::take(&mut is_confirmed) {
+            history.note_current_settings();
+        }
         before = (me.is_some() && followed.is_ok()).then_some(catalogue);
         let again = async {
             match &followed {
@@ -49,9 +59,24 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
                 }
             }
         };
+        let confirmed = async {
+            history.until_settings_awaited().await;
+            until_confirmed(&*control).await;
+        };
         tokio::select! {
             changed = catalogues.changed() => if changed.is_err() { return },
             () = again => {}
+            () = confirmed => is_confirmed = true,
         }
+    }
+}
+
+/// Resolves once the node's catalogue has all changes that were made before the call.
+async fn until_confirmed(control: &dyn ControlApi) {
+    while !control.is_current() {
+        tokio::time::sleep(CURRENT_POLL_INTERVAL).await;
+    }
+    while tokio::time::timeout(CONFIRM_MAX, control.confirm()).await != Ok(Ok(())) {
+        tokio::time::sleep(AGAIN_AFTER).await;
     }
 }

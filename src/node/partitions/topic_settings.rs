@@ -78,7 +78,19 @@ pub(crate) fn overridden(own: &Settings, topic: &TopicSettings, logger: &Logger)
         topic.0.iter().filter(|(name, _)| *name != INTERNAL && !is_topic_only(name))
     {
         if !declaration(name).is_some_and(|field| (field.set)(&mut settings, value)) {
-            warn!(logger, "this node cannot read a setting of the topic and uses its own value";
+            // The node's own limit may be lower than the topic's.
+            let fallback = match name.as_str() {
+                "retention_age" => {
+                    settings.log.retention_age = None;
+                    "applies no such limit"
+                }
+                "retention_bytes" => {
+                    settings.log.retention_bytes = None;
+                    "applies no such limit"
+                }
+                _ => "uses its own value",
+            };
+            warn!(logger, "this node cannot read a setting of the topic and {fallback}";
                 "key" => name, "bytes" => value.len());
         }
     }
@@ -102,6 +114,18 @@ mod tests {
             };
             assert!(["3MiB", "3h", "os", "skip"].iter().any(changes), "{name}");
         }
+    }
+
+    #[test]
+    fn a_retention_that_cannot_be_read_is_not_replaced_by_the_nodes_own() {
+        let mut own = Settings::default();
+        own.log.retention_age = Some(std::time::Duration::from_secs(60));
+        own.log.retention_bytes = Some(crate::ops::settings::ByteSize(1 << 20));
+        let unreadable =
+            ["retention_age", "retention_bytes"].map(|it| (it.into(), "7 eons".into()));
+        let logger = Logger::root(slog::Discard, slog::o!());
+        let log = overridden(&own, &TopicSettings(unreadable.into()), &logger);
+        assert_eq!((log.retention_age, log.retention_bytes), (None, None));
     }
 
     #[test]

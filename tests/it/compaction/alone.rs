@@ -151,3 +151,16 @@ fn a_fixed_length_topic_accepts_only_its_length_and_reads_the_same_from_rows() {
     assert_eq!((records(&node), cold_files(&node).len()), (before, 1));
     assert_eq!(block_on(node.partition(TOPIC, 0).find_time(Timestamp(3500))), Ok(Offset(2500)));
 }
+
+#[test]
+fn a_compacted_file_beyond_retention_bytes_stays_while_it_has_all_records() {
+    let node = TestNode::start();
+    try_create(&node, 1, "cleanup=compact,delete").unwrap();
+    write_keys(&node, 200, &"x".repeat(1000));
+    alter(&node, "retention_bytes=100KiB").unwrap();
+    // Each request ends with a round of retention. In the first, the log still has the segment that the file covers.
+    for _ in 0..2 {
+        compact(&node);
+        assert_eq!(offsets(&node).len(), 200);
+    }
+}

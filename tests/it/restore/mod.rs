@@ -7,6 +7,7 @@ mod from_survivor;
 mod into_cluster;
 mod kafka_source;
 mod schemas;
+mod size_limit;
 
 use crate::harness::binary::run;
 use crate::partition_transactions::transactional;

@@ -2,6 +2,8 @@
 
 use super::*;
 use crate::harness::binary::run;
+use duramen::model::NodeId;
+use duramen::testing::{Cluster, until_ok};
 
 /// Standard output and standard error.
 fn typed(node: &TestNode, line: &str) -> String {
@@ -59,4 +61,51 @@ fn an_open_segment_beyond_retention_bytes_stays_and_the_commands_say_how_to_free
     assert_eq!((segments(&node), numbers(&node)), (1, Vec::from_iter(0..14)));
     typed(&node, &format!("topic alter {advice}"));
     until_local_from(&node, 14);
+}
+
+/// Three nodes, and the one that has the only replica of a topic with a limit of 128 KiB, followed by the other two.
+fn cluster_with_small_limit() -> (Cluster, [usize; 3]) {
+    let cluster = Cluster::start(3);
+    cluster.until_healthy();
+    let limits = "--set segment_bytes_max=64KiB --set retention_bytes=128KiB";
+    typed(cluster.node(1), &format!("topic create t --replication-factor 1 {limits}"));
+    let host = cluster.leader_of(TOPIC, 0);
+    (cluster, [host, host % 3 + 1, (host + 1) % 3 + 1])
+}
+
+fn assert_nothing_is_removed(node: &TestNode) {
+    append(node, 0..15);
+    let recorder = node.recorder("t/0/log/flush");
+    let rounds = || recorder.ring().iter().filter(|entry| entry.message == "Tend").count();
+    let before = rounds();
+    node.until("retention has had a whole round", |_| rounds() >= before + 2);
+    assert_eq!(replica(node).start_offset(), Offset(0));
+}
+
+#[test]
+fn a_restarted_node_removes_nothing_by_a_limit_that_was_raised_in_its_absence() {
+    let (mut cluster, [host, second, third]) = cluster_with_small_limit();
+    cluster.stop_node(host);
+    until_ok("the limit is raised", || set(cluster.node(second), "retention_bytes=1GiB"));
+    cluster.crash(second);
+    cluster.crash(third);
+    cluster.restart_unsettled(host);
+    assert_nothing_is_removed(cluster.node(host));
+    cluster.restart_unsettled(second);
+    cluster.restart_unsettled(third);
+    cluster.until_healthy();
+    assert_eq!(numbers(cluster.node(host)), Vec::from_iter(0..15));
+}
+
+#[test]
+fn a_node_that_is_cut_off_applies_no_limit_until_its_settings_are_confirmed() {
+    let (mut cluster, [host, second, third]) = cluster_with_small_limit();
+    cluster.crash(second);
+    cluster.crash(third);
+    cluster.node(host).until("it has lost the others", |node| {
+        (1..=3).filter(|id| node.cluster().is_there(NodeId(*id))).count() == 1
+    });
+    assert_nothing_is_removed(cluster.node(host));
+    cluster.restart_unsettled(second);
+    cluster.node(host).until("retention runs again", |node| replica(node).start_offset().0 > 0);
 }

@@ -37,6 +37,9 @@ pub(crate) trait ColdPeers: Send + Sync {
     /// Whether the node has caught up with the catalogue.
     fn is_current(&self) -> bool;
 
+    /// Whether the other nodes could change the catalogue without this one.
+    fn is_cut_off(&self) -> bool;
+
     /// Bytes of a cold file of the group's replica on another node; none at the end of the file.
     fn read(
         &self,
@@ -56,13 +59,16 @@ pub(crate) struct HistoryContext {
     /// Weak, because the cluster's parts hold the replicas, which hold this.
     peers: OnceLock<Weak<dyn ColdPeers>>,
     is_allowed: AtomicBool,
+    /// The node has started or was cut off, and its replicas have not got confirmed settings since.
+    awaits_settings: AtomicBool,
+    settings_awaited: Notify,
     /// Notified when a replica asks which of its tombstones may expire.
     pub expiry_asked: Notify,
 }
 
 impl HistoryContext {
     pub fn new(names: Names) -> Self {
-        Self { names, ..Self::default() }
+        Self { names, awaits_settings: AtomicBool::new(true), ..Self::default() }
     }
 
     pub fn connect(&self, peers: Weak<dyn ColdPeers>) {
@@ -72,6 +78,28 @@ impl HistoryContext {
     /// The cluster's protocol and the format of the data directory allow cold files from now on.
     pub fn allow(&self) {
         self.is_allowed.store(true, Ordering::Release);
+    }
+
+    /// Resolves when the replicas need the settings of a confirmed catalogue.
+    pub async fn until_settings_awaited(&self) {
+        while !self.awaits_settings.load(Ordering::Acquire) {
+            self.settings_awaited.notified().await;
+        }
+    }
+
+    /// Notes that they have got them.
+    pub fn note_current_settings(&self) {
+        self.awaits_settings.store(false, Ordering::Release);
+    }
+
+    /// False while a topic's settings may have been changed without this node. Once the node is found cut off, that
+    /// lasts until [`HistoryContext::note_current_settings`]: its connections return before its catalogue is current.
+    pub(super) fn has_current_settings(&self) -> bool {
+        if self.peers.get().and_then(Weak::upgrade).is_some_and(|peers| peers.is_cut_off()) {
+            self.awaits_settings.store(true, Ordering::Release);
+            self.settings_awaited.notify_one();
+        }
+        !self.awaits_settings.load(Ordering::Acquire)
     }
 
     /// The node's cluster; `None` while the node may not write cold files.

@@ -5,10 +5,11 @@ use crate::actors::log::open_log::OpenLog;
 use crate::actors::log::worker::Stop;
 use crate::history::{Event, Removal};
 use crate::log::cold::{Change, ColdList};
-use crate::log::{LogError, Removed, ResetTo};
+use crate::log::{Local, LogError, Removed, ResetTo};
 use crate::model::{Disposition, Offset};
 use crate::observe::Wait;
 use slog::info;
+use std::sync::Arc;
 
 impl OpenLog {
     /// Lists the file that a pass has written, unless a backup has begun.
@@ -38,15 +39,19 @@ impl OpenLog {
             return Ok(None);
         }
         self.remove_cold(self.cold.store.view().remove_before(deleted))?;
-        if removal.is_passing {
+        if removal.is_passing || !removal.applies_limits {
             return Ok(None);
         }
-        let (options, log_bytes) = (&self.plan.options, self.log.view().size_bytes());
-        let (age_max, bytes_max) = (options.retention_age_max, options.retention_bytes_max);
+        let age_max = self.plan.options.retention_age_max;
+        let bytes_max = self.plan.options.retention_bytes_max;
         let now = self.plan.clock.wall();
         let view = self.cold.store.view();
-        let change = view.retain(age_max, bytes_max, log_bytes, now);
-        let Some(granted) = removal.granted else { return self.remove_cold(change).map(|()| None) };
+        let Some(granted) = removal.granted else {
+            let local = Local { log: self.log.view(), cold: Arc::clone(&view) };
+            let change = view.retain(age_max, bytes_max, local.bytes_after_cold(), now);
+            return self.remove_cold(change).map(|()| None);
+        };
+        let change = view.evict(age_max, bytes_max, self.log.view().size_bytes(), now);
         let wanted = change.map_or(view.start(), |change| change.list().start);
         self.remove_cold(view.remove_before(wanted.min(granted)))?;
         Ok(Some(wanted))

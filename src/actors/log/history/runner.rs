@@ -153,6 +153,7 @@ impl LogActor {
             is_held: node.holds.is_held(),
             names: &node.names,
             is_current: node.peers().is_some_and(|peers| peers.is_current()),
+            has_current_settings: node.has_current_settings(),
             requests: published.history().requests(),
             wants_purge: published.wants_purge(&settled),
             cold: local.as_ref().map_or(&no_files, |local| local.cold.list()),

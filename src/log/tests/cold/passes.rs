@@ -113,11 +113,22 @@ fn retention_removes_expired_batches_at_the_front_and_then_whole_files() {
 
     let view = replica.cold.view();
     assert!(view.retain(Some(HOUR * 2), Some(view.size_bytes() + 9), 9, hours(7)).is_none());
-    assert!(view.retain(None, Some(view.size_bytes() + 9), 10, hours(7)).is_some());
     let change = view.retain(Some(HOUR * 2), None, 0, hours(8)).unwrap();
     assert!(replica.cold.switch(change, replica.log.log_start()).unwrap());
     assert!(replica.cold.view().is_empty() && replica.start() == Offset(5));
     replica.check_tidy();
+}
+
+#[test]
+fn size_retention_removes_a_file_only_if_the_limit_remains_without_it() {
+    let mut replica = Replica::with(&[plain("a=1"), plain("b=1")]);
+    replica.compact(&by_key(), NOW).unwrap();
+    let view = replica.cold.view();
+    assert!(view.size_bytes() > 10);
+    assert!(view.retain(None, Some(10), 0, NOW).is_none(), "the file has all records");
+    assert!(view.retain(None, Some(10), 9, NOW).is_none());
+    assert!(view.retain(None, Some(10), 10, NOW).unwrap().list().files.is_empty());
+    assert!(view.evict(None, Some(10), 0, NOW).unwrap().list().files.is_empty());
 }
 
 #[test]

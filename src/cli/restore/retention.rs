@@ -1,0 +1,32 @@
+//! Tells the user which topics are over their size limit in a backup, and so lose records soon after the restore.
+
+use crate::cli::backup::report::size;
+use crate::cli::store_flags::note;
+use duramen::backup::{Manifest, Partition};
+use duramen::model::TopicName;
+
+/// Prints a note for each topic that has a partition over its `retention_bytes`. `topics` has the name in the backup and
+/// the new name of each.
+pub(super) fn note_over_limit(manifest: &Manifest, topics: &[(TopicName, TopicName)]) {
+    // The restore itself reports a catalogue that cannot be read.
+    let Ok((catalogue, _)) = manifest.snapshot() else { return };
+    for (from, name) in topics {
+        let topic = catalogue.topics.get(from).filter(|topic| topic.settings.has_retention());
+        let Some(topic) = topic else { continue };
+        let Some(limit) = topic.settings.bytes("retention_bytes") else { continue };
+        let partitions = manifest.partitions.iter().filter(|it| it.topic == topic.id);
+        let largest = partitions.map(bytes_of).max().unwrap_or(0);
+        if largest > limit {
+            note(&format!(
+                "{name} is over its retention_bytes ({}), with up to {} in a partition: the oldest records beyond the \
+                 limit may be removed within seconds, unless you restore with --no-retention",
+                size(limit),
+                size(largest)
+            ));
+        }
+    }
+}
+
+fn bytes_of(partition: &Partition) -> u64 {
+    partition.files.iter().map(|file| file.bytes).sum()
+}
