@@ -168,3 +168,22 @@ fn the_release_profile_unwinds() {
     let manifest = fs::read_to_string(root().join("Cargo.toml")).unwrap();
     assert!(!manifest.contains("panic = \"abort\""), "supervision contains panics by unwinding");
 }
+
+#[test]
+fn every_place_that_deletes_data_names_a_test_that_exists() {
+    let page = fs::read_to_string(root().join("docs/internals.md")).unwrap();
+    let (_, rest) = page.split_once("\n## Where data is deleted\n").unwrap();
+    let section = rest.split("\n## ").next().unwrap();
+    let mut sources = sources();
+    collect(&root().join("tests/it"), &mut sources);
+    let is_row = |line: &&str| line.starts_with("| ") && !line.starts_with("| what is deleted");
+    for row in section.lines().filter(is_row) {
+        let tests = row.trim_end_matches('|').rsplit('|').next().unwrap();
+        let names: Vec<_> = tests.split('`').skip(1).step_by(2).collect();
+        assert!(!names.is_empty(), "no test in {row}");
+        for name in names {
+            let definition = format!("fn {name}()");
+            assert!(sources.iter().any(|it| it.text.contains(&definition)), "no test {name}");
+        }
+    }
+}

@@ -303,6 +303,20 @@ mod tests {
     use crate::log::disk::RealDisk;
 
     #[test]
+    fn uploads_stay_while_the_catalogue_is_older_than_their_topic() {
+        let directory = tempfile::tempdir().unwrap();
+        let settings = Settings { data_dir: directory.path().into(), ..Settings::default() };
+        let uploads = Uploads::new(Arc::new(RealDisk), &settings);
+        let upload = uploads.root.join("7-0");
+        RealDisk.create_dir_all(&upload).unwrap();
+        RealDisk.create_new(&upload.join("file.upload")).unwrap();
+        for (last_topic, stays) in [(6, true), (7, false)] {
+            uploads.sweep(&Catalogue { last_topic, ..Catalogue::default() }, NodeId(1)).unwrap();
+            assert_eq!(upload.join("file.upload").exists(), stays);
+        }
+    }
+
+    #[test]
     fn a_partition_that_is_sealed_again_takes_a_raised_term() {
         let directory = tempfile::tempdir().unwrap();
         let settings = Settings { data_dir: directory.path().into(), ..Settings::default() };

@@ -7,6 +7,7 @@ use super::hosts::Hosts;
 use super::queue_failures::{ResultFailures, Series};
 use crate::api::partition::{PendingAck, ProduceError, SequenceFault};
 use crate::api::queue::Xid;
+use crate::cluster::Catalogue;
 use crate::frontends::route::{NotTaken, Route, ToAppend};
 use crate::log::batch::BatchBuilder;
 use crate::model::{Chance, Clock, Record, TopicName, with_causes};
@@ -256,13 +257,7 @@ impl Appender {
     }
 
     fn topic(&self) -> Result<TopicName, NotAppended> {
-        let (catalogue, number) = (self.results.route.topics.control().catalogue(), self.target.0);
-        match catalogue.topics.iter().find(|(_, topic)| topic.id.0 == number) {
-            Some((name, _)) => Ok(name.clone()),
-            // Numbers are given out in order, and never again.
-            None if number <= catalogue.last_topic => Err(NotAppended::Deleted),
-            None => Err(NotAppended::NotKnownYet),
-        }
+        topic_with_number(&self.results.route.topics.control().catalogue(), self.target.0)
     }
 
     /// The target, for people.
@@ -272,5 +267,26 @@ impl Appender {
             Ok(name) => format!("{name}/{partition}"),
             Err(_) => format!("{partition} of topic number {topic}"),
         }
+    }
+}
+
+fn topic_with_number(catalogue: &Catalogue, number: u32) -> Result<TopicName, NotAppended> {
+    match catalogue.topics.iter().find(|(_, topic)| topic.id.0 == number) {
+        Some((name, _)) => Ok(name.clone()),
+        // Numbers are given out in order, and never again.
+        None if number <= catalogue.last_topic => Err(NotAppended::Deleted),
+        None => Err(NotAppended::NotKnownYet),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn results_are_not_dropped_for_a_topic_that_is_newer_than_the_catalogue() {
+        let catalogue = Catalogue { last_topic: 6, ..Catalogue::default() };
+        assert!(matches!(topic_with_number(&catalogue, 6), Err(NotAppended::Deleted)));
+        assert!(matches!(topic_with_number(&catalogue, 7), Err(NotAppended::NotKnownYet)));
     }
 }

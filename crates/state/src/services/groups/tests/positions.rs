@@ -83,6 +83,15 @@ fn a_group_without_members_keeps_its_positions_for_the_retention_time() {
 }
 
 #[test]
+fn a_group_with_members_is_not_deleted() {
+    let mut world = World::new(1);
+    let place = world.stable(client("a"));
+    world.ask(commit(Some(by(&place)), "t", 1)).unwrap();
+    assert_eq!(world.ask(GroupRequest::Delete), Err(GroupError::NonEmptyGroup));
+    assert_eq!(world.positions(), [("t".into(), 0, 1)]);
+}
+
+#[test]
 fn a_deleted_group_leaves_nothing() {
     let mut world = World::new(1);
     assert_eq!(world.ask(GroupRequest::Delete), Err(GroupError::UnknownGroup));
@@ -125,6 +134,19 @@ fn positions_that_no_member_reads_expire_once_they_are_no_longer_committed() {
     assert_eq!(run(retention, commit(Some(by(&place)), "u", 1)), 2);
     assert_eq!(run(retention - seconds(10_000), heartbeat(&place)), 2);
     run(seconds(20_000), heartbeat(&place));
+    assert_eq!(world.positions(), [("t".into(), 0, 1)]);
+}
+
+#[test]
+fn no_position_expires_while_a_members_subscription_cannot_be_read() {
+    let mut world = World::new(1);
+    let opaque = JoinGroup { session_timeout: SESSION_TIMEOUT_MAX, ..client("no subscription") };
+    let place = world.stable(opaque);
+    world.ask(commit(Some(by(&place)), "t", 1)).unwrap();
+    for _ in 0..2 * Options::default().retention.as_secs() / 1_000 {
+        world.ask(heartbeat(&place)).unwrap();
+        world.pass(seconds(1_000));
+    }
     assert_eq!(world.positions(), [("t".into(), 0, 1)]);
 }
 

@@ -470,6 +470,20 @@ fn deliveries_end_with_their_topic() {
 }
 
 #[test]
+fn a_coordinator_whose_catalogue_is_behind_keeps_deliveries_of_newer_topics() {
+    let mut it = Shared::new(5, &[]);
+    it.fetch("a", 1);
+    let deliveries = |it: &Shared| it.stored().keys().filter(|key| key[0] == 7).count();
+    let before = deliveries(&it);
+    assert!(before > 0);
+    it.world.catalogue.lock().rewind();
+    it.world.load();
+    it.world.send(Request::CleanUp);
+    it.world.pass(seconds(1));
+    assert_eq!(deliveries(&it), before);
+}
+
+#[test]
 fn a_restore_removes_members_releases_locks_and_lowers_deliveries() {
     let mut it = Shared::new(9, &[]);
     it.fetch("a", 8);

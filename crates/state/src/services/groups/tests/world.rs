@@ -42,6 +42,12 @@ impl Catalogue {
         self.numbers.insert(TopicName::new(name).unwrap(), TopicId(self.newest));
     }
 
+    /// Goes back to before the first topic was created.
+    pub fn rewind(&mut self) {
+        self.numbers.clear();
+        self.newest = 0;
+    }
+
     pub fn delete(&mut self, name: &str) {
         self.numbers.remove(name).unwrap();
     }

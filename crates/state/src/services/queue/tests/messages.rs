@@ -151,6 +151,18 @@ fn a_worker_that_waits_gets_the_next_message_and_one_that_left_loses_none() {
 }
 
 #[test]
+fn a_message_expires_neither_without_a_lifetime_nor_while_it_is_leased() {
+    let mut world = World::new();
+    world.add(message("lasting", "a"));
+    world.add(NewMessage { lifetime: Some(seconds(1)), ..message("brief", "b") });
+    let leased = world.lease("brief", 1);
+    world.pass(seconds(2));
+    assert!(world.settle(leased[0].id, Verdict::Done));
+    world.pass(seconds(365 * 24 * 3600));
+    assert_eq!(world.work("lasting", 1), ["a"]);
+}
+
+#[test]
 fn a_purged_queue_is_empty_and_leased_messages_stay() {
     let mut world = World::new();
     world.enqueue(vec![message("q", "a"), message("q", "b"), message("other", "c")]);
