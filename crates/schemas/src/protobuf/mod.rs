@@ -2,6 +2,7 @@
 
 mod builtin;
 mod compare;
+mod floats;
 mod indexes;
 mod map_entries;
 mod nesting;

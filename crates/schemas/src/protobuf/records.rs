@@ -1,14 +1,13 @@
 //! Converts Protobuf's records. Each begins with the indexes of its message in the file.
 
-use super::Protobuf;
 use super::indexes::Counting;
+use super::{Protobuf, floats};
 use crate::{Error, text};
 use prost::Message;
 use prost_reflect::{
     Cardinality, DynamicMessage, Kind, MessageDescriptor, ReflectMessage, SerializeOptions, Value,
 };
 use serde::{Serialize, Serializer};
-use serde_json::Value as Json;
 
 /// The library takes up to 200 bytes of memory for each byte of many small messages.
 const RECORD_BYTES_MAX: usize = 1 << 20;
@@ -43,7 +42,7 @@ impl Protobuf {
             // The registry client of KafkaJS writes no indexes. Its first tag reads as four or more levels.
             None => (self.file.messages().next().ok_or_else(no_message)?, body),
         };
-        text::line(&Shown(DynamicMessage::decode(message, bytes).map_err(Error::new)?))
+        to_json(DynamicMessage::decode(message, bytes).map_err(Error::new)?)
     }
 
     /// Returns the two messages that a record's indexes can mean, if the schema's id is ambiguous and they differ.
@@ -60,7 +59,7 @@ impl Protobuf {
         let chosen = self.chosen.as_ref().ok_or_else(no_message)?;
         let message = from_json(chosen, json).or_else(|error| {
             let Ok(mut value) = text::value_of(json) else { return Err(error) };
-            if !round_largest_floats(&mut value, &Kind::Message(chosen.clone())) {
+            if !floats::round_largest(&mut value, &Kind::Message(chosen.clone())) {
                 return Err(error);
             }
             from_json(chosen, value.to_string().as_bytes())
@@ -89,40 +88,14 @@ fn from_json(descriptor: &MessageDescriptor, json: &[u8]) -> Result<DynamicMessa
     })
 }
 
-/// The largest `float` prints as 3.4028235e38, which is slightly larger, and `prost-reflect` rejects that number.
-/// This replaces it with the exact value, and returns whether there was any.
-fn round_largest_floats(json: &mut Json, kind: &Kind) -> bool {
-    let is_float = match kind {
-        Kind::Message(message) => message.full_name() == "google.protobuf.FloatValue",
-        other => *other == Kind::Float,
-    };
-    if let Some(number) = json.as_f64()
-        && is_float
-        && (number as f32).abs() == f32::MAX
-    {
-        *json = f64::from(number as f32).into();
-        return true;
+fn to_json(message: DynamicMessage) -> Result<String, Error> {
+    let shown = Shown(message);
+    let line = text::line(&shown)?;
+    if !line.contains("null") {
+        return Ok(line);
     }
-    let mut has_changed = false;
-    match (json, kind) {
-        (Json::Array(items), _) => {
-            for item in items {
-                has_changed |= round_largest_floats(item, kind);
-            }
-        }
-        (Json::Object(members), Kind::Message(message)) => {
-            for (name, member) in members {
-                let field = if message.is_map_entry() {
-                    Some(message.map_entry_value_field())
-                } else {
-                    message.get_field_by_json_name(name).or_else(|| message.get_field_by_name(name))
-                };
-                has_changed |= field.is_some_and(|it| round_largest_floats(member, &it.kind()));
-            }
-        }
-        _ => {}
-    }
-    has_changed
+    let mut json = text::value_of(line.as_bytes())?;
+    if floats::name_non_finite(&mut json, &shown.0) { text::line(&json) } else { Ok(line) }
 }
 
 /// Decodes a record if only one of two messages can hold it, or if both give the same JSON.
@@ -130,7 +103,7 @@ fn decode_ambiguous(readings: [Reading<'_>; 2]) -> Result<String, Error> {
     let decoded = readings.each_ref().map(|(descriptor, bytes)| {
         let message = DynamicMessage::decode(descriptor.clone(), *bytes).ok()?;
         let fits = message.unknown_fields().next().is_none();
-        fits.then(|| text::line(&Shown(message)))
+        fits.then(|| to_json(message))
     });
     match decoded {
         [Some(json), None] | [None, Some(json)] => json,

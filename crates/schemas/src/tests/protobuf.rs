@@ -211,6 +211,21 @@ fn a_single_extension_number_can_have_options() {
     with_imports(Protobuf, "import 'm.proto';", &[("m.proto", numbers)]).unwrap();
 }
 
+#[test]
+fn extreme_floats_are_decoded_and_encoded() {
+    let schema = schema(
+        Protobuf,
+        "import 'google/protobuf/wrappers.proto'; M(float a = 1; repeated google.protobuf.DoubleValue b = 2; \
+         map<bool, google.protobuf.FloatValue> c = 3;)",
+    );
+    let json = r#"{"a":3.4028235e+38,"b":["NaN",1.5,"-Infinity"],"c":{"true":"Infinity"}}"#;
+    let record = schema.encode(1, json.as_bytes()).unwrap();
+    let parse = |text: &str| serde_json::from_str::<serde_json::Value>(text).unwrap();
+    assert_eq!(parse(&schema.decode(&record[5..]).unwrap()), parse(json));
+    let error = schema.encode(1, br#"{"a":3.5e38}"#).unwrap_err().to_string();
+    assert!(error.contains("out of range"), "{error}");
+}
+
 /// Hashes of these texts are stored, so they can never change.
 #[test]
 fn the_normal_form_is_the_released_one() {

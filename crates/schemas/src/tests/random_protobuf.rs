@@ -16,7 +16,7 @@ const KEY_TYPES: [&str; 12] = [
     "int32", "int64", "uint32", "uint64", "sint32", "sint64", "fixed32", "fixed64", "sfixed32",
     "sfixed64", "bool", "string",
 ];
-const OTHER_TYPES: [&str; 10] = [
+const OTHER_TYPES: [&str; 11] = [
     "float",
     "double",
     "bytes",
@@ -25,6 +25,7 @@ const OTHER_TYPES: [&str; 10] = [
     "google.protobuf.Timestamp",
     "google.protobuf.Duration",
     "google.protobuf.FloatValue",
+    "google.protobuf.DoubleValue",
     "google.protobuf.Int64Value",
     "google.protobuf.StringValue",
 ];

@@ -1,0 +1,91 @@
+//! Corrects the floating-point numbers that `prost-reflect` does not convert to JSON and back.
+
+use prost_reflect::{DynamicMessage, Kind, ReflectMessage, Value};
+use serde_json::Value as Json;
+
+const FLOAT_VALUE: &str = "google.protobuf.FloatValue";
+const DOUBLE_VALUE: &str = "google.protobuf.DoubleValue";
+
+/// `prost-reflect` prints a `FloatValue` or `DoubleValue` that is not finite as null, which means that it is missing.
+/// This puts the number's name into `json`, the printed form of `message`, and returns whether there was any.
+pub fn name_non_finite(json: &mut Json, message: &DynamicMessage) -> bool {
+    if matches!(message.descriptor().full_name(), FLOAT_VALUE | DOUBLE_VALUE) {
+        let Some(value) = message.get_field_by_number(1) else { return false };
+        let name = match value.as_f32().map(f64::from).or(value.as_f64()) {
+            Some(f64::INFINITY) => "Infinity",
+            Some(f64::NEG_INFINITY) => "-Infinity",
+            Some(number) if number.is_nan() => "NaN",
+            _ => return false,
+        };
+        *json = name.into();
+        return true;
+    }
+    let mut has_changed = false;
+    for (field, value) in message.fields() {
+        has_changed |= name_non_finite_in(json.get_mut(field.name()), value);
+    }
+    for (extension, value) in message.extensions() {
+        has_changed |= name_non_finite_in(json.get_mut(extension.json_name()), value);
+    }
+    has_changed
+}
+
+fn name_non_finite_in(json: Option<&mut Json>, value: &Value) -> bool {
+    let Some(json) = json else { return false };
+    let mut has_changed = false;
+    match value {
+        Value::Message(message) => has_changed = name_non_finite(json, message),
+        Value::List(items) => {
+            for (index, item) in items.iter().enumerate() {
+                has_changed |= name_non_finite_in(json.get_mut(index), item);
+            }
+        }
+        Value::Map(entries) => {
+            for (key, entry) in entries {
+                let name = match key.as_str() {
+                    Some(text) => text.to_owned(),
+                    None => Value::from(key.clone()).to_string(),
+                };
+                has_changed |= name_non_finite_in(json.get_mut(name), entry);
+            }
+        }
+        _ => {}
+    }
+    has_changed
+}
+
+/// The largest `float` prints as 3.4028235e38, which is slightly larger, and `prost-reflect` rejects that number.
+/// This replaces it with the exact value, and returns whether there was any.
+pub fn round_largest(json: &mut Json, kind: &Kind) -> bool {
+    let is_float = match kind {
+        Kind::Message(message) => message.full_name() == FLOAT_VALUE,
+        other => *other == Kind::Float,
+    };
+    if let Some(number) = json.as_f64()
+        && is_float
+        && (number as f32).abs() == f32::MAX
+    {
+        *json = f64::from(number as f32).into();
+        return true;
+    }
+    let mut has_changed = false;
+    match (json, kind) {
+        (Json::Array(items), _) => {
+            for item in items {
+                has_changed |= round_largest(item, kind);
+            }
+        }
+        (Json::Object(members), Kind::Message(message)) => {
+            for (name, member) in members {
+                let field = if message.is_map_entry() {
+                    Some(message.map_entry_value_field())
+                } else {
+                    message.get_field_by_json_name(name).or_else(|| message.get_field_by_name(name))
+                };
+                has_changed |= field.is_some_and(|it| round_largest(member, &it.kind()));
+            }
+        }
+        _ => {}
+    }
+    has_changed
+}
