@@ -1,13 +1,14 @@
 //! Writes JSON as an Avro datum. The library's writer would not name the field that is wrong.
 
 use super::logical::Logical;
-use super::union::{JsonKind, Union};
+use super::union::{SymbolIndex, Union};
 use super::{Avro, Field, Kind, Type, TypeId};
 use crate::limits::{Budget, deeper};
 use crate::{Error, text};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value};
+use std::borrow::Cow;
 
 /// JSON's parser keeps no more digits of a number with a fraction.
 const EXACT_DIGITS_MAX: usize = 15;
@@ -21,6 +22,7 @@ const LISTED_MAX: usize = 100;
 
 struct Writer<'w> {
     types: &'w [Type],
+    symbols: &'w SymbolIndex,
     output: &'w mut Vec<u8>,
     budget: &'w mut Budget,
     /// Defaults are spelled as Avro's specification says: bytes as code points, and no logical types.
@@ -38,7 +40,14 @@ struct BranchChoice {
 
 impl Avro {
     fn writer<'w>(&'w self, output: &'w mut Vec<u8>, budget: &'w mut Budget) -> Writer<'w> {
-        Writer { types: &self.types, output, budget, is_default: false, is_strict: false }
+        Writer {
+            types: &self.types,
+            symbols: &self.symbols,
+            output,
+            budget,
+            is_default: false,
+            is_strict: false,
+        }
     }
 
     pub fn encode(&self, value: &Value, output: &mut Vec<u8>) -> Result<(), Error> {
@@ -286,9 +295,12 @@ impl Writer<'_> {
                 Err(misfit) => reason = Some(misfit),
             }
         }
-        let candidates = union.candidates(JsonKind::of(value));
-        for &position in candidates {
-            // A union may have thousands of enums. Skipping one costs far less than its error.
+        let candidates = union.candidates_for(value, types, self.symbols);
+        if let Cow::Owned(narrowed) = &candidates {
+            self.budget.spend(narrowed.len() / 4)?;
+        }
+        for &position in candidates.iter() {
+            // Skipping an enum costs far less than its error.
             if let Kind::Enum { symbols, .. } = &types[union.branches[position]].kind
                 && candidates.len() > 1
                 && !symbols.iter().any(|symbol| value == symbol)

@@ -18,7 +18,7 @@ use crate::{Error, Import, Parsed, Schema, TopLevel, text};
 use logical::Logical;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
-use union::{JsonKind, Union};
+use union::{JsonKind, SymbolIndex, Union};
 
 /// The library keeps a copy of each field for each record around it. This bounds their number.
 const COPIES_MAX: u64 = 500_000;
@@ -72,6 +72,7 @@ pub struct Avro {
     /// The types before this one come from references.
     first_own: TypeId,
     root: TypeId,
+    symbols: SymbolIndex,
     structure: apache_avro::Schema,
 }
 
@@ -89,7 +90,8 @@ pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Error> {
     let mut reduction =
         Reduction { types: &types, defined: BTreeSet::new(), budget: Budget::of(COPIES_MAX) };
     let structure = apache_avro::Schema::parse(reduction.of(root, 0)?).map_err(Error::new)?;
-    let parsed = Parsed::Avro(Box::new(Avro { types, first_own, root, structure }));
+    let symbols = SymbolIndex::new(&types);
+    let parsed = Parsed::Avro(Box::new(Avro { types, first_own, root, symbols, structure }));
     Ok(Schema { bytes: 0, text: text::compact(&source), canonical: canonical.to_string(), parsed })
 }
 

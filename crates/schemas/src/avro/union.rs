@@ -3,6 +3,28 @@
 use super::logical::Logical;
 use super::{Kind, Type, TypeId, unqualified};
 use serde_json::Value;
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+/// Searching the branches for one enum costs about as much as skipping so many enums.
+const ENUMS_PER_SEARCH: usize = 8;
+
+/// The enums of a schema that have each symbol. One index serves all unions, which may share large enums.
+#[derive(Debug)]
+pub struct SymbolIndex(BTreeMap<String, Vec<TypeId>>);
+
+impl SymbolIndex {
+    pub fn new(types: &[Type]) -> Self {
+        let mut enums = BTreeMap::<String, Vec<TypeId>>::new();
+        for (id, of) in types.iter().enumerate() {
+            let Kind::Enum { symbols, .. } = &of.kind else { continue };
+            for symbol in symbols {
+                enums.entry(symbol.clone()).or_default().push(id);
+            }
+        }
+        Self(enums)
+    }
+}
 
 /// The indexes hold positions in `branches`.
 #[derive(Debug, Clone, PartialEq)]
@@ -12,6 +34,8 @@ pub struct Union {
     by_unqualified_name: Vec<usize>,
     /// For each [`JsonKind`], the branches that can take such a value, in the order in which they are tried.
     by_json_kind: [Vec<usize>; JsonKind::ALL.len()],
+    /// The branches that can take a string, without the enums.
+    for_any_string: Vec<usize>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,23 +92,50 @@ impl Union {
         by_name.sort_by_key(|position| type_at(*position).name.as_str());
         let mut by_unqualified_name = positions.clone();
         by_unqualified_name.sort_by_key(|position| unqualified(&type_at(*position).name));
-        // Types that store a value exactly as it is written come first.
         let mut by_preference = positions;
-        by_preference.sort_by_key(|position| match type_at(*position).kind {
-            Kind::String | Kind::Int | Kind::Long => 0,
-            Kind::Float | Kind::Bytes => 2,
-            _ => 1,
-        });
-        let by_json_kind = JsonKind::ALL.map(|kind| {
+        by_preference.sort_by_key(|position| rank(type_at(*position)));
+        let by_json_kind: [Vec<usize>; JsonKind::ALL.len()] = JsonKind::ALL.map(|kind| {
             let positions = by_preference.iter().copied();
             positions.filter(|position| kind.can_be(type_at(*position))).collect()
         });
-        Self { branches, by_name, by_unqualified_name, by_json_kind }
+        let mut for_any_string = by_json_kind[JsonKind::String as usize].clone();
+        for_any_string.retain(|position| !matches!(type_at(*position).kind, Kind::Enum { .. }));
+        Self { branches, by_name, by_unqualified_name, by_json_kind, for_any_string }
     }
 
     /// Returns the positions of the branches to try for a value of this kind, in order.
     pub fn candidates(&self, kind: JsonKind) -> &[usize] {
         &self.by_json_kind[kind as usize]
+    }
+
+    /// Like [`Union::candidates`], but if the union has many enums, leaves out those that lack the value.
+    pub fn candidates_for(
+        &self,
+        value: &Value,
+        types: &[Type],
+        symbols: &SymbolIndex,
+    ) -> Cow<'_, [usize]> {
+        let all = self.candidates(JsonKind::of(value));
+        let Value::String(text) = value else { return Cow::Borrowed(all) };
+        let enum_count = all.len() - self.for_any_string.len();
+        if enum_count <= ENUMS_PER_SEARCH.max(self.for_any_string.len()) {
+            return Cow::Borrowed(all);
+        }
+        let enums = symbols.0.get(text).map_or(&[][..], Vec::as_slice);
+        if enums.len() * ENUMS_PER_SEARCH >= enum_count {
+            return Cow::Borrowed(all);
+        }
+        let mut narrowed = self.for_any_string.clone();
+        for &id in enums {
+            let first =
+                self.by_name.partition_point(|it| types[self.branches[*it]].name < types[id].name);
+            // At most two branches have the same name.
+            narrowed.extend(
+                self.by_name[first..].iter().take(2).filter(|it| self.branches[**it] == id),
+            );
+        }
+        narrowed.sort_by_key(|position| (rank(&types[self.branches[*position]]), *position));
+        Cow::Owned(narrowed)
     }
 
     /// Returns the position of the branch that the key of `{"NAME": value}` names.
@@ -111,5 +162,14 @@ impl Union {
         } else {
             format!(".{name}")
         }
+    }
+}
+
+/// Branches are tried by rank, and then by position. Types that store a value exactly as it is written come first.
+fn rank(of: &Type) -> u8 {
+    match of.kind {
+        Kind::String | Kind::Int | Kind::Long => 0,
+        Kind::Float | Kind::Bytes => 2,
+        _ => 1,
     }
 }

@@ -141,6 +141,18 @@ fn the_items_of_a_large_union_do_not_visit_all_branches() {
 }
 
 #[test]
+fn a_symbol_finds_its_enum_among_thousands() {
+    let enumeration =
+        |n: usize| format!("{{'type':'enum','name':'E{n}','symbols':['S{}']}},", n / 2);
+    let union = format!("['bytes',{}'null']", String::from_iter((0..8_000).map(enumeration)));
+    let array = schema(Avro, &format!("{{'type':'array','items':{union}}}"));
+    let items = r#""S3999",{"E7999":"S3999"},"S100",{"bytes":"S100"},"AA==""#;
+    let json = format!("[{}]", [items; 1_000].join(","));
+    let record = array.encode(1, json.as_bytes()).unwrap();
+    assert!(array.decode(&record[5..]) == Ok(json));
+}
+
+#[test]
 fn any_name_can_be_parsed_but_a_new_schema_needs_letters_and_digits() {
     let enumeration = |name: &str, symbol: &str| {
         format!("{{'type':'enum','name':'{name}','symbols':['{symbol}']}}")
