@@ -4,6 +4,16 @@ use super::*;
 use crate::telemetry::metrics::{scrape, sum};
 use duramen::testing::Cluster;
 
+/// Appends each record at the node that leads then: on a loaded machine the leader can change.
+fn append_at_leader(cluster: &Cluster, numbers: Range<u64>) {
+    for number in numbers {
+        cluster.until("the record is stored", |cluster| {
+            let leader = replica(cluster.node(cluster.leader_of(TOPIC, 0)));
+            leader.propose_records(vec![record(number)]).and_then(block_on).is_ok()
+        });
+    }
+}
+
 #[test]
 fn a_replacement_takes_only_the_local_part_from_its_leader_and_serves_all() {
     const RECORDS: u64 = 90;
@@ -11,11 +21,11 @@ fn a_replacement_takes_only_the_local_part_from_its_leader_and_serves_all() {
     let mut cluster = Cluster::start_with(3, with_store(&faults));
     set(cluster.node(1), TIERED).unwrap();
     cluster.until_healthy();
+    append_at_leader(&cluster, 0..30);
     let old = cluster.leader_of(TOPIC, 0);
-    append(cluster.node(old), 0..30);
     cluster.crash(old);
     let leader = cluster.leader_of(TOPIC, 0);
-    append(cluster.node(leader), 30..RECORDS);
+    append_at_leader(&cluster, 30..RECORDS);
     for (_, node) in cluster.nodes() {
         until_local_from(node, RECORDS - 9);
         assert_eq!(numbers(node), Vec::from_iter(0..RECORDS));
