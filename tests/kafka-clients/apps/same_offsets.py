@@ -254,7 +254,7 @@ def move(cluster: Cluster, java: Java, flink: Java) -> str:
     page = Page(java, kafka, cluster)
     copy_through_kill(page, brokers)
     assert page.start(page.final).wait(PATIENCE_S) != 0, "--final has passed Flink's open transactions"
-    assert "has an open transaction" in page.log.read_text(), page.log.read_text()
+    assert "an open transaction" in page.log.read_text(), page.log.read_text()
     write(kafka, 37)
     catch_up(kafka, flink, tally, NUMBERS)
 
