@@ -112,8 +112,9 @@ impl Work<'_> {
         let mut definition =
             Definition { format, text, references: references.collect::<Answer<_>>()? };
         let mut schema = self.parse(&definition, budget);
-        // With `normalize.schemas`, Java's serializer spells map entries out but does not count them.
-        if self.normalizes()
+        // With `normalize.schemas`, Java's serializer spells map entries out but does not count them. The subject's
+        // setting does not count here, because it says nothing about how the client counts.
+        if self.request.query.normalize
             && id.is_none()
             && let Some(text) = schema.as_ref().ok().and_then(Schema::text_without_map_entries)
         {

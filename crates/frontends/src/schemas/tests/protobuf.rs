@@ -124,3 +124,12 @@ fn a_lookup_finds_a_moved_oneof_and_with_normalize_any_order_of_fields() {
     assert_eq!(api.look_up("s", &event(&[note, tender, total])), Err(40403));
     assert_eq!(api.look_up("s?normalize=true", &event(&[note, tender, total])), Ok(1));
 }
+
+#[test]
+fn the_setting_normalize_never_changes_the_indexes_of_a_clients_schema() {
+    let mut api = Api::default();
+    api.send("PUT /config/s", &json!({"normalize": true})).unwrap();
+    assert_eq!(api.register("s", &event(&[MAP, NESTED])), Ok(1));
+    assert_eq!(api.register("s", &event(&[SPELLED_MAP, NESTED])), Ok(2));
+    assert_eq!(api.decode_index_1(2), r#"{"paid":9}"#);
+}
