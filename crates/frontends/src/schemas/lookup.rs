@@ -107,7 +107,12 @@ impl Work<'_> {
             versions.filter(|(_, version)| with_deleted || !version.deleted)
         };
         let ids = self.ids_of(candidate);
-        if let Some((number, version)) = newest_first().find(|(_, it)| ids.contains(&it.id)) {
+        // An imported or restored schema may have a digest of its text instead of its normal form.
+        let has_same_text = |id| {
+            self.registry.schema(id).is_some_and(|it| it.definition == candidate.stored.definition)
+        };
+        let same = newest_first().find(|(_, it)| ids.contains(&it.id) || has_same_text(it.id));
+        if let Some((number, version)) = same {
             return SearchResult::Found(number, version);
         }
         // An import keeps apart what its source kept apart.
@@ -136,6 +141,26 @@ impl Work<'_> {
             }
         }
         SearchResult::Absent
+    }
+
+    /// Finds the latest version whose id an earlier release gave to both spellings of a map. Lookups fall back to it,
+    /// because producers that may not register schemas have been using that id.
+    pub fn search_ambiguous(
+        &self,
+        subject: &str,
+        candidate: &Candidate,
+        with_deleted: bool,
+    ) -> Option<(i32, Version)> {
+        let budget = &mut Budget::for_search();
+        let hash = indexes::hash_of(&candidate.stored);
+        self.registry.versions(subject).rfind(|(_, version)| {
+            let Some(stored) = self.registry.schema(version.id) else { return false };
+            (with_deleted || !version.deleted)
+                && indexes::hash_of(stored) == hash
+                && self
+                    .parse(&stored.definition, budget)
+                    .is_ok_and(|known| indexes::is_ambiguous(stored, &known))
+        })
     }
 }
 

@@ -3,6 +3,7 @@
 use super::error::ApiError;
 use super::import::stored_verbatim;
 use super::indexes::marked_digest;
+use super::lookup::SearchResult;
 use super::request::{Subject, Which, named_subject};
 use super::work::{Answer, Outcome, VERSIONS_MAX, Work};
 use base64::Engine;
@@ -173,7 +174,13 @@ impl Work<'_> {
         if let Err(missing) = self.find(subject, Which::Latest, with_deleted) {
             return self.check_sees(subject).and(Err(missing));
         }
-        let search = self.search(subject, &self.candidate(budget)?, with_deleted);
+        let candidate = self.candidate(budget)?;
+        let mut search = self.search(subject, &candidate, with_deleted);
+        if search.version().is_none()
+            && let Some((number, version)) = self.search_ambiguous(subject, &candidate, with_deleted)
+        {
+            search = SearchResult::Found(number, version);
+        }
         self.check_sees_version(subject, search.version().map_or(0, |(number, _)| number))?;
         self.shown(subject, search.into_result()?, budget)
     }

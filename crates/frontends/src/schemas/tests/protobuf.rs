@@ -81,6 +81,7 @@ fn an_id_of_an_earlier_release_is_kept_and_reported_as_ambiguous() {
     let short = event(&[MAP, NESTED]);
     let spelled = event(&[SPELLED_MAP, NESTED]);
     assert_eq!(api.look_up("s", &short), Ok(1));
+    assert_eq!(api.look_up("s", &spelled), Ok(1));
     assert_eq!(api.look_up("s?normalize=true", &spelled), Ok(1));
     assert_eq!(api.register("s", &short), Ok(1));
     assert_eq!(api.register("t", &short), Ok(1));
@@ -89,6 +90,7 @@ fn an_id_of_an_earlier_release_is_kept_and_reported_as_ambiguous() {
     assert!(error.contains("ambiguous") && error.contains("before its map fields"), "{error}");
 
     assert_eq!(api.register("s", &spelled), Ok(2));
+    assert_eq!(api.look_up("s", &spelled), Ok(2));
     assert_eq!(api.register("s", &event(&[NESTED, MAP])), Ok(3));
     assert_eq!(api.decode_index_1(3), r#"{"refunded":9}"#);
 }
