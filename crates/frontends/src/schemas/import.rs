@@ -2,6 +2,7 @@
 //! it cannot be parsed.
 
 use super::error::ApiError;
+use super::indexes::{AMBIGUITY_CONFLICT, would_lose_ambiguity};
 use super::register::Candidate;
 use super::request::Subject;
 use super::work::{Answer, Work};
@@ -32,6 +33,11 @@ impl Work<'_> {
         if known.is_some_and(|known| !self.is_same_schema(known, &candidate, budget)) {
             return Err(ApiError::not_permitted(format!(
                 "the id {id} belongs to another schema here"
+            )));
+        }
+        if known.is_some_and(|known| would_lose_ambiguity(&candidate.stored, known)) {
+            return Err(ApiError::not_permitted(format!(
+                "the id {id} is in use here: {AMBIGUITY_CONFLICT}"
             )));
         }
         let mut response = json!({"id": id, "version": number});

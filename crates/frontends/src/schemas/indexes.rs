@@ -42,6 +42,16 @@ pub fn is_ambiguous(stored: &Stored, schema: &Schema) -> bool {
     !stored.digest.ends_with(SUFFIX) && schema.has_message_after_map()
 }
 
+/// Returns whether `copy`, from a backup or another registry, has ambiguous indexes while the same schema here has not.
+/// Its records would then be read by one of the two countings without any report.
+pub fn would_lose_ambiguity(copy: &Stored, here: &Stored) -> bool {
+    here.digest.ends_with(SUFFIX) && !copy.digest.ends_with(SUFFIX)
+}
+
+/// Explains [`would_lose_ambiguity`].
+pub const AMBIGUITY_CONFLICT: &str = "an earlier release gave it to two spellings of a map, so its records \
+    may count nested messages differently than those of the same schema here";
+
 /// Returns whether `requested` needs its own id although it is a spelling of `stored`, whose parsed form is `known`.
 /// Declaring the nested messages before the maps is the way to leave an ambiguous id behind.
 pub fn avoids_ambiguous_id(requested: &Schema, stored: &Stored, known: &Schema) -> bool {

@@ -2,7 +2,7 @@
 
 use super::error::ApiError;
 use super::import::stored_verbatim;
-use super::indexes::marked_digest;
+use super::indexes::{marked_digest, would_lose_ambiguity};
 use super::lookup::SearchResult;
 use super::request::{Subject, Which, named_subject};
 use super::work::{Answer, Outcome, VERSIONS_MAX, Work};
@@ -267,7 +267,12 @@ impl Work<'_> {
         };
         // Serializers register what they import, also where they may only read it.
         let existing = self.search(subject, &candidate, false).version();
-        if let Some((number, version)) = existing.filter(is_meant) {
+        // The import rejects this.
+        let loses_ambiguity = candidate
+            .id
+            .and_then(|id| self.registry.schema(id))
+            .is_some_and(|known| would_lose_ambiguity(&candidate.stored, known));
+        if !loses_ambiguity && let Some((number, version)) = existing.filter(is_meant) {
             self.check_sees_version(subject, number)?;
             return Ok(json!({"id": version.id, "version": number}).into());
         }

@@ -5,7 +5,7 @@
 
 use super::error::ApiError;
 use super::import::stored_verbatim;
-use super::indexes::with_mark_of;
+use super::indexes::{AMBIGUITY_CONFLICT, with_mark_of, would_lose_ambiguity};
 use super::request::{Subject, named_subject};
 use super::work::{Answer, Outcome, VERSIONS_MAX, Work};
 use duramen_schemas::{Definition, Error, Import, Reference, Schema};
@@ -125,8 +125,11 @@ impl<'r> RestorePlan<'r> {
     /// Makes the id mean the backup's schema, or returns why it cannot.
     fn add_schema(&mut self, version: &BackupVersion) -> Result<(), String> {
         let id = version.id;
-        if self.after.schema(id).is_some() {
+        if let Some(here) = self.after.schema(id) {
             if self.is_same_schema(id, version) {
+                if would_lose_ambiguity(&version.schema, here) {
+                    return Err(AMBIGUITY_CONFLICT.into());
+                }
                 return Ok(());
             }
             return Err(match self.after.uses(id).next() {

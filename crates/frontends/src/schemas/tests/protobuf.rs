@@ -3,7 +3,9 @@
 use super::Api;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use duramen_state::api::schemas::{Counter, Edit, Version};
+use duramen_state::api::schemas::{
+    BackupVersion, Counter, Edit, RESTORE_PATH, RestoreRequest, RestoreResponse, Version,
+};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -110,6 +112,7 @@ fn an_import_keeps_the_text_and_the_ambiguity_of_an_id() {
     assert_eq!(import(1, SPELLED_MAP, false), Err(42205));
     assert_eq!(import(2, MAP, true), Ok(()));
     assert_eq!(import(3, MAP, false), Ok(()));
+    assert_eq!(import(3, MAP, true), Err(42205));
     assert_eq!(import(4, SPELLED_MAP, false), Ok(()));
     assert_eq!([1, 2, 3].map(|id| api.is_ambiguous(id)), [true, true, false]);
     assert_eq!(api.decode_index_1(4), r#"{"paid":9}"#);
@@ -134,4 +137,33 @@ fn the_setting_normalize_never_changes_the_indexes_of_a_clients_schema() {
     assert_eq!(api.register("s", &event(&[MAP, NESTED])), Ok(1));
     assert_eq!(api.register("s", &event(&[SPELLED_MAP, NESTED])), Ok(2));
     assert_eq!(api.decode_index_1(2), r#"{"paid":9}"#);
+}
+
+#[test]
+fn an_ambiguous_id_of_a_backup_conflicts_with_the_same_text_under_a_new_id() {
+    let version = BackupVersion {
+        subject: "s".into(),
+        new_subject: "s".into(),
+        number: 1,
+        id: 1,
+        is_deleted: false,
+        is_required: true,
+        level: None,
+        schema: Api::with_released_event().registry.schema(1).unwrap().clone(),
+    };
+    let request = json!(RestoreRequest {
+        cluster_id: "other".into(),
+        is_same_cluster: false,
+        last_id: 1,
+        is_dry_run: true,
+        versions: vec![version],
+    });
+    let conflicts = |mut api: Api| {
+        let response = api.send(&format!("POST {RESTORE_PATH}"), &request).unwrap();
+        serde_json::from_value::<RestoreResponse>(response).unwrap().conflicts
+    };
+    assert!(conflicts(Api::with_released_event()).is_empty());
+    let mut api = Api::default();
+    assert_eq!(api.register("s", &event(&[MAP, NESTED])), Ok(1));
+    assert!(conflicts(api)[&1].contains("two spellings of a map"));
 }
