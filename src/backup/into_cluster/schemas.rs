@@ -144,18 +144,23 @@ impl Run<'_> {
         let versions = backup.registry.all_ids().filter_map(|id| backup.version_with(id)).collect();
         let all = SchemaSelection { versions, ..nothing() };
         let Some(survey) = self.send_schemas(backup, &all, true).await? else {
+            if self.ids_in_records(backup, &backup.registry.all_ids().collect()).await?.is_empty() {
+                return Ok(nothing());
+            }
             // In the backup's own cluster an id means the same schema, or none.
             if is_same_cluster {
-                let note = "schemas that were deleted are not restored: the nodes are too old";
+                let note = "the nodes are too old to restore schemas, so any that were deleted stay so";
                 self.meter.note(note.into());
                 return Ok(nothing());
             }
             return Err(too_old());
         };
         let doubtful_ids = survey.new_ids.iter().chain(survey.conflicts.keys()).copied().collect();
-        let required_ids = self.ids_in_records(&doubtful_ids).await?;
+        let required_ids = self.ids_in_records(backup, &doubtful_ids).await?;
         check_conflicts(&survey, &required_ids)?;
-        if is_same_cluster && required_ids.is_empty() {
+        // Permissions and `--encode` need subjects under the new name.
+        let is_renamed = self.wanted.iter().any(|topic| topic.from != topic.name);
+        if is_same_cluster && required_ids.is_empty() && !is_renamed {
             return Ok(nothing());
         }
         let mut versions = Vec::new();
@@ -183,20 +188,25 @@ impl Run<'_> {
     }
 
     /// Returns those of `ids` that a key or a value in the restored topics has.
-    async fn ids_in_records(&self, ids: &BTreeSet<u32>) -> Result<BTreeSet<u32>, BackupError> {
+    async fn ids_in_records(&self, backup: &BackupSchemas, ids: &BTreeSet<u32>) -> Result<BTreeSet<u32>, BackupError> {
         let mut files = Vec::new();
         for topic in &self.wanted {
+            let has_subjects = SUBJECT_SUFFIXES.map(|suffix| {
+                backup.registry.versions(&format!("{}{suffix}", topic.from)).next().is_some()
+            });
             for (partition, placement) in topic.partitions.iter().zip(&topic.old.partitions) {
                 let start: Offset = partition.start.max(placement.start);
-                files.extend(partition.files.iter().map(|file| (partition, file, start)));
+                files.extend(partition.files.iter().map(|file| (partition, file, start, has_subjects)));
             }
         }
-        self.meter.set(0, files.iter().map(|(_, file, _)| file.bytes).sum());
-        let searches = stream::iter(files).map(|(partition, file, start)| async move {
+        self.meter.set(0, files.iter().map(|(_, file, ..)| file.bytes).sum());
+        let searches = stream::iter(files).map(|(partition, file, start, has_subjects)| async move {
             let mut found = BTreeSet::new();
             let search = |record: Record| {
-                let parts = [record.key, record.value].into_iter().flatten();
-                found.extend(parts.filter_map(|it| schema_id(&it.0)).filter(|id| ids.contains(id)));
+                for (part, has_subject) in [record.key, record.value].into_iter().zip(has_subjects) {
+                    let id = part.and_then(|part| schema_id_in(&part.0, has_subject));
+                    found.extend(id.filter(|id| ids.contains(id)));
+                }
             };
             visit_records(self.store, partition, file, start, search).await?;
             self.meter.advance(file.bytes);
@@ -258,6 +268,15 @@ impl Run<'_> {
             total.conflicts.extend(response.conflicts);
         }
     }
+}
+
+/// Returns the schema id of a key or value. A big-endian long, as Kafka's `LongSerializer` writes it, begins like an id,
+/// so eight bytes count only if the topic has a subject for that part.
+fn schema_id_in(part: &[u8], has_subject: bool) -> Option<u32> {
+    if part.len() == size_of::<i64>() && !has_subject {
+        return None;
+    }
+    schema_id(part)
 }
 
 async fn cluster_id(node: &Node) -> Result<String, BackupError> {

@@ -90,6 +90,8 @@ fn an_id_that_means_or_meant_another_schema_stops_the_restore_before_any_change(
     add(&old, "parcels-key", r#""string""#);
     ask(&old, "topic create plain");
     ask(&old, "produce plain text");
+    // A long whose first five bytes look like the schema id 1.
+    printed(&old, "produce plain", "\0\0\0\0\x01abc\n");
     let backup = Backup::of(&old);
 
     let new = TestNode::start();
@@ -165,8 +167,9 @@ fn the_backups_own_cluster_gets_back_only_schemas_that_records_lack() {
     write_parcel(&node, "parcels-value");
     let backup = Backup::of(&node);
     backup.restore(&node, "--topic parcels --as copy", 0, "is restored as copy");
-    assert_eq!(request(&node, "GET /subjects", ""), json!(["parcels-value"]));
+    assert_eq!(request(&node, "GET /subjects", ""), json!(["copy-value", "parcels-value"]));
     ask(&node, "topic delete parcels --yes");
+    ask(&node, "schema delete copy-value --permanent --yes");
     ask(&node, "schema delete parcels-value --permanent --yes");
     backup.restore(&node, "--topic parcels", 0, "schemas added to the registry: 1");
     assert_eq!(ask(&node, "consume parcels --decode"), PARCEL);
