@@ -282,3 +282,25 @@ fn only_a_used_id_gets_the_advice_to_delete_and_no_reference_changes_its_meaning
     assert!(errors.contains("--permanent") && errors.contains("which was rejected"), "{errors}");
     assert_eq!(get(&node, "/schemas/ids/3")["error_code"], 40403);
 }
+
+#[test]
+fn a_source_that_cannot_page_is_searched_by_its_ids_and_gets_a_note() {
+    let versions = vec![version("a", 1, 1), version("b", 1, 2), version("c", 1, 1)];
+    let node = TestNode::start();
+    let source = Source { list_entries_max: 2, has_paging: false, ..Source::of(versions) };
+    let notes = import(&node, source, 0);
+    assert_eq!(get(&node, "/subjects"), json!(["a", "b", "c"]));
+    assert!(notes.contains("nothing proves that it has only the 3 subjects"), "{notes}");
+}
+
+#[test]
+fn a_source_that_rejects_the_limit_is_paged_by_offset() {
+    let versions = vec![version("a", 1, 1), version("b", 1, 2), version("c", 1, 90)];
+    let hook = Box::new(|target: &str| {
+        target.contains("limit=").then(|| (400, json!({"error_code": 400, "message": "limit"})))
+    });
+    let node = TestNode::start();
+    let notes = import(&node, Source { list_entries_max: 2, hook, ..Source::of(versions) }, 0);
+    assert_eq!(get(&node, "/subjects"), json!(["a", "b", "c"]));
+    assert!(!notes.contains("nothing proves"), "{notes}");
+}

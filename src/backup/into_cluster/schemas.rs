@@ -149,7 +149,8 @@ impl Run<'_> {
             }
             // In the backup's own cluster an id means the same schema, or none.
             if is_same_cluster {
-                let note = "the nodes are too old to restore schemas, so any that were deleted stay so";
+                let note =
+                    "the nodes are too old to restore schemas, so any that were deleted stay so";
                 self.meter.note(note.into());
                 return Ok(nothing());
             }
@@ -188,7 +189,11 @@ impl Run<'_> {
     }
 
     /// Returns those of `ids` that a key or a value in the restored topics has.
-    async fn ids_in_records(&self, backup: &BackupSchemas, ids: &BTreeSet<u32>) -> Result<BTreeSet<u32>, BackupError> {
+    async fn ids_in_records(
+        &self,
+        backup: &BackupSchemas,
+        ids: &BTreeSet<u32>,
+    ) -> Result<BTreeSet<u32>, BackupError> {
         let mut files = Vec::new();
         for topic in &self.wanted {
             let has_subjects = SUBJECT_SUFFIXES.map(|suffix| {
@@ -196,23 +201,28 @@ impl Run<'_> {
             });
             for (partition, placement) in topic.partitions.iter().zip(&topic.old.partitions) {
                 let start: Offset = partition.start.max(placement.start);
-                files.extend(partition.files.iter().map(|file| (partition, file, start, has_subjects)));
+                files.extend(
+                    partition.files.iter().map(|file| (partition, file, start, has_subjects)),
+                );
             }
         }
         self.meter.set(0, files.iter().map(|(_, file, ..)| file.bytes).sum());
-        let searches = stream::iter(files).map(|(partition, file, start, has_subjects)| async move {
-            let mut found = BTreeSet::new();
-            let search = |record: Record| {
-                for (part, has_subject) in [record.key, record.value].into_iter().zip(has_subjects) {
-                    let id = part.and_then(|part| schema_id_in(&part.0, has_subject));
-                    found.extend(id.filter(|id| ids.contains(id)));
-                }
-            };
-            visit_records(self.store, partition, file, start, search).await?;
-            self.meter.advance(file.bytes);
-            self.advanced_at.set(Instant::now());
-            Ok::<_, BackupError>(found)
-        });
+        let searches =
+            stream::iter(files).map(|(partition, file, start, has_subjects)| async move {
+                let mut found = BTreeSet::new();
+                let search = |record: Record| {
+                    for (part, has_subject) in
+                        [record.key, record.value].into_iter().zip(has_subjects)
+                    {
+                        let id = part.and_then(|part| schema_id_in(&part.0, has_subject));
+                        found.extend(id.filter(|id| ids.contains(id)));
+                    }
+                };
+                visit_records(self.store, partition, file, start, search).await?;
+                self.meter.advance(file.bytes);
+                self.advanced_at.set(Instant::now());
+                Ok::<_, BackupError>(found)
+            });
         let mut searches = searches.buffer_unordered(COPIES_MAX);
         let mut found = BTreeSet::new();
         while found.len() < ids.len()

@@ -177,7 +177,8 @@ impl Work<'_> {
         let candidate = self.candidate(budget)?;
         let mut search = self.search(subject, &candidate, with_deleted);
         if search.version().is_none()
-            && let Some((number, version)) = self.search_ambiguous(subject, &candidate, with_deleted)
+            && let Some((number, version)) =
+                self.search_ambiguous(subject, &candidate, with_deleted)
         {
             search = SearchResult::Found(number, version);
         }

@@ -87,19 +87,32 @@ pub fn read(source: &Registry) -> Result<Snapshot, Failure> {
     };
     let path = "/subjects?deleted=true";
     let listed = reader.all_pages::<String>(path, source.get(path)?)?;
-    for subject in &listed {
+    for subject in &listed.entries {
         reader.read_subject(subject)?;
     }
     let max_id = reader.max_id()?;
     reader.pending_ids.extend(max_id);
-    reader.find_unlisted(listed.len())?;
+    reader.find_unlisted(&listed)?;
     reader.read_settings()?;
     let highest = reader.highest_id();
     let last_id = match max_id {
         Some(max_id) => max_id.max(highest),
-        None => highest + ID_GAP.min((ID_MAX - highest) / 2),
+        None => {
+            let last_id = highest + ID_GAP.min((ID_MAX - highest) / 2);
+            note(&format!(
+                "the source does not report its highest id, so new ids begin after {last_id}"
+            ));
+            last_id
+        }
     };
     Ok(Snapshot { last_id, ..reader.snapshot })
+}
+
+/// All pages of a list.
+struct Listing<T> {
+    entries: BTreeSet<T>,
+    /// The source has sent an empty page, so it supports paging and has listed everything.
+    is_complete: bool,
 }
 
 struct Reader<'r> {
@@ -121,20 +134,27 @@ impl Reader<'_> {
         &self,
         path: &str,
         first_page: Vec<T>,
-    ) -> Result<BTreeSet<T>, Failure> {
+    ) -> Result<Listing<T>, Failure> {
         let mut entries = BTreeSet::new();
         let mut page = first_page;
         let mut offset = 0;
         loop {
             let known = entries.len();
+            let is_complete = page.is_empty();
             offset += page.len();
             entries.extend(page);
             if entries.len() == known {
-                return Ok(entries);
+                return Ok(Listing { entries, is_complete });
             }
             check_size(entries.len())?;
-            let target = format!("{path}&offset={offset}&limit={PAGE_ENTRIES}");
-            page = self.source.get_optional(&target)?.unwrap_or_default();
+            let target = format!("{path}&offset={offset}");
+            let mut next = self.source.get_optional(&format!("{target}&limit={PAGE_ENTRIES}"))?;
+            if next.is_none() {
+                // The source may reject a limit above its own.
+                next = self.source.get_optional(&target)?;
+            }
+            let Some(next) = next else { return Ok(Listing { entries, is_complete: false }) };
+            page = next;
         }
     }
 
@@ -145,11 +165,11 @@ impl Reader<'_> {
         let path = format!("/subjects/{}/versions", escaped(subject));
         let with_deleted = format!("{path}?deleted=true");
         let first_page = self.source.get_unless_missing(&with_deleted)?.unwrap_or_default();
-        let all = self.all_pages::<i32>(&with_deleted, first_page)?;
+        let all = self.all_pages::<i32>(&with_deleted, first_page)?.entries;
         let first_page: Vec<i32> = self.source.get_unless_missing(&path)?.unwrap_or_default();
         let mut live = BTreeSet::from_iter(first_page.iter().copied());
         if !live.is_superset(&all) {
-            live = self.all_pages(&format!("{path}?deleted=false"), first_page)?;
+            live = self.all_pages(&format!("{path}?deleted=false"), first_page)?.entries;
         }
         for number in all.union(&live) {
             if !self.read_version(subject, *number, !live.contains(number))? {
@@ -220,8 +240,9 @@ impl Reader<'_> {
         Ok(max_id.filter(|id| (*highest..=ID_MAX).contains(id)))
     }
 
-    /// Reads the versions that the lists left out. `listed` is the number of subjects that they had.
-    fn find_unlisted(&mut self, listed: usize) -> Result<(), Failure> {
+    /// Reads the versions that the lists left out.
+    fn find_unlisted(&mut self, subjects: &Listing<String>) -> Result<(), Failure> {
+        let listed = subjects.entries.len();
         let listed_versions = self.snapshot.versions.len();
         let referenced = self.snapshot.versions.values().flat_map(SourceVersion::referenced);
         for key in BTreeSet::from_iter(referenced) {
@@ -238,11 +259,20 @@ impl Reader<'_> {
                 "the source lists {listed} subjects, but has more schemas and does not tell their subjects; raise \
                  its limit for lists"
             ));
-        } else if self.snapshot.versions.len() > listed_versions {
+            return Ok(());
+        }
+        if !subjects.is_complete || self.snapshot.versions.len() > listed_versions {
             // A list may be truncated, and a missing subject may have only ids that others have too.
             for id in self.ids.clone() {
                 self.follow_uses(id)?;
             }
+        }
+        if !subjects.is_complete {
+            note(&format!(
+                "the source cannot page its lists, so nothing proves that it has only the {} subjects that were \
+                 found; before you switch it off, check that it has no limit for lists",
+                self.subjects.len()
+            ));
         }
         Ok(())
     }
