@@ -18,6 +18,10 @@ use std::collections::BTreeSet;
 pub(super) struct EarlierCopies {
     pub topics: BTreeSet<TopicName>,
     pub groups: BTreeSet<String>,
+    /// The groups in the copies that `--keep` would delete.
+    pub endangered_groups: BTreeSet<String>,
+    /// The topics in those copies that are not selected, and so get no new copy.
+    pub abandoned_topics: BTreeSet<TopicName>,
 }
 
 impl EarlierCopies {
@@ -39,8 +43,9 @@ impl EarlierCopies {
                 Ok(_) | Err(_) => continue,
             };
             age += 1;
-            if age == 1 || keep.is_some_and(|keep| age >= keep) {
-                earlier.add(store, &manifest, selection).await?;
+            let is_surplus = keep.is_some_and(|keep| age >= keep);
+            if age == 1 || is_surplus {
+                earlier.add(store, &manifest, selection, is_surplus).await?;
             }
             if keep.is_none() {
                 break;
@@ -54,11 +59,16 @@ impl EarlierCopies {
         store: &Store,
         manifest: &Manifest,
         selection: &TopicSelection,
+        is_surplus: bool,
     ) -> Result<(), BackupError> {
         let Ok((catalogue, _)) = manifest.snapshot() else { return Ok(()) };
         for (name, topic) in catalogue.topics {
             if topic.internal().is_some() {
-                self.add_groups(store, manifest, topic.id, selection).await?;
+                let groups = groups_in(store, manifest, topic.id, selection).await?;
+                if is_surplus {
+                    self.endangered_groups.extend(groups.iter().cloned());
+                }
+                self.groups.extend(groups);
                 continue;
             }
             // Every catalogue has the first topic. It came from Kafka only if its partitions identify a topic there.
@@ -66,33 +76,35 @@ impl EarlierCopies {
                 || manifest.partitions.iter().any(|it| it.topic == topic.id && it.cut_id != 0);
             if is_from_kafka && selection.selects(name.as_str()) {
                 self.topics.insert(name);
+            } else if is_from_kafka && is_surplus {
+                self.abandoned_topics.insert(name);
             }
         }
         Ok(())
     }
+}
 
-    /// Skips missing and damaged files: their offsets are lost already, and a new copy is the remedy.
-    async fn add_groups(
-        &mut self,
-        store: &Store,
-        manifest: &Manifest,
-        offsets_topic: TopicId,
-        selection: &TopicSelection,
-    ) -> Result<(), BackupError> {
-        for (partition, file) in manifest.files().filter(|(of, _)| of.topic == offsets_topic) {
-            let bytes = match load(store, partition, file).await {
-                Ok(bytes) => bytes,
-                Err(error) if error.is_of_store() => return Err(error),
-                Err(_) => continue,
-            };
-            read_file(file, bytes, partition.start, &mut |batches| {
-                let records = batch::records(batches, BatchLimits::STORED).map_while(Result::ok);
-                let offsets = records
-                    .filter_map(|(_, record)| StoredPosition::read(&record.key?, &record.value?));
-                let selected = offsets.filter(|stored| selection.selects(stored.at.topic.as_str()));
-                self.groups.extend(selected.map(|stored| stored.group));
-            });
-        }
-        Ok(())
+/// Skips missing and damaged files: their offsets are lost already, and a new copy is the remedy.
+async fn groups_in(
+    store: &Store,
+    manifest: &Manifest,
+    offsets_topic: TopicId,
+    selection: &TopicSelection,
+) -> Result<BTreeSet<String>, BackupError> {
+    let mut groups = BTreeSet::new();
+    for (partition, file) in manifest.files().filter(|(of, _)| of.topic == offsets_topic) {
+        let bytes = match load(store, partition, file).await {
+            Ok(bytes) => bytes,
+            Err(error) if error.is_of_store() => return Err(error),
+            Err(_) => continue,
+        };
+        read_file(file, bytes, partition.start, &mut |batches| {
+            let records = batch::records(batches, BatchLimits::STORED).map_while(Result::ok);
+            let offsets = records
+                .filter_map(|(_, record)| StoredPosition::read(&record.key?, &record.value?));
+            let selected = offsets.filter(|stored| selection.selects(stored.at.topic.as_str()));
+            groups.extend(selected.map(|stored| stored.group));
+        });
     }
+    Ok(groups)
 }

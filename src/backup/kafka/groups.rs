@@ -1,6 +1,7 @@
 //! The positions of Kafka's groups in the chosen topics.
 
 use super::brokers::{Brokers, Listing, kafka_name};
+use super::earlier::EarlierCopies;
 use super::error::check;
 use super::{KafkaError, KafkaFault};
 use crate::api::groups::{GROUP_ID_BYTES_MAX, POSITION_TEXT_BYTES_MAX, Position, TopicPartition};
@@ -37,10 +38,10 @@ impl Groups {
     pub async fn read(
         brokers: &Brokers<'_>,
         listing: &Listing,
-        earlier: &BTreeSet<String>,
+        earlier: &EarlierCopies,
     ) -> Result<Self, KafkaError> {
         let mut groups = Self::default();
-        let mut unlisted: BTreeSet<&str> = earlier.iter().map(String::as_str).collect();
+        let mut unlisted: BTreeSet<&str> = earlier.groups.iter().map(String::as_str).collect();
         for address in &listing.brokers {
             let response = brokers.ask(address, 0..=5, &ListGroupsRequest::default()).await?;
             check(response.error_code, || format!("the list of groups at {address}"))?;
@@ -56,15 +57,13 @@ impl Groups {
                     continue;
                 }
                 let offsets = groups.fetch_offsets(brokers, address, name, listing).await?;
-                if earlier.contains(name) {
-                    check_not_hidden(name, &offsets)?;
-                }
+                check_not_hidden(name, &offsets, earlier)?;
                 let has_members = !matches!(&*group.group_state, "" | "Empty" | "Dead");
                 groups.add(name, has_members, &offsets, listing)?;
             }
         }
         for name in unlisted {
-            groups.add_unlisted(brokers, name, listing).await?;
+            groups.add_unlisted(brokers, name, listing, earlier).await?;
         }
         let after = brokers.listing().await?;
         // The first use of a group creates their topic.
@@ -86,10 +85,11 @@ impl Groups {
         brokers: &Brokers<'_>,
         name: &str,
         listing: &Listing,
+        earlier: &EarlierCopies,
     ) -> Result<(), KafkaError> {
         for address in &listing.brokers {
             let offsets = self.fetch_offsets(brokers, address, name, listing).await?;
-            check_not_hidden(name, &offsets)?;
+            check_not_hidden(name, &offsets, earlier)?;
             match Code::try_from_code(offsets.error_code) {
                 Some(Code::NotCoordinator) => {}
                 Some(Code::GroupIdNotFound) => return Ok(()),
@@ -185,8 +185,16 @@ fn is_share_group(group: &ListedGroup) -> bool {
     [&group.group_type, &group.protocol_type].iter().any(|it| it.eq_ignore_ascii_case("share"))
 }
 
-/// Fails if Kafka withholds the offsets of a group that an earlier copy has.
-fn check_not_hidden(name: &str, offsets: &OffsetFetchResponse) -> Result<(), KafkaError> {
+/// Fails if Kafka withholds the offsets of a group whose earlier copy would be deleted. Other hidden groups are only
+/// reported, because applications are often retired together with their ACLs.
+fn check_not_hidden(
+    name: &str,
+    offsets: &OffsetFetchResponse,
+    earlier: &EarlierCopies,
+) -> Result<(), KafkaError> {
+    if !earlier.endangered_groups.contains(name) {
+        return Ok(());
+    }
     match check(offsets.error_code, || "its offsets".into()) {
         Err(error) if error.fault == KafkaFault::Denied => {
             Err(KafkaFault::Hidden.because(format!(

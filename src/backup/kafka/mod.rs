@@ -98,6 +98,11 @@ async fn copy_all(
     let source = brokers.source;
     let earlier = EarlierCopies::read(to.store, &brokers.cluster_id, &source.topics, source.keep);
     let earlier = Box::pin(earlier).await?;
+    for topic in &earlier.abandoned_topics {
+        to.meter.note(format!(
+            "the topic {topic} is no longer copied, and --keep deletes earlier copies that have it"
+        ));
+    }
     let mut attempts_left = if source.is_final { 1 } else { ATTEMPTS_MAX };
     loop {
         attempts_left -= 1;

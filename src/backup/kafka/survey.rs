@@ -46,7 +46,7 @@ impl Survey {
         let attempt = async || {
             let listing = brokers.listing().await?;
             check_complete(brokers, &listing, earlier).await?;
-            let groups = Groups::read(brokers, &listing, &earlier.groups).await?;
+            let groups = Groups::read(brokers, &listing, earlier).await?;
             let ends = ends(brokers, &listing.topics).await?;
             let Listing { topics, mut not_copied, unmatched_exclusions, .. } = listing;
             not_copied.extend(groups.not_copied);

@@ -60,8 +60,9 @@ fn of_kafka(fault: KafkaFault) -> (Class, &'static str) {
         ),
         KafkaFault::Hidden => (
             Class::Permission,
-            "give the user in --command-config Describe on it again. To go on without it, leave a topic \
-             out with --exclude-topic, or copy to another URL",
+            "give the user in --command-config Describe on it again. To go on without it, copy to another \
+             URL. Or leave a topic out with --exclude-topic: --keep then deletes the copies that have it. A \
+             hidden group stops only a copy with --keep",
         ),
         KafkaFault::OutdatedCertificate => (Class::Config, REISSUE_ADVICE),
         KafkaFault::Misconfigured => {

@@ -36,6 +36,15 @@ fn a_hidden_topic_fails_the_copy_and_deletes_nothing() {
 }
 
 #[test]
+fn the_output_names_an_excluded_topic_whose_copies_are_deleted() {
+    let migration = Migration::new();
+    migration.broker.state().create("payments").append(0, &["p"]);
+    succeeds(&migration.copy(""));
+    let copy = migration.copy("--keep 1 --exclude-topic payments");
+    ends(&copy, 0, "the topic payments is no longer copied");
+}
+
+#[test]
 fn a_hidden_group_fails_the_copy_and_deletes_nothing() {
     let migration = Migration::new();
     migration.broker.state().group("billing").offset = Some(2);
@@ -47,6 +56,11 @@ fn a_hidden_group_fails_the_copy_and_deletes_nothing() {
         ends(&migration.copy("--keep 1"), 77, "the group billing was copied before");
     }
     assert_eq!(migration.copies(), before);
+
+    // Without `--keep` nothing is lost, so the group is only reported.
+    migration.broker.state().may_describe_cluster = false;
+    assert!(succeeds(&migration.copy("")).contains("the group billing"));
+    ends(&migration.copy("--keep 1"), 77, "the group billing was copied before");
 
     migration.broker.state().groups.clear();
     succeeds(&migration.copy("--keep 1"));
