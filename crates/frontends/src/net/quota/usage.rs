@@ -185,6 +185,22 @@ impl ByteBucket {
         }
     }
 
+    fn note_activity(&mut self, bytes: u64, now: Duration) {
+        self.quiet_bytes = self.quiet_bytes.saturating_add(bytes);
+        if self.quiet_bytes > self.per_second {
+            self.quiet_since = now;
+            self.quiet_bytes = 0;
+        }
+    }
+
+    /// Returns why a request is rejected. A rejected request counts as activity: otherwise a client that keeps retrying
+    /// would get one request of any size through whenever its debt is forgotten.
+    fn check(&mut self, bytes: u64, now: Duration) -> Option<OverQuota> {
+        let over = self.wait_for(bytes, now)?;
+        self.note_activity(bytes, now);
+        Some(over)
+    }
+
     fn wait_for(&mut self, bytes: u64, now: Duration) -> Option<OverQuota> {
         self.forget_old_debt(now);
         let wait = self.tokens.wait_for(bytes.div_ceil(self.token_bytes), now);
@@ -193,11 +209,7 @@ impl ByteBucket {
 
     fn take(&mut self, bytes: u64, now: Duration) -> Option<OverQuota> {
         self.forget_old_debt(now);
-        self.quiet_bytes = self.quiet_bytes.saturating_add(bytes);
-        if self.quiet_bytes > self.per_second {
-            self.quiet_since = now;
-            self.quiet_bytes = 0;
-        }
+        self.note_activity(bytes, now);
         self.tokens.take(bytes.div_ceil(self.token_bytes), now);
         self.wait_for(0, now)
     }
@@ -270,8 +282,8 @@ impl QuotaUsage {
         let requests = used.requests.as_mut();
         let over = requests
             .and_then(|(window, max)| OverQuota::of(Quota::Requests, *max, window.wait(now)))
-            .or_else(|| used.bytes.as_mut()?.wait_for(bytes, now))
-            .or_else(|| used.bucket(rate?, now).wait_for(bytes, now));
+            .or_else(|| used.bytes.as_mut()?.check(bytes, now))
+            .or_else(|| used.bucket(rate?, now).check(bytes, now));
         if let Some(over) = over {
             return Err(over);
         }
@@ -426,7 +438,7 @@ mod tests {
     fn a_debt_is_forgotten_once_the_client_is_quiet_but_not_while_it_keeps_sending() {
         let mut usage = usage(0, 0);
         let write = rate(Flow::Write, 1000);
-        for number in [1, 2] {
+        for number in [1, 2, 3] {
             assert_eq!(
                 pause(usage.throttle(client(number), write, 1, 271_000, ms(0))),
                 ms(270_000)
@@ -434,10 +446,12 @@ mod tests {
         }
         for second in 1..15 {
             assert!(usage.throttle(client(1), write, 1, 10, ms(1000 * second)).is_some());
-            assert!(usage.admit(client(1), write, 5000, ms(1000 * second)).is_err());
+            assert!(usage.admit(client(1), write, 10, ms(1000 * second)).is_err());
+            assert!(usage.admit(client(3), write, 5000, ms(1000 * second)).is_err());
             usage.throttle(client(2), write, 1, 1000, ms(1000 * second));
         }
         assert_eq!(usage.admit(client(1), write, 1000, ms(15_000)), Ok(()));
+        assert!(usage.admit(client(3), write, 5000, ms(15_000)).is_err());
         assert_eq!(pause(usage.throttle(client(2), write, 1, 1000, ms(15_000))), ms(270_000));
     }
 
