@@ -1,6 +1,6 @@
 //! Keeps the node's replicas in line with the catalogue: a task on the control thread, supervised like a front end.
 
-use super::Partitions;
+use super::{Partitions, ReconcileError};
 use crate::api::control::ControlApi;
 use crate::cluster::Catalogue;
 use crate::model::with_causes;
@@ -44,8 +44,10 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
             None => Ok(()),
         };
         step.end(followed.is_ok());
-        // Also after a failure: one replica's trouble must not stop the retention of all others.
-        if std::mem::take(&mut is_confirmed) {
+        // Also after a failure: one replica's trouble must not stop the retention of all others. But without
+        // writing its records the node may not have given any replica its new settings.
+        let has_settings = !matches!(followed, Err(ReconcileError::Record(_)));
+        if has_settings && std::mem::take(&mut is_confirmed) {
             history.note_current_settings();
         }
         before = (me.is_some() && followed.is_ok()).then_some(catalogue);
@@ -66,7 +68,7 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
         tokio::select! {
             changed = catalogues.changed() => if changed.is_err() { return },
             () = again => {}
-            () = confirmed => is_confirmed = true,
+            () = confirmed, if !is_confirmed => is_confirmed = true,
         }
     }
 }
