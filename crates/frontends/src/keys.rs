@@ -11,7 +11,7 @@ use duramen_client::wire::convert::{record_from_duramen, record_to_duramen};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Clock, Offset, Record, partition_of_key};
 use duramen_state::access::Action;
-use duramen_state::api::current_topic::{CurrentTopic, TopicToRead, partition_by_id};
+use duramen_state::api::current_topic::{CurrentTopic, ResolveError, TopicToRead, partition_by_id};
 use duramen_state::api::keys::{
     ANSWER_BYTES_MAX, Condition, KeyError, KeyWrite, KeyedTopic, Written,
 };
@@ -112,6 +112,13 @@ impl<T: TopicsApi> Keys<T> {
             {
                 return Err(KeyError::TooLarge.into());
             }
+        }
+        // Such a node's replicas may not know that any of their records is committed.
+        if asked.stale
+            && !self.route.topics.is_current()
+            && found.iter().any(|state| state.record.is_none())
+        {
+            return Err(ResolveError::NotCaughtUp { topic: asked.topic.clone() }.into());
         }
         Ok(found)
     }

@@ -197,11 +197,9 @@ fn a_stale_read_says_why_a_node_that_restarted_without_a_majority_cannot_serve_i
     let read = async {
         tokio::time::timeout(PATIENCE, table.get_many(vec!["k".into()], None, true)).await
     };
-    // An election after the creation would have stored that the table is committed, and the read would succeed.
-    if let Err(error) = block_on(read).expect("the read ends by itself") {
-        assert!(
-            error.to_string().contains("has not reached a majority since it started"),
-            "{error}"
-        );
+    // The read succeeds if an election has followed the write: a vote stores what is committed.
+    match block_on(read).expect("the read ends by itself") {
+        Ok(entries) => assert!(entries[0].is_some(), "a stored key is never reported as absent"),
+        Err(error) => assert!(error.to_string().contains("has not reached a majority"), "{error}"),
     }
 }
