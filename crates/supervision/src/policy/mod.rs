@@ -191,8 +191,12 @@ impl Policy {
     }
 
     /// Releases a child, or all, and forgets past crashes. Returns
-    /// `None` when the child (or this supervisor) is not quarantined.
+    /// `None` when the child (or this supervisor) is not quarantined. Independent children that
+    /// were quarantined all together are released only all together.
     pub fn release(&mut self, child: Option<ChildId>, now: Duration) -> Option<Vec<Decision>> {
+        if child.is_some() && self.quarantine.is_some() && !self.is_one_domain() {
+            return None;
+        }
         if self.quarantine.take().is_some() {
             match self.goal {
                 Goal::Up => self.begin(),

@@ -172,7 +172,7 @@ impl Tree {
             released = above.is_some_and(|above| self.try_release(above, Some(supervisor)));
         }
         if !released {
-            return Err(self.refuse(id, "release"));
+            return Err(self.refuse_release(id));
         }
         // The root has no supervisor that publishes its state.
         if supervisor == self.root && child.is_none() {
@@ -181,6 +181,22 @@ impl Tree {
         self.stale.extend(above.map(|above| (above, supervisor)));
         self.emit(id, EventKind::Released);
         Ok(())
+    }
+
+    /// Names the supervisor to release instead, if `id` is out of service because of that one.
+    fn refuse_release(&self, id: u64) -> TreeError {
+        let Some(node) = self.nodes.get(id) else { return TreeError::Ended };
+        let parent_of = |id: &u64| self.nodes.get(*id).and_then(|node| node.parent);
+        let ancestors = std::iter::successors(node.parent, parent_of);
+        let holder = ancestors.filter_map(|id| self.nodes.get(id)).find(|above| {
+            matches!(&above.body, Body::Supervisor { policy, .. } if policy.quarantined().is_some())
+        });
+        let Some(holder) = holder else { return self.refuse(id, "release") };
+        let whole = &holder.slot_state.path;
+        let state = format!(
+            "quarantined as a part of {whole} (`duramen actor release {whole}` brings all its parts back)"
+        );
+        TreeError::NotNow { path: node.slot_state.path.clone(), verb: "release", state }
     }
 
     fn try_release(&mut self, supervisor: u64, child: Option<u64>) -> bool {

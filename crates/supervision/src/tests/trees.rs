@@ -202,6 +202,27 @@ fn a_failure_that_forbids_a_restart_escalates_to_the_first_supervisor_that_quara
 }
 
 #[test]
+fn releasing_one_partition_does_not_release_all_that_were_quarantined_together() {
+    on_system(async {
+        let root = root(plan("node", Strategy::OneForOne, 9));
+        let partitions = root.supervisor(plan("partitions", Strategy::OneForOne, 9));
+        let [one, other] = ["a/0", "b/0"].map(|name| {
+            let partition = partitions.supervisor(quarantining(name, Strategy::OneForAll, 9));
+            (partition.path().clone(), partition.child(spec("log"), ActorThread::Control, adder()))
+        });
+        let mut watched = WatchedTree::start(&root).await;
+        watched.tree.quarantine(partitions.path(), "under repair").await.unwrap();
+        for path in [&one.0, one.1.path()] {
+            let refused = watched.tree.release(path).await.unwrap_err().to_string();
+            assert!(refused.contains("`duramen actor release node/partitions`"), "{refused}");
+        }
+        watched.tree.release(partitions.path()).await.unwrap();
+        watched.started(&other.1, 2).await;
+        watched.tree.shutdown().await.unwrap();
+    });
+}
+
+#[test]
 fn an_operator_takes_one_independent_child_out_of_service_and_back() {
     on_system(async {
         let root = root(quarantining("node", Strategy::OneForOne, 9));
