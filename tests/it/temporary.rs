@@ -39,6 +39,19 @@ fn failure(flags: &[&str]) -> (Option<i32>, String) {
     (status.code(), String::from_utf8(stderr).unwrap())
 }
 
+#[test]
+fn a_disk_without_room_for_records_fails_the_start_at_once() {
+    let tmp = tempfile::tempdir().unwrap();
+    let mut command = command(&[], tmp.path());
+    command.env("DURAMEN_LOG_RESERVE_FREE_BYTES", "1000000GiB").stderr(Stdio::piped());
+    let mut process = Process::spawn(&mut command);
+    let _open = process.stdin();
+    let output = process.output();
+    let message = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(73), "{message}");
+    assert!(message.contains("too little free space") && message.contains("TMPDIR"), "{message}");
+}
+
 fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_else(|| panic!("{value} is no text"))
 }

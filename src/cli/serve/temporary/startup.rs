@@ -6,6 +6,7 @@ use crate::cli::{Class, Failure, stdout};
 use duramen::api::control::ControlError;
 use duramen::api::partition::PartitionApi;
 use duramen::cluster::{Command, RejectionKind, ReplicaState, TopicSettings};
+use duramen::log::disk::{Disk, RealDisk};
 use duramen::node::Node;
 use duramen::ops::settings::Settings;
 use serde_json::json;
@@ -44,6 +45,9 @@ impl Startup {
         settings: &Settings,
         is_restart: bool,
     ) -> Result<(), Failure> {
+        if !is_restart {
+            check_free_space(settings)?;
+        }
         // The caller may start the others of a cluster only after this node's line.
         let lacks_others = is_restart && !node.cluster().control.is_current();
         let member = self.member.unwrap_or(match lacks_others && self.topics.is_empty() {
@@ -66,6 +70,24 @@ impl Startup {
         line["data_dir"] = data_dir.as_ref().unwrap_or(&settings.data_dir).to_string_lossy().into();
         stdout::write(format!("{line}\n").as_bytes())
     }
+}
+
+/// Rejects a directory in which the node could not store a single record.
+fn check_free_space(settings: &Settings) -> Result<(), Failure> {
+    let reserve = settings.log.reserve_free_bytes;
+    // If the file system does not respond, the first write reports why.
+    let free_bytes = RealDisk.free_bytes(&settings.data_dir).unwrap_or(u64::MAX);
+    if free_bytes > reserve.bytes() {
+        return Ok(());
+    }
+    let error = format!("the disk of {} has too little free space", settings.data_dir.display());
+    Err(Failure::new(Class::CannotCreate, error)
+        .cause(format!(
+            "{free_bytes} bytes are free, and log.reserve_free_bytes keeps {reserve} free"
+        ))
+        .advice(
+            "use a larger disk with TMPDIR or --data-dir, or lower DURAMEN_LOG_RESERVE_FREE_BYTES",
+        ))
 }
 
 /// Waits until `check` succeeds. Its error says what is missing.
