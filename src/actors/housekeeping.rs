@@ -1,5 +1,5 @@
 //! The housekeeping actor. At an interval it reminds logs to apply retention and write a checkpoint, and logs
-//! consumers that hold a stream and do not read.
+//! consumers that hold a stream and do not read. It also keeps the node's ballast file at its size.
 //!
 //! A checkpoint costs several syncs. So logs that have grown only a little take turns: the syncs follow the bytes that
 //! are written, not the number of partitions. The reminders of a round are spread over it, because the syncs of clients'
@@ -8,8 +8,10 @@
 use super::explain::CLIENT_STUCK;
 use super::handle::PartitionHandle;
 use super::log::{LogActor, RunRetention};
+use super::task::blocking;
 use crate::api::readers::ReaderWait;
-use crate::model::Term;
+use crate::log::SpaceAccount;
+use crate::model::{Offset, Term, with_causes};
 use crate::supervision::{ActorEnv, ActorPath, ActorRef, ChildSpec, Restart};
 use actix::prelude::*;
 use slog::{debug, warn};
@@ -48,6 +50,8 @@ const GROWN_BYTES: u64 = 2 << 20;
 const TURNS_MAX: usize = 16;
 /// The longest pause between two reminders.
 const APART_MAX: Duration = Duration::from_millis(250);
+/// How long the ballast file waits for the node's start, whose syncs it would delay.
+const BALLAST_AFTER: Duration = Duration::from_millis(100);
 
 /// A partition at its last reminder.
 #[derive(Debug, Clone, Copy, Default)]
@@ -57,11 +61,16 @@ struct Reminded {
     bytes: u64,
     /// Its closed segments.
     closed: usize,
+    /// No record before this offset is needed.
+    unneeded: Offset,
 }
 
 pub struct HousekeepingActor {
     env: ActorEnv<Self>,
     partitions: ListPartitions,
+    space: Arc<SpaceAccount>,
+    /// Whether the last attempt to maintain the account has failed, and was logged.
+    has_space_error: bool,
     every: Duration,
     round: u64,
     /// A partition with the same flushes and term has nothing to do, so a thousand idle partitions cost nothing.
@@ -77,21 +86,46 @@ impl fmt::Debug for HousekeepingActor {
 }
 
 impl HousekeepingActor {
-    pub fn new(env: ActorEnv<Self>, partitions: ListPartitions, every: Duration) -> Self {
+    pub fn new(
+        env: ActorEnv<Self>,
+        partitions: ListPartitions,
+        space: Arc<SpaceAccount>,
+        every: Duration,
+    ) -> Self {
         let (reminded, reported) = (BTreeMap::new(), BTreeSet::new());
-        Self { env, partitions, every, round: 0, reminded, reported }
+        Self { env, partitions, space, has_space_error: false, every, round: 0, reminded, reported }
+    }
+
+    /// Measures the free space and restores the ballast, and does so again one interval after that has ended.
+    fn maintain_space(&mut self, context: &mut Context<Self>) {
+        let space = Arc::clone(&self.space);
+        let maintained = blocking(move || space.maintain()).into_actor(self);
+        context.spawn(maintained.map(|outcome, actor, context| {
+            if let Err(error) = &outcome
+                && !actor.has_space_error
+            {
+                warn!(actor.env.logger(), "the ballast file cannot be maintained";
+                    "error" => with_causes(error));
+            }
+            actor.has_space_error = outcome.is_err();
+            context.run_later(actor.every, Self::maintain_space);
+        }));
     }
 
     /// The logs to remind in this round.
     fn due(&mut self, partitions: &[WatchedPartition]) -> Vec<(ActorRef<LogActor>, Reminded)> {
         self.round += 1;
+        // On a full disk no write will come that makes a log due, and nobody should wait for its turn.
+        let is_short = self.space.is_short();
         let known = std::mem::take(&mut self.reminded);
         let (mut due, mut changed) = (Vec::new(), Vec::new());
         for (round, partition) in (self.round..).zip(partitions) {
             let WatchedPartition { log, handle, has_age_limit, has_excess } = partition;
             let published = handle.published();
             let (view, cold) = (published.view(), published.history());
+            let unneeded = published.needed_from().max(published.deleted_before());
             let now = Reminded {
+                unneeded,
                 round: self.round,
                 flushes: Some((published.flushes(), published.term())),
                 bytes: view.as_ref().map_or(0, |view| view.size_bytes()),
@@ -102,11 +136,11 @@ impl HousekeepingActor {
             let has_records =
                 view.as_ref().is_some_and(|it| !it.is_empty()) || cold.view().is_some();
             let is_turn = (*has_age_limit || *has_excess)
-                && (round.is_multiple_of(AGE_ROUNDS) || cold.state().awaits_settings());
+                && (is_short || round.is_multiple_of(AGE_ROUNDS) || cold.state().awaits_settings());
             let is_due = (is_turn || cold.state().wants_reminder()) && has_records
                 || published.transactions().needs_housekeeping();
             let is_changed = before.flushes != now.flushes;
-            let unneeded = published.needed_from().max(published.deleted_before());
+            let has_unneeded = view.as_ref().is_some_and(|view| unneeded > view.start());
             // A partition starts again when its retention is changed.
             let may_be_new = before
                 .flushes
@@ -115,8 +149,10 @@ impl HousekeepingActor {
             let has_work = now.closed != before.closed
                 || may_be_new && (now.closed > 0 || cold.view().is_some())
                 || now.bytes >= before.bytes + GROWN_BYTES
-                || view.is_some_and(|view| unneeded > view.start());
-            if is_due || is_changed && has_work {
+                || has_unneeded;
+            // Deleting records changes the catalogue, not the log.
+            let has_deleted = has_unneeded && (is_short || now.unneeded != before.unneeded);
+            if is_due || has_deleted || is_changed && has_work {
                 due.push((log.clone(), now));
             } else if is_changed {
                 changed.push((before.round, log, now));
@@ -178,6 +214,7 @@ impl Actor for HousekeepingActor {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Self::Context) {
+        context.run_later(BALLAST_AFTER, Self::maintain_space);
         context.run_interval(self.every, |actor, context| {
             let partitions = (actor.partitions)();
             actor.remind(&partitions, context);

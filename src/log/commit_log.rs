@@ -15,7 +15,7 @@ use super::journal::Member;
 use super::options::LogOptions;
 use super::recovery;
 use super::segment::{Extent, Segment};
-use super::space::Space;
+use super::space::{Priority, SpaceAccount};
 use super::spare::Spare;
 use super::view::LogView;
 use super::zeros;
@@ -74,7 +74,9 @@ pub struct Log {
     pub(super) durable: Mark,
     /// What the checkpoint file says.
     pub(super) persisted: Checkpoint,
-    pub(super) space: Space,
+    pub(super) space: Arc<SpaceAccount>,
+    /// The priority of the change in progress.
+    pub(super) priority: Priority,
     pub(super) spare: Option<Spare>,
     pub(super) encoder: Encoder,
     /// Set if it has joined a journal.
@@ -123,6 +125,7 @@ impl Log {
         );
         let durable = ready.active.mark();
         let last_term = recovered.terms.last().map_or(ready.previous_term, |(_, term)| *term);
+        let space = SpaceAccount::new(Arc::clone(&disk), directory, options.reserve_free_bytes);
         let log = Self {
             disk,
             clock,
@@ -134,7 +137,8 @@ impl Log {
             previous_term: ready.previous_term,
             durable,
             persisted: ready.persisted,
-            space: Space::default(),
+            space: Arc::new(space),
+            priority: Priority::Records,
             spare: None,
             encoder: Encoder::new(ready.identity),
             member: None,
@@ -195,8 +199,7 @@ impl Log {
     pub fn append(&mut self, entries: &[Entry]) -> Result<Appended, LogError> {
         self.check_alive()?;
         let needed = self.check_entries(entries)?;
-        let reserve = self.options.reserve_free_bytes;
-        self.space.admit(self.disk.as_ref(), &self.directory, needed, reserve)?;
+        let _claim = self.space.claim(needed, self.priority)?;
         let (last, last_term) = (self.last_index(), self.last_term);
         let mut appended = Appended { placed: Vec::with_capacity(entries.len()), bytes: 0 };
         let outcome = self.append_runs(entries, &mut appended);
@@ -347,7 +350,8 @@ impl Log {
 
     /// How many of the entries the active segment takes before a new one begins.
     pub(crate) fn fitting(&self, entries: &[Entry]) -> usize {
-        if self.is_aged() {
+        // In the reserve a new segment would cost more than the entries.
+        if self.is_aged() && self.priority == Priority::Records {
             return 0;
         }
         let mut extent = self.active.segment.extent();
@@ -420,7 +424,9 @@ impl Log {
     fn write_parts(&mut self, segment: &Segment, position: u64) -> Result<(), LogError> {
         let bytes = self.encoder.bytes();
         let end = position + bytes;
-        let ahead = self.zeros_for(end, bytes);
+        let wanted = self.zeros_for(end, bytes);
+        let claim = (wanted > 0).then(|| self.space.claim(wanted, Priority::Optional));
+        let ahead = if matches!(claim, Some(Ok(_))) { wanted } else { 0 };
         let parts = self.encoder.parts();
         let mut outcome = zeros::write_after(&*segment.store, &parts, ahead, position);
         let mut zeroed = end + ahead;
@@ -509,7 +515,7 @@ impl Log {
         LogError::DiskFull {
             needed_bytes: self.encoder.bytes(),
             free_bytes: self.disk.free_bytes(&self.directory).unwrap_or(0),
-            reserve_bytes: self.options.reserve_free_bytes,
+            reserve_bytes: self.space.floor_bytes(self.priority),
         }
     }
 }

@@ -22,9 +22,12 @@ impl Log {
         self.check_alive()?;
         let budget = budget_bytes.min(STEP_BYTES_MAX);
         let bytes = self.active.segment.extent().bytes;
-        if budget == 0 || bytes == 0 || !self.has_room_to_spare() {
+        if budget == 0 || bytes == 0 {
             return Ok(false);
         }
+        // Both steps are optional: they must not take space that appends may need soon.
+        let floor_bytes = self.options.segment_bytes_max * 2 + self.options.reserve_free_bytes;
+        let Ok(_claim) = self.space.claim_above(budget, floor_bytes) else { return Ok(false) };
         if self.wants_zeros(bytes) {
             let outcome = self.zero_active(budget);
             return self.poison_unless_full(outcome).or_else(none_when_full);
@@ -70,12 +73,6 @@ impl Log {
         segment_bytes >= SPARE_FROM_BYTES
             && bytes > segment_bytes / 4
             && self.spare.as_ref().is_none_or(|spare| !spare.is_ready())
-    }
-
-    /// A spare is optional: it must not take space that appends may need soon.
-    fn has_room_to_spare(&self) -> bool {
-        let wanted = self.options.segment_bytes_max * 2 + self.options.reserve_free_bytes;
-        self.disk.free_bytes(&self.directory).is_ok_and(|free| free > wanted)
     }
 
     fn extend_spare(&mut self, budget: u64) -> Result<bool, LogError> {

@@ -89,6 +89,9 @@ pub use error::LogError;
 pub use local::Local;
 pub(crate) use local::LocalReader;
 pub use options::LogOptions;
+pub(crate) use space::RESUME_BYTES;
+#[doc(hidden)]
+pub use space::{Priority, SpaceAccount, SpaceClaim};
 pub use view::LogView;
 
 #[cfg(test)]

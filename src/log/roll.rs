@@ -39,8 +39,7 @@ impl Log {
     pub(super) fn roll(&mut self) -> Result<(), LogError> {
         let index_bytes = u64::from(self.options.index_entries_step) * INDEX_ENTRY_BYTES as u64;
         let needed = index_bytes.next_multiple_of(BLOCK_BYTES) + 2 * BLOCK_BYTES;
-        let reserve = self.options.reserve_free_bytes;
-        self.space.admit(self.disk.as_ref(), &self.directory, needed, reserve)?;
+        let _claim = self.space.claim(needed, self.priority)?;
         self.sync_active()?;
         let old = self.active.segment.clone();
         let since = self.clock.wall();

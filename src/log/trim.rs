@@ -15,6 +15,7 @@ use super::frame::FrameHeader;
 use super::index::IndexEntry;
 use super::seek::{former_newest, times_of};
 use super::segment::{Extent, Part, Segment};
+use super::space::Priority;
 use super::time_index::TimeIndex;
 use crate::model::{Offset, RaftIndex, Timestamp};
 use std::sync::Arc;
@@ -107,7 +108,7 @@ impl Log {
     pub fn release(&mut self, offset: Offset) -> Result<Removed, LogError> {
         self.check_alive()?;
         if self.active.segment.base < offset {
-            self.roll_if_room()?;
+            self.try_roll(offset >= self.next_offset())?;
         }
         self.truncate_before(offset)
     }
@@ -128,18 +129,42 @@ impl Log {
 
     /// Closes the active segment if it holds records and the disk has room. Blocks.
     pub(crate) fn roll_if_room(&mut self) -> Result<(), LogError> {
+        self.try_roll(false)
+    }
+
+    /// Whether the oldest segment is older than retention allows. Blocks.
+    pub(crate) fn has_expired_records(&self) -> bool {
+        match &self.view.segments.load()[..] {
+            [oldest, _, ..] => self.is_expired(oldest) == Some(true),
+            _ => self.is_active_expired(),
+        }
+    }
+
+    /// Records without a timestamp count as expired here: their age begins only when their segment is closed.
+    fn is_active_expired(&self) -> bool {
+        let Some(age_max) = self.options.retention_age_max else { return false };
+        let newest = self.active.segment.times().and_then(|times| times.newest());
+        let now = i128::from(self.clock.wall().0);
+        newest.is_some_and(|newest| now - i128::from(newest.0) > age_max.as_millis() as i128)
+    }
+
+    /// As [`Log::roll_if_room`]. `is_unneeded`: nobody needs any record of the active segment.
+    fn try_roll(&mut self, is_unneeded: bool) -> Result<(), LogError> {
         self.check_alive()?;
         if self.active.segment.base == self.next_offset() {
             return Ok(());
         }
-        // A segment beyond the limit is closed to be removed, which is what the reserve is kept for.
-        let (bytes, reserve) =
-            (self.active.segment.extent().bytes, self.options.reserve_free_bytes);
+        let bytes = self.active.segment.extent().bytes;
         let is_beyond = self.options.retention_bytes_max.is_some_and(|max| bytes > max);
-        self.options.reserve_free_bytes = if is_beyond { 0 } else { reserve };
-        let rolled = self.roll();
-        self.options.reserve_free_bytes = reserve;
-        self.space.forget();
+        // A segment that is closed in order to be removed may use the reserve.
+        let frees = is_unneeded || is_beyond || self.is_active_expired();
+        if self.space.is_short() {
+            // The new segment would keep all the space of the spare.
+            let dropped = self.drop_spare();
+            self.poison_unless_full(dropped)?;
+        }
+        let priority = if frees { Priority::Freeing } else { Priority::Records };
+        let rolled = self.with_priority(priority, Self::roll);
         match rolled {
             // The segments removed next make room for another try.
             Err(error) if error.is_disk_full() => Ok(()),
@@ -240,7 +265,7 @@ impl Log {
 
     /// Writes a checkpoint, before the segments in `going` are removed. Deleting must
     /// work even on a disk without a free block. There, zeros written ahead are given
-    /// up first, and the time indexes of `going`, which can be rebuilt.
+    /// up first, and the time indexes of `going`, which can be rebuilt; then the ballast.
     pub(super) fn persist_with_care(
         &mut self,
         checkpoint: Checkpoint,
@@ -264,7 +289,8 @@ impl Log {
                 };
                 gone.map_err(|source| write_failed("removal", &path, source))?;
             }
-            outcome = checkpoint.write(self.disk.as_ref(), &self.directory);
+            let write = || checkpoint.write(self.disk.as_ref(), &self.directory);
+            outcome = self.space.using_ballast(Priority::Freeing, write);
         }
         outcome?;
         self.persisted = checkpoint;

@@ -39,6 +39,7 @@ impl TestNodeBuilder {
         settings.gossip.addr = (Ipv4Addr::LOCALHOST, 0).into();
         settings.kafka.addr = KafkaAddr::At((Ipv4Addr::LOCALHOST, 0).into());
         settings.node.shards = Some(shards());
+        settings.node.ballast_bytes = crate::ops::settings::ByteSize(0);
         settings.shutdown.grace = Duration::from_secs(2);
         Self {
             settings,

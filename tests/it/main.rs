@@ -27,6 +27,7 @@ mod every_command;
 mod fault_domains;
 mod files_in;
 mod filters;
+mod freeing_space;
 mod frontends;
 mod full_disk;
 mod groups;

@@ -123,6 +123,7 @@ impl Shape {
     pub fn settings(&self) -> Settings {
         let mut settings = Settings::default();
         settings.node.shards = Some(self.shards);
+        settings.node.ballast_bytes = ByteSize(64 << 10);
         settings.log.segment_bytes_max = ByteSize(self.segment_bytes);
         settings.log.journal_bytes = ByteSize(self.journal_bytes);
         settings.replicator.queue_messages_max = self.replicator_messages;

@@ -117,6 +117,12 @@ pub static ALL: &[Regression] = &[
         script: |cluster, _| Box::pin(retention_after_a_full_disk(cluster)),
     },
     Regression {
+        name: "all-disks-full",
+        nodes: 3,
+        seeds: 1..=2,
+        script: |cluster, _| Box::pin(all_disks_full(cluster)),
+    },
+    Regression {
         name: "leader-with-an-old-catalogue",
         nodes: 2,
         seeds: 1..=6,
@@ -370,6 +376,25 @@ async fn retention_after_a_full_disk(cluster: &Cluster) {
     isolate(cluster, other, true);
     append(cluster, leader, 0, 10).await;
     isolate(cluster, other, false);
+}
+
+/// Full replicas stand for election too. None of them may keep the others from working once a majority has room.
+async fn all_disks_full(cluster: &Cluster) {
+    cluster.create_topic(TOPIC, 1, &[]).await;
+    let status = cluster.until_whole().await;
+    let topic = status.topics.iter().find(|topic| topic.name == TOPIC).unwrap();
+    let leader = machine_of(&status, topic.partitions[0].leader);
+    append(cluster, leader, 0, 10).await;
+    let mut client = connect(leader, client_options()).await.unwrap();
+    (1..=3).for_each(|node| Machine::new(node).set_disk_trouble(Some(DiskTrouble::Full)));
+    client.produce_once(&Target::topic(TOPIC), batch(200_000)).await.unwrap_err();
+    sleep(2 * RETENTION_RUNS).await;
+    for node in (1..=3).filter(|node| *node != leader) {
+        Machine::new(node).set_disk_trouble(None);
+    }
+    let end = append(cluster, leader % 3 + 1, 0, 200_000).await;
+    Machine::new(leader).set_disk_trouble(None);
+    expect_end(cluster, leader, 0, end).await;
 }
 
 /// After a start a node applies its catalogue only as far as it knows it to be committed. A leader there must not remove

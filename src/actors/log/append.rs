@@ -10,10 +10,10 @@ use super::worker::Stop;
 use super::{Append, Install, bytes_of};
 use crate::actors::explain::SLOW_FLUSH;
 use crate::actors::raft::{AppendRefused, AppendResult, Flushed, Persisted};
-use crate::log::{Appended, Entry, LogError, Synced, Written, producers, stable};
+use crate::log::{Appended, Entry, LogError, Synced, Written, producers};
 use crate::model::{Disposition, Durability, RaftIndex, with_causes};
 use crate::observe::Wait;
-use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState};
+use crate::raft::HardState;
 use duramen_state::injected::{InjectedBug, is_injected};
 use slog::{info, warn};
 use std::time::Duration;
@@ -110,9 +110,7 @@ impl OpenLog {
     ) -> Result<Option<Appended>, LogError> {
         self.waits(Wait::Write);
         if let Some(state) = hard_state {
-            let path = self.plan.directory.join(HARD_STATE_FILE);
-            let disk = self.plan.disk.as_ref();
-            stable::write(disk, &path, HARD_STATE_MAGIC, HARD_STATE_VERSION, &state.encode())?;
+            self.write_hard_state(state)?;
         }
         if let Some(Install { start, producers, cold, is_copying }) =
             install.map(|install| *install)

@@ -59,6 +59,8 @@ pub(crate) enum Report {
 pub struct RetentionDone {
     /// The oldest entry that the log still has.
     pub first_index: RaftIndex,
+    /// The disk had no room for the table of producers, so the next housekeeping must save it.
+    pub is_table_unsaved: bool,
 }
 
 impl fmt::Debug for Report {

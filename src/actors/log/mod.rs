@@ -14,6 +14,7 @@ mod opening;
 mod plan;
 mod pool;
 mod queue;
+mod reserve;
 mod retention;
 mod rounds;
 mod saved;

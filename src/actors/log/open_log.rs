@@ -17,7 +17,7 @@ use super::saved::{find_producers, read_hard_state};
 use super::worker::{Stop, Worker};
 use crate::actors::published::Phase;
 use crate::actors::raft::{LogReady, WaitOver};
-use crate::log::{Log, Recovered};
+use crate::log::{Log, Priority, RESUME_BYTES, Recovered};
 use crate::model::LogThrottle;
 use crate::observe::Wait;
 use crate::raft::TermRuns;
@@ -28,8 +28,8 @@ use std::time::Duration;
 
 /// How long a new generation waits for the writes of the one before it.
 const FENCE_WAIT: Duration = Duration::from_secs(5);
-/// The least free space beyond the reserve at which appends resume.
-const SPACE_SPARE_BYTES: u64 = 4 << 20;
+/// The free space at which a log resumes that may use the whole reserve.
+const FREEING_RESUME_BYTES: u64 = 64 << 10;
 
 /// An open log and its state.
 pub(super) struct OpenLog {
@@ -130,10 +130,13 @@ impl OpenLog {
 
     /// Closes a log whose actor is gone. If that fails, the next start recovers it.
     fn close(self: Box<Self>) {
-        let Self { fence, log, plan, _open, .. } = *self;
+        let Self { fence, mut log, plan, _open, .. } = *self;
         let close = || -> Result<(), Stop> {
             let _fenced = fence.enter()?;
-            Ok(log.close()?)
+            // Thousands of first checkpoints would fill the reserve, and the next start can do without them.
+            let has_room = log.space().has_room(Priority::Upkeep);
+            let closed = if has_room { log.close() } else { log.sync().map(drop) };
+            Ok(closed?)
         };
         if let Err(Stop { reason, .. }) = close() {
             warn!(plan.logger, "a log was not closed; it will be recovered"; "reason" => reason);
@@ -155,6 +158,9 @@ impl OpenLog {
             plan.options.clone(),
             &mut progress,
         )?;
+        if let Some(space) = &plan.shared.space {
+            log.share_space(Arc::clone(space));
+        }
         let replayed = match plan.io_pool.journal().zip(plan.shared.journal_key) {
             Some((journal, key)) => log.join(journal, key, &mut recovered)?,
             None => 0,
@@ -162,7 +168,7 @@ impl OpenLog {
         if let Some(bytes) = plan.shared.early_roll_bytes {
             log.roll_early(bytes);
         }
-        let cold = Session::open(&worker, &fence, log.view().start())?;
+        let cold = Session::open(&worker, &fence, &log)?;
         let hard_state = read_hard_state(&plan)?;
         let producers = find_producers(&plan, &log.view(), &recovered)?;
         drop(fenced);
@@ -219,8 +225,10 @@ impl OpenLog {
             Job::Sync => self.sync_segment()?,
             Job::AwaitSpace { needed_bytes } => {
                 // Wait for more room than was refused, or the next append would find the disk full again.
-                let spare = needed_bytes.max(SPACE_SPARE_BYTES);
-                let free_bytes = self.plan.options.reserve_free_bytes + spare;
+                let free_bytes = match self.plan.shared.priority {
+                    Priority::Freeing => needed_bytes + FREEING_RESUME_BYTES,
+                    _ => self.plan.options.reserve_free_bytes + needed_bytes.max(RESUME_BYTES),
+                };
                 self.awaiting_space = Some((free_bytes, self.plan.clock.monotonic()));
             }
             Job::RunRetention(producers, plan) => self.run_retention(producers, &plan)?,

@@ -7,6 +7,7 @@ use crate::actors::published::Published;
 use crate::log::LogOptions;
 use crate::log::disk::Disk;
 use crate::log::journal::LogKey;
+use crate::log::{Priority, SpaceAccount};
 use crate::model::{Clock, Durability, ReplicaId};
 use crate::observe::metrics::LogMetrics;
 use crate::observe::{Instruments, Recorder};
@@ -51,6 +52,10 @@ pub struct LogPlan {
 pub struct SharedLogState {
     /// Keeps threads of earlier generations from writing.
     pub(super) fence: Arc<Fence>,
+    /// The node's account of free space; `None` if the log keeps its own.
+    pub(super) space: Option<Arc<SpaceAccount>>,
+    /// How much of the reserve its records may use.
+    pub(super) priority: Priority,
     /// Records its jobs.
     recorder: OnceLock<Arc<Recorder>>,
     threads: Arc<AtomicUsize>,
@@ -76,6 +81,15 @@ impl SharedLogState {
     /// How long tombstones stay.
     pub(crate) fn tombstone_retention(&self) -> Duration {
         self.cold.rules.tombstone_retention
+    }
+}
+
+impl SharedLogState {
+    /// Makes the log share the node's account of free space.
+    pub(crate) fn with_space(mut self, space: &Arc<SpaceAccount>, priority: Priority) -> Self {
+        self.space = Some(Arc::clone(space));
+        self.priority = priority;
+        self
     }
 }
 

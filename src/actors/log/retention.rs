@@ -7,7 +7,7 @@ use super::worker::Stop;
 use crate::history::{Housekeeping, Housekept, Removal};
 use crate::log::cold::ColdList;
 use crate::log::producers::ProducerTable;
-use crate::log::{LogError, Removed};
+use crate::log::{LogError, Priority, Removed};
 use crate::model::{Disposition, Offset, RaftIndex, with_causes};
 use crate::observe::Wait;
 use slog::{info, warn};
@@ -27,9 +27,11 @@ impl OpenLog {
         let _running = self.plan.begin(Work::Checkpoint);
         self.waits(Wait::Tend);
         // Saved first: what producers sent cannot be learnt from records that retention has removed.
+        let mut is_table_unsaved = false;
         if let Some((upto, table)) = producers {
-            let saved = self.save_producers(upto, &table);
-            self.unless_fatal(saved, "the table of producers was not saved")?;
+            let saved = self.save_producers_if_room(upto, &table);
+            let saved = self.unless_fatal(saved, "the table of producers was not saved")?;
+            is_table_unsaved = saved != Some(true);
         }
         if plan.discards_copies {
             let discarded = self.cold.store.discard_copies(&ColdList::default());
@@ -44,8 +46,10 @@ impl OpenLog {
             // A checkpoint covers only what is synced in the segment.
             self.log.release_copies()?;
         }
-        let written = self.log.checkpoint();
-        self.unless_fatal(written, "no checkpoint written")?;
+        if self.log.space().has_room(Priority::Upkeep) {
+            let written = self.log.checkpoint();
+            self.unless_fatal(written, "no checkpoint written")?;
+        }
         if !done.is_held {
             self.prepare_pass(plan, &mut done)?;
         }
@@ -53,7 +57,7 @@ impl OpenLog {
         self.worker
             .reports
             .log
-            .complete(Report::RetentionDone(RetentionDone { first_index }, done));
+            .complete(Report::RetentionDone(RetentionDone { first_index, is_table_unsaved }, done));
         Ok(())
     }
 

@@ -1,30 +1,11 @@
 //! What an open log does differently for a partition with transactions.
 
 use super::open_log::OpenLog;
-use crate::actors::published::Phase;
 use crate::log::producers::{self, ProducerTable};
-use crate::log::{Appended, Entry, EntryPayload, LogError};
+use crate::log::{Entry, EntryPayload, LogError};
 use crate::model::{Durability, Offset, RaftIndex};
 
 impl OpenLog {
-    /// Appends entries. On a full disk, markers go into the reserve: an open transaction holds retention back.
-    pub fn append_entries(&mut self, entries: &[Entry]) -> Result<Appended, LogError> {
-        let appended = self.log.append(entries);
-        if !appended.as_ref().is_err_and(LogError::is_disk_full) {
-            return appended;
-        }
-        // A partition that is known to be full holds an election only in order to store a marker.
-        let is_full = matches!(*self.plan.published.phase(), Phase::Full { .. });
-        let is_needed = |entry: &Entry| match &entry.payload {
-            EntryPayload::Internal(_) => is_full,
-            EntryPayload::Data(groups) => groups
-                .iter()
-                .flat_map(|group| group.batches())
-                .all(|(header, _)| header.is_control()),
-        };
-        if entries.iter().all(is_needed) { self.log.append_into_reserve(entries) } else { appended }
-    }
-
     /// How safe these entries must be. Transactions are synced at every durability: a power cut must take neither
     /// a marker, nor a record that is committed afterwards.
     pub fn durability_of(&self, entries: &[Entry]) -> Durability {

@@ -195,6 +195,9 @@ impl actix::Handler<RetentionDone> for RaftActor {
         if let Some(raft) = &mut self.raft {
             raft.compact(done.first_index);
         }
+        if done.is_table_unsaved {
+            self.sequences.save_again();
+        }
         self.after_retention();
         // Otherwise thousands of replicas that are hardly used would each keep memory for entries.
         self.persisted_entries.shrink_to_fit();

@@ -7,6 +7,7 @@
 //! One flush is in flight at a time, so a producer waits for at most the current flush and its own.
 
 mod confirm;
+mod full_disk;
 mod handlers;
 mod members;
 mod messages;

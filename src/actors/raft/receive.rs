@@ -1,6 +1,7 @@
 //! Checks the messages of peers, and passes them to the state machine.
 
 use super::RaftActor;
+use super::full_disk::admit_while_full;
 use crate::log::EntryPayload;
 use crate::log::batch;
 use crate::model::{PeerKind, PeerMessage, PeerPayload};
@@ -16,9 +17,8 @@ impl RaftActor {
         if message.kind != PeerKind::HeartbeatAnswer {
             self.wake();
         }
-        if self.full.is_some() && !message.entries.is_empty() {
-            return; // the leader tries again; there is no room for them now
-        }
+        let admitted = if self.full.is_some() { admit_while_full(message) } else { Some(message) };
+        let Some(message) = admitted else { return };
         match message.snapshot.as_ref().map(|snapshot| self.admits_snapshot(&message, snapshot)) {
             Some(Ok(true)) | None => {}
             Some(Ok(false)) => return, // the leader sends it again

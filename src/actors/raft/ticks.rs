@@ -48,8 +48,8 @@ impl RaftActor {
             self.plan.leadership.note_starved(tick * election_ticks as u32 * STARVED_ELECTIONS);
         }
         self.ticks += 1;
-        // With a full disk it must not stand for election.
-        let goes_on = self.full.is_none() && self.take_founding_turn() && self.may_stand();
+        self.hand_over_if_full();
+        let goes_on = self.ticks_with_full_disk() && self.take_founding_turn() && self.may_stand();
         let Some(raft) = &mut self.raft else { return };
         match (goes_on, self.plan.leadership.is_starved()) {
             (true, false) => raft.tick(),

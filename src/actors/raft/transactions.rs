@@ -61,13 +61,10 @@ impl RaftActor {
         published.transactions().set_needs_housekeeping(self.sequences.needs_housekeeping());
     }
 
-    /// Rejects the pending proposals. A replica that is alone still stores markers, in the disk's reserve: an open
+    /// Rejects the pending proposals. A leader still stores markers, in the disk's reserve: an open
     /// transaction holds retention back, so the disk would stay full.
     pub(super) fn propose_while_full(&mut self, full: &ProduceError, context: &mut Context<Self>) {
-        let answers = match self.is_alone() {
-            true => self.proposals.refuse_pending_records(full),
-            false => self.proposals.refuse_pending(full),
-        };
+        let answers = self.proposals.refuse_pending_records(full);
         self.record_answers(answers);
         if self.proposals.is_empty() {
             return;

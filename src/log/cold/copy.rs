@@ -4,7 +4,6 @@ use super::list::names;
 use super::{ColdFile, ColdList, ColdReader, ColdStore};
 use super::{SYNC_BYTES, corrupt, not_written, read_failed, remove};
 use crate::log::disk::DiskFile;
-use crate::log::space::Space;
 use crate::log::{LogError, ReadMode};
 use bytes::Bytes;
 use std::path::PathBuf;
@@ -23,7 +22,6 @@ pub struct Incoming {
     /// `None` when an intact file has its name already.
     handle: Option<Arc<dyn DiskFile>>,
     position_bytes: u64,
-    space: Space,
 }
 
 impl ColdStore {
@@ -82,8 +80,7 @@ impl ColdStore {
                 (Some(handle), length.min(file.bytes))
             }
         };
-        let (store, space) = (self.clone(), Space::default());
-        Ok(Incoming { store, file: *file, path, handle, position_bytes, space })
+        Ok(Incoming { store: self.clone(), file: *file, path, handle, position_bytes })
     }
 
     /// Removes the copies, whole or partial, that neither `wanted` nor this replica's list names. Blocks.
@@ -126,7 +123,7 @@ impl Incoming {
         let Some(handle) = self.handle.as_ref().filter(|_| end <= self.file.bytes) else {
             return Err(corrupt(&self.path, self.file.bytes, "more was sent than the file has"));
         };
-        self.space.admit(disk, &self.store.directory, count, reserve_bytes)?;
+        let _claim = self.store.space.claim_above(count, reserve_bytes)?;
         let failed = |source| not_written(disk, &self.path, count, source);
         handle.write_at(&[bytes], self.position_bytes).map_err(failed)?;
         if end / SYNC_BYTES > self.position_bytes / SYNC_BYTES {

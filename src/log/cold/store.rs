@@ -8,7 +8,7 @@ use super::writer::TEMPORARY;
 use super::{ColdFile, ColdList, ColdView, Finished, Shape, Writer, remove};
 use crate::log::commit_log::{sync_failed, write_failed};
 use crate::log::disk::Disk;
-use crate::log::{LogError, ReadMode, ReadOutcome};
+use crate::log::{LogError, Priority, ReadMode, ReadOutcome, SpaceAccount};
 use crate::model::{Offset, Timestamp};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -24,6 +24,7 @@ const REPEATS_MAX: u32 = 8;
 pub struct ColdStore {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) directory: PathBuf,
+    pub(super) space: Arc<SpaceAccount>,
     view: ArcSwap<ColdView>,
     /// Held while names in the directory change. Readers never take it.
     pub(super) changing: Mutex<()>,
@@ -59,9 +60,17 @@ impl ColdStore {
         let (list, files) = (ColdList::default(), Vec::new());
         let view =
             ArcSwap::from_pointee(ColdView { disk: disk.clone(), list, files, generation: 0 });
-        let store = Self { disk, directory: directory.to_owned(), view, changing: Mutex::new(()) };
+        let space = Arc::new(SpaceAccount::new(Arc::clone(&disk), directory, 0));
+        let directory = directory.to_owned();
+        let store = Self { disk, directory, space, view, changing: Mutex::new(()) };
         store.reload()?;
         Ok(store)
+    }
+
+    /// Replaces the store's own account of free space by that of its log.
+    #[must_use]
+    pub fn with_space(self, space: Arc<SpaceAccount>) -> Self {
+        Self { space, ..self }
     }
 
     /// The files as they are now. Takes no lock.
@@ -111,7 +120,9 @@ impl ColdStore {
         if let Some(added) = &added {
             self.place(&added.temporary.path, &added.file)?;
         }
-        let written = list.write(disk, &self.directory.join(NAME));
+        let priority = if added.is_none() { Priority::Freeing } else { Priority::Records };
+        let written =
+            self.space.using_ballast(priority, || list.write(disk, &self.directory.join(NAME)));
         if let Some(added) = added.filter(|_| written.as_ref().is_err_and(LogError::is_disk_full)) {
             remove(disk, &self.directory.join(added.file.name()))?;
         }
@@ -166,7 +177,7 @@ impl ColdStore {
 
     /// Starts a file for [`Change::new`].
     pub(in crate::log) fn writer(&self, base: Offset, shape: Shape) -> Writer {
-        Writer::new(self.disk.clone(), &self.directory, base, shape)
+        Writer::new(self, base, shape)
     }
 
     /// Gives a complete, synced file its name, durably. The caller holds `changing`.

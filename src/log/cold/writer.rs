@@ -3,14 +3,14 @@
 use super::file::{ColdFile, EXTENSION, HEADER_BYTES, Layout};
 use super::rows::{self, Rows};
 use super::table::{self, Block};
-use super::{SYNC_BYTES, not_written};
+use super::{ColdStore, SYNC_BYTES, not_written};
 use crate::log::LogError;
 use crate::log::batch::BatchHeader;
 use crate::log::disk::{Disk, DiskFile};
-use crate::log::space::Space;
+use crate::log::space::SpaceAccount;
 use crate::model::{Offset, Timestamp};
 use bytes::BufMut;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -59,7 +59,7 @@ pub(in crate::log) struct Writer {
     /// Created by the first write.
     handle: Option<Arc<dyn DiskFile>>,
     shape: Shape,
-    space: Space,
+    space: Arc<SpaceAccount>,
     base: Offset,
     /// The offset after the last record.
     next: Offset,
@@ -78,14 +78,15 @@ pub(in crate::log) struct Writer {
 
 impl Writer {
     /// Starts a file that covers the offsets from `base` on. Does not touch the disk.
-    pub fn new(disk: Arc<dyn Disk>, directory: &Path, base: Offset, shape: Shape) -> Self {
+    pub fn new(store: &ColdStore, base: Offset, shape: Shape) -> Self {
+        let ColdStore { disk, directory, space, .. } = store;
         let number = STARTED.fetch_add(1, Ordering::Relaxed);
         let path = directory.join(format!("{:020}-{number}{EXTENSION}{TEMPORARY}", base.0));
         Self {
-            temporary: Temporary { disk, path },
+            temporary: Temporary { disk: Arc::clone(disk), path },
             handle: None,
             shape,
-            space: Space::default(),
+            space: Arc::clone(space),
             base,
             next: base,
             records: 0,
@@ -215,8 +216,7 @@ impl Writer {
     fn write_closed(&mut self) -> Result<(), LogError> {
         let Temporary { disk, path } = &self.temporary;
         let (disk, bytes) = (disk.as_ref(), self.block_at as u64);
-        let directory = path.parent().unwrap_or(path);
-        self.space.admit(disk, directory, bytes, self.shape.reserve_free_bytes)?;
+        let _claim = self.space.claim_above(bytes, self.shape.reserve_free_bytes)?;
         let failed = |source| not_written(disk, path, bytes, source);
         let handle = match &self.handle {
             Some(handle) => handle,

@@ -6,7 +6,7 @@
 use super::writer::Ticket;
 use super::{Journal, JournalFiles, LogKey};
 use crate::log::control::{InjectedBug, is_injected};
-use crate::log::{Entry, Log, LogError, Recovered, Synced, stable};
+use crate::log::{Entry, Log, LogError, Priority, Recovered, Synced, stable};
 use crate::model::{RaftIndex, Term};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -166,7 +166,9 @@ impl Log {
 
     fn write_cuts(&self, cuts: u64) -> Result<(), LogError> {
         let path = self.directory.join(CUTS_NAME);
-        stable::write(self.disk.as_ref(), &path, CUTS_MAGIC, CUTS_VERSION, &cuts.to_be_bytes())
+        self.space.using_ballast(Priority::Commit, || {
+            stable::write(self.disk.as_ref(), &path, CUTS_MAGIC, CUTS_VERSION, &cuts.to_be_bytes())
+        })
     }
 
     fn replay(
@@ -182,7 +184,7 @@ impl Log {
             let entries = some.iter().map(|at| copies.entry(at)).collect::<Result<Vec<_>, _>>()?;
             // The entries were acknowledged: neither the reserve nor a limit that was lowered since keeps them out.
             let frame_bytes_max = std::mem::replace(&mut self.options.frame_bytes_max, u64::MAX);
-            let appended = self.append_into_reserve(&entries);
+            let appended = self.append_as(Priority::Freeing, &entries);
             self.options.frame_bytes_max = frame_bytes_max;
             appended.map_err(|error| self.lost_before_replay(error))?;
             for entry in &entries {

@@ -10,7 +10,7 @@ use crate::log::commit_log::{sync_failed, write_failed};
 use crate::log::control::{InjectedBug, is_injected};
 use crate::log::disk::Disk;
 use crate::log::error::is_full;
-use crate::log::{Entry, LogError, zeros};
+use crate::log::{Entry, LogError, Priority, SpaceAccount, zeros};
 use crate::model::{RaftIndex, with_causes};
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
@@ -110,6 +110,7 @@ pub struct Journal {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) data_dir: PathBuf,
     options: JournalOptions,
+    space: Arc<SpaceAccount>,
     is_allowed: AtomicBool,
     files_begun: AtomicU64,
     /// Taken before `state`.
@@ -139,8 +140,10 @@ impl Journal {
             let last = places.iter().map(|place| place.index).max().unwrap_or_default();
             state.pins.add(*key, last, slots, options.bytes_max);
         }
+        let space = SpaceAccount::new(Arc::clone(&disk), data_dir, options.reserve_free_bytes);
         Ok(Self {
             disk,
+            space: Arc::new(space),
             data_dir: data_dir.to_owned(),
             options,
             is_allowed: AtomicBool::new(false),
@@ -148,6 +151,12 @@ impl Journal {
             writing: Mutex::default(),
             state: Mutex::new(state),
         })
+    }
+
+    /// Replaces the journal's own account of free space by one that it shares with the logs.
+    #[must_use]
+    pub fn with_space(self, space: Arc<SpaceAccount>) -> Self {
+        Self { space, ..self }
     }
 
     /// Lets it take copies. Call it once the data directory has a format that programs without a journal reject.
@@ -248,6 +257,9 @@ impl Journal {
         let grown = end.next_multiple_of(ZERO_STEP_BYTES).min(file_bytes).max(end);
         let upto = if end > *len_bytes { grown } else { end };
         let zeros = upto - *end_bytes - (HEADER_BYTES + body.len()) as u64;
+        let claim =
+            (upto > *len_bytes).then(|| self.space.claim(upto - *len_bytes, Priority::Optional));
+        let _claim = claim.transpose().map_err(trouble_of)?;
         let header = Header::encode(listed.salt, *end_bytes, body);
         zeros::write_after(&**file, &[&header, body], zeros, *end_bytes)
             .map_err(|source| trouble_of(write_failed("write", path, source)))?;

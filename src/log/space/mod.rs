@@ -1,63 +1,311 @@
-//! Keeps count of the free space, so that the file system is asked only every few MiB.
+//! The account of a file system's free space. All writers of a node share one, so that together they stop at the
+//! reserve. A log that is opened alone has its own.
+//!
+//! The reserve belongs to the writes that free space. Each [`Priority`] may use more of it than the one before.
+
+mod ballast;
+#[cfg(test)]
+mod tests;
 
 use super::commit_log::Log;
 use super::disk::Disk;
 use super::entry::{Appended, Entry};
-use super::error::LogError;
-use std::path::Path;
+use super::error::{LogError, is_full};
+use super::roll::BLOCK_BYTES;
+use ballast::Ballast;
+use parking_lot::Mutex;
+use std::error::Error;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-/// How much may be written before the file system is asked again.
+/// How much may be claimed before the file system is asked again.
 const REFRESH_BYTES: u64 = 8 << 20;
+/// The least free space beyond the reserve at which appends resume.
+pub(crate) const RESUME_BYTES: u64 = 4 << 20;
+/// The most that optional writes leave free beyond the reserve.
+const OPTIONAL_MARGIN_BYTES: u64 = 16 << 20;
+/// The most of the reserve that [`Priority::Upkeep`] leaves free.
+const UPKEEP_FLOOR_BYTES: u64 = 8 << 20;
+/// The most of the reserve and the ballast that only [`Priority::Freeing`] may use. It holds the catalogue's snapshot
+/// and a new `replicas.json` of a node with the largest number of partitions.
+const FREEING_BYTES: u64 = 4 << 20;
 
-/// Bytes that are known to fit.
-#[derive(Debug, Default)]
-pub(super) struct Space {
-    budget_bytes: u64,
+/// How much of the remaining space a write may use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Priority {
+    /// Writes that only save time later, such as zeros ahead and the journal. They stop well before the reserve.
+    Optional,
+    /// Clients' records. They stop at the reserve.
+    #[default]
+    Records,
+    /// Small files that each partition gets once, such as its first checkpoint. Thousands of partitions would fill the
+    /// reserve with them, so they use only its upper half.
+    Upkeep,
+    /// Writes without which a group cannot commit. Retention removes only what is committed.
+    Commit,
+    /// Writes that free space, or order that. They may use everything.
+    Freeing,
 }
 
-impl Space {
-    /// Takes `needed_bytes` from the budget, or says that the disk is full.
+/// The free space of the file system that holds a directory.
+#[derive(Debug)]
+pub struct SpaceAccount {
+    disk: Arc<dyn Disk>,
+    directory: PathBuf,
+    reserve_bytes: u64,
+    ballast: Option<Ballast>,
+    /// Never locked during a disk call.
+    ledger: Mutex<Ledger>,
+}
+
+#[derive(Debug, Default)]
+struct Ledger {
+    /// The sum of all claims so far, and of those whose writes have ended.
+    claimed_bytes: u64,
+    settled_bytes: u64,
+    measurement: Option<Measurement>,
+    /// The next claim must ask the file system.
+    is_stale: bool,
+    /// Records were refused, and too little has been freed since for appends to resume.
+    is_refusing: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Measurement {
+    free_bytes: u64,
+    /// [`Ledger::settled_bytes`] before the file system was asked. Its figure may lack all later writes.
+    settled_bytes: u64,
+}
+
+/// Space that is set aside for one write. Drop it after the write.
+#[derive(Debug)]
+#[must_use = "a claim counts only while it is held"]
+pub struct SpaceClaim {
+    account: Arc<SpaceAccount>,
+    bytes: u64,
+}
+
+impl Drop for SpaceClaim {
+    fn drop(&mut self) {
+        self.account.ledger.lock().settled_bytes += self.bytes;
+    }
+}
+
+impl Ledger {
+    /// The bytes that are still free if all claims are written.
+    fn free_bytes(&self) -> Option<u64> {
+        let Measurement { free_bytes, settled_bytes } = self.measurement?;
+        Some(free_bytes.saturating_sub(self.claimed_bytes - settled_bytes))
+    }
+
+    fn is_fresh(&self) -> bool {
+        let is_recent = |last: Measurement| self.claimed_bytes - last.settled_bytes < REFRESH_BYTES;
+        !self.is_stale && self.measurement.is_some_and(is_recent)
+    }
+}
+
+impl SpaceAccount {
+    /// An account without a ballast file. Does not touch the disk.
+    pub fn new(disk: Arc<dyn Disk>, directory: &Path, reserve_bytes: u64) -> Self {
+        let directory = directory.to_owned();
+        Self { disk, directory, reserve_bytes, ballast: None, ledger: Mutex::default() }
+    }
+
+    /// Adds a ballast file of this size, which [`SpaceAccount::maintain`] creates. Reads the size of an existing one.
+    #[must_use]
+    pub fn with_ballast(self, bytes: u64) -> Self {
+        let ballast = Ballast::open(Arc::clone(&self.disk), &self.directory, bytes);
+        Self { ballast: Some(ballast), ..self }
+    }
+
+    /// Whether records find no room, as of the last measurement. Does not block.
+    pub fn is_full(&self) -> bool {
+        let ledger = self.ledger.lock();
+        let is_below = |last: Measurement| last.free_bytes < self.reserve_bytes;
+        ledger.is_refusing || ledger.measurement.is_some_and(is_below)
+    }
+
+    /// Whether the disk is full or nearly so, as of the last measurement. Does not block.
+    pub fn is_short(&self) -> bool {
+        let floor_bytes = self.floor_bytes(Priority::Optional);
+        self.ledger.lock().free_bytes().is_some_and(|free| free < floor_bytes)
+    }
+
+    /// Sets space aside for a write. Blocks if it has to ask the file system.
     ///
     /// # Errors
-    /// [`LogError::DiskFull`], [`LogError::ReadFailed`] when the file system does not answer.
-    pub fn admit(
-        &mut self,
-        disk: &dyn Disk,
-        directory: &Path,
-        needed_bytes: u64,
-        reserve_bytes: u64,
-    ) -> Result<(), LogError> {
-        if self.budget_bytes >= needed_bytes {
-            self.budget_bytes -= needed_bytes;
+    /// [`LogError::DiskFull`]; [`LogError::ReadFailed`] if the file system does not respond.
+    pub fn claim(self: &Arc<Self>, bytes: u64, priority: Priority) -> Result<SpaceClaim, LogError> {
+        let floor_bytes = self.floor_bytes(priority);
+        let ballast_bytes = match (priority, &self.ballast) {
+            (Priority::Commit | Priority::Freeing, Some(ballast)) => ballast.bytes(),
+            _ => 0,
+        };
+        let is_fresh = self.ledger.lock().is_fresh();
+        if is_fresh && let Ok(claim) = self.take(bytes, floor_bytes, ballast_bytes) {
+            return Ok(claim);
+        }
+        self.measure()?;
+        let claim = self.take(bytes, floor_bytes, ballast_bytes);
+        if claim.is_err() && priority == Priority::Records {
+            self.ledger.lock().is_refusing = true;
+        }
+        claim
+    }
+
+    /// As [`SpaceAccount::claim`], for a large write that must leave `floor_bytes` free. Always asks the file system.
+    ///
+    /// # Errors
+    /// As [`SpaceAccount::claim`].
+    pub fn claim_above(
+        self: &Arc<Self>,
+        bytes: u64,
+        floor_bytes: u64,
+    ) -> Result<SpaceClaim, LogError> {
+        self.measure()?;
+        self.take(bytes, floor_bytes, 0)
+    }
+
+    /// Whether a small file of this priority may be written. If the file system does not respond, the write reports
+    /// why. Blocks.
+    pub fn has_room(self: &Arc<Self>, priority: Priority) -> bool {
+        !self.claim(BLOCK_BYTES, priority).is_err_and(|error| error.is_disk_full())
+    }
+
+    /// Runs `write`. While it fails for lack of space, gives up a part of the ballast and runs it again, as far as
+    /// `priority` allows. So a failed attempt must leave nothing that the next one cannot replace. Blocks.
+    ///
+    /// # Errors
+    /// That of the last attempt.
+    pub fn using_ballast<T, E: Error + 'static>(
+        &self,
+        priority: Priority,
+        mut write: impl FnMut() -> Result<T, E>,
+    ) -> Result<T, E> {
+        let (ballast, kept_bytes) = match (&self.ballast, priority) {
+            (Some(ballast), Priority::Commit) => (ballast, self.floor_bytes(priority)),
+            (Some(ballast), Priority::Freeing) => (ballast, 0),
+            _ => return write(),
+        };
+        loop {
+            let before_bytes = ballast.bytes();
+            match write() {
+                Err(error)
+                    if is_out_of_space(&error) && ballast.shrink(before_bytes, kept_bytes) =>
+                {
+                    self.forget();
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// Measures the free space, and brings the ballast file to its size if there is room to spare. Blocks.
+    ///
+    /// # Errors
+    /// The file system does not respond, or the file cannot be written.
+    pub fn maintain(self: &Arc<Self>) -> Result<(), LogError> {
+        self.measure()?;
+        let Some(ballast) = self.ballast.as_ref().filter(|ballast| !ballast.is_whole()) else {
             return Ok(());
+        };
+        let missing_bytes = ballast.missing_bytes();
+        let claim = self.take(missing_bytes, self.floor_bytes(Priority::Optional), 0);
+        if claim.is_ok() || missing_bytes == 0 { ballast.restore() } else { Ok(()) }
+    }
+
+    /// Makes the next claim ask the file system, because files were removed or a write found no room.
+    pub fn forget(&self) {
+        self.ledger.lock().is_stale = true;
+    }
+
+    /// The bytes that a write of this priority must leave free.
+    pub(super) fn floor_bytes(&self, priority: Priority) -> u64 {
+        let reserve = self.reserve_bytes;
+        match priority {
+            Priority::Optional => reserve.saturating_add(reserve.min(OPTIONAL_MARGIN_BYTES)),
+            Priority::Records => reserve,
+            Priority::Upkeep => (reserve / 2).min(UPKEEP_FLOOR_BYTES),
+            Priority::Commit => (reserve / 4).min(FREEING_BYTES),
+            Priority::Freeing => 0,
         }
-        let free_bytes = disk.free_bytes(directory).map_err(|source| LogError::ReadFailed {
-            file: directory.display().to_string(),
-            position_bytes: 0,
-            source,
+    }
+
+    fn measure(&self) -> Result<(), LogError> {
+        let settled_bytes = self.ledger.lock().settled_bytes;
+        let free_bytes = self.disk.free_bytes(&self.directory).map_err(|source| {
+            let file = self.directory.display().to_string();
+            LogError::ReadFailed { file, position_bytes: 0, source }
         })?;
-        let usable = free_bytes.saturating_sub(reserve_bytes);
-        if usable < needed_bytes {
-            self.budget_bytes = 0;
-            return Err(LogError::DiskFull { needed_bytes, free_bytes, reserve_bytes });
+        let mut ledger = self.ledger.lock();
+        // Another thread may have measured later and finished earlier.
+        if ledger.measurement.is_none_or(|last| last.settled_bytes <= settled_bytes) {
+            ledger.measurement = Some(Measurement { free_bytes, settled_bytes });
         }
-        self.budget_bytes = (usable - needed_bytes).min(REFRESH_BYTES);
+        ledger.is_stale = false;
+        ledger.is_refusing &= free_bytes < self.reserve_bytes.saturating_add(RESUME_BYTES);
         Ok(())
     }
 
-    /// Asks the file system again before the next write.
-    pub fn forget(&mut self) {
-        self.budget_bytes = 0;
+    fn take(
+        self: &Arc<Self>,
+        needed_bytes: u64,
+        floor_bytes: u64,
+        ballast_bytes: u64,
+    ) -> Result<SpaceClaim, LogError> {
+        let mut ledger = self.ledger.lock();
+        let free_bytes = ledger.free_bytes().unwrap_or(0);
+        if free_bytes.saturating_add(ballast_bytes).saturating_sub(floor_bytes) < needed_bytes {
+            return Err(LogError::DiskFull {
+                needed_bytes,
+                free_bytes,
+                reserve_bytes: floor_bytes,
+            });
+        }
+        // Even the smallest write may begin a block.
+        let bytes = needed_bytes + BLOCK_BYTES;
+        ledger.claimed_bytes += bytes;
+        Ok(SpaceClaim { account: Arc::clone(self), bytes })
     }
 }
 
+/// Whether the error, or one of its causes, is a full disk.
+fn is_out_of_space(error: &(dyn Error + 'static)) -> bool {
+    error.downcast_ref::<LogError>().is_some_and(LogError::is_disk_full)
+        || error.downcast_ref::<io::Error>().is_some_and(is_full)
+        || error.source().is_some_and(is_out_of_space)
+}
+
 impl Log {
-    /// As [`Log::append`], but may use the space that the reserve keeps free.
-    pub(crate) fn append_into_reserve(&mut self, entries: &[Entry]) -> Result<Appended, LogError> {
-        let reserve_bytes = std::mem::take(&mut self.options.reserve_free_bytes);
-        let appended = self.append(entries);
-        self.options.reserve_free_bytes = reserve_bytes;
-        self.space.forget();
-        appended
+    /// Replaces the log's own account by one that it shares with other writers.
+    pub(crate) fn share_space(&mut self, account: Arc<SpaceAccount>) {
+        self.space = account;
+    }
+
+    pub(crate) fn space(&self) -> &Arc<SpaceAccount> {
+        &self.space
+    }
+
+    /// As [`Log::append`], with another priority than that of records.
+    pub(crate) fn append_as(
+        &mut self,
+        priority: Priority,
+        entries: &[Entry],
+    ) -> Result<Appended, LogError> {
+        self.with_priority(priority, |log| log.append(entries))
+    }
+
+    /// Runs a change that does nothing if the disk is full, with the space that `priority` may use.
+    pub(super) fn with_priority<T>(
+        &mut self,
+        priority: Priority,
+        mut change: impl FnMut(&mut Self) -> Result<T, LogError>,
+    ) -> Result<T, LogError> {
+        let before = std::mem::replace(&mut self.priority, priority);
+        let space = Arc::clone(&self.space);
+        let outcome = space.using_ballast(priority, || change(self));
+        self.priority = before;
+        outcome
     }
 }

@@ -2,6 +2,7 @@
 
 use super::Registry;
 use crate::actors::housekeeping::{self, HousekeepingActor, WatchedPartition};
+use crate::log::SpaceAccount;
 use crate::node::cluster::ClusterHome;
 use crate::supervision::{ActorThread, Supervisor};
 use std::sync::Arc;
@@ -11,7 +12,12 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_secs(5);
 
 /// Starts regular housekeeping for the logs of all partitions and of the controller.
-pub(crate) fn spawn(root: &Supervisor, partitions: Registry, home: Option<Arc<ClusterHome>>) {
+pub(crate) fn spawn(
+    root: &Supervisor,
+    partitions: Registry,
+    home: Option<Arc<ClusterHome>>,
+    space: Arc<SpaceAccount>,
+) {
     let watched: housekeeping::ListPartitions = Arc::new(move || {
         let (all, controller) = (partitions.all(), home.as_ref().and_then(|home| home.group()));
         let started = all.iter().filter_map(|(_, _, local)| local.started());
@@ -30,6 +36,6 @@ pub(crate) fn spawn(root: &Supervisor, partitions: Registry, home: Option<Arc<Cl
         watched.collect()
     });
     let _ = root.child(housekeeping::spec(), ActorThread::Control, move |_, env| {
-        HousekeepingActor::new(env, Arc::clone(&watched), INTERVAL)
+        HousekeepingActor::new(env, Arc::clone(&watched), Arc::clone(&space), INTERVAL)
     });
 }

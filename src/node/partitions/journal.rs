@@ -2,6 +2,7 @@
 
 use super::Partitions;
 use crate::actors::journal::{self, FindLogs, JournalActor};
+use crate::log::SpaceAccount;
 use crate::log::disk::Disk;
 use crate::log::journal::{Journal, JournalOptions, LogKey};
 use crate::model::with_causes;
@@ -19,6 +20,7 @@ use std::sync::Arc;
 pub(crate) fn open(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
+    space: &Arc<SpaceAccount>,
     data_dir: &DataDir,
     seed: u64,
 ) -> Result<Arc<Journal>, NodeError> {
@@ -33,7 +35,8 @@ pub(crate) fn open(
         Some(known.iter().map(|it| LogKey::new(it.group, it.replica)).collect::<HashSet<_>>())
     });
     let exists = |key| recorded.as_ref().is_none_or(|recorded| recorded.contains(&key));
-    Ok(Arc::new(Journal::open(Arc::clone(disk), &settings.data_dir, options, exists)?))
+    let journal = Journal::open(Arc::clone(disk), &settings.data_dir, options, exists)?;
+    Ok(Arc::new(journal.with_space(Arc::clone(space))))
 }
 
 /// Puts the journal's actor below `root`.

@@ -25,6 +25,7 @@ use super::supervisor;
 use super::task::blocking;
 use crate::actors::handle::PartitionHandle;
 use crate::cluster::{CLEANUP_SINCE, Catalogue, Hosted, Placement, TopicSettings};
+use crate::log::Priority;
 use crate::model::{
     Disposition, FIRST_TOPIC, GroupId, NodeId, RESTORES_SINCE, ReplicaId, TopicName,
 };
@@ -54,6 +55,8 @@ const CLOSE_MAX: Duration = Duration::from_secs(30);
 const CHANGED_AT_ONCE: usize = 16;
 /// Replicas that are stopped at a time.
 const REMOVED_AT_ONCE: usize = 256;
+/// About what the files of a replica take before it has records.
+const NEW_REPLICA_BYTES: u64 = 16 << 10;
 const CLOSE_LOOK_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Why the node's replicas are not what the catalogue says.
@@ -383,8 +386,20 @@ impl Partitions {
         let registry = self.0.registry.clone();
         blocking(move || {
             let new = twins::with_own_directory(&new, &registry, &context);
+            let claim = new.first().map(|first| {
+                let bytes = NEW_REPLICA_BYTES * new.len() as u64;
+                context.space.claim(bytes, Priority::Upkeep).map_err(|error| {
+                    ReconcileError::Directory {
+                        replica: first.name(),
+                        source: io::Error::other(error),
+                    }
+                })
+            });
+            let _claim = claim.transpose()?;
             at_once(&new, |plan| plan.prepare(&context))?;
-            data_dir.change_replicas(recorded).map_err(ReconcileError::from)
+            // New settings may lower a retention.
+            let write = || data_dir.change_replicas(recorded.clone());
+            context.space.using_ballast(Priority::Freeing, write).map_err(ReconcileError::from)
         })
         .await
     }
@@ -462,9 +477,13 @@ fn delete(
     data_dir: &DataDir,
 ) -> Result<(), ReconcileError> {
     let with_files = twins::with_own_directory(plans, registry, context);
-    at_once(&with_files, |plan| plan.drop_files(context))?;
+    let space = &context.space;
+    at_once(&with_files, |plan| {
+        space.using_ballast(Priority::Freeing, || plan.drop_files(context))
+    })?;
     let removed = plans.iter().map(|plan| plan.me).collect();
-    data_dir.change_replicas(ReplicasChange { removed, ..ReplicasChange::default() })?;
+    let change = ReplicasChange { removed, ..ReplicasChange::default() };
+    space.using_ballast(Priority::Freeing, || data_dir.change_replicas(change.clone()))?;
     at_once(&with_files, |plan| {
         plan.remove_directory(context);
         Ok(())

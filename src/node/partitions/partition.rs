@@ -24,9 +24,10 @@ use crate::log::batch::BatchLimits;
 use crate::log::disk::Disk;
 use crate::log::journal::LogKey;
 use crate::log::scrub::Suspects;
-use crate::log::{LogOptions, frame};
+use crate::log::{LogOptions, Priority, SpaceAccount, frame};
 use crate::model::{Clock, Durability, GroupId, ReplicaId, TopicName};
 use crate::node::restore::uploads::Uploads;
+use crate::node::services::transactions;
 use crate::node::shards::Shards;
 use crate::node::supervisor;
 use crate::observe::Instruments;
@@ -57,6 +58,7 @@ const TAIL_BYTES_MAX: u64 = 2 << 20;
 pub(crate) struct PartitionContext {
     pub settings: Arc<Settings>,
     pub disk: Arc<dyn Disk>,
+    pub space: Arc<SpaceAccount>,
     pub clock: Arc<dyn Clock>,
     pub logger: Logger,
     pub instruments: Instruments,
@@ -109,6 +111,16 @@ impl PartitionPlan {
                 topic.join(partition.to_string())
             }
             None => settings.data_dir.join("controller"),
+        }
+    }
+
+    /// How much of the disk's reserve its records may use. The controller's log has the commands that free space, and
+    /// the coordinator of transactions must end those that hold retention back.
+    fn priority(&self) -> Priority {
+        match (&self.place, self.settings.0.get(INTERNAL)) {
+            (None, _) => Priority::Freeing,
+            (_, Some(service)) if service == transactions::SERVICE => Priority::Commit,
+            _ => Priority::Records,
         }
     }
 
@@ -216,7 +228,8 @@ impl Partition {
             metrics: Arc::clone(&metrics),
             io_pool: Arc::clone(&context.io_pool),
             is_urgent: wanted.place.is_none(),
-            shared: SharedLogState::new(cold, wanted.journal_key(), roll),
+            shared: SharedLogState::new(cold, wanted.journal_key(), roll)
+                .with_space(&context.space, wanted.priority()),
         });
         let (members, shard) = (Wanted::default(), shards.of_replica(wanted));
         let log = spawn_log(&supervisor, context, &plan, shard.clone())?;

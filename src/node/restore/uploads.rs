@@ -10,7 +10,7 @@ use super::target::at;
 use crate::cluster::Catalogue;
 use crate::log::cold::{ColdFile, ColdReader};
 use crate::log::disk::Disk;
-use crate::log::{LogError, stable};
+use crate::log::{LogError, SpaceAccount, stable};
 use crate::model::{GroupId, NodeId, Offset, ReplicaId, Term, TopicId, TopicName};
 use crate::node::partitions::files::{self, Mark};
 use crate::ops::data_dir::{ReplicaRecord, remove_empty};
@@ -34,6 +34,7 @@ const SPARE_BYTES: u64 = 48 << 20;
 #[derive(Debug)]
 pub(in crate::node) struct Uploads {
     disk: Arc<dyn Disk>,
+    space: Arc<SpaceAccount>,
     root: PathBuf,
     free_bytes_min: u64,
     /// Held while names in the directories change.
@@ -82,10 +83,17 @@ fn directories(root: &Path) -> io::Result<Vec<String>> {
 
 impl Uploads {
     /// Does not block.
-    pub fn new(disk: Arc<dyn Disk>, settings: &Settings) -> Self {
+    pub fn new(disk: Arc<dyn Disk>, space: Arc<SpaceAccount>, settings: &Settings) -> Self {
         let root = settings.data_dir.join(DIRECTORY);
         let free_bytes_min = settings.log.reserve_free_bytes.bytes().saturating_add(SPARE_BYTES);
-        Self { disk, root, free_bytes_min, changing: Mutex::new(()), may_have_any: true.into() }
+        Self {
+            disk,
+            space,
+            root,
+            free_bytes_min,
+            changing: Mutex::new(()),
+            may_have_any: true.into(),
+        }
     }
 
     /// Locks a partition's directory. Read the catalogue afterwards, so that no file arrives after its sweep.
@@ -150,10 +158,11 @@ impl PartitionUploads<'_> {
             return Err(UploadError::Again("the partition has all its files".into()));
         }
         disk.create_dir_all(&self.directory)?;
-        let free_bytes = disk.free_bytes(&self.directory)?;
-        if free_bytes < self.uploads.free_bytes_min.saturating_add(bytes.len() as u64) {
-            return Err(UploadError::NoRoom(free_bytes));
-        }
+        let claim = self.uploads.space.claim_above(bytes.len() as u64, self.uploads.free_bytes_min);
+        let _claim = claim.map_err(|error| match error {
+            LogError::DiskFull { free_bytes, .. } => UploadError::NoRoom(free_bytes),
+            other => UploadError::Io(io::Error::other(other)),
+        })?;
         let file = match disk.exists(&path)? {
             true => disk.open(&path)?,
             false => disk.create_new(&path)?,
@@ -302,11 +311,16 @@ mod tests {
     use super::*;
     use crate::log::disk::RealDisk;
 
+    fn uploads(settings: &Settings) -> Uploads {
+        let space = SpaceAccount::new(Arc::new(RealDisk), &settings.data_dir, 0);
+        Uploads::new(Arc::new(RealDisk), Arc::new(space), settings)
+    }
+
     #[test]
     fn uploads_stay_while_the_catalogue_is_older_than_their_topic() {
         let directory = tempfile::tempdir().unwrap();
         let settings = Settings { data_dir: directory.path().into(), ..Settings::default() };
-        let uploads = Uploads::new(Arc::new(RealDisk), &settings);
+        let uploads = uploads(&settings);
         let upload = uploads.root.join("7-0");
         RealDisk.create_dir_all(&upload).unwrap();
         RealDisk.create_new(&upload.join("file.upload")).unwrap();
@@ -320,7 +334,7 @@ mod tests {
     fn a_partition_that_is_sealed_again_takes_a_raised_term() {
         let directory = tempfile::tempdir().unwrap();
         let settings = Settings { data_dir: directory.path().into(), ..Settings::default() };
-        let uploads = Uploads::new(Arc::new(RealDisk), &settings);
+        let uploads = uploads(&settings);
         let (partition, topic) = (uploads.of(GroupId::LOG), TopicName::new("orders").unwrap());
         for (asked, stored) in [(5, 5), (1_005, 1_005), (5, 1_005)] {
             partition.seal(&topic, &[], Offset(0)..Offset(0), Term(asked)).unwrap();

@@ -44,6 +44,7 @@ use crate::frontends::kafka::KafkaFaults;
 use crate::frontends::links::NodeLinks;
 use crate::guards::tls::{ExpectedServer, Tls};
 use crate::guards::{OpenFiles, chance_of_machine};
+use crate::log::SpaceAccount;
 use crate::log::disk::Disk;
 use crate::model::Clock;
 use crate::node::restore::uploads::Uploads;
@@ -207,14 +208,18 @@ impl Base {
         let hub = new_hub(&settings, &logger, log_control.clone());
         let crashes = CrashStore::new(&settings, logger.clone());
         let seed = seed.unwrap_or_else(|| new_seed(&*clock));
-        let journal = journal::open(&settings, &disk, &data_dir, seed)?;
+        let reserve_bytes = settings.log.reserve_free_bytes.bytes();
+        let space = SpaceAccount::new(Arc::clone(&disk), &settings.data_dir, reserve_bytes);
+        let space = Arc::new(space.with_ballast(settings.node.ballast_bytes.bytes()));
+        let journal = journal::open(&settings, &disk, &space, &data_dir, seed)?;
         let spec = supervisor("node", Strategy::OneForOne, Exhausted::Quarantine, &settings);
         let root = Supervisor::new(spec, environment(&clock, seed, &logger, &hub, &crashes));
         let (shards, peers) = (Shards::new(&root, &settings), Arc::<Peers>::default());
         let leadership = Arc::new(Leadership::new(Arc::clone(&clock)));
         let partition_context = PartitionContext {
             settings: Arc::clone(&settings),
-            uploads: Arc::new(Uploads::new(Arc::clone(&disk), &settings)),
+            uploads: Arc::new(Uploads::new(Arc::clone(&disk), Arc::clone(&space), &settings)),
+            space,
             disk,
             clock: Arc::clone(&clock),
             logger: logger.clone(),
@@ -299,7 +304,8 @@ impl Base {
         alerter: Alerter,
     ) {
         self.spawn_tiering(store, partitions.registry(), &cluster.control);
-        housekeeping::spawn(&self.root, partitions.registry().clone(), cluster.home.clone());
+        let space = Arc::clone(&self.partition_context.space);
+        housekeeping::spawn(&self.root, partitions.registry().clone(), cluster.home.clone(), space);
         let (control, actor_logger) = (Arc::clone(&cluster.control), self.named("node/planter"));
         reconcile::spawn(&self.root, partitions.clone(), control, actor_logger);
         alerter.spawn(&self.root);

@@ -8,6 +8,7 @@
 //! CLUSTER        the node's cluster and its number there; written once, after all that a member needs
 //! MIRROR         what a mirror copies, written once; a mirror has no CLUSTER
 //! ACCESS         exists while access control is on (node/access/)
+//! BALLAST        holds disk space for the day when another program fills the disk (log/space/)
 //! replicas.json  the replicas assigned to the node, each written before its first data
 //! ports.json     where a running node listens; exists from readiness to the stop
 //! crash/         crash reports, limited in number and size (ops/crash/)

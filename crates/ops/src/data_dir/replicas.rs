@@ -48,7 +48,7 @@ pub struct Replicas {
 }
 
 /// One change of [`Replicas`]. Applying it twice does no harm.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ReplicasChange {
     /// Raises [`Replicas::seen_incarnation`].

@@ -31,6 +31,9 @@ settings! {
         /// Threads that share the node's partitions and its gRPC and Kafka connections; none: half of the processors
         /// that the process may use, from 1 to 8.
         shards: Option<u32> = None, in 1..=64;
+        /// Size of the file BALLAST in the data directory. If another program fills the disk, the node shrinks that
+        /// file in order to delete records and topics; 0: no such file.
+        ballast_bytes: ByteSize = mib(8), in ByteSize(0)..=gib(64);
     }
 
     /// The gRPC front end.

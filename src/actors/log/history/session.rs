@@ -4,9 +4,9 @@ use super::{ColdPlan, HistoryEvent, PublishedHistory};
 use crate::actors::log::plan::{Counted, LogPlan};
 use crate::actors::log::worker::Worker;
 use crate::history::{Event, Trouble};
-use crate::log::LogError;
 use crate::log::cold::ColdStore;
 use crate::log::tier::{floor, save_floor};
+use crate::log::{Log, LogError};
 use crate::model::{Offset, with_causes};
 use crate::supervision::{FenceGuard, FencePass};
 use slog::warn;
@@ -32,11 +32,12 @@ impl Session {
     pub(in crate::actors::log) fn open(
         worker: &Worker,
         fence: &FencePass,
-        log_start: Offset,
+        log: &Log,
     ) -> Result<Arc<Self>, LogError> {
         let plan = &worker.plan;
-        let store = Arc::new(ColdStore::open(Arc::clone(&plan.disk), &plan.directory)?);
-        let floor = load_floor(plan, store.view().start_with(log_start));
+        let store = ColdStore::open(Arc::clone(&plan.disk), &plan.directory)?;
+        let store = Arc::new(store.with_space(Arc::clone(log.space())));
+        let floor = load_floor(plan, store.view().start_with(log.view().start()));
         plan.published.history().opened(Arc::clone(&store));
         Ok(Arc::new(Self { worker: worker.clone(), fence: fence.clone(), store, floor }))
     }

@@ -42,6 +42,9 @@ const ISOLATED: [(&str, &str); 14] = [
     ("cluster.founders", ""),
 ];
 
+/// The defaults of a temporary node. A flag, file or variable overrides them.
+const DEFAULTS: [(&str, &str); 2] = [("kafka.allow_faults", "true"), ("node.ballast_bytes", "0B")];
+
 /// The flags of `duramen serve` for tests.
 #[derive(Debug, Default, Args)]
 #[command(next_help_heading = "For tests")]
@@ -131,9 +134,10 @@ pub(super) fn isolate(
         }
         sources.flags.push(Flag { name: "--temporary", key, value: value.into() });
     }
-    let key = "kafka.allow_faults";
-    if before.is_none_or(|before| before.origin(key) == Origin::Default) {
-        sources.flags.push(Flag { name: "--temporary", key, value: "true".into() });
+    for (key, value) in DEFAULTS {
+        if before.as_ref().is_none_or(|before| before.origin(key) == Origin::Default) {
+            sources.flags.push(Flag { name: "--temporary", key, value: value.into() });
+        }
     }
     Ok((directory, warnings))
 }
@@ -161,6 +165,7 @@ mod tests {
         assert_eq!((settings.rpc.addr.port(), settings.http.addr.port()), (0, 81));
         assert_eq!(settings.kafka.num_partitions, 3);
         assert!(settings.kafka.advertised_addr.is_none() && !settings.kafka.allow_faults);
+        assert_eq!(settings.node.ballast_bytes.bytes(), 0);
         assert_eq!(warnings.len(), 5, "{warnings:?}");
     }
 

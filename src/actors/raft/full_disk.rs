@@ -1,0 +1,110 @@
+//! A replica whose disk has refused records. It leaves leadership to replicas with room. But if all are full, one of them
+//! must lead: retention removes only what is known to be committed, and only a leader accepts `DeleteRecords`.
+
+use super::RaftActor;
+use crate::log::batch;
+use crate::model::{PeerEntry, PeerKind, PeerMessage, PeerPayload};
+use crate::raft::Role;
+use slog::info;
+
+/// How many times longer than the others a full replica waits before it stands for election.
+const ELECTION_SLOWDOWN: u64 = 4;
+/// The time between two attempts of a full leader to hand over (unit: election timeouts).
+const HAND_OVER_ELECTIONS: u64 = 2;
+
+impl RaftActor {
+    /// Whether the state machine gets this tick, as far as the disk is concerned.
+    pub(super) fn ticks_with_full_disk(&self) -> bool {
+        if self.full.is_none() {
+            return true;
+        }
+        let leads = self.published_role.role == Some(Role::Leader);
+        !self.needs_rebuild && (leads || self.ticks.is_multiple_of(ELECTION_SLOWDOWN))
+    }
+
+    /// At each tick: a full leader hands over to a replica that has all entries, and room for more.
+    pub(super) fn hand_over_if_full(&mut self) {
+        let pause_ticks = HAND_OVER_ELECTIONS * self.plan.options.election_ticks as u64;
+        if self.full.is_none() || !self.ticks.is_multiple_of(pause_ticks) {
+            return;
+        }
+        let Some(raft) = self.raft.as_mut().filter(|raft| raft.role() == Role::Leader) else {
+            return;
+        };
+        let conditions = self.plan.leadership.conditions();
+        let successor = raft.progress().into_iter().find(|peer| {
+            peer.replica != self.plan.me
+                && !peer.is_learner
+                && peer.matched == raft.last()
+                && self.plan.post.reaches(peer.replica.node())
+                && conditions.of(peer.replica.node()).can_store(self.plan.group)
+        });
+        if let Some(to) = successor.map(|peer| peer.replica) {
+            info!(self.env.logger(), "hands leadership over"; "to" => %to,
+                "to_node" => self.plan.name_of(to.node()), "reason" => "the disk is full");
+            raft.transfer(to);
+        }
+    }
+}
+
+/// Returns the part of a message that a full replica handles. It takes only the entries that a new leader needs in order
+/// to commit, and markers. The leader sends the rest again.
+pub(super) fn admit_while_full(mut message: PeerMessage) -> Option<PeerMessage> {
+    if message.entries.is_empty() {
+        return (message.kind != PeerKind::TimeoutNow).then_some(message);
+    }
+    let is_needed = |entry: &&PeerEntry| entry.term < message.term || !has_client_records(entry);
+    let count = message.entries.iter().take_while(is_needed).count();
+    message.entries.truncate(count);
+    let is_committed = message.entries.last()?.index <= message.commit;
+    // The others have committed without this replica, so it can wait for room.
+    if is_committed && message.entries.iter().any(has_client_records) {
+        return None;
+    }
+    Some(message)
+}
+
+fn has_client_records(entry: &PeerEntry) -> bool {
+    let PeerPayload::Data(groups) = &entry.payload else { return false };
+    let mut batches = groups.iter().flat_map(batch::batches);
+    !batches.all(|found| found.is_ok_and(|(header, _)| header.is_control()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::{GroupId, NodeId, RaftIndex, ReplicaId, Term};
+    use bytes::Bytes;
+
+    fn message(kind: PeerKind) -> PeerMessage {
+        let from = ReplicaId::new(NodeId(1), 1);
+        let to = ReplicaId::new(NodeId(2), 2);
+        PeerMessage::new(GroupId::LOG, kind, from, to, Term(2))
+    }
+
+    /// How many entries are taken from a leader of term 2. Each is a term, and whether it has records.
+    fn taken(entries: &[(u64, bool)], commit: u64) -> Option<usize> {
+        let entries = (1..).zip(entries).map(|(index, (term, has_records))| {
+            let payload = if *has_records {
+                PeerPayload::Data(vec![Bytes::from_static(b"records")])
+            } else {
+                PeerPayload::Internal(Bytes::new())
+            };
+            PeerEntry { term: Term(*term), index: RaftIndex(index), payload }
+        });
+        let commit = RaftIndex(commit);
+        let append =
+            PeerMessage { entries: entries.collect(), commit, ..message(PeerKind::Append) };
+        admit_while_full(append).map(|admitted| admitted.entries.len())
+    }
+
+    #[test]
+    fn a_full_replica_takes_only_what_a_new_leader_needs_to_commit() {
+        assert_eq!(taken(&[(2, true)], 0), None);
+        assert_eq!(taken(&[(2, false)], 1), Some(1));
+        assert_eq!(taken(&[(1, true), (2, false), (2, true)], 0), Some(2));
+        assert_eq!(taken(&[(1, true), (2, false), (2, true)], 2), None);
+        assert!(admit_while_full(message(PeerKind::Heartbeat)).is_some());
+        assert!(admit_while_full(message(PeerKind::TimeoutNow)).is_none());
+    }
+}

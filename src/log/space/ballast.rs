@@ -1,0 +1,101 @@
+//! A file without content that holds disk space back from other programs. The reserve cannot do that, because only the
+//! node respects it.
+//!
+//! The file is given up in small steps, and only when a write needs them: a program that goes on writing takes whatever
+//! is free.
+
+use crate::log::LogError;
+use crate::log::commit_log::write_failed;
+use crate::log::disk::Disk;
+use crate::log::error::is_full;
+use parking_lot::Mutex;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+pub(super) const NAME: &str = "BALLAST";
+/// How much of the file is given up at a time.
+pub(super) const STEP_BYTES: u64 = 512 << 10;
+
+#[derive(Debug)]
+pub(super) struct Ballast {
+    disk: Arc<dyn Disk>,
+    path: PathBuf,
+    wanted_bytes: u64,
+    /// The length of the file. It changes only while `resizing` is held.
+    bytes: AtomicU64,
+    resizing: Mutex<()>,
+}
+
+impl Ballast {
+    /// A file that is missing or cannot be read counts as empty. Blocks.
+    pub fn open(disk: Arc<dyn Disk>, directory: &Path, wanted_bytes: u64) -> Self {
+        let path = directory.join(NAME);
+        let bytes = match disk.exists(&path) {
+            Ok(true) => disk.open(&path).and_then(|file| file.len()).unwrap_or(0),
+            Ok(false) | Err(_) => 0,
+        };
+        Self { disk, path, wanted_bytes, bytes: AtomicU64::new(bytes), resizing: Mutex::new(()) }
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Acquire)
+    }
+
+    pub fn is_whole(&self) -> bool {
+        self.bytes() == self.wanted_bytes
+    }
+
+    pub fn missing_bytes(&self) -> u64 {
+        self.wanted_bytes.saturating_sub(self.bytes())
+    }
+
+    /// Frees a step for a write that began when the file had `before_bytes`, but keeps `kept_bytes`. Returns whether
+    /// another attempt may succeed. Writes that fail together share one step. Blocks.
+    pub fn shrink(&self, before_bytes: u64, kept_bytes: u64) -> bool {
+        let _resizing = self.resizing.lock();
+        let bytes = self.bytes();
+        if bytes < before_bytes {
+            return true;
+        }
+        if bytes <= kept_bytes {
+            return false;
+        }
+        let rest_bytes = bytes.saturating_sub(STEP_BYTES).max(kept_bytes);
+        // The caller reports its own error, which is the full disk.
+        let Ok(file) = self.disk.open(&self.path) else { return false };
+        if file.set_len(rest_bytes).is_err() {
+            return false;
+        }
+        self.bytes.store(rest_bytes, Ordering::Release);
+        // Some file systems reuse blocks only after their release is durable. The next attempt shows whether it is.
+        let _ = file.sync_data();
+        true
+    }
+
+    /// Gives the file its wanted size; at 0, removes it. Does nothing if the disk is full. Blocks.
+    pub fn restore(&self) -> Result<(), LogError> {
+        let _resizing = self.resizing.lock();
+        match self.resize() {
+            Ok(()) => self.bytes.store(self.wanted_bytes, Ordering::Release),
+            Err(error) if is_full(&error) => {}
+            Err(error) => return Err(write_failed("write", &self.path, error)),
+        }
+        Ok(())
+    }
+
+    fn resize(&self) -> io::Result<()> {
+        let exists = self.disk.exists(&self.path)?;
+        if self.wanted_bytes == 0 {
+            return if exists { self.disk.remove(&self.path) } else { Ok(()) };
+        }
+        let file =
+            if exists { self.disk.open(&self.path)? } else { self.disk.create_new(&self.path)? };
+        if self.bytes() > self.wanted_bytes {
+            return file.set_len(self.wanted_bytes);
+        }
+        // A failed call may have taken some of the blocks.
+        file.allocate(self.wanted_bytes).or_else(|error| file.set_len(self.bytes()).and(Err(error)))
+    }
+}
