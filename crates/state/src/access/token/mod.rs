@@ -81,6 +81,12 @@ pub enum TokenError {
     /// The text is not a token.
     #[error("the token cannot be read")]
     Unreadable,
+    /// The token is longer than a node accepts.
+    #[error(
+        "the token is too long: at most {TOKEN_BYTES_MAX} bytes are accepted; have its issuer leave \
+         out claims such as groups, which nodes do not read"
+    )]
+    TooLong,
     /// The token's key is not in the set, or the token names none.
     #[error("the token's key (kid) is not one that this node trusts")]
     UnknownKey,
@@ -259,7 +265,7 @@ impl TokenKeys {
     /// [`TokenError`]: why the token is rejected.
     pub fn verify(&self, token: &str, now: Timestamp) -> Result<VerifiedToken, TokenError> {
         if token.len() > TOKEN_BYTES_MAX {
-            return Err(TokenError::Unreadable);
+            return Err(TokenError::TooLong);
         }
         let (content, signature) = token.rsplit_once('.').ok_or(TokenError::Unreadable)?;
         let (head, claims) = content.split_once('.').ok_or(TokenError::Unreadable)?;

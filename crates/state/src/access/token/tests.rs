@@ -290,3 +290,11 @@ fn tokens_of_identity_providers_are_verified() {
     }
     assert!(!is_token("correct.horse.battery"));
 }
+
+#[test]
+fn a_token_beyond_the_limit_is_called_too_long() {
+    let secret = Secret::generate(KeyKind::EdDsa, "k1").unwrap();
+    let keys = TokenKeys::read(&secret.for_nodes(), TokenTerms::default()).unwrap();
+    let error = keys.verify(&"a".repeat(5000), NOW).unwrap_err();
+    assert!(error.to_string().contains("too long: at most 4096 bytes"), "{error}");
+}
