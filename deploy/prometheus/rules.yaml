@@ -163,6 +163,12 @@ groups:
         annotations:
           summary: A certificate ends within two weeks.
           runbook: docs/runbooks.md#a-certificate-ends
+      - alert: DuramenCertificateRejected
+        expr: duramen_warnings{job!="", kind="certificate_rejected"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A node has not applied its changed certificate, CAs or revocation lists.
+          runbook: docs/runbooks.md#a-certificate-is-rejected
       - alert: DuramenOpenTransaction
         expr: duramen_warnings{job!="", kind="open_transaction"} > 0
         labels: {severity: warning}

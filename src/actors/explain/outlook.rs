@@ -5,7 +5,8 @@ use super::wording::{blank, size, time};
 use super::{Explanation, Facts, Reason};
 use crate::model::Timestamp;
 use crate::observe::alerts::kinds::{
-    BACKUPS_STOPPED, CERTIFICATE_DUE, CERTIFICATE_EXPIRING, DISK_FILLING, DISK_FULL, Kind,
+    BACKUPS_STOPPED, CERTIFICATE_DUE, CERTIFICATE_EXPIRING, CERTIFICATE_REJECTED, DISK_FILLING,
+    DISK_FULL, Kind,
 };
 use std::ops::Range;
 use std::time::Duration;
@@ -29,6 +30,8 @@ pub struct Outlook {
     pub full_in: Option<Duration>,
     /// When the node's certificate is valid.
     pub certificate: Option<Range<Timestamp>>,
+    /// Why the node has not applied its changed TLS files.
+    pub tls_problem: Option<String>,
     /// Of the last backup that the node knows of.
     pub backup_age: Option<Duration>,
     pub backup_age_max: Duration,
@@ -36,7 +39,10 @@ pub struct Outlook {
 
 /// Each finding, with the kind of its alert. The reason is a good one while the node still serves.
 pub(super) fn findings(facts: &Facts) -> Vec<(&'static Kind, Explanation)> {
-    [disk(facts), certificate(facts), backup(facts)].into_iter().flatten().collect()
+    [disk(facts), certificate(facts), tls_files(facts), backup(facts)]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 fn between(earlier: Timestamp, later: Timestamp) -> Duration {
@@ -85,6 +91,17 @@ fn certificate(facts: &Facts) -> Option<(&'static Kind, Explanation)> {
     };
     let kind = if is_urgent { &CERTIFICATE_EXPIRING } else { &CERTIFICATE_DUE };
     (left < CERTIFICATE_NOTICE).then_some((kind, finding))
+}
+
+fn tls_files(facts: &Facts) -> Option<(&'static Kind, Explanation)> {
+    let problem = facts.outlook.tls_problem.as_ref()?;
+    let finding = Explanation {
+        sentence: format!("this node has not applied its changed TLS files: {problem}"),
+        next: "the previous ones stay in force, but a restart uses the files as they are".into(),
+        advice: "correct the files; `duramen serve --dry-run` checks them".into(),
+        ..blank(facts.tree.path.as_str(), Reason::Serving)
+    };
+    Some((&CERTIFICATE_REJECTED, finding))
 }
 
 fn backup(facts: &Facts) -> Option<(&'static Kind, Explanation)> {

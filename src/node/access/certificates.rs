@@ -2,20 +2,33 @@
 //! again when they have changed or on request.
 
 use crate::actors::explain::CERTIFICATE_NOTICE;
-use crate::guards::tls::{Described, Faults, Generation, Reloaded, Tls, TlsFiles, describe};
+use crate::cluster::{Catalogue, NodeState};
+use crate::guards::tls::{
+    Described, Faults, Generation, NodeFiles, PeerIdentity, Reloaded, Tls, TlsFiles, describe,
+};
 use crate::model::Clock;
 use crate::node::{NodeError, task};
 use crate::observe::metrics::Counter;
-use crate::ops::settings::{ClientCertificates, Settings, TlsSettings};
+use crate::ops::data_dir::write_whole;
+use crate::ops::settings::{ClientCertificates, Settings};
 use crate::supervision::Supervisor;
+use parking_lot::Mutex;
 use slog::{Logger, error, info, warn};
+use std::io;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
 use tokio::time::MissedTickBehavior;
 
 /// How often the files are looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// How many of those intervals pass before rejected files, or a failed save, are tried again. A certificate that was
+/// not valid yet becomes valid without any change of its file.
+const RETRY_EVERY_TICKS: u64 = 10;
+/// The file in the data directory with a copy of the revocation lists in force.
+const SAVED_CRL: &str = "REVOKED";
 
 #[derive(Debug)]
 pub(crate) struct Certificates {
@@ -24,10 +37,19 @@ pub(crate) struct Certificates {
     clock: Arc<dyn Clock>,
     /// Counts how often changed files could not be used.
     pub failures: Counter,
+    /// Why the files are not in force as they are.
+    problem: Mutex<Option<String>>,
+    /// The node's id and its catalogue, which says how other members know it.
+    membership: OnceLock<(String, watch::Receiver<Arc<Catalogue>>)>,
     logger: Logger,
 }
 
 impl Certificates {
+    /// Why the node has not applied its changed files; `None` if it has.
+    pub fn problem(&self) -> Option<String> {
+        self.problem.lock().clone()
+    }
+
     /// The certificate that clients see.
     pub fn served(&self) -> Option<Described> {
         shown(&self.tls.now())
@@ -77,16 +99,15 @@ impl Certificates {
         if !settings.tls.is_on() {
             return Ok(None);
         }
-        let (served, dialed) = files(&settings.tls);
-        let (settings, clock) = (settings.clone(), Arc::clone(clock));
-        let tls = match settings.tls.client_certificates {
-            ClientCertificates::Required => Tls::open(served, dialed)?,
-            ClientCertificates::Optional => {
-                Tls::open_with_optional_client_certificates(served, dialed)?
-            }
-        };
-        let failures = Counter::default();
-        Ok(Some(Self { tls, settings, clock, failures, logger }))
+        Ok(Some(Self {
+            tls: Tls::open_node(files(settings))?,
+            settings: settings.clone(),
+            clock: Arc::clone(clock),
+            failures: Counter::default(),
+            problem: Mutex::default(),
+            membership: OnceLock::new(),
+            logger,
+        }))
     }
 
     /// Logs what is in force, and warns of faults that do not prevent its use.
@@ -140,33 +161,115 @@ impl Certificates {
     /// Reads the files again if they have changed, or always with `anyway`. If they cannot be used, this is
     /// logged and the current ones stay in force. Blocks briefly.
     pub fn reload(&self, anyway: bool) {
-        let reloaded = self.tls.reload(anyway);
-        if !matches!(reloaded, Ok(Reloaded::Unchanged)) {
-            task::Step::named("LoadCertificates").end(reloaded.is_ok());
-        }
-        match reloaded {
-            Ok(Reloaded::Unchanged) => {}
-            Ok(Reloaded::Changed) => self.log_status(),
-            Err(fault) => {
-                self.failures.one();
-                error!(self.logger, "certificates have changed and cannot be used; those \
-                before stay in force"; "error" => %fault)
-            }
+        let problem = match self.apply(anyway) {
+            Ok(Reloaded::Unchanged) => return,
+            Ok(Reloaded::Changed) => None,
+            Err(problem) => Some(problem),
+        };
+        task::Step::named("LoadCertificates").end(problem.is_none());
+        if let Some(problem) = problem {
+            self.failures.one();
+            error!(self.logger, "certificates have changed and cannot be used; those \
+                before stay in force"; "error" => problem);
         }
     }
 
+    /// Applies what it can of the files, logs what is in force then, and records the rest as the problem.
+    fn apply(&self, anyway: bool) -> Result<Reloaded, String> {
+        let before = self.tls.now();
+        let peers = self.peer_identity();
+        let outcome = self.tls.reload_node(anyway, self.clock.wall(), peers.as_ref());
+        let outcome = outcome.map_err(|error| error.to_string());
+        if outcome != Ok(Reloaded::Unchanged) {
+            *self.problem.lock() = outcome.clone().err();
+        }
+        if outcome == Ok(Reloaded::Changed) || !Arc::ptr_eq(&before, &self.tls.now()) {
+            self.log_status();
+        }
+        outcome
+    }
+
+    /// How the other members know this node; `None` if it has none.
+    fn peer_identity(&self) -> Option<PeerIdentity> {
+        let (node_id, catalogue) = self.membership.get()?;
+        let catalogue = catalogue.borrow().clone();
+        let members = || catalogue.nodes.values().filter(|node| node.state != NodeState::Removed);
+        let own = members().find(|node| node.uuid == *node_id)?;
+        let (host, _) = own.rpc_addr.rsplit_once(':')?;
+        let host = host.trim_matches(['[', ']']).to_owned();
+        (members().count() > 1).then(|| PeerIdentity { name: own.name.clone(), host })
+    }
+
     /// Adds the task that reads changed files again below `root`.
-    pub fn spawn(self: Arc<Self>, root: &Supervisor) {
+    pub fn spawn(
+        self: Arc<Self>,
+        root: &Supervisor,
+        node_id: &str,
+        catalogue: watch::Receiver<Arc<Catalogue>>,
+    ) {
+        self.membership.get_or_init(|| (node_id.to_owned(), catalogue));
         task::spawn(&root.vital(), "certificates", move || Arc::clone(&self).watch());
     }
 
     async fn watch(self: Arc<Self>) {
         let mut every = tokio::time::interval(LOOK_EVERY);
         every.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
+        let mut saver = CrlSaver::default();
+        for tick in 0_u64.. {
             every.tick().await;
             self.reload(false);
+            let is_retry = tick.is_multiple_of(RETRY_EVERY_TICKS);
+            if is_retry && self.problem().is_some() {
+                // A failure was logged when the files changed.
+                let _ = self.apply(true);
+            }
+            saver.advance(&self, is_retry).await;
         }
+    }
+}
+
+/// Keeps a copy of the revocation lists in the data directory. It never waits for the disk, so that revocations are
+/// applied while that is stalled.
+#[derive(Default)]
+struct CrlSaver {
+    /// The generation of the last attempt.
+    attempted: Option<Arc<Generation>>,
+    writing: Option<JoinHandle<io::Result<()>>>,
+    has_failed: bool,
+}
+
+impl CrlSaver {
+    async fn advance(&mut self, certificates: &Certificates, may_retry: bool) {
+        if let Some(finished) = self.writing.take_if(|writing| writing.is_finished()) {
+            let outcome = finished.await.unwrap_or_else(|error| Err(io::Error::other(error)));
+            if let Err(error) = &outcome
+                && !self.has_failed
+            {
+                warn!(certificates.logger, "cannot save the revocation lists in the data directory";
+                    "error" => %error);
+            }
+            self.has_failed = outcome.is_err();
+        }
+        let current = certificates.tls.now();
+        let is_new = self.attempted.as_ref().is_none_or(|last| !Arc::ptr_eq(last, &current));
+        if self.writing.is_none() && (is_new || self.has_failed && may_retry) {
+            let directory = certificates.settings.data_dir.clone();
+            let pem = current.crl_pem();
+            self.writing = Some(tokio::task::spawn_blocking(move || save_crl(&directory, &pem)));
+            self.attempted = Some(current);
+        }
+    }
+}
+
+#[allow(clippy::disallowed_methods, reason = "the edge where revocation lists are saved")]
+fn save_crl(directory: &Path, pem: &str) -> io::Result<()> {
+    let file = directory.join(SAVED_CRL);
+    if std::fs::read(&file).unwrap_or_default() == pem.as_bytes() {
+        Ok(())
+    } else if pem.is_empty() {
+        std::fs::remove_file(file)
+    } else {
+        write_whole(directory, SAVED_CRL, pem.as_bytes())
     }
 }
 
@@ -175,7 +278,8 @@ fn shown(now: &Generation) -> Option<Described> {
     now.served().chain().first().map(describe)?.ok()
 }
 
-fn files(tls: &TlsSettings) -> (TlsFiles, Option<TlsFiles>) {
+fn files(settings: &Settings) -> NodeFiles {
+    let tls = &settings.tls;
     let dir = tls.dir.as_deref();
     // Without a directory all three files are given: the settings were validated.
     let mut served = TlsFiles::in_dir(dir.unwrap_or(Path::new("")), "node");
@@ -190,7 +294,12 @@ fn files(tls: &TlsSettings) -> (TlsFiles, Option<TlsFiles>) {
         }
     }
     served.crl_required = tls.crl_file.is_some();
-    served.crl = tls.crl_file.clone().or(served.crl.filter(|_| dir.is_some()));
+    let beside_certificate = served.cert.with_file_name("crl.pem");
+    let in_dir = dir.map(|dir| dir.join("crl.pem"));
+    let crl = tls.crl_file.clone().or(in_dir).unwrap_or_else(|| beside_certificate.clone());
+    // It counts whatever tls.dir is: that may come from the variable of a client.
+    let second_crl = (crl != beside_certificate).then_some(beside_certificate);
+    served.crl = Some(crl);
     let is_apart = tls.peer_ca_file.is_some() || tls.peer_cert_file.is_some();
     let dialed = is_apart.then(|| TlsFiles {
         ca: tls.peer_ca_file.clone().unwrap_or_else(|| served.ca.clone()),
@@ -198,5 +307,11 @@ fn files(tls: &TlsSettings) -> (TlsFiles, Option<TlsFiles>) {
         key: tls.peer_key_file.clone().unwrap_or_else(|| served.key.clone()),
         ..served.clone()
     });
-    (served, dialed)
+    NodeFiles {
+        served,
+        dialed,
+        is_client_certificate_optional: tls.client_certificates == ClientCertificates::Optional,
+        second_crl,
+        saved_crl: Some(settings.data_dir.join(SAVED_CRL)),
+    }
 }

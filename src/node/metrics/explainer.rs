@@ -193,6 +193,7 @@ impl NodeExplainer {
             full_for: trend.full_since().map(|since| now.saturating_sub(since)),
             full_in: trend.full_in(),
             certificate: certificate.map(|own| own.not_before..own.not_after),
+            tls_problem: self.certificates.as_ref().and_then(|all| all.problem()),
             backup_age: self.backup.age_ms().map(Duration::from_millis),
             backup_age_max: self.settings.alerts.backup_age_max,
         }

@@ -148,7 +148,7 @@ impl Node {
         };
         base.listen(&context, sockets);
         Ok(Self {
-            tree: base.start_tree(&metrics),
+            tree: base.start_tree(&metrics, &*cluster.control),
             is_new: base.is_new,
             partitions,
             observer,
@@ -494,9 +494,9 @@ impl Base {
     }
 
     /// Starts all actors, and logs where the node listens.
-    fn start_tree(&self, metrics: &NodeMetrics) -> TreeHandle {
+    fn start_tree(&self, metrics: &NodeMetrics, control: &dyn ControlApi) -> TreeHandle {
         if let Some(certificates) = self.certificates.clone() {
-            certificates.spawn(&self.root);
+            certificates.spawn(&self.root, self.data_dir.node_id(), control.watch());
         }
         let tree = metrics.tree.get_or_init(|| self.root.start()).clone();
         info!(self.logger, "listening"; &self.ports, "tls" => self.certificates.is_some());

@@ -133,3 +133,23 @@ fn an_unusable_certificate_is_logged_and_changes_nothing() {
         another.describe("log").await.expect("new ones too");
     });
 }
+
+#[test]
+fn the_list_beside_the_certificate_counts_whatever_the_directory_is_and_is_saved() {
+    let pki = Pki::new();
+    let dir = pki.node("n1");
+    let ada = pki.client("ada");
+    let bob = pki.client("bob");
+    pki.revoke(&ada, &dir);
+    let logged = LoggedNode::start(&bob, |settings| {
+        settings.tls.cert_file = Some(dir.join("node.pem"));
+        settings.tls.key_file = Some(dir.join("node-key.pem"));
+    });
+    let is_accepted = |client: &std::path::Path| {
+        let config = pki.config(Some(&issued(client, "client")), Port::Http.protocol());
+        block_on(knock(Port::Http, logged.node.http_addr(), config)).is_ok()
+    };
+    assert!(is_accepted(&bob) && !is_accepted(&ada));
+    let saved = logged.node.settings().data_dir.join("REVOKED");
+    logged.node.until("the list is saved", |_| saved.exists());
+}

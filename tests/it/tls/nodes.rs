@@ -141,3 +141,20 @@ fn a_node_with_the_certificate_of_another_becomes_no_member_until_it_has_its_own
     }
     told.node.until("it is a member", |node| node.cluster().control.node().is_some());
 }
+
+#[test]
+fn a_member_keeps_its_certificate_if_the_new_one_is_that_of_another_node() {
+    let pki = Rc::new(Pki::new());
+    let cluster = cluster(&pki, 1);
+    let join = cluster.join_addr(1);
+    let logged = LoggedNode::start(&pki.node("n2"), |settings| {
+        settings.node.name = Some("n2".into());
+        settings.gossip.join = vec![join];
+    });
+    logged
+        .node
+        .until("it knows both members", |node| node.cluster().control.catalogue().nodes.len() == 2);
+    pki.put("n2", "node", &super::issued(&pki.node("n7"), "node"));
+    block_on(logged.until_logged("it is not the certificate of the node n2", 0));
+    assert_eq!(logged.count("certificates are in force"), 1);
+}

@@ -175,17 +175,21 @@ impl Authority {
         let pair = KeyPair::from_pem(&String::from_utf8_lossy(&pem)).map_err(|_| {
             TlsError::content(key.0, "it does not hold a private key (PKCS 8) in PEM")
         })?;
-        let (_, parsed) = x509_parser::parse_x509_certificate(&chain[0])
-            .map_err(|error| TlsError::content(cert.0, error))?;
-        if *parsed.public_key().subject_public_key.data != *pair.public_key_raw() {
-            let what = format!("it is not the key of {}", cert.0.display());
-            return Err(TlsError::content(key.0, what).into());
+        // While a CA is replaced, the file has the old and the new one, in any order.
+        for certificate in &chain {
+            let (_, parsed) = x509_parser::parse_x509_certificate(certificate)
+                .map_err(|error| TlsError::content(cert.0, error))?;
+            if *parsed.public_key().subject_public_key.data != *pair.public_key_raw() {
+                continue;
+            }
+            if !parsed.is_ca() {
+                return Err(TlsError::content(cert.0, "it is not the certificate of a CA").into());
+            }
+            let issuer = Issuer::from_ca_cert_der(certificate, pair)?;
+            return Ok(Self { issuer, certificate: certificate.clone() });
         }
-        if !parsed.is_ca() {
-            return Err(TlsError::content(cert.0, "it is not the certificate of a CA").into());
-        }
-        let issuer = Issuer::from_ca_cert_der(&chain[0], pair)?;
-        Ok(Self { issuer, certificate: chain[0].clone() })
+        let what = format!("it is not the key of {}", cert.0.display());
+        Err(TlsError::content(key.0, what).into())
     }
 
     /// Creates a certificate and its key, valid for this many days.
@@ -348,7 +352,7 @@ fn serial(number: u128) -> Vec<u8> {
     bytes[first..].to_vec()
 }
 
-fn list_as_pem(list: &[u8]) -> String {
+pub(super) fn list_as_pem(list: &[u8]) -> String {
     let text = STANDARD.encode(list);
     let mut pem = String::from("-----BEGIN X509 CRL-----\n");
     for line in text.as_bytes().chunks(64) {

@@ -1,25 +1,23 @@
 //! The certificate, key, CAs and revocation lists of one end of a connection, checked to belong together.
 
 use super::describe::{ExpiredAuthority, describe, revoked_in, unfit};
-use super::files::{TlsError, lines_of};
+use super::files::{TlsError, TlsFiles, lines_of};
 use super::identity::Identity;
 use super::live::Generation;
 use super::reason::in_words;
+use super::revocation::{self, Crl};
 use arc_swap::ArcSwap;
 use duramen_model::Timestamp;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{
-    CertificateDer, CertificateRevocationListDer, PrivateKeyDer, ServerName, UnixTime,
-};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
 use std::path::Path;
@@ -36,7 +34,7 @@ pub struct Credentials {
     roots: Arc<RootCertStore>,
     authorities: Vec<CertificateDer<'static>>,
     own: Arc<CertifiedKey>,
-    crls: Vec<CertificateRevocationListDer<'static>>,
+    crls: Vec<Crl>,
     identity: Identity,
 }
 
@@ -73,16 +71,19 @@ pub(super) fn roots_of(file: &Path, all: &[CertificateDer<'_>]) -> Result<RootCe
     Ok(roots)
 }
 
-/// The revocation lists of a file. The newest list of each CA comes first and counts.
-pub(super) fn lists(
-    file: Named<'_>,
-) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
-    let mut lists = parts(file, "a list of revoked certificates")?;
-    // A list that cannot be read is reported when a verifier is built from it.
-    lists.sort_by_cached_key(|list: &CertificateRevocationListDer<'_>| {
-        Reverse(revoked_in(list).map_or(0, |list| list.number))
-    });
-    Ok(lists)
+/// Verifies the certificates of servers. `roots` are made of `authorities`.
+pub(super) fn server_verifier(
+    roots: Arc<RootCertStore>,
+    authorities: &[CertificateDer<'_>],
+    crls: &[Crl],
+) -> Result<Arc<WebPkiServerVerifier>, String> {
+    let mut builder = WebPkiServerVerifier::builder_with_provider(roots, provider())
+        .with_crls(crls.iter().cloned())
+        .only_check_end_entity_revocation();
+    if revocation::has_unlisted_ca(authorities, crls) {
+        builder = builder.allow_unknown_revocation_status();
+    }
+    builder.build().map_err(|error| error.to_string())
 }
 
 /// Rejects CAs that have the same name but different keys. Revocation lists are
@@ -161,7 +162,7 @@ impl Credentials {
         let crls = match crl {
             Some(crl) => {
                 check_names_differ(ca.0, &authorities)?;
-                lists(crl)?
+                revocation::parse(crl)?
             }
             None => Vec::new(),
         };
@@ -171,6 +172,38 @@ impl Credentials {
             read.client_verifier(false).map_err(|error| TlsError::content(file, error))?;
         }
         Ok(read)
+    }
+
+    /// The same certificate and key, with other CAs and revocation lists. `files` are named in errors.
+    pub(super) fn with_trust(
+        &self,
+        files: &TlsFiles,
+        authorities: Vec<CertificateDer<'static>>,
+        crls: Vec<Crl>,
+    ) -> Result<Self, TlsError> {
+        let roots = Arc::new(roots_of(&files.ca, &authorities)?);
+        if !crls.is_empty() {
+            check_names_differ(&files.ca, &authorities)?;
+        }
+        let credentials = Self {
+            roots,
+            authorities,
+            own: Arc::clone(&self.own),
+            crls: revocation::newest_first(crls),
+            identity: self.identity.clone(),
+        };
+        // Building a verifier parses the lists.
+        let verifier = credentials.client_verifier(false);
+        verifier.map_err(|error| TlsError::content(files.crl_or_ca(), error))?;
+        Ok(credentials)
+    }
+
+    pub(super) fn authorities(&self) -> &[CertificateDer<'static>] {
+        &self.authorities
+    }
+
+    pub(super) fn crls(&self) -> &[Crl] {
+        &self.crls
     }
 
     /// The owner of the own certificate.
@@ -200,10 +233,8 @@ impl Credentials {
             // Reversed, so that the first and newest list of each CA wins.
             lists.map(|list| (list.issuer, list.number)).collect::<BTreeMap<_, _>>()
         };
-        let trusted = |of: &Self| -> BTreeSet<String> {
-            of.authorities.iter().filter_map(|ca| Some(describe(ca).ok()?.subject)).collect()
-        };
-        let (roots, roots_before) = (trusted(self), trusted(before));
+        let roots = revocation::subjects(&self.authorities);
+        let roots_before = revocation::subjects(&before.authorities);
         let are_all_new = roots.is_disjoint(&roots_before);
         let now = numbers(self);
         for (issuer, number) in numbers(before) {
@@ -312,22 +343,20 @@ impl Credentials {
         &self,
         is_optional: bool,
     ) -> Result<Arc<dyn ClientCertVerifier>, String> {
-        // Once there is any revocation list, certificates of CAs without one are rejected.
-        let builder =
+        let mut builder =
             WebPkiClientVerifier::builder_with_provider(Arc::clone(&self.roots), provider())
                 .with_crls(self.crls.iter().cloned())
                 .only_check_end_entity_revocation();
+        if revocation::has_unlisted_ca(&self.authorities, &self.crls) {
+            builder = builder.allow_unknown_revocation_status();
+        }
         let builder = if is_optional { builder.allow_unauthenticated() } else { builder };
         builder.build().map_err(|error| error.to_string())
     }
 
     /// Verifies the certificates of servers.
     pub(super) fn server_verifier(&self) -> Result<Arc<WebPkiServerVerifier>, String> {
-        WebPkiServerVerifier::builder_with_provider(Arc::clone(&self.roots), provider())
-            .with_crls(self.crls.iter().cloned())
-            .only_check_end_entity_revocation()
-            .build()
-            .map_err(|error| error.to_string())
+        server_verifier(Arc::clone(&self.roots), &self.authorities, &self.crls)
     }
 
     /// The configuration of a port, without the name of its protocol.

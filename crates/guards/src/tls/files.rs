@@ -1,6 +1,7 @@
 //! The files of certificates and keys: where they are, how they are read, and whether they have changed.
 
 use super::credentials::Credentials;
+use super::revocation::{self, Crl};
 use duramen_model::unmarked;
 use std::fmt;
 use std::io::{self, Read};
@@ -100,16 +101,23 @@ impl TlsFiles {
     }
 
     /// The file of revocation lists with its content, if there is one.
-    pub(super) fn read_crl(&self) -> Result<Option<(&Path, Vec<u8>)>, TlsError> {
-        let Some(file) = &self.crl else { return Ok(None) };
-        match read(file) {
-            Err(TlsError::Read { source, .. })
-                if source.kind() == io::ErrorKind::NotFound && !self.crl_required =>
-            {
-                Ok(None)
-            }
-            read => Ok(Some((file, read?))),
+    fn read_crl(&self) -> Result<Option<(&Path, Vec<u8>)>, TlsError> {
+        let Some(file) = self.crl.as_deref() else { return Ok(None) };
+        let bytes = if self.crl_required { Some(read(file)?) } else { read_if_present(file)? };
+        Ok(bytes.map(|bytes| (file, bytes)))
+    }
+
+    /// The revocation lists, newest first.
+    pub(super) fn crls(&self) -> Result<Vec<Crl>, TlsError> {
+        match self.read_crl()? {
+            Some((file, bytes)) => revocation::parse((file, &bytes)),
+            None => Ok(Vec::new()),
         }
+    }
+
+    /// The file to name in an error about revocation lists.
+    pub(super) fn crl_or_ca(&self) -> &Path {
+        self.crl.as_deref().unwrap_or(&self.ca)
     }
 
     /// What to do if others than its owner may read the key; `None` if they may not. Blocks shortly.
@@ -145,6 +153,14 @@ pub(super) fn lines_of(file: &Path, pem: &[u8]) -> Result<Vec<u8>, TlsError> {
     }
     lines.extend_from_slice(rest);
     Ok(lines)
+}
+
+/// As [`read`]; `None` if the file does not exist.
+pub(super) fn read_if_present(file: &Path) -> Result<Option<Vec<u8>>, TlsError> {
+    match read(file) {
+        Err(TlsError::Read { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(None),
+        read => read.map(Some),
+    }
 }
 
 /// Reads a whole file of certificates or keys.

@@ -1,9 +1,11 @@
 //! The certificates of a running node. They are read at the start, and
 //! again when their files change. Files that cannot be used change nothing.
 
+use super::authority::list_as_pem;
 use super::credentials::{ClientTls, Credentials, Side, unix_time};
 use super::describe::ExpiredAuthority;
-use super::files::{FileStamp, TlsError, TlsFiles};
+use super::files::{TlsError, TlsFiles};
+use super::node_files::{NodeFiles, PeerIdentity, Stamps, Update, lost_list};
 use super::reason::in_words;
 use arc_swap::ArcSwap;
 use duramen_model::Timestamp;
@@ -29,9 +31,11 @@ pub struct Generation {
 }
 
 impl Generation {
-    fn load(files: &Files) -> Result<Self, TlsError> {
-        let served = files.served.load()?;
-        let dialed = files.dialed.as_ref().map(TlsFiles::load).transpose()?;
+    pub(super) fn new(
+        served: Credentials,
+        dialed: Option<Credentials>,
+        files: &NodeFiles,
+    ) -> Result<Self, TlsError> {
         // The files were checked when they were read. An error here means that the provider lacks what TLS needs.
         let unusable = |what: String| TlsError::content(&files.served.cert, what);
         let verifier =
@@ -106,27 +110,23 @@ impl Generation {
     pub fn serves_as(&self, before: &Self) -> bool {
         self.served.shows_the_same(&before.served)
     }
+
+    /// The revocation lists in force, as PEM text; empty if there is none.
+    #[doc(hidden)]
+    pub fn crl_pem(&self) -> String {
+        self.served.crls().iter().map(|crl| list_as_pem(crl)).collect()
+    }
+
+    fn is_same_as(&self, other: &Self) -> bool {
+        self.serves_as(other)
+            && self.dialed().shows_the_same(other.dialed())
+            && self.served.crls() == other.served.crls()
+    }
 }
 
 impl fmt::Debug for Generation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Generation({:?})", self.served)
-    }
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Files {
-    served: TlsFiles,
-    /// The files for connections to other nodes, if they differ.
-    dialed: Option<TlsFiles>,
-    is_client_certificate_optional: bool,
-}
-
-type Stamps = ([Option<FileStamp>; 4], Option<[Option<FileStamp>; 4]>);
-
-impl Files {
-    fn stamps(&self) -> Stamps {
-        (self.served.stamps(), self.dialed.as_ref().map(TlsFiles::stamps))
     }
 }
 
@@ -153,7 +153,7 @@ pub struct Faults {
 /// The certificates of a running node, read again when their files change.
 /// Shared; callable from any thread.
 pub struct Tls {
-    files: Files,
+    files: NodeFiles,
     /// The files' metadata at the last reading, even if that failed.
     seen: Mutex<Stamps>,
     now: watch::Sender<Arc<Generation>>,
@@ -166,7 +166,7 @@ impl Tls {
     /// # Errors
     /// The file that cannot be used, and why.
     pub fn open(served: TlsFiles, dialed: Option<TlsFiles>) -> Result<Arc<Self>, TlsError> {
-        Self::of(Files { served, dialed, is_client_certificate_optional: false })
+        Self::open_node(NodeFiles::new(served, dialed))
     }
 
     /// As [`Tls::open`], for ports that also accept clients without a certificate.
@@ -177,13 +177,19 @@ impl Tls {
         served: TlsFiles,
         dialed: Option<TlsFiles>,
     ) -> Result<Arc<Self>, TlsError> {
-        Self::of(Files { served, dialed, is_client_certificate_optional: true })
+        let files = NodeFiles::new(served, dialed);
+        Self::open_node(NodeFiles { is_client_certificate_optional: true, ..files })
     }
 
-    fn of(files: Files) -> Result<Arc<Self>, TlsError> {
+    /// As [`Tls::open`], with all the files that a node can have.
+    ///
+    /// # Errors
+    /// The file that cannot be used, and why.
+    #[doc(hidden)]
+    pub fn open_node(files: NodeFiles) -> Result<Arc<Self>, TlsError> {
         // Taken before the files are read, so that a change in the meantime is noticed.
         let stamps = files.stamps();
-        let generation = Arc::new(Generation::load(&files)?);
+        let generation = Arc::new(files.load()?);
         let client = Arc::new(ArcSwap::new(Arc::clone(&generation.client)));
         let (now, _) = watch::channel(generation);
         Ok(Arc::new(Self { files, seen: Mutex::new(stamps), now, client }))
@@ -208,7 +214,8 @@ impl Tls {
     /// same settings see them: they verify what this node serves with the credentials
     /// for their own connections, and the other way round. Blocks shortly.
     pub fn faults(&self, now: Timestamp) -> Faults {
-        let (generation, Files { served, dialed, .. }) = (self.now(), &self.files);
+        let generation = self.now();
+        let NodeFiles { served, dialed, .. } = &self.files;
         let dialed = dialed.as_ref().unwrap_or(served);
         let (own, other) = (generation.served(), generation.dialed());
         let named = |files: &TlsFiles, faults: Vec<String>| -> Vec<String> {
@@ -226,7 +233,8 @@ impl Tls {
 
     /// The trusted CAs that have expired at this time, each with its file.
     pub fn expired_authorities(&self, now: Timestamp) -> Vec<(PathBuf, ExpiredAuthority)> {
-        let (generation, Files { served, dialed, .. }) = (self.now(), &self.files);
+        let generation = self.now();
+        let NodeFiles { served, dialed, .. } = &self.files;
         let dialed = dialed.as_ref().unwrap_or(served);
         let of = |files: &TlsFiles, credentials: &Credentials| -> Vec<_> {
             let expired = credentials.expired_authorities(now).into_iter();
@@ -249,22 +257,48 @@ impl Tls {
             return Ok(Reloaded::Unchanged);
         }
         *seen = stamps;
-        let generation = Generation::load(&self.files)?;
+        let generation = self.files.load()?;
         let before = self.now();
         for (files, now, before) in [
             (Some(&self.files.served), Some(&generation.served), Some(&before.served)),
             (self.files.dialed.as_ref(), generation.dialed.as_ref(), before.dialed.as_ref()),
         ] {
             let (Some(files), Some(now), Some(before)) = (files, now, before) else { continue };
-            now.still_honours(before).map_err(|what| {
-                let crl = files.crl.as_deref().unwrap_or(&files.ca);
-                let advice = "bring it back, or restart the node without it";
-                TlsError::content(crl, format!("{what}; {advice}"))
-            })?;
+            now.still_honours(before).map_err(|what| lost_list(files, &what))?;
         }
+        self.install(generation);
+        Ok(Reloaded::Changed)
+    }
+
+    /// As [`Tls::reload`], for a node. It keeps its certificate and CAs if others would reject it with the new ones,
+    /// and applies new revocations in any case. `peers` is `None` for a node that is alone.
+    ///
+    /// # Errors
+    /// Why the files are not in force as they are. Reported once for each change.
+    #[doc(hidden)]
+    pub fn reload_node(
+        &self,
+        anyway: bool,
+        now: Timestamp,
+        peers: Option<&PeerIdentity>,
+    ) -> Result<Reloaded, TlsError> {
+        let mut seen = self.seen.lock();
+        let stamps = self.files.stamps();
+        if *seen == stamps && !anyway {
+            return Ok(Reloaded::Unchanged);
+        }
+        *seen = stamps;
+        let before = self.now();
+        let Update { generation, problem } = self.files.update(&before, now, peers);
+        if let Some(generation) = generation.filter(|new| !new.is_same_as(&before)) {
+            self.install(generation);
+        }
+        problem.map_or(Ok(Reloaded::Changed), Err)
+    }
+
+    fn install(&self, generation: Generation) {
         self.client.store(Arc::clone(&generation.client));
         self.now.send_replace(Arc::new(generation));
-        Ok(Reloaded::Changed)
     }
 }
 

@@ -12,7 +12,9 @@ mod describe;
 mod files;
 mod identity;
 mod live;
+mod node_files;
 mod reason;
+mod revocation;
 mod without_certificate;
 
 #[cfg(test)]
@@ -29,6 +31,8 @@ pub use files::FileStamp;
 pub use files::{TlsError, TlsFiles};
 pub use identity::{Identity, IdentityError};
 pub use live::{Faults, Generation, Reloaded, Tls};
+#[doc(hidden)] // internal: for the node
+pub use node_files::{NodeFiles, PeerIdentity};
 pub use reason::{failed_handshake, in_words, is_final, is_told_by_other};
 
 // The name in earlier releases.

@@ -1,9 +1,9 @@
 //! TLS for a client that verifies the node, and proves its own name by a password or a token.
 
-use super::credentials::{ClientTls, lists, parts, provider, roots_of};
+use super::credentials::{ClientTls, parts, provider, roots_of, server_verifier};
 use super::files::{TlsError, TlsFiles, read};
 use rustls::ClientConfig;
-use rustls::client::{Resumption, WebPkiServerVerifier};
+use rustls::client::Resumption;
 use rustls::pki_types::CertificateDer;
 use std::sync::Arc;
 
@@ -17,13 +17,8 @@ impl ClientTls {
         let ca = files.ca.as_path();
         let authorities: Vec<CertificateDer<'_>> = parts((ca, &read(ca)?), "certificates of a CA")?;
         let roots = Arc::new(roots_of(ca, &authorities)?);
-        let crl = files.read_crl()?;
-        let crls = crl.as_ref().map(|(file, bytes)| lists((file, bytes))).transpose()?;
-        let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider())
-            .with_crls(crls.unwrap_or_default())
-            .only_check_end_entity_revocation()
-            .build()
-            .map_err(|error| TlsError::content(crl.map_or(ca, |(file, _)| file), error))?;
+        let verifier = server_verifier(roots, &authorities, &files.crls()?)
+            .map_err(|error| TlsError::content(files.crl_or_ca(), error))?;
         let mut config = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .map_err(|error| TlsError::content(ca, error))?

@@ -103,6 +103,8 @@ kinds! {
     TOO_FEW_REPLICAS = "too_few_replicas", Warning, "a-node-is-lost", 300;
     /// A certificate ends within two weeks.
     CERTIFICATE_DUE = "certificate_due", Warning, "a-certificate-ends", 10;
+    /// A node has not applied its changed certificate, CAs or revocation lists.
+    CERTIFICATE_REJECTED = "certificate_rejected", Warning, "a-certificate-is-rejected", 10;
     /// A transaction has held readers back for more than a minute.
     OPEN_TRANSACTION = "open_transaction", Warning, "a-transaction-holds-readers-back", 20;
     /// The last backup is older than alerts.backup_age_max.

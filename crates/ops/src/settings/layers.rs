@@ -21,7 +21,7 @@ pub const CLIENTS_VARIABLE: &str = "DURAMEN_ADDR";
 /// Without [`CLIENTS_VARIABLE`], client commands connect there too.
 pub const SERVERS_VARIABLE: &str = "DURAMEN_RPC_ADDR";
 /// Variables with the same prefix that only client commands use.
-const CLIENT_VARIABLES: [&str; 7] = [
+const CLIENT_VARIABLES: [&str; 8] = [
     CLIENTS_VARIABLE,
     "DURAMEN_TOKEN",
     "DURAMEN_TOKEN_FILE",
@@ -29,7 +29,10 @@ const CLIENT_VARIABLES: [&str; 7] = [
     "DURAMEN_PASSWORD",
     "DURAMEN_PASSWORD_FILE",
     "DURAMEN_URL",
+    "DURAMEN_REGISTRY_AUTH",
 ];
+/// The variable of `tls.dir`. Client commands find their own certificates by it too.
+const TLS_DIR_VARIABLE: &str = "DURAMEN_TLS_DIR";
 /// At the beginning of a path in the configuration file, it stands for that file's directory.
 const CONFIG_DIR: &str = "{config_dir}";
 /// The least similarity for a suggested name (Jaro-Winkler, 1 is equal).
@@ -268,6 +271,13 @@ impl Layers {
         }
         if variable == SERVERS_VARIABLE && is_for_clients(value) {
             return self.faults.push(Fault::ForClients { value: value.into() });
+        }
+        // Such a node's tls.dir only leads to its CAs and its revocation list, which a client's must not replace.
+        let is_in_file = |key: &str| matches!(self.origins.get(key), Some(Origin::File { .. }));
+        if variable == TLS_DIR_VARIABLE && is_in_file("tls.dir") && is_in_file("tls.cert_file") {
+            return self.warnings.push(format!(
+                "{variable} is ignored: the configuration file sets tls.dir and tls.cert_file"
+            ));
         }
         if let Some(field) = FIELDS.iter().find(|field| field.variable() == variable) {
             return self.take(field, value, Origin::Environment { variable: variable.into() });

@@ -70,6 +70,18 @@ fn an_unknown_variable_is_a_warning_with_the_nearest_name() {
 }
 
 #[test]
+fn a_clients_tls_directory_does_not_replace_that_of_a_node_with_a_named_certificate() {
+    let load = |text: &str| {
+        let environment = vec![("DURAMEN_TLS_DIR".into(), "/admin".into())];
+        Sources { environment, ..file(text) }.layer().unwrap()
+    };
+    let named = load("[tls]\ndir = '/node'\ncert_file = '/a.pem'\nkey_file = '/b.pem'\n");
+    assert_eq!(named.settings.tls.dir, Some("/node".into()));
+    assert!(named.warnings[0].starts_with("DURAMEN_TLS_DIR is ignored"), "{:?}", named.warnings);
+    assert_eq!(load("[tls]\ndir = '/node'\n").settings.tls.dir, Some("/admin".into()));
+}
+
+#[test]
 fn an_address_meant_for_clients_is_refused_as_a_listen_address() {
     let nodes = "10.0.0.7:8400,n2.example.net:8400";
     let environment = vec![("DURAMEN_RPC_ADDR".into(), nodes.into())];

@@ -67,6 +67,12 @@ fn a_certificate_pages_in_its_last_day_and_a_short_one_in_its_last_tenth() {
 }
 
 #[test]
+fn tls_files_that_were_not_applied_are_a_symptom() {
+    let found = kinds_with(|facts| facts.outlook.tls_problem = Some("node.pem: expired".into()));
+    assert_eq!(found, ["certificate_rejected"]);
+}
+
+#[test]
 fn backups_have_stopped_only_if_there_was_one() {
     for (hours_ago, count) in [(None, 0), (Some(25), 0), (Some(27), 1)] {
         let found = kinds_with(|facts| {

@@ -1,6 +1,7 @@
 //! The owners of certificates, errors in files, and changes of files.
 
 mod revocation;
+mod rotation;
 
 use super::credentials::unix_time;
 use super::*;

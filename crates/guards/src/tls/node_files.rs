@@ -1,0 +1,235 @@
+//! Reads the TLS files of a node, and decides how much of a change it may apply.
+//!
+//! A node never switches to a certificate or to CAs with which it knows that it would be rejected. It never drops a
+//! revocation that is in force, and applies new ones even while it rejects the other files.
+
+use super::credentials::{Credentials, Side, unix_time};
+use super::describe::certificates_in;
+use super::files::{FileStamp, TlsError, TlsFiles};
+use super::live::Generation;
+use super::revocation::{self, Crl};
+use duramen_model::Timestamp;
+use rustls::pki_types::ServerName;
+use std::path::PathBuf;
+
+/// The TLS files of a node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeFiles {
+    /// The files for connections that the node accepts.
+    pub served: TlsFiles,
+    /// The files for connections to other nodes, if they differ.
+    pub dialed: Option<TlsFiles>,
+    /// Whether clients may connect without a certificate.
+    pub is_client_certificate_optional: bool,
+    /// A second file of revocation lists, which counts if it exists.
+    pub second_crl: Option<PathBuf>,
+    /// A copy of the lists that were in force in the node's last run, if it exists.
+    pub saved_crl: Option<PathBuf>,
+}
+
+/// How the other members of its cluster know a node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PeerIdentity {
+    /// The node's name.
+    pub name: String,
+    /// The host to which they connect.
+    pub host: String,
+}
+
+/// The metadata of all files that are watched.
+pub(super) type Stamps = Vec<Option<FileStamp>>;
+
+/// Which files are read again. The others stay as they are in force.
+#[derive(Debug, Clone, Copy)]
+enum ReloadScope {
+    Everything,
+    CasAndLists,
+    Lists,
+}
+
+/// The outcome of reading changed files.
+pub(super) struct Update {
+    /// What is to be in force; `None` if nothing can be applied.
+    pub generation: Option<Generation>,
+    /// Why the files were not applied as they are.
+    pub problem: Option<TlsError>,
+}
+
+impl NodeFiles {
+    pub(super) fn new(served: TlsFiles, dialed: Option<TlsFiles>) -> Self {
+        Self {
+            served,
+            dialed,
+            is_client_certificate_optional: false,
+            second_crl: None,
+            saved_crl: None,
+        }
+    }
+
+    pub(super) fn stamps(&self) -> Stamps {
+        let files = std::iter::once(&self.served).chain(&self.dialed);
+        let second_crl = self.second_crl.as_deref().and_then(FileStamp::of);
+        files.flat_map(TlsFiles::stamps).chain([second_crl]).collect()
+    }
+
+    /// Reads all files, as at a start.
+    pub(super) fn load(&self) -> Result<Generation, TlsError> {
+        let load = |files: &TlsFiles| self.restore_saved_lists(files, self.load_one(files)?);
+        let served = load(&self.served)?;
+        let dialed = self.dialed.as_ref().map(load).transpose()?;
+        Generation::new(served, dialed, self)
+    }
+
+    fn load_one(&self, files: &TlsFiles) -> Result<Credentials, TlsError> {
+        let credentials = files.load()?;
+        let second = revocation::read_optional(self.second_crl.as_deref())?;
+        with_more_lists(files, credentials, second)
+    }
+
+    /// A CA without a list counts as having revoked nothing. So if its list was overwritten by that of another CA,
+    /// only the saved copy keeps a restart from undoing its revocations. Removing all lists does undo them.
+    fn restore_saved_lists(
+        &self,
+        files: &TlsFiles,
+        credentials: Credentials,
+    ) -> Result<Credentials, TlsError> {
+        if !credentials.has_crl() {
+            return Ok(credentials);
+        }
+        let listed = revocation::issuers(credentials.crls());
+        let mut saved = revocation::read_optional(self.saved_crl.as_deref())?;
+        saved.retain(|crl| !listed.contains(&revocation::issuer(crl)));
+        with_more_lists(files, credentials, saved)
+    }
+
+    /// Reads the files again, and returns the largest part of them that is safe to apply. `peers` is `None` for a
+    /// node that is alone.
+    pub(super) fn update(
+        &self,
+        in_force: &Generation,
+        now: Timestamp,
+        peers: Option<&PeerIdentity>,
+    ) -> Update {
+        let lists_only = self.reread(in_force, ReloadScope::Lists).ok();
+        let lists_only = lists_only.map(|(generation, _)| generation);
+        // A check that fails already is no reason to keep the old files. Nor is the revocation of the old certificate.
+        let failing = self.objections(lists_only.as_ref().unwrap_or(in_force), now, peers);
+        let attempt = |scope| -> Result<(Generation, Option<TlsError>), TlsError> {
+            let (generation, problem) = self.reread(in_force, scope)?;
+            let objections = self.objections(&generation, now, peers).into_iter().zip(&failing);
+            let mut new_objections = objections.filter(|(_, before)| before.is_none());
+            match new_objections.find_map(|(objection, _)| objection) {
+                Some(objection) => Err(objection),
+                None => Ok((generation, problem)),
+            }
+        };
+        match attempt(ReloadScope::Everything) {
+            Ok((generation, problem)) => Update { generation: Some(generation), problem },
+            Err(problem) => {
+                let with_cas = attempt(ReloadScope::CasAndLists).ok();
+                let generation = with_cas.map(|(generation, _)| generation).or(lists_only);
+                Update { generation, problem: Some(problem) }
+            }
+        }
+    }
+
+    /// Also returns an error if a list in force had to be kept.
+    fn reread(
+        &self,
+        in_force: &Generation,
+        scope: ReloadScope,
+    ) -> Result<(Generation, Option<TlsError>), TlsError> {
+        let (served, problem) = self.reread_one(&self.served, in_force.served(), scope)?;
+        let dialed = match &self.dialed {
+            Some(files) => Some(self.reread_one(files, in_force.dialed(), scope)?.0),
+            None => None,
+        };
+        Ok((Generation::new(served, dialed, self)?, problem))
+    }
+
+    fn reread_one(
+        &self,
+        files: &TlsFiles,
+        in_force: &Credentials,
+        scope: ReloadScope,
+    ) -> Result<(Credentials, Option<TlsError>), TlsError> {
+        let with_cas = |authorities| -> Result<Credentials, TlsError> {
+            let mut crls = files.crls()?;
+            crls.extend(revocation::read_optional(self.second_crl.as_deref())?);
+            in_force.with_trust(files, authorities, crls)
+        };
+        let read = match scope {
+            ReloadScope::Everything => self.load_one(files)?,
+            ReloadScope::CasAndLists => with_cas(certificates_in(&files.ca)?)?,
+            ReloadScope::Lists => with_cas(in_force.authorities().to_vec())?,
+        };
+        keep_lists_in_force(files, read, in_force)
+    }
+
+    /// Why other ends with the same CAs would reject a node with these credentials. Each check has a fixed position.
+    fn objections(
+        &self,
+        generation: &Generation,
+        now: Timestamp,
+        peers: Option<&PeerIdentity>,
+    ) -> [Option<TlsError>; 4] {
+        let served = generation.served();
+        let dialed = generation.dialed();
+        let objection = |files: &TlsFiles, reason: String| {
+            let what = format!("others would reject this certificate: {reason}");
+            TlsError::content(&files.cert, what)
+        };
+        let of_served = |reason| objection(&self.served, reason);
+        let of_dialed = |reason| objection(self.dialed.as_ref().unwrap_or(&self.served), reason);
+        let as_server = dialed.faults_of(served.chain(), now, Side::Server).pop().map(of_served);
+        let Some(PeerIdentity { name, host }) = peers else { return [as_server, None, None, None] };
+        let as_client = served.faults_of(dialed.chain(), now, Side::Client).pop().map(of_dialed);
+        let is_this_node =
+            |own: &Credentials| own.identity().peer.as_deref() == Some(name.as_str());
+        let not_this_node = format!("it is not the certificate of the node {name}");
+        let wrong_name = if is_this_node(served) {
+            (!is_this_node(dialed)).then(|| of_dialed(not_this_node))
+        } else {
+            Some(of_served(not_this_node))
+        };
+        let wrong_host = ServerName::try_from(host.as_str())
+            .ok()
+            .and_then(|host| generation.trusts(served.chain(), &host, unix_time(now)).err());
+        [as_server, as_client, wrong_name, wrong_host.map(of_served)]
+    }
+}
+
+fn with_more_lists(
+    files: &TlsFiles,
+    credentials: Credentials,
+    mut crls: Vec<Crl>,
+) -> Result<Credentials, TlsError> {
+    if crls.is_empty() {
+        return Ok(credentials);
+    }
+    crls.extend_from_slice(credentials.crls());
+    credentials.with_trust(files, credentials.authorities().to_vec(), crls)
+}
+
+/// Adds the lists in force that are missing or older in `read`, and reports them.
+fn keep_lists_in_force(
+    files: &TlsFiles,
+    read: Credentials,
+    in_force: &Credentials,
+) -> Result<(Credentials, Option<TlsError>), TlsError> {
+    let Err(what) = read.still_honours(in_force) else { return Ok((read, None)) };
+    let lost = revocation::not_superseded(in_force.crls(), read.crls());
+    let mut known = revocation::subjects(read.authorities());
+    known.extend(revocation::issuers(read.crls()));
+    // The list of a CA that was removed earlier is no longer needed. It looks like that of an intermediate CA, so it
+    // is kept without a complaint.
+    let is_harmless = read.has_crl() && revocation::issuers(&lost).is_disjoint(&known);
+    let problem = (!is_harmless).then(|| lost_list(files, &what));
+    Ok((with_more_lists(files, read, lost)?, problem))
+}
+
+/// The error for a revocation list that is missing or older than the one in force.
+pub(super) fn lost_list(files: &TlsFiles, what: &str) -> TlsError {
+    let advice = "bring it back, or restart the node without any list";
+    TlsError::content(files.crl_or_ca(), format!("{what}; {advice}"))
+}

@@ -1,0 +1,66 @@
+//! Sets of revocation lists. A list belongs to the CA of its issuer's name, and the highest number of each CA counts.
+
+use super::credentials::parts;
+use super::describe::{describe, revoked_in};
+use super::files::{TlsError, read_if_present};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::path::Path;
+
+/// A certificate revocation list.
+pub(super) type Crl = CertificateRevocationListDer<'static>;
+
+/// Parses the lists of a PEM file, and returns them newest first.
+pub(super) fn parse(file: (&Path, &[u8])) -> Result<Vec<Crl>, TlsError> {
+    parts(file, "a list of revoked certificates").map(newest_first)
+}
+
+/// Reads the lists of a file that need not exist.
+pub(super) fn read_optional(file: Option<&Path>) -> Result<Vec<Crl>, TlsError> {
+    let Some(file) = file else { return Ok(Vec::new()) };
+    match read_if_present(file)? {
+        Some(bytes) => parse((file, &bytes)),
+        None => Ok(Vec::new()),
+    }
+}
+
+/// Sorts lists for a verifier, which uses the first list of each CA.
+pub(super) fn newest_first(mut crls: Vec<Crl>) -> Vec<Crl> {
+    crls.sort_by_cached_key(|crl| Reverse(number(crl)));
+    crls.dedup();
+    crls
+}
+
+/// Whether a trusted CA has no list, as a new one that has not revoked anything. Its certificates are then accepted.
+/// While every CA has a list, a certificate that none covers is rejected.
+pub(super) fn has_unlisted_ca(authorities: &[CertificateDer<'_>], crls: &[Crl]) -> bool {
+    !subjects(authorities).is_subset(&issuers(crls))
+}
+
+/// The lists of `earlier` for which `current` has none of the same CA that is at least as new.
+pub(super) fn not_superseded(earlier: &[Crl], current: &[Crl]) -> Vec<Crl> {
+    let is_superseded = |old: &Crl| {
+        current.iter().any(|new| issuer(new) == issuer(old) && number(new) >= number(old))
+    };
+    earlier.iter().filter(|old| !is_superseded(old)).cloned().collect()
+}
+
+/// The names of these CAs.
+pub(super) fn subjects(authorities: &[CertificateDer<'_>]) -> BTreeSet<String> {
+    authorities.iter().filter_map(|ca| Some(describe(ca).ok()?.subject)).collect()
+}
+
+/// The names of the CAs that signed these lists.
+pub(super) fn issuers(crls: &[Crl]) -> BTreeSet<String> {
+    crls.iter().map(issuer).collect()
+}
+
+/// Empty for a list that cannot be parsed. That is reported when a verifier is built from it.
+pub(super) fn issuer(crl: &Crl) -> String {
+    revoked_in(crl).map(|list| list.issuer).unwrap_or_default()
+}
+
+fn number(crl: &Crl) -> u128 {
+    revoked_in(crl).map_or(0, |list| list.number)
+}
