@@ -10,6 +10,8 @@ pub mod data_dir;
 #[doc(hidden)]
 pub mod input;
 pub mod logger;
+#[doc(hidden)]
+pub mod lookup;
 pub mod notify;
 pub mod settings;
 pub mod signals;

@@ -1,11 +1,13 @@
 //! Chooses the address to advertise for a node that listens on all addresses: nobody can connect to `0.0.0.0`
-//! or `[::]`. It is taken from the machine's routes; nothing is sent to find out.
+//! or `[::]`. It is taken from the machine's routes to the hosts in the settings; nothing is sent to those.
 
 use super::membership::advertised_rpc;
 use crate::frontends::kafka::{self, KAFKA_ADVERTISED_LABEL, KAFKA_LABEL, listener_label};
+use crate::ops::lookup::{self, HostAddresses};
 use crate::ops::settings::{HostPort, Settings};
 use slog::{Logger, info, warn};
 use std::borrow::Cow;
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
@@ -16,6 +18,9 @@ trait Routes {
 
     /// All its addresses, those of its default route first.
     fn own(&self) -> Vec<IpAddr>;
+
+    /// The addresses of the host names in these settings.
+    fn resolve(&self, settings: &Settings) -> HostAddresses;
 }
 
 /// The settings with `cluster.advertise_rpc` and `gossip.advertise` filled in, if the node listens on all addresses
@@ -27,7 +32,8 @@ pub(crate) fn settled(
     ports: &BTreeMap<&str, SocketAddr>,
     logger: &Logger,
 ) -> Settings {
-    let settled = filled(settings, rpc_addr, &Machine);
+    let machine = Machine::default();
+    let settled = filled(settings, rpc_addr, &machine);
     if let Cow::Owned(new) = &settled {
         let rpc = new.cluster.advertise_rpc.as_ref().map(HostPort::to_string);
         let gossip = new.gossip.advertise.map(|addr| addr.to_string());
@@ -46,11 +52,11 @@ pub(crate) fn settled(
         let label = listener_label(&listener.name);
         let Some(&listens) = ports.get(label.as_str()) else { continue };
         let advertised = listener.advertised.as_ref().map(HostPort::to_string);
-        let address = advertised.unwrap_or_else(|| unadvertised(settings, listens, &Machine));
+        let address = advertised.unwrap_or_else(|| unadvertised(settings, listens, &machine));
         settled.node.labels.0.insert(label, address);
     }
     if let Some(&listens) = ports.get("kafka") {
-        let kafka = kafka_address(&settled, listens, &Machine);
+        let kafka = kafka_address(&settled, listens, &machine);
         if settled.kafka.advertised_addr.is_some() && kafka::is_loopback(&kafka) {
             settled.node.labels.0.insert(KAFKA_ADVERTISED_LABEL.into(), "true".into());
         } else if is_loopback(&kafka) && !is_loopback(&advertised_rpc(&settled, rpc_addr)) {
@@ -71,14 +77,26 @@ fn kafka_address(settings: &Settings, listens: SocketAddr, routes: &dyn Routes) 
 /// The same for a socket without an advertised address.
 fn unadvertised(settings: &Settings, listens: SocketAddr, routes: &dyn Routes) -> String {
     let ip = match listens.ip() {
-        any if any.is_unspecified() => reachable(any, &seeds(settings), routes),
+        any if any.is_unspecified() => reachable(any, settings, routes),
         ip => ip,
     };
     SocketAddr::new(ip, listens.port()).to_string()
 }
 
-fn seeds(settings: &Settings) -> Vec<SocketAddr> {
-    settings.gossip.join.iter().filter_map(|seed| seed.as_str().parse().ok()).collect()
+/// The host of an address, unless that is an IP address.
+fn host_name(addr: &HostPort) -> Option<&str> {
+    let (host, _) = addr.as_str().rsplit_once(':')?;
+    addr.as_str().parse::<SocketAddr>().is_err().then_some(host)
+}
+
+/// The addresses of a host, those of the family on which the node listens first.
+fn addresses_of(addr: &HostPort, names: &HostAddresses, listens: IpAddr) -> Vec<SocketAddr> {
+    /// A route is the same for all ports.
+    const ANY_PORT: u16 = 9;
+    let Some(name) = host_name(addr) else { return addr.as_str().parse().into_iter().collect() };
+    let mut ips = names.get(name).cloned().unwrap_or_default();
+    ips.sort_by_key(|ip| ip.is_ipv6() != listens.is_ipv6());
+    ips.into_iter().map(|ip| SocketAddr::new(ip, ANY_PORT)).collect()
 }
 
 /// Whether only this machine reaches the address.
@@ -99,9 +117,8 @@ fn filled<'s>(
     if !fills_rpc && !fills_gossip {
         return Cow::Borrowed(settings);
     }
-    let seeds = seeds(settings);
     let at = |listens: SocketAddr| {
-        SocketAddr::new(reachable(listens.ip(), &seeds, routes), listens.port())
+        SocketAddr::new(reachable(listens.ip(), settings, routes), listens.port())
     };
     let mut settled = settings.clone();
     if fills_rpc {
@@ -113,9 +130,10 @@ fn filled<'s>(
     Cow::Owned(settled)
 }
 
-/// The local address on the route to a seed, else on the default route, else any other one. Loopback if there
-/// is no other: then only this machine can connect anyway.
-fn reachable(listens: IpAddr, seeds: &[SocketAddr], routes: &dyn Routes) -> IpAddr {
+/// The first of these: the local address on the route to a seed that is given by address; the local address that the
+/// node's advertised host has; that on the route to a named seed; that on the default route; any other. Loopback if
+/// there is no other: then only this machine can connect anyway.
+fn reachable(listens: IpAddr, settings: &Settings, routes: &dyn Routes) -> IpAddr {
     let suits = |own: &IpAddr| {
         let is_link_local = match own {
             IpAddr::V4(own) => own.is_link_local(),
@@ -124,17 +142,32 @@ fn reachable(listens: IpAddr, seeds: &[SocketAddr], routes: &dyn Routes) -> IpAd
         let is_heard = own.is_ipv4() || listens.is_ipv6();
         is_heard && !own.is_loopback() && !own.is_unspecified() && !is_link_local
     };
-    // The route to a seed on this machine does not show how other machines reach it.
-    let seeds = seeds.iter().filter(|seed| !seed.ip().is_loopback());
-    let towards = seeds.filter_map(|seed| routes.towards(*seed)).find(suits);
-    towards.or_else(|| routes.own().into_iter().find(suits)).unwrap_or(match listens {
+    let towards_seed = |names: &HostAddresses| {
+        let seeds = settings.gossip.join.iter().flat_map(|seed| addresses_of(seed, names, listens));
+        // The route to a seed on this machine does not show how other machines reach it.
+        let seeds = seeds.filter(|seed| !seed.ip().is_loopback());
+        seeds.filter_map(|seed| routes.towards(seed)).find(suits)
+    };
+    let by_name = || {
+        let names = routes.resolve(settings);
+        let advertised = settings.cluster.advertise_rpc.iter();
+        let advertised = advertised.flat_map(|addr| addresses_of(addr, &names, listens));
+        let local = advertised.filter(|addr| routes.towards(*addr) == Some(addr.ip()));
+        local.map(|addr| addr.ip()).find(suits).or_else(|| towards_seed(&names))
+    };
+    let found = towards_seed(&HostAddresses::new()).or_else(by_name);
+    found.or_else(|| routes.own().into_iter().find(suits)).unwrap_or(match listens {
         IpAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
         IpAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
     })
 }
 
 /// The machine that this runs on.
-struct Machine;
+#[derive(Default)]
+struct Machine {
+    /// Names are resolved once, and only if they are needed.
+    names: OnceCell<HostAddresses>,
+}
 
 impl Routes for Machine {
     fn towards(&self, other: SocketAddr) -> Option<IpAddr> {
@@ -156,6 +189,11 @@ impl Routes for Machine {
         let best = four.map(|net| net.addr().into()).chain(six.map(|net| net.addr().into()));
         best.chain(all).collect()
     }
+
+    fn resolve(&self, settings: &Settings) -> HostAddresses {
+        let hosts = settings.cluster.advertise_rpc.iter().chain(&settings.gossip.join);
+        self.names.get_or_init(|| lookup::resolve(hosts.filter_map(host_name))).clone()
+    }
 }
 
 #[cfg(test)]
@@ -168,11 +206,19 @@ mod tests {
 
     impl Routes for Has {
         fn towards(&self, other: SocketAddr) -> Option<IpAddr> {
+            if self.own().contains(&other.ip()) {
+                return Some(other.ip());
+            }
             other.to_string().starts_with("10.1.").then(|| self.own().pop()).flatten()
         }
 
         fn own(&self) -> Vec<IpAddr> {
             self.0.iter().map(|ip| ip.parse().unwrap()).collect()
+        }
+
+        fn resolve(&self, _: &Settings) -> HostAddresses {
+            let hosts = [("me", "172.16.0.2"), ("peer", "10.1.0.9"), ("debian", "127.0.1.1")];
+            hosts.map(|(name, ip)| (name.to_owned(), vec![ip.parse().unwrap()])).into()
         }
     }
 
@@ -207,6 +253,24 @@ mod tests {
     }
 
     #[test]
+    fn host_names_lead_to_the_network_that_the_nodes_share() {
+        let machine = Has(&["192.168.0.2", "172.16.0.2", "10.1.0.2"]);
+        for (own, join, expected) in [
+            ("me", "peer", "172.16.0.2:8401"),
+            ("debian", "peer", "10.1.0.2:8401"),
+            ("unknown", "peer", "10.1.0.2:8401"),
+            ("peer", "unknown", "192.168.0.2:8401"),
+        ] {
+            let mut settings = Settings::default();
+            settings.gossip.addr = "0.0.0.0:8401".parse().unwrap();
+            settings.gossip.join = vec![HostPort::read(&format!("{join}:8401")).unwrap()];
+            settings.cluster.advertise_rpc = HostPort::read(&format!("{own}:8400"));
+            let settled = filled(&settings, "0.0.0.0:8400".parse().unwrap(), &machine);
+            assert_eq!(settled.gossip.advertise.unwrap().to_string(), expected, "{own}, {join}");
+        }
+    }
+
+    #[test]
     fn kafkas_clients_are_sent_to_an_address_that_leads_to_the_node() {
         let machine = Has(&["127.0.0.1", "192.168.0.2"]);
         let mut settings = Settings::default();
@@ -235,9 +299,9 @@ mod tests {
     #[test]
     fn the_machine_has_a_route_to_itself() {
         let other = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        let towards = Machine.towards(other.local_addr().unwrap());
+        let towards = Machine::default().towards(other.local_addr().unwrap());
         assert_eq!(towards, Some(Ipv4Addr::LOCALHOST.into()));
-        assert!(Machine.own().contains(&Ipv4Addr::LOCALHOST.into()));
+        assert!(Machine::default().own().contains(&Ipv4Addr::LOCALHOST.into()));
     }
 
     /// The longest list of such items that a setting accepts.

@@ -4,13 +4,15 @@
 use super::{Class, ClientArgs, Failure, InitArgs, NodeArgs, RevokeArgs};
 use crate::stdout;
 use duramen_guards::tls::{
-    Authority, CertificateOwner, Host, IssueError, Issued, TlsError, is_name,
+    Authority, CertificateOwner, Host, Identity, IssueError, Issued, TlsError, certificates_in,
+    is_name,
 };
 use duramen_model::{Clock, SystemClock, Timestamp};
 use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// For how many days a CA is valid.
 pub const CA_DAYS: u32 = 3650;
@@ -90,10 +92,24 @@ pub(super) fn client(args: ClientArgs) -> Result<(), Failure> {
     let wanted = CertificateOwner::Client { name: name.clone() };
     issue_into(&made, &to, "client", &wanted)?;
     let to = to.display();
-    stdout::write_text(&format!(
+    let mut text = format!(
         "created in {to}: the certificate of the client {name}\n\n  \
          duramen consume log --tls-dir {to}\n"
-    ))
+    );
+    if client_of(&made.dir).as_deref() == Some(name.as_str()) {
+        text += &format!(
+            "\n{} still has the earlier certificate of {name}: to renew it, copy client.pem and \
+             client-key.pem there\n",
+            made.dir.display()
+        );
+    }
+    stdout::write_text(&text)
+}
+
+/// The name in the `client.pem` of a directory.
+fn client_of(dir: &Path) -> Option<Arc<str>> {
+    let chain = certificates_in(&dir.join("client.pem")).ok()?;
+    Identity::of(chain.first()?).ok()?.subject
 }
 
 pub(super) fn node(args: NodeArgs) -> Result<(), Failure> {
@@ -105,9 +121,24 @@ pub(super) fn node(args: NodeArgs) -> Result<(), Failure> {
     issue_into(&made, &to, "node", &wanted)?;
     warn_of_long_validity(made.days);
     let to = to.display();
+    // Only `cluster init` puts the gossip key beside the CA.
+    let start = if made.dir.join("gossip.key").exists() {
+        format!(
+            "For a new node, copy another node's node.toml into that directory, and change the name \
+             and the host in it. Then, on its machine:\n\n  \
+             duramen serve --config {to}/node.toml"
+        )
+    } else {
+        format!(
+            "For a new node, add the settings of its cluster, such as --join and --gossip-key-file, \
+             to:\n\n  \
+             duramen serve --node-name {name} --tls-dir {to}"
+        )
+    };
     stdout::write_text(&format!(
-        "created in {to}: the certificate of the node {name}\n\n  \
-         duramen serve --node-name {name} --tls-dir {to}\n"
+        "created in {to}: the certificate of the node {name}\n\n\
+         For a running node, copy node.pem and node-key.pem over its old ones; it needs no restart.\n\
+         {start}\n"
     ))
 }
 

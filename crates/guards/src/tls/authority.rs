@@ -16,7 +16,7 @@ use rcgen::{
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevocationReason,
     RevokedCertParams, SanType, SerialNumber,
 };
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, DnsName};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
@@ -91,12 +91,13 @@ impl std::str::FromStr for Host {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        // A certificate cannot hold the final dot of a fully qualified name, and is valid for that name without it.
+        let text = text.strip_suffix('.').unwrap_or(text);
         if let Ok(address) = text.trim_matches(['[', ']']).parse() {
             return Ok(Self::Address(address));
         }
         let name = text.strip_prefix("*.").unwrap_or(text);
-        let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_');
-        if (1..=253).contains(&text.len()) && !name.is_empty() && name.bytes().all(allowed) {
+        if text.len() <= 253 && !name.ends_with('.') && DnsName::try_from(name).is_ok() {
             Ok(Self::Name(text.to_ascii_lowercase()))
         } else {
             Err("expected a host by name or address, without a port".into())

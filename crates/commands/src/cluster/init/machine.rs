@@ -3,6 +3,7 @@
 use super::ADMIN_DIR;
 use crate::{Class, Failure};
 use duramen_guards::tls::Host;
+use duramen_ops::lookup::HostAddresses;
 use duramen_ops::settings::{HostPort, Value};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -11,21 +12,30 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 pub struct Machine {
     pub name: String,
     host: Host,
+    /// The addresses of a host name, as far as they are known. Loopback addresses say nothing about other machines.
+    resolved: Vec<IpAddr>,
 }
 
-/// Reads the arguments, and checks that the nodes can form a cluster.
-pub fn read_all(arguments: &[String]) -> Result<Vec<Machine>, Failure> {
-    let mut all: Vec<Machine> = Vec::new();
-    for text in arguments {
-        let wrong = |why: &str| {
-            Failure::new(Class::BadInput, format!("{}: {why}", text.escape_debug()))
-                .advice("duramen cluster init n1=a.example.net n2=b.example.net n3=c.example.net")
-        };
-        let machine = Machine::read(text).map_err(wrong)?;
-        if let Some(why) = all.iter().find_map(|other| machine.conflict_with(other)) {
-            return Err(wrong(&why));
+/// Reads the arguments, and checks that the nodes can form a cluster. `resolve` looks host names up.
+pub fn read_all(
+    arguments: &[String],
+    resolve: impl FnOnce(Vec<&str>) -> HostAddresses,
+) -> Result<Vec<Machine>, Failure> {
+    let wrong = |text: &str, why: &str| {
+        Failure::new(Class::BadInput, format!("{}: {why}", text.escape_debug()))
+            .advice("duramen cluster init n1=a.example.net n2=b.example.net n3=c.example.net")
+    };
+    let all = arguments.iter().map(|text| Machine::read(text).map_err(|why| wrong(text, why)));
+    let mut all = all.collect::<Result<Vec<Machine>, Failure>>()?;
+    let names = resolve(all.iter().filter_map(Machine::host_name).collect());
+    for machine in &mut all {
+        let addresses = machine.host_name().and_then(|name| names.get(name)).into_iter().flatten();
+        machine.resolved = addresses.copied().filter(|ip| !ip.is_loopback()).collect();
+    }
+    for (at, (machine, text)) in all.iter().zip(arguments).enumerate() {
+        if let Some(why) = all[..at].iter().find_map(|other| machine.conflict_with(other)) {
+            return Err(wrong(text, &why));
         }
-        all.push(machine);
     }
     Ok(all)
 }
@@ -54,7 +64,7 @@ impl Machine {
             Host::Address(ip) => Host::Address(ip.to_canonical()),
             name @ Host::Name(_) => name,
         };
-        let machine = Self { name: name.into(), host };
+        let machine = Self { name: name.into(), host, resolved: Vec::new() };
         match machine.ip() {
             Some(ip) if ip.is_unspecified() || ip.is_multicast() => {
                 Err("nobody can connect to this address; give the machine's own")
@@ -68,7 +78,8 @@ impl Machine {
 
     fn conflict_with(&self, other: &Self) -> Option<String> {
         let name = &other.name;
-        let families = self.ip().zip(other.ip()).map(|(a, b)| (a.is_ipv6(), b.is_ipv6()));
+        let lack_common_family = self.has_only(IpAddr::is_ipv4) && other.has_only(IpAddr::is_ipv6)
+            || self.has_only(IpAddr::is_ipv6) && other.has_only(IpAddr::is_ipv4);
         // Some file systems ignore case, and each node has a directory.
         Some(if self.name.eq_ignore_ascii_case(name) {
             format!("another node is called {name} too")
@@ -81,7 +92,7 @@ impl Machine {
             format!(
                 "only one of it and {name} has a loopback address, which the other cannot reach"
             )
-        } else if families.is_some_and(|(own, others)| own != others) {
+        } else if lack_common_family {
             format!("one of it and {name} has an IPv4 address, the other IPv6; use one kind")
         } else {
             return None;
@@ -93,6 +104,21 @@ impl Machine {
         match self.host {
             Host::Address(ip) => Some(ip),
             Host::Name(_) => None,
+        }
+    }
+
+    fn host_name(&self) -> Option<&str> {
+        match &self.host {
+            Host::Address(_) => None,
+            Host::Name(name) => Some(name),
+        }
+    }
+
+    /// Whether the host's addresses are known, and all of this family.
+    fn has_only(&self, is_of_family: fn(&IpAddr) -> bool) -> bool {
+        match self.ip() {
+            Some(ip) => is_of_family(&ip),
+            None => !self.resolved.is_empty() && self.resolved.iter().all(is_of_family),
         }
     }
 
@@ -131,12 +157,20 @@ impl Machine {
     pub fn listens_on(&self, all: &[Self]) -> IpAddr {
         match self.ip() {
             Some(ip) if ip.is_loopback() => ip,
-            _ if all.iter().filter_map(Self::ip).any(|ip| ip.is_ipv6()) => {
+            _ if all.iter().any(|machine| machine.has_only(IpAddr::is_ipv6)) => {
                 Ipv6Addr::UNSPECIFIED.into()
             }
             _ => Ipv4Addr::UNSPECIFIED.into(),
         }
     }
+}
+
+/// A resolver for tests.
+#[cfg(test)]
+pub fn known_hosts(_: Vec<&str>) -> HostAddresses {
+    let hosts = [("four", "10.0.0.4"), ("six", "fd00::6"), ("both", "10.0.0.5 fd00::5")];
+    let parse = |addresses: &str| addresses.split(' ').map(|ip| ip.parse().unwrap()).collect();
+    hosts.map(|(name, addresses)| (name.to_owned(), parse(addresses))).into()
 }
 
 #[cfg(test)]
@@ -173,9 +207,12 @@ mod tests {
             ("n1=localhost n2=127.0.0.1", "n1 has the same host"),
             ("n1=127.0.0.1 n2=b", "loopback"),
             ("n1=10.0.0.1 n2=b n3=fd00::3", "use one kind"),
+            ("n1=four n2=six", "use one kind"),
+            ("n1=a..b", "without a port"),
+            ("n1=a n2=a.", "n1 has the same host"),
         ] {
             let arguments: Vec<String> = line.split(' ').map(Into::into).collect();
-            let failure = read_all(&arguments).unwrap_err();
+            let failure = read_all(&arguments, known_hosts).unwrap_err();
             assert!(failure.error.contains(reason), "{line}: {failure}");
             assert_eq!(failure.class, Class::BadInput);
         }

@@ -1,4 +1,5 @@
-//! `duramen cluster init`: writes certificates and settings for the nodes of a new cluster. It contacts no machine.
+//! `duramen cluster init`: writes certificates and settings for the nodes of a new cluster. It looks host names up,
+//! but contacts no node.
 
 mod machine;
 mod texts;
@@ -9,6 +10,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use clap::Args;
 use duramen_guards::tls::{Authority, CertificateOwner};
+use duramen_model::Timestamp;
+use duramen_ops::lookup;
 use duramen_ops::settings::Sources;
 use machine::Machine;
 use ring::rand::{SecureRandom, SystemRandom};
@@ -20,6 +23,12 @@ use std::path::{Path, PathBuf};
 const ADMIN_DIR: &str = "admin";
 /// The client that may do everything.
 const ADMIN: &str = "root";
+const DAY_MS: i64 = 86_400_000;
+/// The time between the expiries of two nodes' certificates. If nobody renews them, one node fails, and a weekend
+/// passes before the cluster loses its majority.
+const EXPIRY_GAP_MS_MAX: i64 = 3 * DAY_MS;
+/// All gaps together take at most one part in so many of the validity.
+const EXPIRY_SPREAD_DIVISOR: i64 = 10;
 
 #[derive(Debug, Args)]
 pub(super) struct Init {
@@ -29,14 +38,15 @@ pub(super) struct Init {
     /// The directory to create. It must not exist.
     #[arg(long, value_name = "DIR", default_value = "duramen-cluster", value_parser = path::path())]
     dir: PathBuf,
-    /// Days until the certificates of the nodes and the administrator expire.
+    /// Days until the administrator's certificate expires. Those of the nodes expire a little earlier, one after
+    /// another.
     #[arg(long, default_value_t = 365,
         value_parser = clap::value_parser!(u32).range(1..=i64::from(CA_DAYS)))]
     days: u32,
 }
 
 pub(super) fn run(Init { nodes, dir, days }: &Init) -> Result<(), Failure> {
-    let machines = machine::read_all(nodes)?;
+    let machines = machine::read_all(nodes, |names| lookup::resolve(names))?;
     let failed = |error| Failure::io(format!("cannot create {}", dir.display()), &error);
     if dir.symlink_metadata().is_ok() {
         return Err(Failure::new(Class::CannotCreate, format!("{} already exists", dir.display()))
@@ -71,10 +81,11 @@ fn write(dir: &Path, machines: &[Machine], days: u32) -> Result<(), Failure> {
     make::put(&admin, "ca", &ca)?;
     make::put(&admin, "client", &client)?;
     make::create(&admin.join("gossip.key"), format!("{gossip_key}\n").as_bytes(), 0o600)?;
-    for machine in machines {
+    let gap_ms = expiry_gap_ms(days, machines.len());
+    for (number, machine) in (1..).zip(machines) {
         let (name, hosts) = (machine.name.clone(), make::hosts(&[machine.host()])?);
         let owner = CertificateOwner::Node { name, hosts, also_client: false };
-        let node = authority.issue(&owner, now, days)?;
+        let node = authority.issue(&owner, Timestamp(now.0 - number * gap_ms), days)?;
         let settings = texts::settings(machine, machines, &gossip_key);
         // Only the nodes' own rules know all limits, such as the length of the list to join.
         let file = Some((Path::new(&machine.name).join("node.toml"), settings.clone()));
@@ -89,6 +100,11 @@ fn write(dir: &Path, machines: &[Machine], days: u32) -> Result<(), Failure> {
         make::create(&copy, node.certificate.as_bytes(), 0o644)?;
     }
     Ok(())
+}
+
+fn expiry_gap_ms(days: u32, nodes: usize) -> i64 {
+    let spread_ms = i64::from(days) * DAY_MS / EXPIRY_SPREAD_DIVISOR;
+    (spread_ms / nodes.max(1) as i64).min(EXPIRY_GAP_MS_MAX)
 }
 
 fn gossip_key() -> Result<String, Failure> {

@@ -18,7 +18,7 @@ pub fn settings(machine: &Machine, all: &[Machine], gossip_key: &str) -> String 
     let gossip_advertise = match machine.ip() {
         Some(_) => format!("advertise = \"{}\"", machine.address(GOSSIP_PORT)),
         None => format!(
-            "# Without it, the address comes from the routing table.\n\
+            "# Without it, this is the local address that the host name has, or else the one that leads to the other nodes.\n\
              # advertise = \"10.0.0.7:{GOSSIP_PORT}\""
         ),
     };
@@ -61,7 +61,7 @@ pub fn steps(all: &[Machine], dir: &Path, admin: &Path, days: u32) -> String {
          duramen user add alice\n  \
          duramen acl add alice 'orders*' produce,consume\n\n\
          Keep {ADMIN_DIR} away from the nodes: its keys create certificates, and may do everything in the cluster.\n\
-         The certificates expire in {days} days. Records are kept for ever, unless you set a retention.\n\
+         The certificates expire within {days} days, one after another. Records are kept for ever, unless you set a retention.\n\
          {too_few}",
         dir.display(),
         start(all, dir),
@@ -102,12 +102,12 @@ fn for_shell(word: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::machine::read_all;
+    use super::super::machine::{known_hosts, read_all};
     use super::*;
     use duramen_ops::settings::{Settings, Sources};
 
     fn machines(line: &str) -> Vec<Machine> {
-        read_all(&line.split(' ').map(Into::into).collect::<Vec<String>>()).unwrap()
+        read_all(&line.split(' ').map(Into::into).collect::<Vec<String>>(), known_hosts).unwrap()
     }
 
     fn load(text: String) -> Settings {
@@ -121,6 +121,9 @@ mod tests {
             ("n1=A.example.net n2=b", "0.0.0.0", "a.example.net", None),
             ("n1=10.0.0.1 n2=b", "0.0.0.0", "10.0.0.1", Some("10.0.0.1:8401")),
             ("n1=fd00::1 n2=[fd00::2]", "[::]", "[fd00::1]", Some("[fd00::1]:8401")),
+            ("n1=a.example.net. n2=b.", "0.0.0.0", "a.example.net", None),
+            ("n1=both n2=six", "[::]", "both", None),
+            ("n1=both n2=four", "0.0.0.0", "both", None),
             ("n1=a n2=fd00::2", "[::]", "a", None),
             ("n1=127.0.0.2 n2=localhost", "127.0.0.2", "127.0.0.2", Some("127.0.0.2:8401")),
         ] {

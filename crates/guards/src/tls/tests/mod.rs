@@ -340,3 +340,12 @@ fn every_part_of_a_file_counts_however_the_file_was_put_together() {
     write(dir, "node-key.pem", &format!("\u{feff}{}", own.key));
     assert_eq!(files.load().unwrap().chain().len(), 1);
 }
+
+#[test]
+fn only_host_names_that_a_client_can_verify_go_into_a_certificate() {
+    assert_eq!("A.example.net.".parse::<Host>(), Ok(Host::Name("a.example.net".into())));
+    let long_label = "x".repeat(64);
+    for name in [".", ".a", "a..b", "a..", "-a", "a-.b", "a.1", "*.", &long_label] {
+        assert!(name.parse::<Host>().is_err(), "{name}");
+    }
+}

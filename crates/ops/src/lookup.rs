@@ -1,0 +1,37 @@
+//! Resolves host names within a time limit. The system's resolver has none that a caller can set.
+
+use parking_lot::{Condvar, Mutex};
+use std::collections::BTreeMap;
+use std::net::{IpAddr, ToSocketAddrs};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long all lookups may take together.
+const LOOKUP_MAX: Duration = Duration::from_secs(2);
+
+/// The addresses of host names. A name that could not be resolved has none, or no entry.
+pub type HostAddresses = BTreeMap<String, Vec<IpAddr>>;
+
+/// Resolves these names concurrently. Blocks for at most two seconds.
+pub fn resolve<'a>(names: impl IntoIterator<Item = &'a str>) -> HostAddresses {
+    let shared = Arc::new((Mutex::new(HostAddresses::new()), Condvar::new()));
+    let mut names: Vec<String> = names.into_iter().map(str::to_owned).collect();
+    names.sort_unstable();
+    names.dedup();
+    let mut started = 0;
+    for name in names {
+        let shared = Arc::clone(&shared);
+        let thread = std::thread::Builder::new().name("duramen-lookup".into()).spawn(move || {
+            let found = (name.as_str(), 0).to_socket_addrs();
+            let addresses = found.into_iter().flatten().map(|addr| addr.ip()).collect();
+            let (results, changed) = &*shared;
+            results.lock().insert(name, addresses);
+            changed.notify_one();
+        });
+        started += usize::from(thread.is_ok());
+    }
+    let (results, changed) = &*shared;
+    let mut results = results.lock();
+    changed.wait_while_for(&mut results, |results| results.len() < started, LOOKUP_MAX);
+    results.clone()
+}
