@@ -4,7 +4,7 @@
 use super::change::Control;
 use crate::actors::handle::PartitionHandle;
 use crate::api::control::{Answered, ControlApi, ControlError, Joined, Joining, NodeJoinRequest};
-use crate::api::presence::Seen;
+use crate::api::presence::{Presence, Seen};
 use crate::cluster::{Catalogue, Command, DAMAGED_LABEL, NodeReport, NodeState, SLOW_DISK_LABEL};
 use crate::model::{Clock, Disposition, LogThrottle, NodeId, ReplicaId};
 use slog::{Logger, info, warn};
@@ -16,6 +16,9 @@ use std::time::Duration;
 const ASKED_MAX: usize = 64;
 /// Hops from node to node in search of the leader.
 const HOPS_MAX: usize = 3;
+/// How long a founder waits for each earlier one to join. The order of numbers is only a convenience, so a founder
+/// that cannot join must not keep the others out.
+const FOUNDER_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// What formation changes in the node's data directory and in its tree. Called on the control thread.
 pub trait FormationHost: Send + Sync + fmt::Debug {
@@ -217,6 +220,7 @@ impl FormationTask {
         let mut presence = self.control.parts().presence.watch();
         let since = self.clock.monotonic();
         let mut answer = "none yet".to_owned();
+        let mut waiting_since = None;
         loop {
             presence.mark_unchanged();
             let asks = self.candidates();
@@ -231,7 +235,12 @@ impl FormationTask {
                 }
                 waits_for = format!("the other cluster.founders: {}", missing.join(", "));
             }
-            for addr in &asks {
+            let earlier = self.earlier_founder(&mut waiting_since);
+            if let Some(name) = &earlier {
+                waits_for = format!("{name}, which comes earlier in cluster.founders, to join");
+            }
+            let addrs = if earlier.is_some() { &[] } else { asks.as_slice() };
+            for addr in addrs {
                 match self.ask(addr.clone()).await {
                     Ok(joined) => {
                         self.control.joins(None);
@@ -266,6 +275,18 @@ impl FormationTask {
         };
         (is_new && *first == self.options.me.name)
             .then(|| others.iter().filter(is_missing).cloned().collect())
+    }
+
+    /// The founder that this node lets join first, so that founders get their numbers in the order of their list.
+    /// Founders of earlier releases do not wait, which only changes the numbers.
+    fn earlier_founder(&self, waiting_since: &mut Option<Duration>) -> Option<String> {
+        let FormationOptions { founders, me, .. } = &self.options;
+        let position = founders.iter().position(|name| *name == me.name)?;
+        let presence = self.control.parts().presence.now();
+        let name = next_to_join(&founders[..position], &presence)?;
+        let now = self.clock.monotonic();
+        let waited = now.saturating_sub(*waiting_since.get_or_insert(now));
+        (waited < FOUNDER_WAIT_MAX * position as u32).then(|| name.clone())
     }
 
     /// Whether it is time to log the reason for waiting again.
@@ -349,6 +370,18 @@ impl FormationTask {
     }
 }
 
+/// The first of the `earlier` founders that may yet join, while the cluster has not given out the number after theirs.
+fn next_to_join<'a>(earlier: &'a [String], presence: &Presence) -> Option<&'a String> {
+    let highest = presence.values().filter_map(|present| present.node).max()?;
+    if highest.0 as usize >= earlier.len() {
+        return None;
+    }
+    earlier.iter().find(|name| {
+        let mut sightings = presence.values().filter(|present| present.name == **name);
+        sightings.all(|present| present.node.is_none() && present.seen == Seen::Alive)
+    })
+}
+
 enum EntryState {
     /// The entry is up to date, or not known yet.
     Matches,
@@ -374,4 +407,41 @@ fn entry_is(catalogue: &Catalogue, me: &NodeReport) -> EntryState {
             .filter(|(key, _)| ![SLOW_DISK_LABEL, DAMAGED_LABEL].contains(&key.as_str()))
             .eq(&me.labels);
     if is_current { EntryState::Matches } else { EntryState::Differs }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::presence::{Present, ReportVersion};
+
+    fn present(name: &str, node: Option<u32>, seen: Seen) -> (String, Present) {
+        let present = Present {
+            uuid: name.into(),
+            node: node.map(NodeId),
+            cluster_id: String::new(),
+            name: name.into(),
+            rpc_addr: String::new(),
+            gossip_addr: String::new(),
+            protocol_max: 1,
+            labels: Default::default(),
+            told: ReportVersion::default(),
+            seen,
+            since: Duration::ZERO,
+        };
+        (name.into(), present)
+    }
+
+    #[test]
+    fn a_founder_waits_only_for_earlier_ones_that_can_still_get_their_number() {
+        let earlier = ["a".to_owned(), "b".to_owned()];
+        let next = |others: &[(String, Present)]| {
+            let first = present("a", Some(1), Seen::Alive);
+            next_to_join(&earlier, &others.iter().cloned().chain([first]).collect()).cloned()
+        };
+        assert_eq!(next(&[]).as_deref(), Some("b"), "gossip may not show it yet");
+        assert_eq!(next(&[present("b", None, Seen::Alive)]).as_deref(), Some("b"));
+        assert_eq!(next(&[present("b", Some(2), Seen::Alive)]), None);
+        assert_eq!(next(&[present("b", None, Seen::Dead)]), None);
+        assert_eq!(next(&[present("d", Some(2), Seen::Alive)]), None, "the order is lost already");
+    }
 }

@@ -1,6 +1,6 @@
 // `duramen cluster init`: its output becomes a secure cluster, wherever it is copied; and it overwrites nothing.
 
-use crate::harness::process::{EXE, Process, run_command};
+use crate::harness::process::{EXE, Process, logged, run_command};
 use duramen::testing::{Subnet, until_ok};
 use serde_json::Value;
 use std::fs;
@@ -58,6 +58,13 @@ fn three_nodes_from_its_output_form_a_cluster_that_asks_for_passwords_and_can_gr
         |line: &str, input| run(home, &format!("{line} --addr {b} --tls-dir c/admin"), input);
     until_ok("the cluster is healthy", || root("cluster health --nodes 3", ""));
 
+    for name in ["n1", "n2", "n3"] {
+        let log = home.join(format!("machine of {name}/log"));
+        let message = if name == "n1" { "formed a cluster of one node" } else { "joined" };
+        let line = until_ok("it is logged", || logged(&log, message).ok_or(message));
+        assert_eq!(line["node"].as_str().unwrap().trim_start_matches('n'), &name[1..], "{line}");
+    }
+
     let policy: Value = serde_json::from_str(&root("acl list", "").unwrap()).unwrap();
     assert_eq!(policy["on"], true, "{policy}");
     assert_eq!(policy["policy"], "p, root, *, *, allow\n");
@@ -81,7 +88,8 @@ fn three_nodes_from_its_output_form_a_cluster_that_asks_for_passwords_and_can_gr
         assert_eq!(client(denied, "").unwrap_err().0, 77, "{denied}");
     }
 
-    run(home, &format!("tls node n4 --host {d} --dir c/admin"), "").unwrap();
+    let steps = run(home, &format!("tls node n4 --host {d} --dir c/admin"), "").unwrap();
+    assert!(steps.contains("duramen serve --config c/admin/nodes/n4/node.toml"), "{steps}");
     let settings = fs::read_to_string(home.join("machine of n1/node.toml")).unwrap();
     let (own, shared) = settings.split_once("\njoin = ").unwrap();
     let own = own.replace("name = \"n1\"", "name = \"n4\"").replace(&a.to_string(), &d.to_string());
@@ -146,5 +154,23 @@ fn a_validity_that_apples_clients_reject_gets_a_warning() {
         let errors = String::from_utf8(output.stderr).unwrap();
         assert!(output.status.success(), "{line}: {errors}");
         assert_eq!(errors.contains("--days 824 or less"), warns, "{line}: {errors}");
+    }
+}
+
+#[test]
+fn certificates_expire_on_different_days_and_renewing_root_says_where_it_goes() {
+    let home = tempfile::tempdir().unwrap();
+    let home = home.path();
+    run(home, "cluster init n1=127.0.0.1 n2=127.0.0.2 n3=127.0.0.3 --dir c", "").unwrap();
+    let last_day = |file: &str| {
+        let shown = run(home, &format!("tls show c/{file} --json"), "").unwrap();
+        let shown: Value = serde_json::from_str(&shown).unwrap();
+        shown[0]["not_after"].as_str().unwrap()[..10].to_owned()
+    };
+    let days = ["n3/node.pem", "n2/node.pem", "n1/node.pem", "admin/client.pem"].map(last_day);
+    assert!(days.is_sorted_by(|earlier, later| earlier < later), "{days:?}");
+    for (client, has_hint) in [("root", true), ("ada", false)] {
+        let output = run(home, &format!("tls client {client} --dir c/admin"), "").unwrap();
+        assert_eq!(output.contains("to renew it, copy"), has_hint, "{output}");
     }
 }
