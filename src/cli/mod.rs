@@ -208,10 +208,19 @@ pub fn run() -> ExitCode {
             _ => error.exit(),
         }
     });
+    let is_server = matches!(
+        cli.command,
+        None | Some(Command::Serve(_) | Command::Mirror(_) | Command::Edge(_))
+    );
     match dispatch(cli) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            eprintln!("{failure}");
+            // Other commands wait for a slow reader, such as a pager. A signal must end a process in any case.
+            if is_server || matches!(failure.class, Class::Signal(_)) {
+                duramen::ops::output::print_last_error(failure.to_string());
+            } else {
+                eprintln!("{failure}");
+            }
             ExitCode::from(failure.class.code())
         }
     }

@@ -69,6 +69,7 @@ mod tidy;
 mod tiering;
 mod tls;
 mod typed;
+mod unread_output;
 mod untrusted;
 mod upgrade;
 mod verify;

@@ -22,6 +22,12 @@ pub fn write(bytes: &[u8]) -> Result<(), Failure> {
     settle(output.write_all(bytes).and_then(|()| output.flush())).map(|_| ())
 }
 
+/// As [`write`], for a command that must handle signals while nobody reads its output.
+pub async fn write_in_background(text: String) -> Result<(), Failure> {
+    let outcome = duramen_ops::output::in_background(move || write(text.as_bytes())).await;
+    outcome.map_err(|error| Failure::io("cannot write to standard output", &error))?
+}
+
 /// Writes text for people, with control characters escaped: the answer of a node can contain text from its clients.
 pub fn write_text(text: &str) -> Result<(), Failure> {
     write(escape::lines(text).as_bytes())

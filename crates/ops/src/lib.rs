@@ -13,6 +13,8 @@ pub mod logger;
 #[doc(hidden)]
 pub mod lookup;
 pub mod notify;
+#[doc(hidden)]
+pub mod output;
 pub mod settings;
 pub mod signals;
 pub mod suggest;

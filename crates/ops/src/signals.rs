@@ -6,7 +6,12 @@
 
 use std::fmt;
 use std::io;
+use std::sync::Once;
+use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
+
+/// How long a command may take to exit after a signal that it handles with [`stopped`].
+const EXIT_MAX: Duration = Duration::from_secs(10);
 
 /// A signal that ends the process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,7 +42,26 @@ impl fmt::Display for StopSignal {
 }
 
 /// Resolves when a signal asks this process to end. For commands; a node has [`Signals`].
+///
+/// The process exits ten seconds after the signal at the latest, also if the caller's thread is blocked in a write that
+/// nobody reads.
 pub async fn stopped() -> StopSignal {
+    static WATCHDOG: Once = Once::new();
+    WATCHDOG.call_once(|| {
+        // Without the thread, the command still handles signals itself.
+        let _ = std::thread::Builder::new().name("duramen-signals".into()).spawn(exit_after_signal);
+    });
+    next_stop_signal().await
+}
+
+fn exit_after_signal() -> io::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
+    let signal = runtime.block_on(next_stop_signal());
+    std::thread::sleep(EXIT_MAX);
+    std::process::exit(signal.exit_code().into())
+}
+
+async fn next_stop_signal() -> StopSignal {
     let caught = async |kind| match signal(kind) {
         Ok(mut signal) => drop(signal.recv().await),
         // The signal ends the process then, as it does by default.

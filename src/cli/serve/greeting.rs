@@ -1,21 +1,21 @@
 //! The greeting for a user who starts a node on a terminal: its addresses, and what to type next.
 
+use crate::cli::stdout;
 use duramen::node::Node;
 use duramen::ops::settings::{KafkaAddr, Settings};
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::net::{IpAddr, SocketAddr};
 
 /// Greets, if standard output is a terminal.
-pub fn print(node: &Node, settings: &Settings) {
-    let mut output = io::stdout();
-    if output.is_terminal() {
+pub async fn print(node: &Node, settings: &Settings) {
+    if io::stdout().is_terminal() {
         let program = std::env::args().next().unwrap_or_else(|| "duramen".into());
         let (rpc, http) = (node.rpc_addr(), node.http_addr());
         let all = node.ports().listening().map(|(port, addr)| (port.title, addr));
         let others = all.filter(|(_, addr)| ![rpc, http].contains(addr));
         let others: Vec<_> = others.chain(node.ports().listeners()).collect();
-        // A terminal that has gone away needs no greeting.
-        let _ = output.write_all(text(&program, rpc, http, &others, settings).as_bytes());
+        // A terminal that has gone away needs no greeting, and one that is paused must not stop the node.
+        let _ = stdout::write_in_background(text(&program, rpc, http, &others, settings)).await;
     }
 }
 

@@ -92,7 +92,7 @@ impl RunningNode<'_> {
             announce(node, &notifier, logger).await;
             match startup {
                 Some(startup) => return Box::pin(startup.run(node, &settings, is_restart)).await,
-                None => greeting::print(node, &settings),
+                None => greeting::print(node, &settings).await,
             }
             Ok(())
         });

@@ -20,6 +20,7 @@ pub use fields::ACTOR_KEY;
 pub use lines::rfc3339;
 pub use spec::{LevelSpec, LevelSpecError};
 
+use crate::output;
 use crate::settings::{LogFormat, LoggerSettings};
 use arc_swap::ArcSwap;
 use duramen_model::Clock;
@@ -58,6 +59,8 @@ pub fn start_on(
     spec: LevelSpec,
     clock: Arc<dyn Clock>,
 ) -> (Logger, LoggerHandle) {
+    let writes = Arc::new(AtomicU64::new(0));
+    let writer = CountingWriter { inner: writer, writes: Arc::clone(&writes) };
     let writer = LineWriter::with_capacity(LINE_BYTES, writer);
     let (core, guard) = match format {
         LogFormat::Text => writer_thread(lines::Text::new(writer)),
@@ -79,7 +82,7 @@ pub fn start_on(
         unlogged: AtomicU64::new(0),
     };
     let logger = Logger::root(drain, o!());
-    (logger, LoggerHandle { shared, _guard: guard })
+    (logger, LoggerHandle { shared, guard: Some(guard), writes })
 }
 
 fn writer_thread<D>(drain: D) -> (AsyncCore, AsyncGuard)
@@ -93,11 +96,38 @@ where
         .build_with_guard()
 }
 
-/// Controls a running logger. Dropping it writes the waiting
-/// lines and ends the logger's thread; later lines are lost.
+/// Counts completed writes, which show that somebody reads the log.
+struct CountingWriter<W> {
+    inner: W,
+    writes: Arc<AtomicU64>,
+}
+
+impl<W: Write> Write for CountingWriter<W> {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        let written = self.inner.write(bytes);
+        self.writes.fetch_add(1, Ordering::Relaxed);
+        written
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        self.inner.flush()
+    }
+}
+
+/// Controls a running logger. Dropping it writes the waiting lines, unless nobody reads
+/// them, and ends the logger's thread; later lines are lost.
 pub struct LoggerHandle {
     shared: Arc<Shared>,
-    _guard: AsyncGuard,
+    /// Dropping it blocks until all waiting lines are written.
+    guard: Option<AsyncGuard>,
+    writes: Arc<AtomicU64>,
+}
+
+impl Drop for LoggerHandle {
+    fn drop(&mut self) {
+        let guard = self.guard.take();
+        output::finish_or_abandon(move || drop(guard), || self.writes.load(Ordering::Relaxed));
+    }
 }
 
 impl fmt::Debug for LoggerHandle {

@@ -145,7 +145,7 @@ impl Cluster {
         }
         let mut answer = self.describe();
         loop {
-            stdout::write(format!("{answer}\n").as_bytes())?;
+            stdout::write_in_background(format!("{answer}\n")).await?;
             let Some(line) = lines.recv().await else { return std::future::pending().await };
             let done = match Command::read(&line, count) {
                 Ok(command) => self.obey(command).await.map_err(|failure| failure.to_string()),

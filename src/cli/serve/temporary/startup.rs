@@ -68,7 +68,7 @@ impl Startup {
         line["node_id"] = node.node_id().into();
         let data_dir = std::path::absolute(&settings.data_dir);
         line["data_dir"] = data_dir.as_ref().unwrap_or(&settings.data_dir).to_string_lossy().into();
-        stdout::write(format!("{line}\n").as_bytes())
+        stdout::write_in_background(format!("{line}\n")).await
     }
 }
 

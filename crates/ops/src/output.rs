@@ -1,0 +1,54 @@
+//! Writes to standard output and standard error that cannot keep a process from exiting.
+//!
+//! A write to a pipe that nobody reads blocks for ever, and cannot be interrupted. So it runs on a thread of its own,
+//! which the process leaves behind.
+
+use std::io::{self, Write};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+/// How long last words may make no progress before they are abandoned.
+const STALL_MAX: Duration = Duration::from_secs(2);
+/// How many such periods a slow reader gets in all.
+const PERIODS_MAX: u32 = 5;
+
+/// Runs `write` on another thread. Waits for it while the count that `progress` returns keeps changing, within a limit.
+pub fn finish_or_abandon(write: impl FnOnce() + Send + 'static, progress: impl Fn() -> u64) {
+    let (running, finished) = mpsc::channel::<()>();
+    // Without a thread the sender is dropped, and nothing is waited for.
+    let _ = spawn(move || {
+        write();
+        drop(running);
+    });
+    for _ in 0..PERIODS_MAX {
+        let before = progress();
+        let is_running = finished.recv_timeout(STALL_MAX) == Err(RecvTimeoutError::Timeout);
+        if !is_running || progress() == before {
+            return;
+        }
+    }
+}
+
+/// Prints a process's last message to standard error, unless that is blocked.
+pub fn print_last_error(message: String) {
+    // There is nowhere to report an error of standard error.
+    finish_or_abandon(move || drop(writeln!(io::stderr(), "{message}")), || 0);
+}
+
+/// Runs `write` on another thread, so that the caller still handles signals while it blocks.
+///
+/// # Errors
+/// The thread cannot be started.
+pub async fn in_background<T: Send + 'static>(
+    write: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
+    let (sender, outcome) = oneshot::channel();
+    spawn(move || drop(sender.send(write())))?;
+    outcome.await.map_err(io::Error::other)
+}
+
+fn spawn(write: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    thread::Builder::new().name("duramen-output".into()).spawn(write).map(drop)
+}
