@@ -7,9 +7,9 @@ use crate::node::access::certificates::Certificates;
 use crate::node::partitions::partition::log_options;
 use crate::node::ports::dns;
 use crate::node::{Node, NodeError, access};
-use crate::ops::data_dir::inspect;
+use crate::ops::data_dir::{DataDirError, inspect, inspect_ignoring_lock};
 use crate::ops::settings::Settings;
-use slog::{Logger, o};
+use slog::{Logger, o, warn};
 use std::sync::Arc;
 
 impl Node {
@@ -18,11 +18,18 @@ impl Node {
     /// certificates that others reject, and files of access control that cannot be used. Blocks.
     ///
     /// # Errors
-    /// Those of [`Node::start`].
+    /// Those of [`Node::start`], except that a node may be running on the data directory.
     pub fn rehearse(settings: &Settings, logger: &Logger) -> Result<Vec<String>, NodeError> {
         log_options(&settings.log).validate()?;
         super::services::open_store(settings)?;
-        let cluster = inspect(&settings.data_dir)?;
+        let cluster = match inspect(&settings.data_dir) {
+            Err(DataDirError::Locked { pid, host, .. }) => {
+                warn!(logger, "a node runs on the data directory, and must stop before another starts";
+                    "pid" => %pid, "host" => %host);
+                inspect_ignoring_lock(&settings.data_dir)?
+            }
+            inspected => inspected?,
+        };
         if settings.dns.addr.is_some() {
             dns::records(&settings.dns)?;
         }
@@ -95,6 +102,16 @@ mod tests {
         fs::write(file("keys.json"), &keys[..keys.len() - 3]).unwrap();
         let problems = rehearse(&settings).unwrap();
         assert!(problems.len() == 1 && problems[0].contains("keys.json"), "{problems:?}");
+    }
+
+    #[test]
+    fn new_files_can_be_checked_beside_a_running_node() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut settings = settings_in(directory.path());
+        let _running = DataDir::open(&settings.data_dir).unwrap();
+        assert_eq!(rehearse(&settings).unwrap(), Vec::<String>::new());
+        settings.tls.dir = Some(directory.path().join("nowhere"));
+        assert!(matches!(rehearse(&settings), Err(NodeError::Tls(_))));
     }
 
     #[test]

@@ -200,17 +200,24 @@ impl DataDir {
 /// # Errors
 /// Those of [`DataDir::open`] and of reading the directory's files, as far as they show without writing.
 pub fn inspect(path: &Path) -> Result<Option<Cluster>, DataDirError> {
-    if !path.exists() {
-        return Ok(None);
-    }
-    let mut known = None;
-    if check(path)? {
+    if path.exists() && check(path)? {
         let file = path.join(LOCK);
         let lock = open_lock(&file).map_err(|source| DataDirError::at(file, source))?;
         if let Some(lock) = lock {
             try_lock(&lock, path)?;
             drop(Lock(lock));
         }
+    }
+    inspect_ignoring_lock(path)
+}
+
+/// As [`inspect`], also while a node runs on the directory. Blocks.
+///
+/// # Errors
+/// As [`inspect`], except for [`DataDirError::Locked`].
+pub fn inspect_ignoring_lock(path: &Path) -> Result<Option<Cluster>, DataDirError> {
+    let mut known = None;
+    if path.exists() && check(path)? {
         stored_node_id(path)?;
         known = cluster::stored(path)?;
         if let Some(MirrorOf { topic, .. }) = cluster::mirrored(path)? {
