@@ -192,6 +192,7 @@ impl Node {
     /// most `grace` for the log. Work that is unfinished by then is abandoned, which loses no acknowledged record.
     pub async fn shutdown(self, grace: Duration) {
         self.hand_over.run().await;
+        self.ports.close_with_frontends();
         let patience = grace + 3 * CLOSE_GRACE;
         let stopped = tokio::time::timeout(patience, self.tree.shutdown());
         let is_late = tokio::select! {

@@ -63,6 +63,7 @@ mod schemas;
 mod services;
 mod shards;
 mod skips;
+mod stopping;
 mod telemetry;
 mod temporary;
 mod tidy;

@@ -4,6 +4,7 @@ use super::{FrontendContext, NodeBackend, NodeError, NodeTopics, Port, Socket, p
 use crate::frontends::kafka::{
     KafkaFrontend, KafkaLimits, NamedListener, PROTOCOL, listener_label,
 };
+use crate::net::bound_socket::BoundSocket;
 use crate::ops::settings::{KafkaAddr, KafkaListener, Settings};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -30,13 +31,18 @@ fn open(settings: &Settings) -> Result<Option<Socket>, NodeError> {
             .or_else(|_| PORT.listen((Ipv4Addr::LOCALHOST, 0).into()))?,
     };
     let addresses = listeners.iter().map(|named| (named.label.clone(), named.addr)).collect();
+    let bound: Vec<_> = listeners.iter().map(|named| Arc::downgrade(&named.socket)).collect();
     let build = |context: &FrontendContext, backend| frontend(context, backend, listeners);
-    Ok(Some(Socket { listeners: addresses, ..Socket::new(socket, build, KafkaFrontend::serve) }))
+    let mut socket = Socket::new(socket, build, KafkaFrontend::serve);
+    socket.listeners = addresses;
+    socket.bound.extend(bound);
+    Ok(Some(socket))
 }
 
 fn listen(wanted: &KafkaListener) -> Result<Arc<NamedListener>, NodeError> {
     let socket = PORT.listen(wanted.addr)?;
     let addr = socket.local_addr().map_err(|source| PORT.cannot_listen(wanted.addr, source))?;
+    let socket = Arc::new(BoundSocket::new(socket));
     let advertised = wanted.advertised.as_ref().map(ToString::to_string);
     Ok(Arc::new(NamedListener { socket, addr, label: listener_label(&wanted.name), advertised }))
 }

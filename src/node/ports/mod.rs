@@ -21,6 +21,7 @@ use super::{CLOSE_GRACE, NodeError};
 use crate::actors::task::{self as task_actor, Serve, TaskActor};
 use crate::frontends::backend::Backend;
 use crate::guards::OpenFiles;
+use crate::net::bound_socket::BoundSocket;
 use crate::net::drain::Drain;
 use crate::net::listener::{self, ConnectionCounters};
 use crate::observe::metrics::Protocol;
@@ -29,7 +30,7 @@ use crate::supervision::{ActorThread, Supervisor};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 /// The protocols of every node.
 pub(super) static PORTS: &[&Port] = &[&grpc::PORT, &http::PORT, &kafka::PORT, &dns::PORT];
@@ -73,6 +74,8 @@ pub struct Socket {
     addr: Option<SocketAddr>,
     /// The port's further listeners, by their keys in `ports.json`.
     listeners: Vec<(String, SocketAddr)>,
+    /// All its listening sockets. The front end owns them.
+    bound: Vec<Weak<BoundSocket>>,
     build: Box<Build>,
 }
 
@@ -90,15 +93,17 @@ impl Socket {
         S: Future<Output = io::Result<()>> + 'static,
     {
         let addr = socket.local_addr().ok();
+        let socket = Arc::new(BoundSocket::new(socket));
+        let bound = vec![Arc::downgrade(&socket)];
         let build = move |context: &FrontendContext, backend| {
             let frontend = build(context, backend);
             Serve::new(move |draining| {
                 let frontend = frontend.clone();
                 let serve = move |socket, drain| serve(frontend, socket, drain);
-                serve_until(draining, socket.try_clone(), serve)
+                serve_until(draining, Arc::clone(&socket), serve)
             })
         };
-        Self { addr, listeners: Vec::new(), build: Box::new(build) }
+        Self { addr, listeners: Vec::new(), bound, build: Box::new(build) }
     }
 }
 
@@ -109,6 +114,7 @@ pub(super) struct PortState {
     /// `None`: the port is turned off. It still has its metrics.
     pub addr: Option<SocketAddr>,
     listeners: Vec<(String, SocketAddr)>,
+    bound: Vec<Weak<BoundSocket>>,
     pub counters: Arc<ConnectionCounters>,
 }
 
@@ -131,7 +137,8 @@ impl Ports {
             let addr = socket.as_ref().and_then(|socket| socket.addr);
             let counters = Arc::new(ConnectionCounters::sharing(files, port.serves_probes));
             let listeners = socket.iter().flat_map(|socket| socket.listeners.clone()).collect();
-            Ok((PortState { port, addr, listeners, counters }, socket))
+            let bound = socket.iter().flat_map(|socket| socket.bound.clone()).collect();
+            Ok((PortState { port, addr, listeners, bound, counters }, socket))
         };
         let opened: Result<_, NodeError> = PORTS.iter().chain(more).map(open).collect();
         opened.map(|(ports, sockets)| (Self(ports), Sockets(sockets)))
@@ -162,6 +169,14 @@ impl Ports {
     pub(super) fn connections(&self, section: &str) -> Option<Arc<ConnectionCounters>> {
         let state = self.0.iter().find(|state| state.port.section == section)?;
         Some(Arc::clone(&state.counters))
+    }
+
+    /// Lets each port close when its front end drains. Otherwise the system would go on accepting connections to which
+    /// nothing responds, until the whole node has stopped.
+    pub(super) fn close_with_frontends(&self) {
+        for socket in self.0.iter().flat_map(|state| &state.bound).filter_map(Weak::upgrade) {
+            socket.close();
+        }
     }
 
     /// Adds an actor for each socket below `frontends`.
@@ -202,12 +217,11 @@ impl slog::KV for Ports {
 /// Connects a front end with its actor: when the actor is to stop, the front end drains.
 fn serve_until<F: Future<Output = io::Result<()>> + 'static>(
     mut draining: task_actor::Draining,
-    socket: io::Result<TcpListener>,
+    bound: Arc<BoundSocket>,
     serve: impl FnOnce(TcpListener, Drain) -> F + 'static,
 ) -> task_actor::Serving {
     Box::pin(async move {
-        let socket =
-            socket.map_err(|error| format!("cannot reuse the listening socket: {error}"))?;
+        let mut stopping = draining.clone();
         let (switch, drain) = Drain::channel();
         let forward = async move {
             // An error means that the actor is gone, and this future with it.
@@ -215,9 +229,21 @@ fn serve_until<F: Future<Output = io::Result<()>> + 'static>(
             switch.begin();
             std::future::pending::<()>().await;
         };
-        tokio::select! {
-            served = serve(socket, drain) => served.map_err(|error| error.to_string()),
+        let serving = async {
+            let socket = bound.try_clone();
+            let socket =
+                socket.map_err(|error| format!("cannot reuse the listening socket: {error}"))?;
+            serve(socket, drain).await.map_err(|error| error.to_string())
+        };
+        let outcome = tokio::select! {
+            served = serving => served,
             () = forward => Ok(()),
+        };
+        // A front end that starts while the node stops finds its sockets closed. That is no crash.
+        if outcome.is_err() && bound.is_closed() {
+            let _ = stopping.wait_for(|wanted| *wanted).await;
+            return Ok(());
         }
+        outcome
     })
 }

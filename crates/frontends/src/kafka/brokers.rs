@@ -1,9 +1,10 @@
 //! The nodes as Kafka's clients see them: each with an address that the client can reach.
 
 use super::session::{App, Session};
+use crate::net::bound_socket::BoundSocket;
 use duramen_model::NodeId;
 use duramen_state::api::topics::{NodeAt, TopicsApi};
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,7 +30,7 @@ pub struct Broker {
 /// One of `kafka.listeners`. Its clients get the addresses of all nodes' listeners with the same name.
 #[derive(Debug)]
 pub struct NamedListener {
-    pub socket: TcpListener,
+    pub socket: Arc<BoundSocket>,
     /// Where the socket listens.
     pub addr: SocketAddr,
     /// See [`listener_label`].
