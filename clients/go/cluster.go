@@ -60,6 +60,11 @@ func Start(t testing.TB, options Options) *Cluster {
 	if options.Nodes == 0 {
 		options.Nodes = 1
 	}
+	for _, entry := range options.Env {
+		if !strings.Contains(entry, "=") {
+			t.Fatalf("duramen: %s in Env has no value: write NAME=VALUE", entry)
+		}
+	}
 	arguments := []string{"serve", "--temporary", fmt.Sprint("--nodes=", options.Nodes)}
 	for _, topic := range options.Topics {
 		arguments = append(arguments, "--topic="+topic)
@@ -126,7 +131,8 @@ func spawn(program string, arguments, env []string) (*Cluster, error) {
 	// In a session of its own, it outlives a kill of the test's process group, and can clean up.
 	c.process.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	inherited := slices.DeleteFunc(os.Environ(), func(entry string) bool { return strings.HasPrefix(entry, "DURAMEN_") })
-	c.process.Env = append(inherited, env...)
+	// With that variable, a misspelt one keeps the nodes from starting.
+	c.process.Env = append(append(inherited, "DURAMEN_REJECT_UNKNOWN_VARIABLES=true"), env...)
 	c.process.Stderr = &c.stderr
 	input, err := c.process.StdinPipe()
 	if err != nil {

@@ -16,10 +16,15 @@ async function startDuramen(options = {}) {
   for (const [name, value] of Object.entries({ topics, flags })) {
     if (!Array.isArray(value)) throw new TypeError(`${name} must be an array of strings`);
   }
+  if (typeof env !== "object" || Array.isArray(env)) {
+    throw new TypeError("env must be an object of strings");
+  }
   const args = ["serve", "--temporary", `--nodes=${nodes}`];
   args.push(...topics.map((topic) => `--topic=${topic}`), ...flags);
   const inherited = Object.entries(process.env).filter(([name]) => !name.startsWith("DURAMEN_"));
-  const variables = { ...Object.fromEntries(inherited), ...env };
+  // A misspelt variable then keeps the nodes from starting.
+  const strict = { DURAMEN_REJECT_UNKNOWN_VARIABLES: "true" };
+  const variables = { ...Object.fromEntries(inherited), ...strict, ...env };
   const child = new ClusterProcess(binary ?? programPath(), args, variables);
   return new Cluster(child, await child.ask());
 }

@@ -152,6 +152,12 @@ func TestAFailedStartShowsTheReason(t *testing.T) {
 	failsWith(t, `kafka.num_partitions is "x"`, func(t testing.TB) {
 		duramentest.Start(t, duramentest.Options{Env: []string{"DURAMEN_KAFKA_NUM_PARTITIONS=x"}})
 	})
+	failsWith(t, "did you mean DURAMEN_KAFKA_NUM_PARTITIONS", func(t testing.TB) {
+		duramentest.Start(t, duramentest.Options{Env: []string{"DURAMEN_KAFKA_NUM_PARTITION=3"}})
+	})
+	failsWith(t, "write NAME=VALUE", func(t testing.TB) {
+		duramentest.Start(t, duramentest.Options{Env: []string{"DURAMEN_KAFKA_NUM_PARTITIONS"}})
+	})
 	cluster := duramentest.Start(t, duramentest.Options{})
 	cluster.Kill(t, 1)
 	taken, err := net.Listen("tcp", cluster.Brokers()[0])

@@ -128,6 +128,13 @@ def test_only_the_given_variables_reach_the_nodes(monkeypatch: pytest.MonkeyPatc
     assert len(json.loads(described)["partitions"]) == 4
 
 
+def test_a_mistake_in_the_variables_is_explained() -> None:
+    with pytest.raises(RuntimeError, match="did you mean DURAMEN_KAFKA_NUM_PARTITIONS"):
+        Cluster(env={"DURAMEN_KAFKA_NUM_PARTITION": "4"})
+    with pytest.raises(TypeError, match="'DURAMEN_KAFKA_NUM_PARTITIONS': 4; write '4'"):
+        Cluster(env={"DURAMEN_KAFKA_NUM_PARTITIONS": 4})  # type: ignore[dict-item]
+
+
 def test_close_does_not_wait_for_a_forked_process() -> None:
     with Cluster() as cluster:
         child = multiprocessing.get_context("fork").Process(target=time.sleep, args=[10 * PATIENCE], daemon=True)

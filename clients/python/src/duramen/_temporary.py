@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Literal
 
-from ._program import find_program, neutral_environment
+from ._program import check_strings, find_program, node_environment
 
 # Longer than the program waits for its nodes, so that its reason is the one that is shown.
 ANSWER_SECONDS_MAX = 180
@@ -77,9 +77,9 @@ class Cluster:
         env: Mapping[str, str] | None = None,
         binary: str = "duramen",
     ) -> None:
-        for name, value in (("topics", topics), ("flags", flags)):
-            if isinstance(value, str | Mapping):
-                raise TypeError(f"{name} must be a list of strings, not {value!r}")
+        check_strings("topics", topics)
+        check_strings("flags", flags)
+        variables = node_environment(env or {})
         self.binary = find_program(binary)
         command = [self.binary, "serve", "--temporary", f"--nodes={nodes}", *(f"--topic={topic}" for topic in topics)]
         self._lock = threading.Lock()
@@ -87,7 +87,7 @@ class Cluster:
             # In a session of its own it survives a kill of the test runner's process group, and cleans up.
             self._process = subprocess.Popen(
                 [*command, *flags],
-                env={**neutral_environment(), **(env or {})},
+                env=variables,
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=errors,

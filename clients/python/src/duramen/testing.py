@@ -7,7 +7,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from ._program import find_program, neutral_environment
+from ._program import check_strings, find_program, neutral_environment
 from ._temporary import Cluster, ClusterNode, Fault
 
 __all__ = ["Cluster", "ClusterNode", "Fault", "Node"]
@@ -31,6 +31,7 @@ class Node:
     def __init__(
         self, directory: str | os.PathLike[str], *, binary: str = "duramen", flags: Sequence[str] = ()
     ) -> None:
+        check_strings("flags", flags)
         self.binary = find_program(binary)
         self.directory = Path(directory).absolute()
         self.directory.mkdir(parents=True, exist_ok=True)

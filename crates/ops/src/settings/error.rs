@@ -34,6 +34,13 @@ pub enum Fault {
         /// The most similar known key.
         nearest: Option<&'static str>,
     },
+    /// A variable names no setting, and the environment asks to reject those.
+    #[error("unknown environment variable {variable}{hint}")]
+    UnknownVariable {
+        variable: String,
+        /// Names the most similar known variable; empty if there is none.
+        hint: String,
+    },
     /// A value has the wrong type.
     #[error("{origin}: {key} is {found}: expected {expected}")]
     WrongKind {

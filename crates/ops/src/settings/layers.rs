@@ -31,6 +31,9 @@ const CLIENT_VARIABLES: [&str; 8] = [
     "DURAMEN_URL",
     "DURAMEN_REGISTRY_AUTH",
 ];
+/// Makes an unknown variable an error. Test fixtures set it: all their nodes' variables were given on purpose, and
+/// nobody reads a warning in those nodes' logs. Unlike a new flag, it does not keep an earlier release from starting.
+const STRICT_VARIABLE: &str = "DURAMEN_REJECT_UNKNOWN_VARIABLES";
 /// The variable of `tls.dir`. Client commands find their own certificates by it too.
 const TLS_DIR_VARIABLE: &str = "DURAMEN_TLS_DIR";
 /// At the beginning of a path in the configuration file, it stands for that file's directory.
@@ -164,7 +167,7 @@ impl Sources {
         let of_file = matches!(origins.get("data_dir"), None | Some(Origin::File { .. }));
         faults.retain(|fault| match fault {
             Fault::WrongKind { key, .. } | Fault::Forbidden { key, .. } => *key == "data_dir",
-            Fault::ForClients { .. } => false,
+            Fault::ForClients { .. } | Fault::UnknownVariable { .. } => false,
             Fault::Unreadable { .. } | Fault::Syntax { .. } | Fault::UnknownKey { .. } => of_file,
         });
         if faults.is_empty() { Ok(settings.data_dir) } else { Err(SettingsError { faults }) }
@@ -179,7 +182,9 @@ impl Sources {
     }
 
     fn laid(&self) -> Layers {
-        let mut layers = Layers { home: self.home.clone(), ..Layers::default() };
+        let is_strict =
+            self.environment.iter().any(|(name, value)| name == STRICT_VARIABLE && value == "true");
+        let mut layers = Layers { home: self.home.clone(), is_strict, ..Layers::default() };
         if let Some((file, text)) = &self.file {
             layers.take_file(file, text);
         }
@@ -219,6 +224,8 @@ fn read_file(path: &Path) -> Result<(PathBuf, String), SettingsError> {
 #[derive(Default)]
 struct Layers {
     home: Option<PathBuf>,
+    /// Whether an unknown variable is an error.
+    is_strict: bool,
     settings: Settings,
     origins: BTreeMap<&'static str, Origin>,
     warnings: Vec<String>,
@@ -266,7 +273,8 @@ impl Layers {
         // `duramen queue work` describes a message to its command in `DURAMEN_MESSAGE_*`.
         let is_of_clients =
             CLIENT_VARIABLES.contains(&variable) || variable.starts_with("DURAMEN_MESSAGE_");
-        if !variable.starts_with("DURAMEN_") || variable == CONFIG_VARIABLE || is_of_clients {
+        let is_no_setting = is_of_clients || [CONFIG_VARIABLE, STRICT_VARIABLE].contains(&variable);
+        if !variable.starts_with("DURAMEN_") || is_no_setting {
             return;
         }
         if variable == SERVERS_VARIABLE && is_for_clients(value) {
@@ -287,6 +295,9 @@ impl Layers {
         let names = names.chain(CLIENT_VARIABLES);
         let hint = nearest(variable, names, SIMILAR_ENOUGH)
             .map_or_else(String::new, |name| format!("; did you mean {name}?"));
+        if self.is_strict {
+            return self.faults.push(Fault::UnknownVariable { variable: variable.into(), hint });
+        }
         self.warnings.push(format!("unknown environment variable {variable} is ignored{hint}"));
     }
 

@@ -70,6 +70,16 @@ fn an_unknown_variable_is_a_warning_with_the_nearest_name() {
 }
 
 #[test]
+fn an_unknown_variable_is_an_error_for_test_fixtures() {
+    let strict = ("DURAMEN_REJECT_UNKNOWN_VARIABLES".to_owned(), "true".to_owned());
+    let mut sources = Sources { environment: vec![strict], ..Sources::default() };
+    assert!(sources.layer().unwrap().warnings.is_empty());
+    sources.environment.push(("DURAMEN_RPC_ADR".into(), "x".into()));
+    let text = faults(&sources);
+    assert!(text.contains("DURAMEN_RPC_ADR") && text.contains("mean DURAMEN_RPC_ADDR?"), "{text}");
+}
+
+#[test]
 fn a_clients_tls_directory_does_not_replace_that_of_a_node_with_a_named_certificate() {
     let load = |text: &str| {
         let environment = vec![("DURAMEN_TLS_DIR".into(), "/admin".into())];

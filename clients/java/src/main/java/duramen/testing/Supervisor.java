@@ -29,6 +29,8 @@ final class Supervisor {
     Supervisor(List<String> command, Map<String, String> variables) {
         ProcessBuilder builder = Program.detached(command);
         builder.environment().keySet().removeIf(name -> name.startsWith("DURAMEN_"));
+        // A misspelt variable then keeps the nodes from starting.
+        builder.environment().put("DURAMEN_REJECT_UNKNOWN_VARIABLES", "true");
         builder.environment().putAll(variables);
         try {
             process = builder.start();
