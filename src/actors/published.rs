@@ -265,6 +265,14 @@ impl Published {
         self.high_watermark.send_modify(|_| {});
     }
 
+    /// Publishes whether new records reach only other replicas, and wakes the readers that wait for them here.
+    pub(super) fn set_left_behind(&self, is_left_behind: bool) {
+        let was_left_behind = self.readers.set_left_behind(is_left_behind);
+        if is_left_behind && !was_left_behind {
+            self.high_watermark.send_modify(|_| {});
+        }
+    }
+
     pub(super) fn recovered(&self, view: Arc<LogView>) {
         self.damage.share(view.damage());
         self.view.store(Some(view));

@@ -25,6 +25,7 @@
 //! ├─ queues                    the work queue                               (shard 0)
 //! ├─ planter                   vital: starts and stops partitions           (control thread)
 //! ├─ tombstones                asks other replicas which ones may expire    (control thread)
+//! ├─ condition                 notices a stalled disk or a failed port      (control thread)
 //! ├─ housekeeping              retention and checkpoints                    (control thread)
 //! ├─ membership                one-for-one: gossip                          (control thread)
 //! └─ frontends                 one-for-one: grpc (vital), kafka, dns on shard 0; http (control thread)
@@ -33,6 +34,7 @@
 mod access;
 mod backup;
 mod cluster;
+mod condition;
 mod integrity;
 mod metrics;
 mod mirror;

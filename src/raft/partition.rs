@@ -296,6 +296,15 @@ impl PartitionRaft {
         self.outbox.send_now(wish);
     }
 
+    /// Stops leading without a successor. The term stays the same, so nothing has to be written.
+    pub fn resign(&mut self) {
+        if self.role() == Role::Leader {
+            let term = self.engine.raft.term;
+            self.engine.raft.become_follower(term, raft::INVALID_ID);
+            self.draw_timeout();
+        }
+    }
+
     /// Starts an election, if this replica is a voter. A lone voter whose log is durable wins at once.
     ///
     /// # Errors

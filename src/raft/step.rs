@@ -148,9 +148,7 @@ impl PartitionRaft {
         self.engine.advance_apply_to(last.index);
         if changed && self.role() == Role::Leader && !self.membership().is_voter(self.config.me) {
             // The engine would go on to lead a group without being a member, and panic.
-            let term = self.engine.raft.term;
-            self.engine.raft.become_follower(term, raft::INVALID_ID);
-            self.draw_timeout();
+            self.resign();
         }
         changed
     }

@@ -32,7 +32,8 @@ const FORMATION: &str = "node/controller/formation";
 const GOSSIP: &str = "node/membership/gossip";
 const MEMBERS: &str = "node/members";
 const TOMBSTONES: &str = "node/tombstones";
-const ACTORS: [&str; 24] = [
+const CONDITION: &str = "node/condition";
+const ACTORS: [&str; 25] = [
     LOG,
     RAFT,
     GRPC,
@@ -49,6 +50,7 @@ const ACTORS: [&str; 24] = [
     PLANTER,
     ACCESS,
     ALERTS,
+    CONDITION,
     AUDIT,
     GROUP_LOG,
     GROUP_RAFT,

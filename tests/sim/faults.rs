@@ -19,7 +19,8 @@ const STOP_MAX: Duration = Duration::from_secs(10);
 const CLOCK_JUMP_MS_MAX: i64 = 60_000;
 /// The text of a panic that was injected.
 pub const INJECTED: &str = "injected by the simulation";
-/// Hangs last so much longer than other faults, so that some exceed `supervision.hang_after`.
+/// Hangs last so much longer than other faults, so that some exceed `supervision.hang_after` or
+/// `cluster.disk_stall_after`.
 const HANG_FACTOR: u32 = 4;
 const DISK_DELAY_MAX: Duration = Duration::from_millis(800);
 
@@ -35,6 +36,8 @@ pub enum FaultKind {
     RandomCuts,
     Reset,
     SlowDisk,
+    /// All syncs hang.
+    StalledDisk,
     FullDisk,
     FailingDisk,
     Decay,
@@ -51,7 +54,7 @@ pub enum FaultKind {
 
 impl FaultKind {
     pub const CRASHES: [Self; 3] = [Self::Kill, Self::PowerCut, Self::PowerCutOfAll];
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::Kill,
         Self::PowerCut,
         Self::PowerCutOfAll,
@@ -61,6 +64,7 @@ impl FaultKind {
         Self::RandomCuts,
         Self::Reset,
         Self::SlowDisk,
+        Self::StalledDisk,
         Self::FullDisk,
         Self::FailingDisk,
         Self::Decay,
@@ -183,6 +187,11 @@ impl Fault {
             FaultKind::SlowDisk => {
                 let set = |delay| move || machine.set_disk_delay(delay);
                 self.during(cluster, set(up_to(chance, DISK_DELAY_MAX)), set(Duration::ZERO)).await;
+            }
+            FaultKind::StalledDisk => {
+                let longer = Self { lasts: *lasts * HANG_FACTOR, ..self.clone() };
+                let set = |is_stalled| move || machine.set_disk_stalled(is_stalled);
+                longer.during(cluster, set(true), set(false)).await;
             }
             FaultKind::FullDisk => self.trouble_disk(cluster, node, DiskTrouble::Full).await,
             FaultKind::FailingDisk => {

@@ -6,7 +6,7 @@ use crate::faults::{isolate, until};
 use crate::node::{self, Excuse, Port};
 use crate::rights::client_options;
 use crate::workloads::Step;
-use crate::{connection, outages, read, story};
+use crate::{connection, outages, read, stalls, story};
 use bytes::Bytes;
 use duramen::log::batch::BatchBuilder;
 use duramen::model::{Clock, Record, SystemClock};
@@ -43,6 +43,18 @@ pub static ALL: &[Regression] = &[
         nodes: 1,
         seeds: 6..=8,
         script: |cluster, seed| Box::pin(outages::outage(cluster, seed)),
+    },
+    Regression {
+        name: "one-disk-stalls",
+        nodes: 3,
+        seeds: 1..=1,
+        script: |cluster, seed| Box::pin(stalls::one_disk_stalls(cluster, seed)),
+    },
+    Regression {
+        name: "all-disks-stall",
+        nodes: 3,
+        seeds: 1..=1,
+        script: |cluster, seed| Box::pin(stalls::all_disks_stall(cluster, seed)),
     },
     Regression {
         name: "rolling-restart",

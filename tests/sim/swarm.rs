@@ -17,6 +17,7 @@ pub mod regressions;
 pub mod rights;
 pub mod runner;
 pub mod scenario;
+pub mod stalls;
 pub mod story;
 pub mod workloads;
 

@@ -125,6 +125,11 @@ impl Machine {
         change(|kernel| kernel.machine(self).disk_delay_max = delay_max);
     }
 
+    /// Lets all its syncs hang, or lets them go on.
+    pub fn set_disk_stalled(self, is_stalled: bool) {
+        change(|kernel| kernel.machine(self).is_disk_stalled = is_stalled);
+    }
+
     /// Makes its disk full or failing, or ends that.
     pub fn set_disk_trouble(self, trouble: Option<DiskTrouble>) {
         change(|kernel| kernel.machine(self).disk_trouble = trouble);

@@ -3,7 +3,7 @@
 use super::run::{Command, Inbox, Input};
 use super::slot::SlotState;
 use super::{
-    ActorPath, Environment, Escalation, Event, EventKind, Fault, Kind, Supervisor, Tally,
+    ActorPath, Environment, Escalation, Event, EventKind, Fault, Kind, State, Supervisor, Tally,
     TreeError, TreeStatus,
 };
 use parking_lot::Mutex;
@@ -167,6 +167,13 @@ impl TreeHandle {
     /// The whole tree at this moment. Works even if the control thread hangs.
     pub fn status(&self) -> TreeStatus {
         self.shared.status().expect("a tree has a root, and the root is never removed")
+    }
+
+    /// Returns the state of one actor or supervisor; `None` if there is none at this path. Works as `status` does.
+    pub fn state(&self, path: &ActorPath) -> Option<State> {
+        let registry = self.shared.registry.lock();
+        let member = registry.members.get(registry.by_path.get(path)?)?;
+        Some(member.slot_state.lifecycle().state.clone())
     }
 
     /// The number of the shard that each actor runs on, by path; without those of the control thread.

@@ -305,7 +305,8 @@ impl Control {
             .collect()
     }
 
-    /// Members that are dead or have left, as gossip sees them, and those that cannot be reached since they joined.
+    /// Members that are dead or have left, as gossip sees them, those whose disk has stalled, and those that cannot be
+    /// reached since they joined.
     fn absent(&self) -> Vec<NodeId> {
         let presence = self.0.parts.presence.now();
         let gone = presence.values().filter(|p| matches!(p.seen, Seen::Dead | Seen::Left));
@@ -316,6 +317,9 @@ impl Control {
             .collect();
         let gone = gone.filter_map(|present| present.node);
         let gone = gone.filter(|node| !there.contains(node));
+        let unwell = self.0.parts.leadership.conditions().unwell();
+        let stalled = unwell.iter().filter(|(_, condition)| condition.is_disk_stalled);
+        let gone = gone.chain(stalled.map(|(node, _)| *node));
         gone.chain(self.never_answered()).take(UNDER_WAY_MAX).collect()
     }
 

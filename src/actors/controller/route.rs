@@ -5,7 +5,7 @@ use crate::api::control::{Answered, ControlApi, ControlError, Joined, NodeJoinRe
 use crate::cluster::{
     Answer, CatalogueRecord, Command, NodeState, Outcome, Rejection, RejectionKind,
 };
-use crate::model::NodeId;
+use crate::model::{NodeId, Offset};
 use crate::wire::notes::two_replicas_warning;
 use bytes::Bytes;
 use slog::{debug, warn};
@@ -52,8 +52,7 @@ impl Control {
                     if let Some(warning) = two_replicas_warning(replication_set_by(&record)) {
                         warn!(self.parts().logger, "a topic has two replicas"; "advice" => warning);
                     }
-                    let applied = self.applied_to(answer.offset.next());
-                    if !matches!(tokio::time::timeout(CHANGE_MAX, applied).await, Ok(Ok(()))) {
+                    if !self.wait_until_applied(answer.offset.next()).await {
                         debug!(self.parts().logger, "a change is not applied here yet");
                     }
                     return Ok(answer.outcome?);
@@ -75,6 +74,20 @@ impl Control {
             left = CHANGE_MAX.saturating_sub(now.saturating_sub(begun));
         }
         Err(unavailable(format!("{reason}; nothing was changed: look at `duramen cluster status`")))
+    }
+
+    /// Returns whether this node has applied the records before `end` in time. With a stalled disk it applies nothing.
+    async fn wait_until_applied(&self, end: Offset) -> bool {
+        let mut condition = self.parts().leadership.conditions().watch_own();
+        let stalled = async {
+            // This never fails: `self` keeps the conditions.
+            let _ = condition.wait_for(|condition| condition.is_disk_stalled).await;
+        };
+        tokio::select! {
+            biased;
+            applied = tokio::time::timeout(CHANGE_MAX, self.applied_to(end)) => matches!(applied, Ok(Ok(()))),
+            () = stalled => false,
+        }
     }
 
     /// Makes the change once, at the node that leads the controller: this one or another.

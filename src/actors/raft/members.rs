@@ -6,6 +6,7 @@ use crate::model::{GroupId, NodeId, ReplicaId};
 use crate::raft::MemberStep::{self, AddLearner, AddVoter, Remove};
 use crate::raft::{ReplicaProgress as RaftProgress, Role, Step, reconcile};
 use slog::{debug, info, warn};
+use std::cmp::Reverse;
 use std::sync::atomic::Ordering;
 
 /// How long the preferred leader must have been able to lead before leadership goes back to it
@@ -37,14 +38,16 @@ impl RaftActor {
     }
 
     /// The voters that should stand for election, one after another, when the leader on node
-    /// `lost` is gone. Preferred ones come first. This replica is left out while its disk is full.
+    /// `lost` is gone. Preferred ones come first. This replica is left out while its disk is full, and so are
+    /// those on sick nodes.
     fn candidates(&self, lost: NodeId) -> Vec<ReplicaId> {
         let Some(raft) = &self.raft else { return Vec::new() };
         let (members, wanted) = (raft.membership(), self.plan.wanted.load());
         let rest = members.voters.iter().filter(|voter| !wanted.contains(voter));
         let may_stand = |one: &&ReplicaId| {
             let is_able = **one != self.plan.me || self.full.is_none();
-            one.node() != lost && members.is_voter(**one) && is_able
+            let is_sick = self.condition_of(**one).must_hand_over();
+            one.node() != lost && members.is_voter(**one) && is_able && !is_sick
         };
         wanted.iter().chain(rest).filter(may_stand).copied().collect()
     }
@@ -62,7 +65,24 @@ impl RaftActor {
             return None;
         }
         let wanted = self.plan.wanted.load();
-        reconcile(self.plan.me, &members, &raft.progress(), raft.last(), &wanted)
+        let mut progress = raft.progress();
+        for member in &mut progress {
+            // A replica on a stalled disk responds to heartbeats, but no majority can count on it.
+            member.is_active =
+                member.is_active && !self.condition_of(member.replica).is_disk_stalled;
+        }
+        match reconcile(self.plan.me, &members, &progress, raft.last(), &wanted)? {
+            Step::Transfer(to) if wanted.contains(&self.plan.me) && self.is_worse_leader(to) => {
+                None
+            }
+            step => Some(step),
+        }
+    }
+
+    /// Whether the node of `other` is in a worse condition to lead than this one.
+    fn is_worse_leader(&self, other: ReplicaId) -> bool {
+        let own = self.condition_of(self.plan.me);
+        self.condition_of(other).why_not_successor_of(&own, self.plan.group).is_some()
     }
 
     /// Takes the [`Self::next_step`].
@@ -168,13 +188,23 @@ impl actix::Handler<Transfer> for RaftActor {
         self.update_ticking(context);
         let Some(raft) = &mut self.raft else { return };
         if raft.role() != Role::Leader {
+            if let Some(to) = to {
+                raft.transfer(to);
+                self.drive();
+            }
             return;
         }
         let (me, last) = (self.plan.me, raft.last());
         let able = |p: &&RaftProgress| p.is_active && !p.is_learner;
         let progress = raft.progress();
         let others = progress.iter().filter(able).filter(|p| p.replica != me);
-        let nearest = || others.max_by_key(|p| p.matched).map(|p| p.replica);
+        let conditions = self.plan.leadership.conditions();
+        let group = self.plan.group;
+        let fitness = |p: &&RaftProgress| {
+            let condition = conditions.of(p.replica.node());
+            (condition.can_store(group), Reverse(condition.handicap()), p.matched)
+        };
+        let nearest = || others.max_by_key(fitness).map(|p| p.replica);
         match to.or_else(nearest) {
             Some(to) => {
                 info!(self.env.logger(), "hands leadership over"; "to" => %to,

@@ -105,7 +105,12 @@ pub struct PeerFound {
 #[rtype(result = "()")]
 pub struct TargetMembersChanged;
 
-/// Asks the leader to hand leadership over; other replicas ignore it.
+/// The condition of this node or of another one has changed.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub(crate) struct ConditionsChanged;
+
+/// Asks the leader to hand leadership over. A follower forwards the request if it names the new leader.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Transfer {
@@ -198,6 +203,7 @@ pub(super) struct Pump;
 
 mail!(Committed, PeerLost, PeerFound, Transfer, ReadIndex, LogReady, WaitOver, SpaceReturned, Pump);
 mail!(ListProducers, IndexChanged);
+mail!(ConditionsChanged);
 mail_named!("Desire", TargetMembersChanged);
 mail_named!("TendDue", RetentionDue);
 

@@ -19,6 +19,7 @@ mod replica;
 mod resets;
 mod send;
 mod sequences;
+mod sick_node;
 pub(crate) mod snapshots;
 mod start;
 mod table;
@@ -34,7 +35,9 @@ pub use messages::{
     PeerLost, Persisted, Propose, ReadIndex, RetentionDue, SpaceReturned, TargetMembersChanged,
     Transfer, WaitOver,
 };
-pub(crate) use messages::{Committed, ConditionUnmet, IndexChanged, Precondition, ProposeIf};
+pub(crate) use messages::{
+    Committed, ConditionUnmet, ConditionsChanged, IndexChanged, Precondition, ProposeIf,
+};
 pub use plan::{RaftOptions, RaftPlan};
 pub use sequences::{Claim, ProducersFound};
 
@@ -131,6 +134,7 @@ pub struct RaftActor {
     /// The group is idle, so this replica does not tick.
     is_quiet: bool,
     hand_over: Option<Box<send::HeldHandOver>>,
+    hand_over_attempts: sick_node::HandOverAttempts,
     /// Noted only while the replica has cold files, or makes them.
     followers: Followers,
     pump_queued: bool,
@@ -178,6 +182,7 @@ impl RaftActor {
             election_permit: None,
             is_quiet: false,
             hand_over: None,
+            hand_over_attempts: sick_node::HandOverAttempts::default(),
             pump_queued: false,
             wait_asked: false,
             waited: false,

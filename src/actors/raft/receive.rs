@@ -19,6 +19,9 @@ impl RaftActor {
         }
         let admitted = if self.full.is_some() { admit_while_full(message) } else { Some(message) };
         let Some(message) = admitted else { return };
+        if self.is_disk_stalled() && self.ignores_while_stalled(&message) {
+            return;
+        }
         match message.snapshot.as_ref().map(|snapshot| self.admits_snapshot(&message, snapshot)) {
             Some(Ok(true)) | None => {}
             Some(Ok(false)) => return, // the leader sends it again
@@ -36,6 +39,13 @@ impl RaftActor {
             Err(error) => self.log_unusable(&message, &error.to_string()),
         }
         self.staged.clear();
+    }
+
+    /// The leader repeats its entries, so they need not pile up in memory behind a write that hangs. And an election of
+    /// this replica would only take it out of its group until its vote is written.
+    fn ignores_while_stalled(&self, message: &PeerMessage) -> bool {
+        message.kind == PeerKind::TimeoutNow
+            || !message.entries.is_empty() && !self.writes.is_empty()
     }
 
     fn log_unusable(&self, message: &PeerMessage, reason: &str) {

@@ -97,6 +97,7 @@ impl RaftActor {
             self.plan.leadership.learn(group, term, leader);
         }
         self.publish_progress();
+        self.publish_left_behind();
         // Last, because whoever gets an answer looks for the next leader.
         if was_leader && role != Role::Leader {
             self.step_down(leader);

@@ -3,6 +3,7 @@
 use super::tail::{Sizes, Tail};
 use super::writes::Writes;
 use super::{RaftActor, RaftPlan};
+use crate::api::conditions::Handicap;
 use crate::model::RaftIndex;
 use crate::raft::{PartitionRaft, RaftConfig, RaftError, Recovered, Role};
 use slog::{Drain, Level, LevelFilter, Logger, o};
@@ -44,7 +45,8 @@ impl RaftActor {
         // The first founder of a new group stands for election at once.
         // Otherwise each new group would lose an election timeout.
         let is_new = recovered.hard_state.is_none() && recovered.terms.last() == RaftIndex(0);
-        let begins = is_new && founders.first() == Some(me);
+        let is_well = self.condition_of(*me).handicap() == Handicap::None;
+        let begins = is_new && is_well && founders.first() == Some(me);
         let mut raft = PartitionRaft::start(config, founders, recovered, sizes, &logger)?;
         self.plan.leadership.starts_at(*group, raft.term());
         if raft.membership().is_alone(*me) {

@@ -1,6 +1,7 @@
 //! A replica's ticks, and the quiet state of an idle group, in which they stop.
 
 use super::{RaftActor, RaftOptions, RaftPlan};
+use crate::api::conditions::Handicap;
 use crate::model::{PeerKind, PeerMessage, RaftIndex, ReplicaId, Term};
 use crate::raft::{PartitionRaft, Role};
 use actix::prelude::*;
@@ -61,7 +62,9 @@ impl RaftActor {
         }
         if self.ticks.is_multiple_of(RECONCILE_TICKS) {
             self.reconcile();
+            self.publish_left_behind();
         }
+        self.hand_over_if_sick();
         self.drive();
         self.announce_commits();
         if self.ticks.is_multiple_of(RECONCILE_TICKS)
@@ -77,7 +80,8 @@ impl RaftActor {
     }
 
     /// Lets a new group begin with its preferred leader, whose requests for votes are lost until the other replicas have
-    /// started. So it repeats them, and the others wait for it unless its node is gone. Returns whether this one ticks.
+    /// started. So it repeats them, and the others wait for it unless its node is gone or should not lead. Returns
+    /// whether this one ticks.
     fn take_founding_turn(&mut self) -> bool {
         let RaftPlan { founders, me, options, post, .. } = &*self.plan;
         let is_early = self.ticks < FOUNDING_ELECTIONS * options.election_ticks as u64;
@@ -88,6 +92,9 @@ impl RaftActor {
         else {
             return true;
         };
+        if self.plan.leadership.conditions().of(first.node()).handicap() > Handicap::None {
+            return true;
+        }
         let is_turn = self.ticks.is_multiple_of(options.heartbeat_ticks as u64);
         if first == me && raft.term() == Term(0) && is_turn {
             raft.stand_at_next_tick();
@@ -126,6 +133,7 @@ impl RaftActor {
             && self.proposals.is_idle()
             && self.reads.is_empty()
             && self.successor.is_none()
+            && !self.is_sick_leader()
             && self.appending.is_none()
             && self.full.is_none();
         let is_same = is_idle && std::mem::replace(&mut self.idle_at, raft.last()) == raft.last();

@@ -6,6 +6,7 @@ use super::fill::{Filling, Held, Unread};
 use super::outbox::Outbox;
 use super::{Connected, ConnectionLost, PeersParts, ReplicatorActor};
 use crate::api::addresses::NodeLocation;
+use crate::api::conditions::NodeCondition;
 use crate::api::leadership::Leadership;
 use crate::guards::tls::ExpectedServer;
 use crate::model::{Chance, Clock, CommitNotice, GroupId, NodeId, ReplicaId, Term, with_causes};
@@ -13,8 +14,8 @@ use crate::supervision::InstanceAddr;
 use crate::wire::client::ClientError;
 use crate::wire::pb::duramen::v1 as pb;
 use crate::wire::peer::{
-    Denial, Notices, PROTOCOL_MAX, PROTOCOL_MIN, PeerClient, commit_to_pb, message_to_pb,
-    wire_bytes,
+    CONDITION_REPLICAS_MAX, Denial, Notices, PROTOCOL_MAX, PROTOCOL_MIN, PeerClient, commit_to_pb,
+    message_to_pb, wire_bytes,
 };
 use slog::{Logger, warn};
 use std::collections::{BTreeMap, VecDeque};
@@ -67,7 +68,10 @@ struct SendQueue {
     ready: VecDeque<Held>,
     ready_bytes: u64,
     leads: Leads,
+    /// Whether the node's leaders or its condition may have changed.
     leads_due: bool,
+    /// The condition of this node, as last reported to the peer.
+    condition: Arc<NodeCondition>,
     commits: BTreeMap<GroupId, CommitNotice>,
 }
 
@@ -90,6 +94,19 @@ impl Leads {
         let news = news.collect();
         self.0 = now;
         news
+    }
+}
+
+fn condition_to_pb(condition: &NodeCondition) -> pb::NodeCondition {
+    let failed_replicas = condition.failed_replicas.iter().take(CONDITION_REPLICAS_MAX);
+    pb::NodeCondition {
+        disk_stalled: condition.is_disk_stalled,
+        disk_delayed: condition.is_disk_delayed,
+        disk_slow: condition.is_disk_slow,
+        disk_full: condition.is_disk_full,
+        on_probation: condition.is_on_probation,
+        ports_out_of_service: condition.ports_out_of_service.iter().cloned().collect(),
+        failed_replicas: failed_replicas.map(|group| group.raw()).collect(),
     }
 }
 
@@ -213,6 +230,7 @@ impl Link {
         let mut queue = SendQueue { leads_due: true, ..SendQueue::default() };
         let mut drop_log = DropLog { last_logged: None, unlogged: 0 };
         let mut led = leadership.changes();
+        let mut condition = leadership.conditions().watch_own();
         let mut changes = addresses.changes();
         let mut sent = 0;
         let mut silence = pin!(sleep(options.silence_max));
@@ -256,6 +274,7 @@ impl Link {
                     }
                 }
                 changed = led.changed() => queue.leads_due |= changed.is_ok(),
+                changed = condition.changed() => queue.leads_due |= changed.is_ok(),
                 () = changes.next() => {
                     if !addresses.of(self.peer).is_some_and(|now| now.is_same_place(place)) {
                         return Err(Ended::Moved);
@@ -294,6 +313,11 @@ impl Link {
         let mut frame = pb::PeerFrame::default();
         if std::mem::take(&mut queue.leads_due) {
             frame.leads = queue.leads.news(&self.parts.leadership);
+            let condition = self.parts.leadership.conditions().own();
+            if condition != queue.condition {
+                frame.condition = Some(condition_to_pb(&condition));
+                queue.condition = condition;
+            }
         }
         frame.messages.reserve(queue.ready.len());
         let (mut bytes, mut gone, mut gone_bytes) = (0, 0, 0);
@@ -323,7 +347,8 @@ impl Link {
             true => frame.commits.extend(commits.map(commit_to_pb)),
             false => frame.messages.extend(commits.flat_map(|it| message_to_pb(it.to_heartbeat()))),
         }
-        if frame.messages.is_empty() && frame.leads.is_empty() && frame.commits.is_empty() {
+        let has_news = !frame.leads.is_empty() || frame.condition.is_some();
+        if frame.messages.is_empty() && frame.commits.is_empty() && !has_news {
             return None;
         }
         counters.frames.one();

@@ -113,7 +113,7 @@ pub const TOOLS: &[Tool] = &[
     Tool {
         name: "move_leader",
         description: "Moves the leadership of a partition to another of its replicas, which is \
-            preferred from then on. Writes pause briefly. describe_topic shows when it has moved.",
+            preferred from then on. Writes pause briefly. Succeeds once it has moved.",
         effect: Disrupts,
         parameters: &[
             required("partition", Text, "TOPIC/NUMBER, such as orders/0."),

@@ -15,6 +15,7 @@ mod page_cache;
 mod patient;
 mod real;
 pub mod sim;
+mod watched;
 mod write_behind;
 
 pub use patient::PatientDisk;
@@ -22,6 +23,7 @@ pub use real::RealDisk;
 #[cfg(test)]
 pub(in crate::log) use real::write_all;
 pub use sim::SimDisk;
+pub(crate) use watched::{PendingWrites, WatchedDisk};
 
 use std::fmt;
 use std::io;

@@ -5,7 +5,7 @@ use crate::actors::raft::{PeerFound, PeerLost};
 use crate::actors::replicator::{PeerEvents, Peers, PeersParts};
 use crate::api::addresses::{Addresses, NodeLocation};
 use crate::model::NodeId;
-use crate::node::task::Step;
+use crate::node::task::{Step, blocking};
 use crate::ops::data_dir::write_whole;
 use crate::supervision::{
     ActorThread, Exhausted, Intensity, Order, Strategy, Supervisor, SupervisorSpec, TreeError,
@@ -105,7 +105,10 @@ pub async fn follow_members(
         loop {
             let members = addresses.members();
             if members != saved {
-                if let Err(error) = known.save(&members) {
+                // Not on the control thread, which must notice a disk that hangs.
+                let file = known.clone();
+                let to_save = members.clone();
+                if let Err(error) = blocking(move || file.save(&to_save)).await {
                     warn!(logger, "the members cannot be saved for the next start";
                         "error" => %error);
                 }

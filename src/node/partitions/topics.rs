@@ -4,6 +4,7 @@
 use super::{LocalReplica, Registry, ReplicaSlot};
 use crate::actors::handle::PartitionHandle;
 use crate::api::compaction::CompactionStatus;
+use crate::api::conditions::NodeCondition;
 use crate::api::control::{Answering, ControlApi};
 use crate::api::keys::KeyedTopic;
 use crate::api::partition::{
@@ -250,6 +251,10 @@ impl TopicsApi for NodeTopics {
             None => Duration::ZERO,
         };
         Some(self.groups.clock.monotonic().saturating_sub(since))
+    }
+
+    fn condition_of(&self, node: NodeId) -> Arc<NodeCondition> {
+        self.groups.view.leadership.conditions().of(node)
     }
 
     fn topic(&self, name: &str) -> Option<TopicView> {

@@ -15,6 +15,7 @@ use super::cluster::group_health::GroupHealth;
 use super::cluster::handover::HandOver;
 use super::cluster::membership::advertised_rpc;
 use super::cluster::{Cluster, advertise, peer_proof};
+use super::condition::ConditionMonitor;
 use super::integrity::Checker;
 use super::metrics::alerts::Alerter;
 use super::metrics::explainer::{NodeExplainer, OwnLogger};
@@ -45,7 +46,7 @@ use crate::frontends::links::NodeLinks;
 use crate::guards::tls::{ExpectedServer, Tls};
 use crate::guards::{OpenFiles, chance_of_machine};
 use crate::log::SpaceAccount;
-use crate::log::disk::Disk;
+use crate::log::disk::{Disk, PendingWrites, WatchedDisk};
 use crate::model::Clock;
 use crate::node::restore::uploads::Uploads;
 use crate::observe::metrics::Measure;
@@ -82,6 +83,7 @@ struct Base {
     peers: Arc<Peers>,
     links: NodeLinks,
     partition_context: PartitionContext,
+    pending_writes: Arc<PendingWrites>,
     ports: Ports,
     limits: SharedLimits,
     rpc_addr: SocketAddr,
@@ -118,6 +120,7 @@ impl Node {
         let groups = base.groups(&view, &cluster);
         let explainer = base.explainer(groups.clone(), &invalid_requests, &metrics);
         base.spawn_maintenance(&partitions, &cluster, store, base.alerter(&metrics, &explainer));
+        base.spawn_condition_monitor(&cluster, &metrics);
         let topics = NodeTopics { partitions: registry.clone(), groups, read_only };
         base.copy_audit(&audit, &topics, &access);
         let (observer, files) = (base.observer(explainer, &metrics), base.files(&topics, &metrics));
@@ -201,6 +204,8 @@ impl Base {
         files: Arc<OpenFiles>,
     ) -> Result<Self, NodeError> {
         let Surroundings { disk, clock, logger, log_control, seed, mirror: _ } = surroundings;
+        let pending_writes = Arc::<PendingWrites>::default();
+        let disk: Arc<dyn Disk> = Arc::new(WatchedDisk::new(disk, &pending_writes));
         let own = logger.new(o!("actor" => "node"));
         let rpc_addr = ports.addr("rpc").unwrap_or(settings.rpc.addr);
         let settings = Arc::new(advertise::settled(settings, rpc_addr, &ports.addresses(), &own));
@@ -258,6 +263,7 @@ impl Base {
             services: Default::default(),
             peers,
             partition_context,
+            pending_writes,
             ports,
             rpc_addr,
         })
@@ -309,6 +315,18 @@ impl Base {
         let (control, actor_logger) = (Arc::clone(&cluster.control), self.named("node/planter"));
         reconcile::spawn(&self.root, partitions.clone(), control, actor_logger);
         alerter.spawn(&self.root);
+    }
+
+    fn spawn_condition_monitor(&self, cluster: &Cluster, metrics: &Arc<NodeMetrics>) {
+        let monitor = ConditionMonitor {
+            context: self.partition_context.clone(),
+            pending_writes: Arc::clone(&self.pending_writes),
+            metrics: Arc::clone(metrics),
+            control: Arc::clone(&cluster.control),
+            controller: Arc::clone(&cluster.controller),
+            logger: self.named("node/condition"),
+        };
+        monitor.spawn(&self.root);
     }
 
     /// The node's view of its cluster: agreed on with the other nodes, or, for a mirror, read from its source.

@@ -17,6 +17,7 @@ mod order;
 mod reports;
 mod routing;
 mod shortened;
+mod sick_nodes;
 mod small_segments;
 
 use duramen::api::partition::PartitionApi;

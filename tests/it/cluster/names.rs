@@ -35,7 +35,7 @@ fn until_printed(cluster: &Cluster, line: &str, wanted: &str) {
 fn commands_and_metrics_give_the_name_with_or_in_place_of_the_number() {
     let cluster = crossed();
     for (line, wanted) in [
-        ("topic transfer log/0 --to n3 --table", "n3 (node 2) becomes the leader of log/0"),
+        ("topic transfer log/0 --to n3 --table", "n3 (node 2) is now the leader of log/0"),
         ("topic describe log --table", "REPLICAS\n0 n3 "),
         ("describe log", "\n0 serving n3 "),
         ("node list --table", "\nn3 2 active"),

@@ -149,6 +149,7 @@ fn labels_are_those_of_the_catalogue_and_name_kinds_of_actors_only() {
             "access",
             "alerts",
             "audit",
+            "condition",
             "catalogue",
             "formation",
             "gossip",

@@ -37,7 +37,7 @@ enum Act {
     Compact(Compact),
     /// Delete a topic with all its records.
     Delete(Delete),
-    /// Move the leadership of a partition to another replica.
+    /// Move the leadership of a partition to another replica, and wait until it has moved.
     Transfer(Transfer),
 }
 
@@ -196,7 +196,7 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
             let answer =
                 serde_json::json!({"topic": topic, "partition": partition, "leader": leader});
             names.print(about.shape, &answer, |_, names| {
-                format!("{} becomes the leader of {topic}/{partition}\n", names.full(leader))
+                format!("{} is now the leader of {topic}/{partition}\n", names.full(leader))
             })
         }
     }

@@ -105,7 +105,8 @@ impl<P: PartitionApi> Cursor<P> {
     /// No record will come, or the node stops.
     pub async fn record(&mut self) -> Result<bool, Refusal> {
         let (next, reader) = (self.next, self.reader.as_ref());
-        let is_gone = || reader.is_some_and(|reader| reader.gone().is_some());
+        let is_gone =
+            || reader.is_some_and(|reader| reader.gone().is_some() || reader.is_left_behind());
         let (partition, isolation) = (&self.partition, self.isolation);
         let is_there = |_| end_for(partition, isolation) > next || is_gone();
         tokio::select! {
@@ -114,6 +115,11 @@ impl<P: PartitionApi> Cursor<P> {
             }
             () = self.pass.news() => return Ok(false),
             () = self.drain.clone().begun() => return Err(Refusal::draining()),
+        }
+        if self.end() <= next && self.reader.as_ref().is_some_and(Reader::is_left_behind) {
+            return Err(Refusal::unavailable(
+                "this node's disk has stalled, so it gets no new records: read from another node",
+            ));
         }
         self.keep_quota().await?;
         self.still_there().map(|()| true)

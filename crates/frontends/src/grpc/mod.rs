@@ -22,6 +22,7 @@ mod observe;
 mod pauses;
 mod peer;
 mod peer_cold;
+mod peer_condition;
 mod queue;
 mod reauthorize;
 mod relay;

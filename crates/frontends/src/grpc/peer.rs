@@ -16,6 +16,7 @@ use duramen_client::wire::peer::{
 };
 use duramen_model::{Caller, Clock, GroupId, NodeId, Offset, ReplicaId, Term, TopicId, TopicName};
 use duramen_state::api::addresses::{AddressChanges, Addresses, LocalIdentity, MemberState};
+use duramen_state::api::conditions::NodeCondition;
 use duramen_state::api::control::{Answered, ControlApi, ControlError, Joined, NodeJoinRequest};
 use duramen_state::api::ends::EndsApi;
 use duramen_state::api::groups::GroupsApi;
@@ -209,6 +210,9 @@ impl PeerService {
     fn take(&self, from: NodeId, me: NodeId, frame: pb::PeerFrame) -> Result<(), Status> {
         let wrong =
             |what: String| Status::invalid_argument(format!("{} sent {what}", self.name(from)));
+        if let Some(report) = frame.condition {
+            self.parts.leadership.conditions().learn(from, super::peer_condition::from_pb(report));
+        }
         for leads in frame.leads {
             let group = GroupId::from_raw(leads.group);
             let replica = ReplicaId::from_raw(leads.replica).filter(|r| r.node() == from);
@@ -365,6 +369,8 @@ impl Peer for Serving {
         info!(self.service.parts.logger, "a peer connected"; "peer" => %from,
             "peer_name" => self.service.parts.addresses.name_of(from),
             "from" => peer.map(|peer| peer.to_string()), "version" => shown(&said.version));
+        // The peer may have restarted. Unless it is well, it reports its condition again in its next frame.
+        self.service.parts.leadership.conditions().learn(from, NodeCondition::default());
         let (service, me) = (self.service.clone(), me.node);
         let drain = self.drain.clone();
         let changes = service.parts.addresses.changes();

@@ -7,10 +7,11 @@ use super::groups::Connection;
 use super::session::Session;
 use crate::cluster::CATALOGUE_BEHIND;
 use crate::net::authenticator::AuthContext;
-use duramen_model::{NodeId, Term};
+use duramen_model::{GroupId, NodeId, Term};
 use duramen_state::access::{Action, Denied};
 use duramen_state::api::queue;
 use duramen_state::api::topics::{PartitionView, TopicView, TopicsApi};
+use duramen_state::cluster::Catalogue;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
@@ -35,6 +36,8 @@ pub async fn answer<T: TopicsApi>(
     let is_informed = informed.is_ok();
     let named = asked.topics.filter(|topics| session.version > 0 || !topics.is_empty());
     let may_create = asked.allow_auto_topic_creation && is_informed;
+    // A node whose disk has stalled does not learn of new topics.
+    let is_informed = is_informed && !session.is_left_behind();
     let mut found: Vec<Found> = match named {
         None => {
             informed?;
@@ -52,11 +55,14 @@ pub async fn answer<T: TopicsApi>(
     for node in session.app.topics.nodes().iter().filter(|node| !node.is_there) {
         there.remove(&broker_id(node.id));
     }
+    let catalogue = session.app.control.catalogue();
     let described = found.into_iter().map(|found| match found {
         Ok(topic) => {
             let id = Uuid::from_bytes(session.app.id_of(topic.id));
             let is_internal = session.app.is_internal(&topic.name);
-            describe(topic, &there).with_topic_id(id).with_is_internal(is_internal)
+            describe(topic, &there, &session.app.topics, &catalogue)
+                .with_topic_id(id)
+                .with_is_internal(is_internal)
         }
         Err((code, name, id)) => MetadataResponseTopic::default()
             .with_error_code(code.code())
@@ -78,7 +84,7 @@ pub async fn answer<T: TopicsApi>(
             .with_port(broker.port)
             .with_rack(broker.rack.map(StrBytes::from))
     });
-    let cluster_id = session.app.control.catalogue().cluster_id.clone();
+    let cluster_id = catalogue.cluster_id.clone();
     let mut response = MetadataResponse::default();
     if asked.include_cluster_authorized_operations {
         response.cluster_authorized_operations = session.cluster_operations();
@@ -108,6 +114,13 @@ impl<T: TopicsApi> Session<T> {
             known.is_none_or(|known| known.internal() != Some(queue::SERVICE))
         });
         self.auth.permitted(&AuthContext::TOPIC_USES, all, |topic| topic.name.as_str())
+    }
+
+    /// Whether the other nodes may go on without this one, because its disk has stalled.
+    pub(super) fn is_left_behind(&self) -> bool {
+        let topics = &self.app.topics;
+        self.app.control.node().is_some_and(|me| topics.condition_of(me).is_disk_stalled)
+            && topics.nodes().len() > 1
     }
 
     fn add_operations(&self, topic: &mut MetadataResponseTopic) {
@@ -175,30 +188,56 @@ impl<T: TopicsApi> Session<T> {
     }
 }
 
-fn describe(topic: TopicView, there: &BTreeSet<i32>) -> MetadataResponseTopic {
-    let partitions = topic.partitions.into_iter().map(|partition| describe_one(partition, there));
+fn describe(
+    topic: TopicView,
+    there: &BTreeSet<i32>,
+    topics: &impl TopicsApi,
+    catalogue: &Catalogue,
+) -> MetadataResponseTopic {
+    let known = catalogue.topics.get(topic.name.as_str());
+    let is_well = |partition: u32, node: NodeId| {
+        let Some(known) = known else { return true };
+        let group = GroupId::partition_of(known.id, partition);
+        let replica = known.partitions.get(partition as usize).and_then(|placed| placed.on(node));
+        topics.condition_of(node).is_in_sync(group)
+            && replica.is_none_or(|replica| !catalogue.is_damaged(group, replica.id))
+    };
+    let partitions = topic.partitions.iter().map(|partition| {
+        describe_one(partition, there, &|node| is_well(partition.partition, node))
+    });
+    let partitions = partitions.collect();
     MetadataResponseTopic::default()
         .with_error_code(OK)
         .with_name(Some(TopicName(topic.name.into())))
-        .with_partitions(partitions.collect())
+        .with_partitions(partitions)
 }
 
 /// A leader that the client cannot reach is none to it.
-fn describe_one(partition: PartitionView, there: &BTreeSet<i32>) -> MetadataResponsePartition {
+fn describe_one(
+    partition: &PartitionView,
+    there: &BTreeSet<i32>,
+    is_well: &dyn Fn(NodeId) -> bool,
+) -> MetadataResponsePartition {
     let leader = partition.leader.map(broker_id).filter(|leader| there.contains(leader));
     let code = leader.map_or(Code::LeaderNotAvailable.code(), |_| OK);
-    let replicas = |is_there: &dyn Fn(i32) -> bool| {
-        let ids = partition.replicas.iter().map(|node: &NodeId| broker_id(*node));
-        ids.filter(|id| is_there(*id)).map(BrokerId).collect::<Vec<_>>()
+    let is_there = |node: NodeId| there.contains(&broker_id(node));
+    let replicas = |is_listed: &dyn Fn(NodeId) -> bool| {
+        let nodes = partition.replicas.iter().copied().filter(|node| is_listed(*node));
+        nodes.map(|node| BrokerId(broker_id(node))).collect::<Vec<_>>()
     };
+    let mut in_sync = replicas(&|node| is_there(node) && is_well(node));
+    if in_sync.is_empty() {
+        // In Kafka, a partition with a leader always has a replica in sync.
+        in_sync.extend(leader.map(BrokerId));
+    }
     MetadataResponsePartition::default()
         .with_error_code(code)
         .with_partition_index(partition.partition as i32)
         .with_leader_id(BrokerId(leader.unwrap_or(-1)))
         .with_leader_epoch(leader.map_or(-1, |_| epoch(partition.term)))
         .with_replica_nodes(replicas(&|_| true))
-        .with_isr_nodes(replicas(&|id| there.contains(&id)))
-        .with_offline_replicas(replicas(&|id| !there.contains(&id)))
+        .with_isr_nodes(in_sync)
+        .with_offline_replicas(replicas(&|node| !is_there(node)))
 }
 
 /// A term as the leader epoch that is also in stored batches.

@@ -5,6 +5,7 @@ use super::brokers::{RACK_LABEL, broker_id};
 use super::errors::{Code, of_read};
 use super::session::Session;
 use duramen_model::USERS_SINCE;
+use duramen_state::api::conditions::Handicap;
 use duramen_state::api::partition::{PartitionApi, ReplicaProgress};
 use duramen_state::api::topics::TopicsApi;
 use std::collections::HashMap;
@@ -95,7 +96,12 @@ impl<T: TopicsApi> Session<T> {
         }
         let leader = self.leader_to_read(topic, partition, known_epoch).ok()?;
         let (brokers, replicas) = (self.brokers(), leader.describe().replicas);
-        let able = replicas.iter().filter(|progress| keeps_up(progress));
+        let able = replicas.iter().filter(|progress| {
+            let condition = self.app.topics.condition_of(progress.replica.node());
+            keeps_up(progress)
+                && condition.handicap() < Handicap::KafkaPort
+                && !condition.is_disk_full
+        });
         let nearer = able.map(|progress| broker_id(progress.replica.node())).find(|id| {
             brokers.iter().any(|broker| broker.id == *id && broker.rack.as_deref() == Some(rack))
         });

@@ -243,7 +243,7 @@ impl<T: TopicsApi> Connection for Session<T> {
     }
 
     fn send_elsewhere(&mut self) {
-        self.is_ending = self.app.topics.is_cut_off();
+        self.is_ending = self.app.topics.is_cut_off() || self.is_left_behind();
     }
 
     fn asker(&self) -> CallerPermissions {

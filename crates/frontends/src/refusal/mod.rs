@@ -128,6 +128,11 @@ impl Refusal {
         Self { definite: false, ..Self::new(Code::DeadlineExceeded, "DEADLINE", message) }
     }
 
+    /// A change was made, but its effect was not seen in time.
+    pub(crate) fn effect_not_seen(message: String) -> Self {
+        Self { definite: false, ..Self::new(Code::DeadlineExceeded, "DEADLINE", message) }
+    }
+
     /// Only clients on the node's own machine may act on it.
     pub fn stranger(peer: IpAddr) -> Self {
         let message = format!(

@@ -327,6 +327,9 @@ settings! {
         election_ticks: u32 = 10, in 3..=1000;
         /// Ticks between two heartbeats of a leader.
         heartbeat_ticks: u32 = 2, in 1..=100;
+        /// Once a write or sync has been pending for this long, the node gives up every leadership that other nodes
+        /// can take without it.
+        disk_stall_after: Duration = secs(5), in ms(100)..=hours(1);
         /// A node that was away for this long is removed from the cluster, and other nodes get its replicas; none:
         /// only an operator removes nodes.
         remove_dead_after: Option<Duration> = None, in secs(10)..=days(365);

@@ -48,6 +48,7 @@ pub(crate) struct MachineState {
     /// Zero if no pause is planned.
     pub(crate) disk_steps_until_pause: u32,
     pub(crate) renames_until_pause: u32,
+    pub(crate) is_disk_stalled: bool,
     pub(crate) disk_delay_max: Duration,
     pub(crate) disk_trouble: Option<files::DiskTrouble>,
     pub(crate) clock_offset_ns: i64,

@@ -1,6 +1,7 @@
 //! The leader of each group, as far as this node knows. Its own replicas report their
 //! groups; for other groups it relies on the reports of the nodes that lead them.
 
+use super::conditions::NodeConditions;
 use super::names::Names;
 use duramen_model::{Clock, GroupId, Membership, ReplicaId, SystemClock, Term};
 use parking_lot::{Mutex, MutexGuard};
@@ -38,6 +39,7 @@ pub struct Leadership {
     /// Until when the node counts as starved (monotonic time, in milliseconds).
     starved_until_ms: AtomicU64,
     names: Names,
+    conditions: NodeConditions,
 }
 
 /// Permission to stand for election, until it is dropped.
@@ -72,7 +74,24 @@ impl Leadership {
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         let (known, leaderless, elections, standing, starved_until_ms, names) = Default::default();
         let changes = watch::channel(0).0;
-        Self { known, leaderless, elections, clock, changes, standing, starved_until_ms, names }
+        let conditions = NodeConditions::default();
+        Self {
+            known,
+            leaderless,
+            elections,
+            clock,
+            changes,
+            standing,
+            starved_until_ms,
+            names,
+            conditions,
+        }
+    }
+
+    /// The conditions of the nodes, which decide where leaders should be.
+    #[doc(hidden)]
+    pub fn conditions(&self) -> &NodeConditions {
+        &self.conditions
     }
 
     /// The names of the nodes that lead and follow.

@@ -5,6 +5,8 @@
 pub mod addresses;
 pub mod changes;
 pub mod compaction;
+#[doc(hidden)]
+pub mod conditions;
 pub mod confirm;
 pub mod control;
 #[doc(hidden)]

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -54,6 +54,7 @@ pub struct Readers {
     /// By the reader's number: where the next change is marked.
     watching: Mutex<BTreeMap<u64, (Arc<ChangeSet>, u32)>>,
     gone: OnceLock<Gone>,
+    is_left_behind: AtomicBool,
 }
 
 impl Readers {
@@ -66,6 +67,12 @@ impl Readers {
     /// Why the readers were ended, if they were.
     pub fn gone(&self) -> Option<Gone> {
         self.gone.get().copied()
+    }
+
+    /// Sets [`Reader::is_left_behind`], and returns its earlier value.
+    #[doc(hidden)]
+    pub fn set_left_behind(&self, is_left_behind: bool) -> bool {
+        self.is_left_behind.swap(is_left_behind, Ordering::AcqRel)
     }
 
     /// Call this after a change that a reader could see: of the partition's offsets, role or state, or the end of a
@@ -120,6 +127,12 @@ impl Reader {
     /// Why this reader has to end; `None` while records may come.
     pub fn gone(&self) -> Option<Gone> {
         self.readers.gone()
+    }
+
+    /// Whether new records reach only other replicas for now, because this node's disk has stalled.
+    #[doc(hidden)]
+    pub fn is_left_behind(&self) -> bool {
+        self.readers.is_left_behind.load(Ordering::Acquire)
     }
 
     /// Marks `slot` at the partition's next change, once: a reader that does not come back costs appends nothing.

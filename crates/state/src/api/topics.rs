@@ -2,9 +2,11 @@
 //! finds the partition that a request names, or the nodes that have it.
 
 use super::compaction::CompactionStatus;
+use super::conditions::NodeCondition;
 use super::keys::KeyedTopic;
 use super::partition::{LeaderHint, PartitionApi, PartitionStatus};
 use duramen_model::{NodeId, Term};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How many items of a list an error message names.
@@ -94,6 +96,12 @@ pub trait TopicsApi: Clone + Send + Sync + Unpin + 'static {
     /// For how long gossip has seen a node that does not answer as it does now; `None` if that is not known.
     fn absent_for(&self, _node: NodeId) -> Option<Duration> {
         None
+    }
+
+    /// Returns the condition that a node has reported.
+    #[doc(hidden)]
+    fn condition_of(&self, _node: NodeId) -> Arc<NodeCondition> {
+        Arc::default()
     }
 
     /// One topic of that view.

@@ -21,7 +21,8 @@ pub(super) trait Reaction {
 }
 
 /// Labels the node in the catalogue while its disk is slow, and with its damaged replicas. The controller then
-/// prefers other leaders.
+/// prefers other leaders, and does not balance them back. The leaders of a slow node do not wait for that: they hand over
+/// because of the node's condition, which needs no write.
 pub(super) struct HandOverLeadership {
     /// If not, a slow disk gets no label, and one from before the node's start is removed.
     is_on: bool,

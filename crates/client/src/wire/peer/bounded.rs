@@ -32,6 +32,10 @@ const NOTICE_BYTES_MAX: usize = 1 << 10;
 const MESSAGES_MAX: usize = 65_536;
 /// Leaders named in one frame.
 const LEADS_MAX: usize = 65_536;
+/// Failed replicas that a node's condition names.
+pub const CONDITION_REPLICAS_MAX: usize = 32_768;
+/// Largest condition of a node: eight bytes for each of those replicas, and room for the rest (unit: bytes).
+const CONDITION_BYTES_MAX: usize = 8 * CONDITION_REPLICAS_MAX + (4 << 10);
 /// Partitions whose ends one request asks for.
 pub const ENDS_MAX: usize = 10_000;
 /// Entries in all messages of one frame.
@@ -114,6 +118,7 @@ impl Bounded for pb::PeerFrame {
     fn check(bytes: &[u8], first: bool) -> Result<(), Unbounded> {
         at_most(bytes, if first { INTRODUCTION_BYTES_MAX } else { FRAME_BYTES_MAX })?;
         let (mut messages, mut leads, mut commits, mut entries) = (0, 0, 0, 0);
+        let mut conditions = 0;
         fields(bytes, |number, field| match number {
             2 => {
                 count(&mut messages, "messages", MESSAGES_MAX)?;
@@ -132,6 +137,10 @@ impl Bounded for pb::PeerFrame {
             }
             3 => count(&mut leads, "leaders", LEADS_MAX),
             4 => count(&mut commits, "commits", MESSAGES_MAX),
+            5 => {
+                count(&mut conditions, "conditions", 1)?;
+                at_most(field, CONDITION_BYTES_MAX)
+            }
             _ => Ok(()),
         })
     }
@@ -298,6 +307,17 @@ mod tests {
         let introduction = pb::Introduction { uuid: "u".repeat(1024), ..Default::default() };
         let first = pb::PeerFrame { introduction: Some(introduction), ..Default::default() };
         assert_eq!(check(&first, true), Ok(()));
+    }
+
+    #[test]
+    fn a_condition_is_bounded() {
+        let naming = |count| {
+            let failed_replicas = vec![u64::MAX; count];
+            let condition = Some(pb::NodeCondition { failed_replicas, ..Default::default() });
+            check(&pb::PeerFrame { condition, ..Default::default() }, false)
+        };
+        assert_eq!(naming(CONDITION_REPLICAS_MAX), Ok(()));
+        assert!(matches!(naming(2 * CONDITION_REPLICAS_MAX), Err(Unbounded::Bytes { .. })));
     }
 
     #[test]

@@ -5,7 +5,9 @@ mod connection;
 mod convert;
 mod proof;
 
-pub use bounded::{Bounded, BoundedDecoder, ENDS_MAX, PeerCodec, Unbounded};
+pub use bounded::{
+    Bounded, BoundedDecoder, CONDITION_REPLICAS_MAX, ENDS_MAX, PeerCodec, Unbounded,
+};
 pub use connection::{Denial, Notices, PeerClient};
 pub use convert::{
     ENTRIES_MAX, FRAME_BYTES_MAX, MESSAGE_BYTES_MAX, PeerWireError, commit_from_pb, commit_to_pb,

@@ -4,6 +4,7 @@ mod arguments;
 mod backup;
 mod check;
 mod compaction;
+mod leaders;
 mod nodes;
 mod quotas;
 mod repair;
@@ -23,18 +24,17 @@ use crate::integrity::IntegrityApi;
 use crate::net::authenticator::AuthContext;
 use crate::refusal::Refusal;
 use arguments::{
-    Requester, check_not_locked_out, find_topic, new_policy, not_internal, parts, policy, settings,
-    test_named, topic_name,
+    Requester, check_internal_change, check_not_locked_out, new_policy, not_internal, parts,
+    policy, settings, test_named, topic_name,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_model::GroupId;
 use duramen_state::access::{ANYONE, Action, Effect, Named};
 use duramen_state::api::control::ControlError;
 use duramen_state::api::directory::DirectoryApi;
 use duramen_state::api::replicas::ReplicaControl;
 use duramen_state::api::topics::LocalReplicas;
 use duramen_state::api::transactions::TransactionsApi;
-use duramen_state::cluster::{AccessChange, Command, Outcome, ReplicaState};
+use duramen_state::cluster::{AccessChange, Command, Outcome};
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response, Streaming};
@@ -86,6 +86,14 @@ impl AdminService {
 
     /// Changes the catalogue, and notes the caller in the audit log.
     async fn change(&self, by: &Requester, command: Command) -> Result<Outcome, Refusal> {
+        // Responses describe the catalogue after the change, which this node could not apply.
+        if self.view.leadership.conditions().is_own_disk_stalled()
+            && self.view.control.leader() != self.view.control.node()
+        {
+            return Err(Refusal::unavailable(
+                "this node's disk has stalled; nothing was changed: send the request to another node",
+            ));
+        }
         let time = deadline::at_most(self.wait_max, &by.metadata);
         cluster::change(&*self.view.control, &by.auth, command, time, Refusal::action_deadline)
             .await
@@ -335,38 +343,8 @@ impl pb::admin_server::Admin for AdminService {
         request: Request<pb::TransferLeaderRequest>,
     ) -> Answer<pb::TransferLeaderResponse> {
         let (by, asked) = self.acting(request)?;
-        let name = topic_name(&asked.topic)?;
-        let catalogue = self.view.catalogue_with(&name).await.map_err(Refusal::from)?;
-        let topic = find_topic(&catalogue, &name)?;
-        if asked.partition as usize >= topic.partitions.len() {
-            let message = format!("topic {name} has {} partitions", topic.partitions.len());
-            return Err(Refusal::not_found(message).into());
-        }
-        let group = GroupId::partition_of(topic.id, asked.partition);
-        let (leader, _) = self.view.leader(group);
-        let to = if asked.to.is_empty() {
-            let mut others = topic.partitions[asked.partition as usize].staying().filter(|r| {
-                r.state == ReplicaState::Member
-                    && Some(r.id.node()) != leader
-                    && self.is_alive(r.id.node())
-            });
-            others.next().map(|replica| replica.id).ok_or_else(|| {
-                Refusal::not_now(format!(
-                    "partition {name}/{} has no other member that is there",
-                    asked.partition
-                ))
-            })?
-        } else {
-            let (node, _) = self.member(asked.to, None).await?;
-            Self::successor(&catalogue, group, node)?
-        };
-        // The catalogue must prefer this replica too, or leadership would be handed back.
-        let prefer = Command::PreferLeader { group: group.raw(), replica: to };
-        self.change(&by, prefer).await?;
-        if leader.is_some() && leader == self.view.control.node() {
-            self.acts.transfer(group, Some(to)).map_err(Refusal::not_now)?;
-        }
-        Ok(Response::new(pb::TransferLeaderResponse { leader: to.node().0 }))
+        let leader = self.move_leader(&by, asked).await?;
+        Ok(Response::new(pb::TransferLeaderResponse { leader: leader.0 }))
     }
 
     async fn check_replicas(

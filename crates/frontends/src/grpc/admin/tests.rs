@@ -5,8 +5,9 @@ use crate::grpc::dispatch::Client;
 use crate::net::connections::ConnectionSlot;
 use bytes::Bytes;
 use duramen_client::wire::pb::duramen::v1::admin_server::Admin;
-use duramen_model::{Caller, ManualClock, NodeId, ReplicaId, Term};
+use duramen_model::{Caller, GroupId, ManualClock, NodeId, ReplicaId, Term};
 use duramen_observe::InvalidRequestLog;
+use duramen_state::api::conditions::NodeCondition;
 use duramen_state::api::control::{
     Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest,
 };
@@ -339,8 +340,8 @@ async fn only_a_dead_node_is_replaced_and_its_replicas_go_to_the_named_node() {
     assert!(catalogue.placement(GroupId::LOG).unwrap().on(NodeId(4)).is_some());
 }
 
-#[tokio::test]
-async fn leadership_is_transferred_only_to_a_member() {
+#[tokio::test(start_paused = true)]
+async fn leadership_is_transferred_only_to_a_member_and_success_means_that_it_leads() {
     let cluster = all_alive();
     cluster.control.apply(&Command::Register(node_self(4))).unwrap();
     let transfer = |to: &str| {
@@ -353,12 +354,25 @@ async fn leadership_is_transferred_only_to_a_member() {
         "{}",
         refused.message()
     );
-    let moved = cluster.service.transfer_leader(transfer("name-3")).await.unwrap().into_inner();
-    assert_eq!(moved.leader, 3);
+    let leadership = &cluster.service.view.leadership;
+    let stalled = NodeCondition { is_disk_stalled: true, ..NodeCondition::default() };
+    leadership.conditions().learn(NodeId(2), stalled);
+    let refused = cluster.service.transfer_leader(transfer("name-2")).await.unwrap_err();
+    assert!(refused.message().contains("its disk has stalled"), "{}", refused.message());
+
+    let unmoved = cluster.service.transfer_leader(transfer("")).await.unwrap_err();
+    assert_eq!(unmoved.code(), Code::DeadlineExceeded, "{}", unmoved.message());
     let asked = cluster.acts.0.lock().clone();
     let preferred = cluster.control.catalogue().placement(GroupId::LOG).unwrap().replicas[0].id;
     assert_eq!(preferred.node(), NodeId(3));
     assert_eq!(asked, [(GroupId::LOG, Some(preferred))]);
+
+    let election = async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        leadership.learn(GroupId::LOG, Term(2), Some(preferred));
+    };
+    let (moved, ()) = tokio::join!(cluster.service.transfer_leader(transfer("name-3")), election);
+    assert_eq!(moved.unwrap().into_inner().leader, 3);
 }
 
 #[test]

@@ -32,7 +32,15 @@ impl AdminService {
         by: &Requester,
         name: &TopicName,
     ) -> Result<pb::TopicDescription, Refusal> {
-        let mut topic = self.describe(name).await?;
+        let mut topic = match self.describe(name).await {
+            Err(_) if self.view.leadership.conditions().is_own_disk_stalled() => {
+                return Err(Refusal::effect_not_seen(format!(
+                    "topic {name} was created, but this node's disk has stalled: run `duramen topic \
+                     describe {name}` at another node"
+                )));
+            }
+            described => described?,
+        };
         if by.auth.may(Action::Describe, name.as_str()) {
             return Ok(topic);
         }

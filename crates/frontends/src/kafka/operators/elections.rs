@@ -5,7 +5,7 @@
 
 use crate::kafka::errors::{Code, OK};
 use crate::kafka::session::Session;
-use duramen_model::ReplicaId;
+use duramen_model::{GroupId, ReplicaId};
 use duramen_state::api::topics::TopicsApi;
 use duramen_state::cluster::Catalogue;
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
@@ -34,7 +34,7 @@ const UNCLEAN: Failure = (
 );
 const UNAVAILABLE: Failure = (
     Code::PreferredLeaderNotAvailable,
-    "the preferred replica is down or behind; it will lead once it has caught up",
+    "the preferred replica is down, sick or behind; it will lead once it is well and has caught up",
 );
 
 fn all_partitions(catalogue: &Catalogue) -> Vec<TopicPartitions> {
@@ -78,6 +78,14 @@ pub async fn elect_leaders<T: TopicsApi>(
     let leader = |topic: &str, partition: i32| Some(topics.leader(topic, partition as u32)?.node);
     let nodes = topics.nodes();
     let is_there = |replica: ReplicaId| nodes.iter().any(|n| n.id == replica.node() && n.is_there);
+    let is_worse_leader = |topic: &str, partition: i32, to: ReplicaId| {
+        let of_leader = leader(topic, partition).map(|node| topics.condition_of(node));
+        catalogue.topics.get(topic).is_some_and(|known| {
+            let group = GroupId::partition_of(known.id, partition as u32);
+            let of_leader = of_leader.unwrap_or_default();
+            topics.condition_of(to.node()).why_not_successor_of(&of_leader, group).is_some()
+        })
+    };
     let are_all = asked.topic_partitions.is_none();
     let (mut results, mut awaited) = (Vec::new(), Vec::new());
     for named in asked.topic_partitions.unwrap_or_else(|| all_partitions(&catalogue)) {
@@ -90,7 +98,7 @@ pub async fn elect_leaders<T: TopicsApi>(
                 }
                 Some(to) if leader(topic, partition) == Some(to.node()) => NOT_NEEDED,
                 Some(to) => {
-                    if is_there(to) {
+                    if is_there(to) && !is_worse_leader(topic, partition, to) {
                         topics.hand_over(topic, partition as u32, to);
                         awaited.push((results.len(), of_topic.len(), to.node()));
                     }

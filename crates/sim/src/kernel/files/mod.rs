@@ -15,10 +15,13 @@ use content::Edit;
 use disk::{Disk, Entry, Inode};
 use std::collections::BTreeMap;
 use std::path::{Component, Path};
+use std::time::Duration;
 
 /// The name of the working directory inside a simulation. Its real name differs from run to run.
 pub(crate) const ROOT: &str = "/simulation";
 const CACHE_MISS_ONE_IN: u32 = 10;
+/// How often a sync on a stalled disk checks whether the disk has returned.
+const STALL_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// What a power cut does to the changes that were not synced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -223,6 +226,9 @@ pub(crate) fn sync(descriptor: i32) -> i64 {
         (kernel.chance.up_to(max * 3 / 4), kernel.chance.up_to(max / 4))
     });
     threads::sleep(Deadline::After(before));
+    while with(|kernel| kernel.machine(kernel.threads.machine()).is_disk_stalled) {
+        threads::sleep(Deadline::After(STALL_POLL_INTERVAL));
+    }
     if is_failing() {
         return error(libc::EIO);
     }

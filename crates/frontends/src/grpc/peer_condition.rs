@@ -1,0 +1,29 @@
+//! Reads the condition that a peer reports about itself.
+
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::peer::CONDITION_REPLICAS_MAX;
+use duramen_model::GroupId;
+use duramen_state::api::conditions::NodeCondition;
+
+/// Ports that are taken from one report.
+const PORTS_MAX: usize = 16;
+/// The longest name of a port.
+const PORT_NAME_BYTES_MAX: usize = 32;
+
+/// Converts a report. Names of ports reach terminals, so those that no node would send are left out.
+pub(super) fn from_pb(report: pb::NodeCondition) -> NodeCondition {
+    let is_name = |name: &String| {
+        name.len() <= PORT_NAME_BYTES_MAX && name.bytes().all(|byte| byte.is_ascii_graphic())
+    };
+    let ports = report.ports_out_of_service.into_iter().filter(is_name).take(PORTS_MAX);
+    let groups = report.failed_replicas.into_iter().filter_map(GroupId::from_raw);
+    NodeCondition {
+        is_disk_stalled: report.disk_stalled,
+        is_disk_delayed: report.disk_delayed,
+        is_disk_slow: report.disk_slow,
+        is_disk_full: report.disk_full,
+        is_on_probation: report.on_probation,
+        ports_out_of_service: ports.collect(),
+        failed_replicas: groups.take(CONDITION_REPLICAS_MAX).collect(),
+    }
+}

@@ -1,0 +1,203 @@
+//! The condition of each node that is up: whether its disk, its ports and its replicas work.
+//!
+//! Each node measures its own condition and sends it to its peers with Raft's messages. That needs no write, so it
+//! works while a disk hangs. The condition only influences which replica leads; no guarantee of Raft depends on it.
+
+use duramen_model::{GroupId, NodeId};
+use parking_lot::RwLock;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::watch;
+
+/// The name of Kafka's port in [`NodeCondition::ports_out_of_service`].
+const KAFKA_PORT: &str = "kafka";
+
+/// A node's report about itself. The default is a node that is well, or whose release sends no report.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NodeCondition {
+    /// A write or sync has been pending for `cluster.disk_stall_after`.
+    pub is_disk_stalled: bool,
+    /// A write or sync has been pending for half of that time, now or a moment ago. The disk may be about to stall.
+    pub is_disk_delayed: bool,
+    /// The alert `slow_disk` is active, and `alerts.hand_over_leadership` is on.
+    pub is_disk_slow: bool,
+    /// The disk has no room for records.
+    pub is_disk_full: bool,
+    /// The node is well again, but not for long enough to get leaders back.
+    pub is_on_probation: bool,
+    /// The client ports that are quarantined, by the names of their actors.
+    pub ports_out_of_service: BTreeSet<String>,
+    /// The groups whose replica on the node is quarantined, has crashed, or cannot open its log.
+    pub failed_replicas: BTreeSet<GroupId>,
+}
+
+/// What makes a node a worse leader than others, from the least to the most serious.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Handicap {
+    /// The node is well.
+    None,
+    /// The node keeps the leaders that it has, but gets none back.
+    Probation,
+    /// See [`NodeCondition::is_disk_slow`].
+    SlowDisk,
+    /// Kafka's clients cannot reach its leaders.
+    KafkaPort,
+    /// Its leaders acknowledge nothing.
+    StalledDisk,
+}
+
+impl NodeCondition {
+    /// Returns the most serious handicap of the node.
+    pub fn handicap(&self) -> Handicap {
+        if self.is_disk_stalled {
+            Handicap::StalledDisk
+        } else if self.ports_out_of_service.contains(KAFKA_PORT) {
+            Handicap::KafkaPort
+        } else if self.is_disk_slow {
+            Handicap::SlowDisk
+        } else if self.is_on_probation {
+            Handicap::Probation
+        } else {
+            Handicap::None
+        }
+    }
+
+    /// Whether the node gives up its leaderships to nodes with a lesser handicap.
+    pub fn must_hand_over(&self) -> bool {
+        self.handicap() > Handicap::Probation
+    }
+
+    /// Whether the node's replica of `group` can store records.
+    pub fn can_store(&self, group: GroupId) -> bool {
+        !self.is_disk_stalled && !self.is_disk_full && !self.failed_replicas.contains(&group)
+    }
+
+    /// Whether Kafka's clients may count on the node's replica of `group`.
+    pub fn is_in_sync(&self, group: GroupId) -> bool {
+        self.can_store(group) && self.handicap() < Handicap::KafkaPort
+    }
+
+    /// Returns why the node should not lead `group`, as a clause about the node.
+    pub fn why_not_leader(&self, group: GroupId) -> Option<&'static str> {
+        self.why_not_successor_of(&Self::default(), group)
+    }
+
+    /// Returns why the node should not take `group` over from a node in the condition `leader`. A handicap that the
+    /// leader shares is no reason.
+    pub fn why_not_successor_of(&self, leader: &Self, group: GroupId) -> Option<&'static str> {
+        if self.failed_replicas.contains(&group) {
+            return Some("its replica is out of service");
+        }
+        if self.is_disk_full && !leader.is_disk_full {
+            return Some("its disk is full");
+        }
+        match self.handicap() {
+            Handicap::StalledDisk => Some("its disk has stalled"),
+            handicap if handicap <= leader.handicap() => None,
+            Handicap::KafkaPort => Some("its Kafka port is out of service"),
+            Handicap::SlowDisk => Some("its disk is slow"),
+            Handicap::Probation => Some(
+                "it was sick a short time ago, and leads again once it has been well for a while",
+            ),
+            Handicap::None => None,
+        }
+    }
+}
+
+/// The conditions of all nodes, as far as this node knows. Callable from any thread.
+#[derive(Debug, Default)]
+pub struct NodeConditions {
+    own: watch::Sender<Arc<NodeCondition>>,
+    /// A copy of a field of `own`, which replicas read for each message.
+    is_own_disk_stalled: AtomicBool,
+    /// The nodes that are not well, this one included.
+    unwell: RwLock<BTreeMap<NodeId, Arc<NodeCondition>>>,
+    well: Arc<NodeCondition>,
+}
+
+impl NodeConditions {
+    /// Returns the condition of this node.
+    pub fn own(&self) -> Arc<NodeCondition> {
+        Arc::clone(&self.own.borrow())
+    }
+
+    /// As [`NodeCondition::is_disk_stalled`] of this node, without a lock.
+    pub fn is_own_disk_stalled(&self) -> bool {
+        self.is_own_disk_stalled.load(Ordering::Relaxed)
+    }
+
+    /// Follows the condition of this node.
+    pub fn watch_own(&self) -> watch::Receiver<Arc<NodeCondition>> {
+        self.own.subscribe()
+    }
+
+    /// Publishes the condition of this node. `me` is `None` until the node is a member of a cluster.
+    pub fn set_own(&self, me: Option<NodeId>, condition: NodeCondition) {
+        if let Some(me) = me {
+            self.learn(me, condition.clone());
+        }
+        self.is_own_disk_stalled.store(condition.is_disk_stalled, Ordering::Relaxed);
+        if *self.own() != condition {
+            self.own.send_replace(Arc::new(condition));
+        }
+    }
+
+    /// Returns the last condition that a member has reported, also if it cannot be reached now.
+    pub fn of(&self, node: NodeId) -> Arc<NodeCondition> {
+        Arc::clone(self.unwell.read().get(&node).unwrap_or(&self.well))
+    }
+
+    /// Records the report of a member.
+    pub fn learn(&self, node: NodeId, condition: NodeCondition) {
+        let mut unwell = self.unwell.write();
+        if condition == *self.well {
+            unwell.remove(&node);
+        } else {
+            unwell.insert(node, Arc::new(condition));
+        }
+    }
+
+    /// Returns the conditions of all nodes that have reported anything.
+    pub fn unwell(&self) -> BTreeMap<NodeId, Arc<NodeCondition>> {
+        self.unwell.read().clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GROUP: GroupId = GroupId::LOG;
+
+    fn without_port(name: &str) -> NodeCondition {
+        NodeCondition { ports_out_of_service: [name.to_owned()].into(), ..Default::default() }
+    }
+
+    #[test]
+    fn only_the_kafka_port_costs_a_node_its_leaders() {
+        assert!(without_port("kafka").must_hand_over());
+        assert!(!without_port("kafka").is_in_sync(GROUP));
+        assert!(!without_port("dns").must_hand_over());
+        assert!(without_port("dns").is_in_sync(GROUP));
+    }
+
+    #[test]
+    fn a_failed_replica_concerns_its_group_and_a_full_disk_all_groups() {
+        let failed = NodeCondition { failed_replicas: [GROUP].into(), ..Default::default() };
+        assert!(!failed.is_in_sync(GROUP));
+        assert!(failed.is_in_sync(GroupId::CONTROLLER));
+        let full = NodeCondition { is_disk_full: true, ..Default::default() };
+        assert!(!full.is_in_sync(GROUP));
+        assert!(!full.must_hand_over());
+    }
+
+    #[test]
+    fn a_shared_handicap_prevents_no_transfer_unless_it_is_a_stall() {
+        let on_probation = NodeCondition { is_on_probation: true, ..Default::default() };
+        assert!(on_probation.why_not_leader(GROUP).is_some());
+        assert_eq!(on_probation.why_not_successor_of(&on_probation, GROUP), None);
+        let stalled = NodeCondition { is_disk_stalled: true, ..Default::default() };
+        assert!(stalled.why_not_successor_of(&stalled, GROUP).is_some());
+    }
+}

@@ -1,0 +1,282 @@
+//! A replica on a sick node: as a leader it hands over, and as a follower it keeps its readers from waiting in vain.
+//!
+//! None of this needs a write on the sick node, or changes a rule of Raft. The successor is elected by the other voters,
+//! and the old leader's votes and acknowledgements stay held back until its disk has them.
+
+use super::{ConditionsChanged, RaftActor};
+use crate::api::conditions::NodeCondition;
+use crate::model::{GroupId, RaftIndex, ReplicaId};
+use crate::raft::{Membership, ReplicaProgress, Role};
+use crate::supervision::receives;
+use slog::info;
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+/// The time between two attempts to hand over (unit: election timeouts). An attempt that fails pauses writes for one.
+const ATTEMPT_ELECTIONS: u64 = 2;
+/// After this many attempts a leader with a stalled disk resigns. Its successor may lack entries that it cannot read.
+const ATTEMPTS_MAX: u32 = 3;
+/// Entries that a successor may lack while the leader still works. Writes pause until it has them.
+const SUCCESSOR_LAG_MAX: u64 = 64;
+
+/// The attempts of a sick leader to hand over.
+#[derive(Debug, Default)]
+pub(super) struct HandOverAttempts {
+    count: u32,
+    next_tick: u64,
+}
+
+/// Another member of the group, as its leader sees it.
+#[derive(Debug)]
+struct Peer {
+    progress: ReplicaProgress,
+    condition: Arc<NodeCondition>,
+}
+
+/// A group whose leader is on a sick node.
+#[derive(Debug)]
+struct SickGroup<'a> {
+    group: GroupId,
+    leader: ReplicaId,
+    condition: &'a NodeCondition,
+    members: &'a Membership,
+    last: RaftIndex,
+    /// The replicas in order of preference.
+    wanted: &'a [ReplicaId],
+    /// The members that respond.
+    peers: Vec<Peer>,
+}
+
+impl SickGroup<'_> {
+    /// Returns the voter that should lead instead; `None` if the group would work no better with another leader.
+    fn successor(&self) -> Option<ReplicaId> {
+        // When all disks stall, the nodes notice it at slightly different times. All are delayed by then.
+        let working = || {
+            self.peers.iter().filter(|peer| self.can_write(peer) && !peer.condition.is_disk_delayed)
+        };
+        let can_vote = |voter: ReplicaId| {
+            voter == self.leader && !self.condition.is_disk_stalled
+                || working().any(|peer| peer.progress.replica == voter)
+        };
+        if !self.members.has_majority(can_vote) {
+            return None;
+        }
+        let is_near = |peer: &Peer| peer.progress.matched.0 + SUCCESSOR_LAG_MAX >= self.last.0;
+        let candidates = working().filter(|peer| {
+            self.members.voters.contains(&peer.progress.replica)
+                && peer.condition.handicap() < self.condition.handicap()
+                && (is_near(peer) || self.condition.is_disk_stalled)
+        });
+        let best = candidates.max_by_key(|peer| {
+            let ReplicaProgress { replica, matched, .. } = peer.progress;
+            let preference = self.wanted.iter().position(|wanted| *wanted == replica);
+            let preference = Reverse(preference.unwrap_or(usize::MAX));
+            let has_room = !peer.condition.is_disk_full;
+            (is_near(peer), has_room, Reverse(peer.condition.handicap()), matched, preference)
+        });
+        best.map(|peer| peer.progress.replica)
+    }
+
+    /// The controller goes on in the reserve of a full disk, and is needed to free that disk.
+    fn can_write(&self, peer: &Peer) -> bool {
+        let condition = &peer.condition;
+        !condition.is_disk_stalled
+            && !condition.failed_replicas.contains(&self.group)
+            && (!condition.is_disk_full || self.group == GroupId::CONTROLLER)
+    }
+}
+
+impl RaftActor {
+    /// Returns the condition of the node that has `replica`.
+    pub(super) fn condition_of(&self, replica: ReplicaId) -> Arc<NodeCondition> {
+        self.plan.leadership.conditions().of(replica.node())
+    }
+
+    pub(super) fn is_disk_stalled(&self) -> bool {
+        self.plan.leadership.conditions().is_own_disk_stalled()
+    }
+
+    /// Whether this replica leads a group with other members, on a node that should not lead. It must tick then.
+    pub(super) fn is_sick_leader(&self) -> bool {
+        self.published_role.role == Some(Role::Leader)
+            && self.plan.leadership.conditions().own().must_hand_over()
+            && !self.is_alone()
+    }
+
+    /// At each tick: hands leadership over if this node is sick, and the other replicas can do better.
+    pub(super) fn hand_over_if_sick(&mut self) {
+        if !self.is_sick_leader() {
+            self.hand_over_attempts = HandOverAttempts::default();
+            return;
+        }
+        if self.ticks < self.hand_over_attempts.next_tick {
+            return;
+        }
+        let Some(successor) = self.successor_of_sick_leader() else { return };
+        let must_resign = self.hand_over_attempts.count >= ATTEMPTS_MAX && self.is_disk_stalled();
+        let pause_ticks = ATTEMPT_ELECTIONS * self.plan.options.election_ticks as u64;
+        self.hand_over_attempts = HandOverAttempts {
+            count: self.hand_over_attempts.count.saturating_add(1),
+            next_tick: self.ticks + pause_ticks,
+        };
+        let Some(raft) = &mut self.raft else { return };
+        if must_resign {
+            info!(
+                self.env.logger(),
+                "resigns, because the disk has stalled and no hand-over succeeds"
+            );
+            raft.resign();
+        } else {
+            info!(self.env.logger(), "hands leadership over"; "to" => %successor,
+                "to_node" => self.plan.name_of(successor.node()), "reason" => "this node is sick");
+            raft.transfer(successor);
+        }
+    }
+
+    fn successor_of_sick_leader(&self) -> Option<ReplicaId> {
+        let raft = self.raft.as_ref()?;
+        let responds = |progress: &ReplicaProgress| {
+            progress.replica != self.plan.me
+                && progress.is_active
+                && self.plan.post.reaches(progress.replica.node())
+        };
+        let peers = raft.progress().into_iter().filter(responds);
+        let peers =
+            peers.map(|progress| Peer { progress, condition: self.condition_of(progress.replica) });
+        let condition = self.plan.leadership.conditions().own();
+        let members = raft.membership();
+        let wanted = self.plan.wanted.load();
+        let group = SickGroup {
+            group: self.plan.group,
+            leader: self.plan.me,
+            condition: &condition,
+            members: &members,
+            last: raft.last(),
+            wanted: &wanted,
+            peers: peers.collect(),
+        };
+        group.successor()
+    }
+
+    /// Publishes whether another replica leads while this one can store nothing. Readers that wait here then move on.
+    pub(super) fn publish_left_behind(&self) {
+        let leader = self.raft.as_ref().and_then(|raft| raft.leader());
+        let follows = leader.is_some_and(|leader| leader != self.plan.me);
+        self.plan.published.set_left_behind(follows && self.is_disk_stalled());
+    }
+}
+
+receives!(RaftActor: ConditionsChanged);
+
+impl actix::Handler<ConditionsChanged> for RaftActor {
+    type Result = ();
+
+    fn handle(&mut self, _: ConditionsChanged, context: &mut Self::Context) {
+        self.publish_left_behind();
+        let preferred = self.plan.wanted.load().first().copied();
+        let may_hand_back = self.published_role.role == Some(Role::Leader)
+            && preferred.is_some_and(|preferred| preferred != self.plan.me);
+        if may_hand_back || self.is_sick_leader() {
+            self.wake();
+            self.drive();
+            self.update_ticking(context);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::NodeId;
+
+    const LAST: u64 = 1_000;
+
+    fn replica(node: u32) -> ReplicaId {
+        ReplicaId::new(NodeId(node), node)
+    }
+
+    fn well() -> NodeCondition {
+        NodeCondition::default()
+    }
+
+    fn stalled() -> NodeCondition {
+        NodeCondition { is_disk_stalled: true, is_disk_delayed: true, ..well() }
+    }
+
+    fn without_kafka() -> NodeCondition {
+        NodeCondition { ports_out_of_service: ["kafka".to_owned()].into(), ..well() }
+    }
+
+    fn peer(node: u32, condition: NodeCondition, matched: u64) -> Peer {
+        let progress = ReplicaProgress {
+            replica: replica(node),
+            is_learner: false,
+            matched: RaftIndex(matched),
+            is_active: true,
+            needs_snapshot: false,
+        };
+        Peer { progress, condition: Arc::new(condition) }
+    }
+
+    /// Node 1 leads a group on the nodes from 1 to `voters`.
+    fn successor(voters: u32, condition: &NodeCondition, peers: Vec<Peer>) -> Option<u32> {
+        successor_in(GroupId::LOG, voters, condition, peers)
+    }
+
+    fn successor_in(
+        group: GroupId,
+        voters: u32,
+        condition: &NodeCondition,
+        peers: Vec<Peer>,
+    ) -> Option<u32> {
+        let wanted: Vec<_> = (1..=voters).map(replica).collect();
+        let members =
+            Membership { voters: wanted.iter().copied().collect(), ..Membership::default() };
+        let group = SickGroup {
+            group,
+            leader: replica(1),
+            condition,
+            members: &members,
+            last: RaftIndex(LAST),
+            wanted: &wanted,
+            peers,
+        };
+        group.successor().map(|successor| successor.node().0)
+    }
+
+    #[test]
+    fn a_stalled_leader_hands_over_only_if_a_majority_works_without_it() {
+        let with_third =
+            |third| successor(3, &stalled(), vec![peer(2, well(), LAST), peer(3, third, LAST)]);
+        assert_eq!(with_third(well()), Some(2));
+        assert_eq!(with_third(without_kafka()), Some(2), "that node still votes");
+        assert_eq!(with_third(stalled()), None);
+        assert_eq!(with_third(NodeCondition { is_disk_delayed: true, ..well() }), None);
+        assert_eq!(with_third(NodeCondition { is_disk_full: true, ..well() }), None);
+        assert_eq!(successor(3, &stalled(), vec![peer(2, well(), LAST)]), None, "one is down");
+        assert_eq!(successor(2, &stalled(), vec![peer(2, well(), LAST)]), None);
+    }
+
+    #[test]
+    fn a_full_disk_counts_for_the_controllers_majority() {
+        let full = NodeCondition { is_disk_full: true, ..well() };
+        let peers = vec![peer(2, full, LAST), peer(3, well(), LAST)];
+        assert_eq!(successor_in(GroupId::CONTROLLER, 3, &stalled(), peers), Some(3));
+    }
+
+    #[test]
+    fn a_leader_without_its_kafka_port_votes_for_a_successor_that_has_one() {
+        let sick = without_kafka();
+        assert_eq!(successor(2, &sick, vec![peer(2, well(), LAST)]), Some(2));
+        assert_eq!(successor(2, &sick, vec![peer(2, without_kafka(), LAST)]), None);
+        assert_eq!(successor(2, &sick, vec![peer(2, well(), 1)]), None, "writes would pause");
+    }
+
+    #[test]
+    fn a_node_on_probation_is_the_last_choice_among_those_that_have_caught_up() {
+        let on_probation = || peer(2, NodeCondition { is_on_probation: true, ..well() }, LAST);
+        let beside = |third| successor(3, &stalled(), vec![on_probation(), third]);
+        assert_eq!(beside(peer(3, well(), LAST - 1)), Some(3));
+        assert_eq!(beside(peer(3, well(), 1)), Some(2));
+    }
+}

@@ -1,0 +1,206 @@
+//! A disk that records which of its writes and syncs are pending, so that another thread can notice a stall.
+
+use super::{Disk, DiskFile, Map};
+use parking_lot::Mutex;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+/// The calls that change a disk, or that precede a change, and have not returned yet.
+///
+/// Their age is counted in the watcher's rounds. So a call reads no clock, and a pause of the whole process is not taken
+/// for a stall.
+#[derive(Debug, Default)]
+pub(crate) struct PendingWrites(Mutex<Rounds>);
+
+#[derive(Debug, Default)]
+struct Rounds {
+    current: u64,
+    /// The round in which each pending call began. There is at most one for each thread.
+    began: Vec<u64>,
+}
+
+impl PendingWrites {
+    /// Begins the next round. Returns for how many whole rounds the oldest call has been pending.
+    pub(crate) fn next_round(&self) -> u64 {
+        let mut rounds = self.0.lock();
+        let age = rounds.began.iter().min().map_or(0, |oldest| rounds.current - oldest);
+        rounds.current += 1;
+        age
+    }
+
+    fn during<T>(&self, call: impl FnOnce() -> T) -> T {
+        let _pending = PendingCall::begin(self);
+        call()
+    }
+}
+
+/// Counts a call as pending until it returns or panics.
+struct PendingCall<'a> {
+    writes: &'a PendingWrites,
+    round: u64,
+}
+
+impl<'a> PendingCall<'a> {
+    fn begin(writes: &'a PendingWrites) -> Self {
+        let mut rounds = writes.0.lock();
+        let round = rounds.current;
+        rounds.began.push(round);
+        Self { writes, round }
+    }
+}
+
+impl Drop for PendingCall<'_> {
+    fn drop(&mut self) {
+        let mut rounds = self.writes.0.lock();
+        if let Some(index) = rounds.began.iter().position(|round| *round == self.round) {
+            rounds.began.swap_remove(index);
+        }
+    }
+}
+
+/// Wraps a disk, a file or a mapping, and records its changing calls in [`PendingWrites`].
+#[derive(Debug)]
+pub(crate) struct WatchedDisk<T> {
+    inner: T,
+    pending: Arc<PendingWrites>,
+}
+
+impl<T> WatchedDisk<T> {
+    pub(crate) fn new(inner: T, pending: &Arc<PendingWrites>) -> Self {
+        Self { inner, pending: Arc::clone(pending) }
+    }
+}
+
+impl Disk for WatchedDisk<Arc<dyn Disk>> {
+    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.pending.during(|| self.inner.create_dir_all(path))
+    }
+
+    fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
+        self.inner.list(directory)
+    }
+
+    fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(Arc::new(WatchedDisk::new(self.inner.open(path)?, &self.pending)))
+    }
+
+    fn create_new(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        let file = self.pending.during(|| self.inner.create_new(path))?;
+        Ok(Arc::new(WatchedDisk::new(file, &self.pending)))
+    }
+
+    fn exists(&self, path: &Path) -> io::Result<bool> {
+        self.pending.during(|| self.inner.exists(path))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.pending.during(|| self.inner.rename(from, to))
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.pending.during(|| self.inner.remove(path))
+    }
+
+    fn sync_dir(&self, directory: &Path) -> io::Result<()> {
+        self.pending.during(|| self.inner.sync_dir(directory))
+    }
+
+    fn free_bytes(&self, path: &Path) -> io::Result<u64> {
+        // An append may begin with this call, and on a network file system it is the first to hang.
+        self.pending.during(|| self.inner.free_bytes(path))
+    }
+}
+
+impl DiskFile for WatchedDisk<Arc<dyn DiskFile>> {
+    fn len(&self) -> io::Result<u64> {
+        self.inner.len()
+    }
+
+    fn read_at(&self, buffer: &mut [u8], position_bytes: u64) -> io::Result<()> {
+        self.inner.read_at(buffer, position_bytes)
+    }
+
+    fn read_cached_at(&self, buffer: &mut [u8], position_bytes: u64) -> io::Result<bool> {
+        self.inner.read_cached_at(buffer, position_bytes)
+    }
+
+    fn read_direct_at(&self, buffer: &mut [u8], position_bytes: u64) -> io::Result<()> {
+        self.inner.read_direct_at(buffer, position_bytes)
+    }
+
+    fn write_at(&self, parts: &[&[u8]], position_bytes: u64) -> io::Result<()> {
+        self.pending.during(|| self.inner.write_at(parts, position_bytes))
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.pending.during(|| self.inner.sync_data())
+    }
+
+    fn drop_cache(&self) -> io::Result<()> {
+        self.inner.drop_cache()
+    }
+
+    fn set_len(&self, len_bytes: u64) -> io::Result<()> {
+        self.pending.during(|| self.inner.set_len(len_bytes))
+    }
+
+    fn allocate(&self, len_bytes: u64) -> io::Result<()> {
+        self.pending.during(|| self.inner.allocate(len_bytes))
+    }
+
+    fn map(&self, len_bytes: usize) -> io::Result<Box<dyn Map>> {
+        Ok(Box::new(WatchedDisk::new(self.inner.map(len_bytes)?, &self.pending)))
+    }
+}
+
+impl Map for WatchedDisk<Box<dyn Map>> {
+    fn len(&self) -> usize {
+        self.inner.len()
+    }
+
+    fn load(&self, at: usize, target: &mut [u8]) {
+        self.inner.load(at, target);
+    }
+
+    fn store(&self, at: usize, source: &[u8]) {
+        self.inner.store(at, source);
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.pending.during(|| self.inner.sync())
+    }
+
+    fn rest(&self) -> io::Result<()> {
+        self.inner.rest()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::disk::SimDisk;
+
+    #[test]
+    fn a_sync_ages_until_it_returns_whatever_other_calls_do() {
+        let disk = SimDisk::new();
+        let pending = Arc::<PendingWrites>::default();
+        let inner: Arc<dyn Disk> = Arc::new(disk.clone());
+        let watched = WatchedDisk::new(inner, &pending);
+        watched.create_dir_all(Path::new("/data")).unwrap();
+        let stalled = watched.create_new(Path::new("/data/stalled")).unwrap();
+        let other = watched.create_new(Path::new("/data/other")).unwrap();
+        assert_eq!([pending.next_round(), pending.next_round()], [0, 0]);
+
+        let hold = disk.hold_syncs();
+        let syncing = std::thread::spawn(move || stalled.sync_data());
+        hold.wait_until_held();
+        for age in 0..3 {
+            other.write_at(&[b"x"], 0).unwrap();
+            assert_eq!(pending.next_round(), age);
+        }
+        hold.release();
+        syncing.join().unwrap().unwrap();
+        assert_eq!(pending.next_round(), 0);
+    }
+}

@@ -1,0 +1,179 @@
+//! The task that measures this node's [`NodeCondition`], and tells the replicas when that of any node has changed.
+//!
+//! It reads only memory, so it works while the disk or a shard hangs.
+
+mod stall;
+
+use super::metrics::NodeMetrics;
+use super::partitions::partition::PartitionContext;
+use super::task::{self, Step};
+use crate::actors::handle::PartitionHandle;
+use crate::actors::published::Phase;
+use crate::actors::raft::ConditionsChanged;
+use crate::api::conditions::{Handicap, NodeCondition, NodeConditions};
+use crate::api::control::ControlApi;
+use crate::api::partition::PartitionState;
+use crate::log::disk::PendingWrites;
+use crate::model::{GroupId, NodeId};
+use crate::observe::alerts::Cause;
+use crate::supervision::{ActorPath, State, Supervisor, TreeHandle};
+use slog::{Logger, info, warn};
+use stall::{Probation, StallDetector};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::time::MissedTickBehavior;
+
+/// The time between two measurements. A stall is noticed at most this much after `cluster.disk_stall_after`.
+const ROUND: Duration = Duration::from_millis(250);
+/// A node may have thousands of replicas, so they are visited only in one of this many rounds.
+const ROUNDS_PER_REPLICA_SCAN: u64 = 4;
+
+#[derive(Clone)]
+pub(super) struct ConditionMonitor {
+    pub context: PartitionContext,
+    pub pending_writes: Arc<PendingWrites>,
+    pub metrics: Arc<NodeMetrics>,
+    pub control: Arc<dyn ControlApi>,
+    /// This node's replica of the controller's group.
+    pub controller: Arc<OnceLock<PartitionHandle>>,
+    pub logger: Logger,
+}
+
+/// Withdraws the node's report when the task ends: nothing would correct it later.
+struct Withdrawal<'a>(&'a ConditionMonitor);
+
+impl Drop for Withdrawal<'_> {
+    fn drop(&mut self) {
+        self.0.conditions().set_own(self.0.control.node(), NodeCondition::default());
+    }
+}
+
+impl ConditionMonitor {
+    pub fn spawn(self, root: &Supervisor) {
+        let tree = root.handle();
+        let frontends = root.path().child("frontends");
+        let ports = self.metrics.ports.listening().map(|(port, _)| port.protocol.name);
+        let ports: Vec<_> = ports.map(|name| (name, frontends.child(name))).collect();
+        task::spawn(root, "condition", move || {
+            self.clone().run(PortActors { tree: tree.clone(), paths: ports.clone() })
+        });
+    }
+
+    fn conditions(&self) -> &NodeConditions {
+        self.context.leadership.conditions()
+    }
+
+    async fn run(self, ports: PortActors) {
+        let _withdrawal = Withdrawal(&self);
+        let stall_after = self.context.settings.cluster.disk_stall_after;
+        let mut detector = StallDetector::new(stall_after);
+        let mut probation = Probation::new(stall_after);
+        let mut condition = NodeCondition::default();
+        let mut announced = BTreeMap::new();
+        let mut now = Duration::ZERO;
+        let mut rounds = tokio::time::interval_at(tokio::time::Instant::now() + ROUND, ROUND);
+        rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        for round in 0u64.. {
+            rounds.tick().await;
+            now += ROUND;
+            let handicap_before = condition.handicap();
+            let pending_rounds = u32::try_from(self.pending_writes.next_round());
+            let disk = detector.observe(ROUND * pending_rounds.unwrap_or(u32::MAX), now);
+            condition.is_disk_stalled = disk.is_stalled;
+            condition.is_disk_delayed = disk.is_delayed;
+            condition.is_disk_slow = self.context.settings.alerts.hand_over_leadership
+                && self.metrics.alerts.load().active.contains_key(&Cause::SlowDisk);
+            condition.ports_out_of_service = ports.out_of_service();
+            if round.is_multiple_of(ROUNDS_PER_REPLICA_SCAN) {
+                self.scan_replicas(&mut condition);
+            }
+            // A slow disk needs no probation: its alert ends only after a calm period.
+            let is_sick = condition.handicap() >= Handicap::KafkaPort;
+            condition.is_on_probation = probation.observe(is_sick, now);
+            self.conditions().set_own(self.control.node(), condition.clone());
+            if condition.handicap() != handicap_before {
+                self.log_change(condition.handicap(), probation.length());
+            }
+            self.announce_changes(&mut announced);
+        }
+    }
+
+    /// Sets the fields of `condition` that depend on the state of each replica.
+    fn scan_replicas(&self, condition: &mut NodeCondition) {
+        let partitions = self.metrics.partitions.all();
+        let partitions = partitions.iter().map(|(_, _, local)| {
+            (local.plan.group, local.started().map(|started| &started.handle))
+        });
+        let controller = self.controller.get().map(|handle| (GroupId::CONTROLLER, Some(handle)));
+        condition.is_disk_full = self.context.space.is_full();
+        condition.failed_replicas.clear();
+        for (group, handle) in partitions.chain(controller) {
+            if handle.is_none_or(has_failed) {
+                condition.failed_replicas.insert(group);
+            }
+            let phase = handle.map(|handle| handle.published().phase());
+            condition.is_disk_full |= matches!(phase.as_deref(), Some(Phase::Full { .. }));
+        }
+    }
+
+    /// Wakes the replicas if a leader may have to move. Those of idle groups do not tick, and would not notice.
+    fn announce_changes(&self, announced: &mut BTreeMap<NodeId, NodeCondition>) {
+        let mut current = BTreeMap::new();
+        for (node, condition) in self.conditions().unwell() {
+            // A delay comes and goes often, and matters only to sick leaders, which tick anyway.
+            let condition = NodeCondition { is_disk_delayed: false, ..(*condition).clone() };
+            if condition != NodeCondition::default() {
+                current.insert(node, condition);
+            }
+        }
+        if current == *announced {
+            return;
+        }
+        let step = Step::named("AnnounceConditions");
+        for (_, replica) in self.context.groups.all() {
+            // A replica that refuses the message is busy or restarts. Either way it ticks.
+            let _ = replica.raft.tell(ConditionsChanged);
+        }
+        step.end(true);
+        *announced = current;
+    }
+
+    fn log_change(&self, handicap: Handicap, probation: Duration) {
+        let reason = match handicap {
+            Handicap::None => return info!(self.logger, "this node may lead again"),
+            Handicap::Probation => {
+                return info!(self.logger, "this node is well again, and gets leaders back later";
+                    "after_seconds" => probation.as_secs());
+            }
+            Handicap::SlowDisk => "its disk is slow, and alerts.hand_over_leadership is on",
+            Handicap::KafkaPort => "its Kafka port is out of service",
+            Handicap::StalledDisk => {
+                "a write or sync has been pending for cluster.disk_stall_after"
+            }
+        };
+        warn!(self.logger, "this node gives up the leaders that other nodes can take";
+            "reason" => reason, "advice" => "duramen explain node");
+    }
+}
+
+fn has_failed(replica: &PartitionHandle) -> bool {
+    matches!(replica.state().0, PartitionState::Quarantined | PartitionState::Restarting)
+        || replica.published().is_unopened()
+}
+
+/// The actors that serve the node's client ports.
+struct PortActors {
+    tree: TreeHandle,
+    paths: Vec<(&'static str, ActorPath)>,
+}
+
+impl PortActors {
+    fn out_of_service(&self) -> BTreeSet<String> {
+        let quarantined = self
+            .paths
+            .iter()
+            .filter(|(_, path)| matches!(self.tree.state(path), Some(State::Quarantined { .. })));
+        quarantined.map(|(name, _)| (*name).to_owned()).collect()
+    }
+}

@@ -1,0 +1,139 @@
+//! Decides whether the disk has stalled, and for how long a node that was sick gets no leaders back. Pure.
+
+use std::time::Duration;
+
+/// How long a disk still counts as delayed after its calls have returned. When all disks return together, each node
+/// then notices its own recovery before it takes another node for a successor.
+const DELAY_LINGERS: Duration = Duration::from_secs(1);
+/// The first probation lasts this many times `cluster.disk_stall_after` …
+const PROBATION_FACTOR: u32 = 6;
+/// … and no longer than this.
+const FIRST_PROBATION_MAX: Duration = Duration::from_secs(30);
+/// Each relapse doubles the probation, up to this many times.
+const DOUBLINGS_MAX: u32 = 6;
+/// Relapses are forgotten once the node has been well for this many first probations: by default for an hour.
+const FORGET_FACTOR: u32 = 120;
+
+/// Judges the age of the oldest pending write.
+#[derive(Debug)]
+pub(super) struct StallDetector {
+    stall_after: Duration,
+    delayed_until: Duration,
+}
+
+/// The state of the disk in one round.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct DiskState {
+    pub is_stalled: bool,
+    pub is_delayed: bool,
+}
+
+impl StallDetector {
+    pub fn new(stall_after: Duration) -> Self {
+        Self { stall_after, delayed_until: Duration::ZERO }
+    }
+
+    pub fn observe(&mut self, pending_for: Duration, now: Duration) -> DiskState {
+        if pending_for >= self.stall_after / 2 {
+            self.delayed_until = now + DELAY_LINGERS;
+        }
+        DiskState {
+            is_stalled: pending_for >= self.stall_after,
+            is_delayed: now < self.delayed_until,
+        }
+    }
+}
+
+/// The time for which a node must be well before it gets leaders back.
+#[derive(Debug)]
+pub(super) struct Probation {
+    first: Duration,
+    /// The last time at which the node was sick.
+    sick_at: Option<Duration>,
+    is_sick: bool,
+    relapses: u32,
+}
+
+impl Probation {
+    pub fn new(stall_after: Duration) -> Self {
+        let first = FIRST_PROBATION_MAX.min(stall_after * PROBATION_FACTOR);
+        Self { first, sick_at: None, is_sick: false, relapses: 0 }
+    }
+
+    /// Returns how long the current or next probation lasts.
+    pub fn length(&self) -> Duration {
+        self.first * 2u32.pow(self.relapses)
+    }
+
+    /// Records the state of one round, and returns whether the node is on probation.
+    pub fn observe(&mut self, is_sick: bool, now: Duration) -> bool {
+        let well_for = self.sick_at.map(|at| now.saturating_sub(at));
+        if is_sick && !self.is_sick {
+            let is_relapse = well_for.is_some_and(|time| time < self.first * FORGET_FACTOR);
+            self.relapses = if is_relapse { DOUBLINGS_MAX.min(self.relapses + 1) } else { 0 };
+        }
+        self.is_sick = is_sick;
+        if is_sick {
+            self.sick_at = Some(now);
+        }
+        !is_sick && well_for.is_some_and(|time| time < self.length())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const STALL_AFTER: Duration = Duration::from_secs(5);
+
+    /// Returns the seconds at which the node falls sick while it may lead.
+    fn outages(seconds: u64, is_sick: impl Fn(u64) -> bool) -> Vec<u64> {
+        let mut probation = Probation::new(STALL_AFTER);
+        let mut may_lead = true;
+        let mut outages = Vec::new();
+        for second in 0..seconds {
+            if is_sick(second) && may_lead {
+                outages.push(second);
+            }
+            let is_on_probation = probation.observe(is_sick(second), Duration::from_secs(second));
+            may_lead = !is_sick(second) && !is_on_probation;
+        }
+        outages
+    }
+
+    #[test]
+    fn a_disk_that_stalls_every_minute_costs_two_outages() {
+        assert_eq!(outages(24 * 3600, |second| second % 60 < 5), [0, 60]);
+    }
+
+    #[test]
+    fn the_probation_doubles_up_to_a_limit_and_an_hour_of_health_resets_it() {
+        let mut probation = Probation::new(STALL_AFTER);
+        let mut now = Duration::ZERO;
+        let mut lengths = Vec::new();
+        for well_seconds in [1, 1, 1, 1, 1, 1, 1, 1, 3600] {
+            now += Duration::from_secs(well_seconds);
+            assert!(!probation.observe(true, now));
+            assert!(probation.observe(false, now));
+            lengths.push(probation.length().as_secs());
+        }
+        assert_eq!(lengths, [30, 60, 120, 240, 480, 960, 1920, 1920, 30]);
+        assert!(probation.observe(false, now + Duration::from_secs(29)));
+        assert!(!probation.observe(false, now + Duration::from_secs(30)));
+    }
+
+    #[test]
+    fn a_disk_is_delayed_before_it_stalls_and_for_a_moment_afterwards() {
+        let mut detector = StallDetector::new(STALL_AFTER);
+        let mut observe = |pending_ms, now_ms| {
+            let state =
+                detector.observe(Duration::from_millis(pending_ms), Duration::from_millis(now_ms));
+            (state.is_delayed, state.is_stalled)
+        };
+        assert_eq!(observe(2250, 2250), (false, false));
+        assert_eq!(observe(2500, 2500), (true, false));
+        assert_eq!(observe(5000, 5000), (true, true));
+        assert_eq!(observe(0, 5250), (true, false));
+        assert_eq!(observe(0, 6000), (false, false));
+    }
+}

@@ -1,0 +1,191 @@
+// A node that is up, but whose disk has stalled or whose Kafka port is out of service, leads nothing.
+
+use crate::frontends::kafka::Client;
+use crate::frontends::kafka_groups::metadata;
+use duramen::api::partition::{PartitionApi, PendingAck, ProduceError};
+use duramen::log::disk::SimDisk;
+use duramen::model::{NodeId, Record, Timestamp};
+use duramen::ops::settings::Settings;
+use duramen::testing::{Cluster, block_on};
+use duramen::wire::client::{Consistency, FetchOptions, Position, Target};
+use duramen::wire::pb::duramen::v1 as pb;
+use duramen_sim::simulate;
+use kafka_protocol::error::ResponseError as Code;
+use std::time::{Duration, Instant};
+
+const TOPIC: &str = "orders";
+const SICK: usize = 3;
+const STALL_AFTER: Duration = Duration::from_secs(1);
+/// What follows from `STALL_AFTER`.
+const FIRST_PROBATION: Duration = Duration::from_secs(6);
+
+/// Three nodes. Returns the disk of node `SICK`, which leads `TOPIC`.
+fn cluster_with(change: fn(&mut Settings)) -> (Cluster, SimDisk) {
+    let mut cluster = Cluster::start_with(2, move |settings| {
+        settings.cluster.disk_stall_after = STALL_AFTER;
+        change(settings);
+    });
+    let disk = SimDisk::new();
+    cluster.admit(cluster.builder().sim_disk(&disk).start());
+    cluster.until_healthy();
+    cluster.create_topic(TOPIC, 1, 3);
+    cluster.until("the node leads", |cluster| transfer(cluster, SICK).is_ok());
+    assert_eq!(cluster.leader_of(TOPIC, 0), SICK);
+    (cluster, disk)
+}
+
+fn transfer(cluster: &Cluster, to: usize) -> Result<(), String> {
+    let request =
+        pb::TransferLeaderRequest { topic: TOPIC.into(), partition: 0, to: format!("n{to}") };
+    let response = block_on(cluster.admin(1).transfer_leader(request));
+    response.map(drop).map_err(|error| error.to_string())
+}
+
+fn propose(cluster: &Cluster, node: usize) -> PendingAck {
+    let record = Record::of_value("x", Timestamp(0));
+    cluster.node(node).partition(TOPIC, 0).propose_records(vec![record]).unwrap()
+}
+
+fn until_nothing_is_led_by_the_sick_node(cluster: &Cluster) {
+    cluster.until("the sick node leads nothing", |cluster| {
+        cluster.node(SICK).cluster().leadership.led_here().is_empty()
+    });
+}
+
+/// Waits until the `Metadata` of a node names this leader, and these replicas as in sync.
+fn until_metadata(cluster: &Cluster, node: usize, leader: usize, in_sync: &[i32]) {
+    let mut client = block_on(Client::connect(cluster.node(node).kafka_addr()));
+    cluster.until(&format!("n{node} names leader {leader} and {in_sync:?}"), |cluster| {
+        let response = block_on(client.ask(12, &metadata(TOPIC)));
+        let partition = &response.topics[0].partitions[0];
+        if partition.error_code != 0 {
+            // The node may close the connection after such a response.
+            client = block_on(Client::connect(cluster.node(node).kafka_addr()));
+        }
+        let mut listed: Vec<i32> = partition.isr_nodes.iter().map(|id| id.0).collect();
+        listed.sort_unstable();
+        partition.leader_id.0 == leader as i32 && listed == in_sync
+    });
+}
+
+#[test]
+fn a_leader_whose_disk_stalls_sends_its_clients_on_and_returns_after_a_probation() {
+    simulate(|| {
+        let (cluster, disk) = cluster_with(|_| {});
+        let following = FetchOptions {
+            position: Position::End,
+            chunk_bytes_max: 0,
+            records_max: None,
+            follow: true,
+            consistency: Consistency::Committed,
+        };
+        let mut reader = cluster.client(SICK);
+        let mut chunks = block_on(reader.fetch(&Target::topic(TOPIC), following)).unwrap();
+
+        let hold = disk.hold_syncs();
+        let outcome = block_on(propose(&cluster, SICK));
+        assert!(matches!(outcome, Err(ProduceError::Unknown { .. })), "{outcome:?}");
+        until_nothing_is_led_by_the_sick_node(&cluster);
+        let leader = cluster.leader_of(TOPIC, 0);
+        block_on(propose(&cluster, leader)).unwrap();
+        for node in [1, SICK] {
+            until_metadata(&cluster, node, leader, &[1, 2]);
+        }
+        let ended = block_on(async {
+            loop {
+                if let Err(error) = chunks.next().await {
+                    return error.to_string();
+                }
+            }
+        });
+        assert!(ended.contains("read from another node"), "{ended}");
+        let refusal = transfer(&cluster, SICK).unwrap_err();
+        assert!(refusal.contains("its disk has stalled"), "{refusal}");
+
+        // The stalled node cannot learn of a new topic, so it neither creates nor denies one.
+        let request =
+            pb::CreateTopicRequest { name: "new".into(), partitions: 1, ..Default::default() };
+        let refusal = block_on(cluster.admin(SICK).create_topic(request.clone())).unwrap_err();
+        assert!(refusal.to_string().contains("nothing was changed"), "{refusal}");
+        block_on(cluster.admin(1).create_topic(request)).unwrap();
+        let mut client = block_on(Client::connect(cluster.node(SICK).kafka_addr()));
+        let response = block_on(client.ask(12, &metadata("new")));
+        assert_eq!(response.topics[0].error_code, Code::LeaderNotAvailable.code());
+
+        hold.release();
+        let returned = Instant::now();
+        until_metadata(&cluster, 1, leader, &[1, 2, 3]);
+        cluster.until("it leads again", |cluster| cluster.leader_of(TOPIC, 0) == SICK);
+        assert!(returned.elapsed() >= FIRST_PROBATION - Duration::from_millis(250));
+    });
+}
+
+#[test]
+fn a_leader_whose_disk_stalls_keeps_leading_if_no_majority_exists_without_it() {
+    simulate(|| {
+        let (mut cluster, disk) = cluster_with(|_| {});
+        let term = cluster.node(SICK).partition(TOPIC, 0).leads();
+        cluster.crash(2);
+        let hold = disk.hold_syncs();
+        let pending = propose(&cluster, SICK);
+        cluster.until("the stall is known", |cluster| {
+            cluster.node(1).cluster().leadership.conditions().of(NodeId(3)).is_disk_stalled
+        });
+        // Simulated time, in which a hand-over would have happened.
+        std::thread::sleep(5 * STALL_AFTER);
+        hold.release();
+        block_on(pending).unwrap();
+        assert_eq!(cluster.node(SICK).partition(TOPIC, 0).leads(), term);
+    });
+}
+
+#[test]
+fn a_node_leads_nothing_while_its_kafka_port_is_out_of_service() {
+    simulate(|| {
+        let (cluster, _) = cluster_with(|_| {});
+        cluster.until("the group is idle", |cluster| {
+            cluster.node(SICK).partition(TOPIC, 0).published().is_quiet()
+        });
+        let sick = cluster.node(SICK);
+        let port = sick.path("frontends/kafka");
+        block_on(sick.tree().quarantine(&port, "a test")).unwrap();
+        until_nothing_is_led_by_the_sick_node(&cluster);
+        until_metadata(&cluster, 1, cluster.leader_of(TOPIC, 0), &[1, 2]);
+        block_on(sick.tree().release(&port)).unwrap();
+        until_metadata(&cluster, 1, SICK, &[1, 2, 3]);
+    });
+}
+
+#[test]
+fn a_quarantined_replica_is_not_in_sync() {
+    simulate(|| {
+        let (cluster, _) = cluster_with(|_| {});
+        let follower = cluster.node(2);
+        let replica = follower.path(&format!("partitions/{TOPIC}/0"));
+        block_on(follower.tree().quarantine(&replica, "a test")).unwrap();
+        until_metadata(&cluster, 1, SICK, &[1, 3]);
+        block_on(follower.tree().release(&replica)).unwrap();
+        until_metadata(&cluster, 1, SICK, &[1, 2, 3]);
+    });
+}
+
+#[test]
+fn a_slow_disk_hands_over_by_its_alert_although_the_node_cannot_apply_the_catalogue() {
+    const ROUND: Duration = Duration::from_millis(100);
+    simulate(|| {
+        let (cluster, disk) = cluster_with(|settings| {
+            settings.cluster.disk_stall_after = Duration::from_secs(3600);
+            settings.alerts.hand_over_leadership = true;
+            settings.alerts.interval = ROUND;
+        });
+        // The node learns how fast its disk is.
+        for _ in 0..20 {
+            block_on(propose(&cluster, SICK)).unwrap();
+            std::thread::sleep(ROUND);
+        }
+        let _hold = disk.hold_syncs();
+        let _pending = propose(&cluster, SICK);
+        until_nothing_is_led_by_the_sick_node(&cluster);
+        block_on(propose(&cluster, cluster.leader_of(TOPIC, 0))).unwrap();
+    });
+}
