@@ -128,6 +128,8 @@ fn a_slow_disk_is_named_while_it_is_slow_and_afterwards() {
             explained.subject == "node/partitions/log/0"
                 && explained.reason == Reason::SlowFlush
                 && explained.sentence.contains("1 request waits for it")
+                // A single flush is remembered only if it takes a second.
+                && explained.since >= Some(Duration::from_secs(1))
         };
         until_async("it is named", async || scenario.explanations().iter().any(is_held)).await;
         held.release();

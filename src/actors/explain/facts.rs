@@ -54,6 +54,8 @@ pub struct ClusterFacts {
     pub leaving: Option<String>,
     /// Why this node cannot decide on permissions; `None` if it can.
     pub policy: Option<String>,
+    /// Whether that is because it has yet to learn or confirm the policy, and not because the policy is invalid.
+    pub waits_for_policy: bool,
     /// Where Kafka's clients reach this node, if only those on its own machine do and others reach its gRPC port.
     pub hidden_kafka: Option<String>,
     /// The listeners for Kafka's clients that only some members have, each with the names of the others.

@@ -156,8 +156,10 @@ pub(super) fn spare_replicas(known: &PartitionFacts, facts: &Facts) -> Vec<Expla
                 lost.join(", ")
             ),
             next: "the replica catches up when it is back".into(),
-            advice: "start it again; if it is lost for good, `duramen node replace NODE` removes it and \
-                     gives up its data".into(),
+            advice:
+                "start it again; if it is lost for good, `duramen node remove NODE` removes it and \
+                     gives up its data"
+                    .into(),
             ..blank(known.path(), Reason::ReplicaMissing)
         });
     }

@@ -13,6 +13,8 @@ use std::time::Duration;
 
 /// A flush that takes longer is a slow one.
 pub const SLOW_FLUSH: Duration = Duration::from_millis(100);
+/// A job that takes this long is reported although it was the only slow one. Healthy disks have shorter outliers.
+const SLOW_EVEN_ONCE: Duration = Duration::from_secs(1);
 /// The jobs of a log that take as long as the disk needs, and what users call them.
 const DISK_JOBS: [(&str, &str); 3] =
     [("Write", "a write"), ("Sync", "a flush"), ("Tend", "housekeeping (retention, a checkpoint)")];
@@ -43,7 +45,7 @@ pub(super) fn partition_at(
         &|node| facts.cluster.name_of(node),
         facts.now,
     );
-    let group = group.map(|trouble| of_group(known, trouble));
+    let group = group.map(|trouble| of_group(known, trouble, facts));
     let trouble = [
         // While this replica is down, its own state is the reason and not the group.
         group.filter(|_| down.is_none()),
@@ -97,10 +99,12 @@ pub(super) fn partition_at(
     Explanation { also: found, ..first }
 }
 
-fn of_group(known: &PartitionFacts, trouble: GroupTrouble) -> Explanation {
+fn of_group(known: &PartitionFacts, trouble: GroupTrouble, facts: &Facts) -> Explanation {
     let GroupTrouble { reason, sentence, since, next, advice } = trouble;
     let next = if known.is_controller() {
         format!("{next}; until then topics, nodes and access cannot be changed")
+    } else if facts.cluster.policy.is_some() {
+        format!("{next}; meanwhile access control rejects all clients but those in access.admins")
     } else {
         format!("{next}; committed records can be read meanwhile")
     };
@@ -268,7 +272,9 @@ pub(super) fn longest_job(
 
 fn slow_lately(known: &PartitionFacts, facts: &Facts) -> Option<Explanation> {
     let (job, took) = longest_job(known, facts)?;
-    (took >= SLOW_FLUSH).then(|| Explanation {
+    let is_repeated = facts.slowest_flush.is_some_and(|flush| flush.is_repeated);
+    let slow_from = if is_repeated { SLOW_FLUSH } else { SLOW_EVEN_ONCE };
+    (took >= slow_from).then(|| Explanation {
         sentence: format!("the disk is slow: {job} in the last minute took {}", time(took)),
         next: "each flush that takes long holds up the requests behind it".into(),
         advice: format!(

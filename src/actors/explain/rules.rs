@@ -27,7 +27,7 @@ pub fn explain(subject: &Subject, facts: &Facts) -> Option<Explanation> {
 /// Adds to a finding of a slow disk what else the node did with it.
 fn with_background(finding: &mut Explanation, facts: &Facts) {
     let is_slow = finding.reason == Reason::SlowFlush && finding.subject != journal::path(facts);
-    if let Some(SlowFlush { took, behind }) = facts.slowest_flush.filter(|_| is_slow) {
+    if let Some(SlowFlush { took, behind, .. }) = facts.slowest_flush.filter(|_| is_slow) {
         finding.sentence += &format!(
             "; background work during the node's slowest flush of the last minute ({}): {}",
             time(took),

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::observe::alerts::kinds::{self, Kind};
 use crate::observe::alerts::{Part, Symptom};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Clients with their default timeouts soon give up on a request that has waited so long.
@@ -17,8 +17,28 @@ pub fn symptoms(facts: &Facts) -> Vec<Symptom> {
     let partitions: BTreeMap<&str, &PartitionFacts> =
         facts.partitions.iter().map(|known| (known.path(), known)).collect();
     let mut found = outlook::findings(facts);
-    for finding in findings(facts) {
+    let all = findings(facts);
+    let is_leaderless = |one: &&Explanation| {
+        matches!(one.reason, Reason::NoMajority | Reason::NoLeader | Reason::Electing)
+    };
+    let leaderless: BTreeSet<String> =
+        all.iter().filter(is_leaderless).map(|one| one.subject.clone()).collect();
+    let lacks_controller =
+        facts.partitions.iter().any(|one| one.is_controller() && leaderless.contains(one.path()));
+    for finding in all {
         let known = partitions.get(finding.subject.as_str()).copied();
+        // A group without a leader pages by itself, with the right runbook. What merely follows from it does not.
+        let is_consequence = match finding.reason {
+            Reason::PolicyUnknown => facts.cluster.waits_for_policy && lacks_controller,
+            Reason::ServiceFailing => {
+                leaderless.contains(&finding.subject)
+                    && known.and_then(partition::service).is_some_and(|it| it == finding)
+            }
+            _ => false,
+        };
+        if is_consequence {
+            continue;
+        }
         found.extend(kind_of(&finding, known, facts).map(|kind| (kind, finding)));
     }
     // Its old replicas serve nobody.

@@ -1,7 +1,9 @@
 //! The node's background work on its disk, so that a slow flush can be attributed to what ran meanwhile.
 
 use super::timers;
+use crate::actors::explain::SLOW_FLUSH;
 use parking_lot::Mutex;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -9,6 +11,8 @@ use std::time::{Duration, Instant};
 pub(super) const STALL: Duration = Duration::from_millis(50);
 /// For how long the slowest flush is remembered.
 const REMEMBERED: Duration = Duration::from_secs(60);
+/// So many slow flushes in that time, one after the other, are more than an outlier.
+const REPEATED_MIN: usize = 3;
 /// Work counts for a flush if it ran for at least this part of it.
 const OVERLAP_DIVISOR: u32 = 4;
 
@@ -52,6 +56,8 @@ pub struct SlowFlush {
     pub took: Duration,
     /// `None`: no background work ran.
     pub behind: Option<Work>,
+    /// Whether the disk has been slow several times in the last minute.
+    pub is_repeated: bool,
 }
 
 /// Shared by all logs of a node.
@@ -64,6 +70,9 @@ struct State {
     /// Slow flushes by kind; the last are those behind nothing.
     counts: [u64; KINDS.len() + 1],
     slowest: Option<(Instant, SlowFlush)>,
+    /// When the latest flushes of at least [`SLOW_FLUSH`] ended. One pause of the disk holds up many partitions, so
+    /// flushes that overlap count once.
+    pauses: VecDeque<Instant>,
 }
 
 /// The latest time without a pause in which work of one kind ran.
@@ -99,12 +108,21 @@ impl State {
         let place = self.busy.iter().position(ran);
         self.counts[place.unwrap_or(KINDS.len())] += 1;
         if self.slowest(now).is_none_or(|slowest| slowest.took < took) {
-            self.slowest = Some((now, SlowFlush { took, behind: place.map(|at| KINDS[at].0) }));
+            let behind = place.map(|at| KINDS[at].0);
+            self.slowest = Some((now, SlowFlush { took, behind, is_repeated: false }));
+        }
+        if took >= SLOW_FLUSH && self.pauses.back().is_none_or(|ended| *ended <= from) {
+            if self.pauses.len() == REPEATED_MIN {
+                self.pauses.pop_front();
+            }
+            self.pauses.push_back(now);
         }
     }
 
     fn slowest(&self, now: Instant) -> Option<SlowFlush> {
-        self.slowest.filter(|(at, _)| now < *at + REMEMBERED).map(|(_, flush)| flush)
+        let (_, flush) = self.slowest.filter(|(at, _)| now < *at + REMEMBERED)?;
+        let recent = self.pauses.iter().filter(|ended| now < **ended + REMEMBERED).count();
+        Some(SlowFlush { is_repeated: recent >= REPEATED_MIN, ..flush })
     }
 }
 
@@ -168,5 +186,18 @@ mod tests {
         assert_eq!(behind(3_000, 3_100), None);
         assert_eq!(state.counts, [0, 0, 1, 0, 0, 0, 0, 0, 1, 1]);
         assert_eq!(state.slowest(at(3_100) + REMEMBERED), None);
+    }
+
+    #[test]
+    fn one_pause_that_holds_up_many_partitions_is_not_repeated_slowness() {
+        let start = timers::now();
+        let mut state = State::default();
+        let mut is_repeated_after = |ended_ms| {
+            let now = start + Duration::from_millis(ended_ms);
+            state.slow_flush(Duration::from_millis(160), now);
+            state.slowest(now).unwrap().is_repeated
+        };
+        assert_eq!([1_000, 1_001, 1_002, 1_003].map(&mut is_repeated_after), [false; 4]);
+        assert_eq!([2_000, 3_000, 90_000].map(&mut is_repeated_after), [false, true, false]);
     }
 }

@@ -152,12 +152,24 @@ fn a_slow_flush_is_named_with_the_requests_that_wait_for_it() {
 #[test]
 fn a_slow_flush_is_remembered_for_a_while() {
     let mut facts = calm();
-    facts.readings.get_mut(FLUSH).unwrap().slowest = Some(("Write", 700_000_000));
-    assert!(of_partition(&facts).sentence.ends_with("took 700 ms"));
-    facts.readings.get_mut(FLUSH).unwrap().slowest = Some(("Tend", 700_000_000));
+    facts.readings.get_mut(FLUSH).unwrap().slowest = Some(("Write", 1_700_000_000));
+    assert!(of_partition(&facts).sentence.ends_with("took 1.7 s"));
+    facts.readings.get_mut(FLUSH).unwrap().slowest = Some(("Tend", 1_700_000_000));
     assert_eq!(of_partition(&facts).reason, Reason::SlowFlush, "a checkpoint is the disk's too");
-    facts.readings.get_mut(FLUSH).unwrap().slowest = Some(("Wait", 700_000_000));
+    facts.readings.get_mut(FLUSH).unwrap().slowest = Some(("Wait", 1_700_000_000));
     assert_eq!(of_partition(&facts).reason, Reason::Idle, "a wait is no flush");
+}
+
+#[test]
+fn a_single_flush_of_160_ms_is_no_slow_disk_but_several_are() {
+    let mut facts = calm();
+    facts.readings.get_mut(FLUSH).unwrap().slowest = Some(("Write", 160_000_000));
+    for (is_repeated, reason) in [(false, Reason::Serving), (true, Reason::SlowFlush)] {
+        let took = Duration::from_millis(160);
+        facts.slowest_flush =
+            Some(crate::actors::log::SlowFlush { took, behind: None, is_repeated });
+        assert_eq!(of_node(&facts).reason, reason);
+    }
 }
 
 #[test]
@@ -168,7 +180,7 @@ fn a_slow_disk_is_one_finding_for_all_partitions() {
         let mut known = calm().partitions.remove(0);
         known.raft = format!("{path}/raft");
         facts.partitions.push(known);
-        let slowest = Some(("Tend", number * 100_000_000));
+        let slowest = Some(("Tend", number * 1_000_000_000));
         facts
             .readings
             .insert(format!("{path}/log/flush"), Reading { slowest, ..Reading::default() });
@@ -176,7 +188,7 @@ fn a_slow_disk_is_one_finding_for_all_partitions() {
     let slow = of_node(&facts);
     assert_eq!(
         slow.sentence,
-        "the disk is slow: housekeeping (retention, a checkpoint) in the last minute took 1.0 s; \
+        "the disk is slow: housekeeping (retention, a checkpoint) in the last minute took 10.0 s; \
          10 partitions on this disk are affected"
     );
     assert!(slow.also.is_empty(), "{slow:?}");

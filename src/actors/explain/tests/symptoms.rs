@@ -31,6 +31,26 @@ fn an_idle_partition_without_a_majority_is_a_symptom() {
 }
 
 #[test]
+fn a_policy_that_cannot_be_confirmed_without_a_majority_is_not_out_of_service() {
+    let mut facts = calm();
+    facts.cluster.policy = Some("it cannot confirm the policy".into());
+    facts.cluster.waits_for_policy = true;
+    let kinds = |facts: &Facts| kinds_with(|all| *all = facts.clone());
+    assert_eq!(kinds(&facts), ["out_of_service"], "nothing else explains it");
+
+    facts.partitions[0].group.voters = (1..=3).map(|node| (NodeId(node), node == 1)).collect();
+    let mut controller = facts.partitions[0].clone();
+    controller.raft = "node/controller/raft".into();
+    facts.partitions.push(controller);
+    assert_eq!(kinds(&facts), ["no_majority", "no_majority"]);
+    let next = super::of_partition(&facts).next;
+    assert!(next.ends_with("rejects all clients but those in access.admins"), "{next}");
+
+    facts.cluster.waits_for_policy = false;
+    assert!(kinds(&facts).contains(&"out_of_service"), "an invalid policy is a cause of its own");
+}
+
+#[test]
 fn a_slow_flush_pages_only_when_it_does_not_end() {
     for (seconds, kind) in [(1, "slow_requests"), (10, "stalled")] {
         let flush = (Wait::Sync, NOW - Duration::from_secs(seconds));
