@@ -203,7 +203,7 @@ impl<T: TopicsApi> GroupsService<T> {
         lag::measure(&*self.parts.ends, &mut partitions, &mut Times::default()).await;
         let all = groups.into_iter().zip(described).zip(partitions);
         let summaries = all.map(|(((listed, kind), described), partitions)| {
-            let ListedGroup { group, protocol_type, state, members } = listed;
+            let ListedGroup { group, protocol_type, state, members, .. } = listed;
             let judge = |known| Judged::of(&group, &known, &partitions, &*self.parts.histories);
             let Judged { lag, unread, oldest_unread_ms, findings } =
                 described.map(judge).unwrap_or_default();

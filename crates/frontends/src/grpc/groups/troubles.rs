@@ -79,6 +79,7 @@ mod tests {
             generation: 1,
             rebalanced_because: String::new(),
             rebalances_for: None,
+            last_exit: None,
             members,
         }
     }

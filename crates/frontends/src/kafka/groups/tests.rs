@@ -39,6 +39,7 @@ impl GroupsApi for Fake {
 
     fn list(&self) -> Answering<Vec<ListedGroup>> {
         let group = |name: &str, state| ListedGroup {
+            last_commit: None,
             group: name.into(),
             protocol_type: "consumer".into(),
             state,
@@ -403,6 +404,7 @@ fn groups_are_listed_described_and_deleted_in_all_versions() {
         generation: 3,
         rebalanced_because: String::new(),
         rebalances_for: None,
+        last_exit: None,
         members: vec![member],
     });
     let request = |_| DescribeGroupsRequest::default().with_groups(vec![str("g").into()]);

@@ -12,7 +12,7 @@ pub mod share;
 use super::transactions::PositionsRequest;
 use crate::access::{Action, Named};
 use assigned::{ConsumerAnswering, ConsumerRequest, GroupType};
-use duramen_model::{NodeId, Payload, TopicId, TopicName};
+use duramen_model::{NodeId, Payload, Timestamp, TopicId, TopicName};
 use share::{RelayError, Relayed, Relaying, ShareAnswering, ShareRequest};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -406,6 +406,18 @@ pub struct ListedGroup {
     pub state: GroupState,
     /// How many members it has.
     pub members: usize,
+    /// When its newest offset was committed. `None` if it has none, and for share groups.
+    pub last_commit: Option<Timestamp>,
+}
+
+/// How a member's time in its group ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MemberExit {
+    /// It asked to leave. Kafka's clients do so when they are closed, and also when their application has not polled
+    /// for `poll_interval`.
+    Left { poll_interval: Duration },
+    /// It missed a deadline of the coordinator, or said that it has missed its own.
+    TimedOut,
 }
 
 /// A group and its members.
@@ -423,6 +435,8 @@ pub struct DescribedGroup {
     pub rebalanced_because: String,
     /// How long it has been rebalancing; `None` if it is not.
     pub rebalances_for: Option<Duration>,
+    /// The latest exit of a member that this coordinator has seen.
+    pub last_exit: Option<MemberExit>,
     pub members: Vec<DescribedMember>,
 }
 

@@ -374,8 +374,8 @@ impl<'a> Case<'a> {
         let (what, advice) = if commits {
             ("has stopped advancing", "look at this client: it hangs, or fails at one record")
         } else {
-            let advice = "look at this client: it hangs or does not commit, unless it began at the \
-                          end and no record has come since";
+            let advice = "look at this client: it hangs, unless it is meant not to commit, or began \
+                          at the end and no record has come since";
             ("has never committed", advice)
         };
         let sentence = format!("member {id} at {host} {what} in {at}; {left}");

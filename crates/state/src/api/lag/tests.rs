@@ -32,6 +32,7 @@ impl World {
             generation: 1,
             rebalanced_because: "m left".into(),
             rebalances_for: None,
+            last_exit: None,
             members: vec![member],
         };
         let partitions = (0..).zip(partitions).map(|(partition, &(position, end))| Progress {

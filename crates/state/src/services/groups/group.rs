@@ -9,7 +9,7 @@ use super::turn::GroupStep;
 use crate::api::groups::assigned::GroupType;
 use crate::api::groups::{
     DescribedGroup, DescribedMember, GroupAnswer, GroupError, GroupState, LeavingMember,
-    ListedGroup, Membership, TopicPartition,
+    ListedGroup, MemberExit, Membership, TopicPartition,
 };
 use bytes::Bytes;
 use duramen_model::Timestamp;
@@ -19,6 +19,8 @@ use std::time::Duration;
 
 /// A client's reason is cut to this length.
 const REASON_CHARS_MAX: usize = 255;
+/// Part of the reason with which Java's client leaves when its application has stopped polling.
+const POLL_TIMEOUT_REASON: &str = "poll timeout";
 
 /// A group with its positions. Members and generation are stored when the leader has assigned the partitions
 /// and when the last member leaves; in between a change of coordinator restores the generation before.
@@ -50,6 +52,7 @@ pub(super) struct Group {
     pub sync_due: Option<Duration>,
     /// Why it last rebalanced.
     pub cause: String,
+    pub last_exit: Option<MemberExit>,
     /// Something of it was stored by a newer program. It is left as it is.
     pub is_unreadable: bool,
     /// When [`Group::tick`] is planned (monotonic).
@@ -175,6 +178,14 @@ impl Group {
         for LeavingMember { member, instance, reason } in members {
             let has_left = match self.leaving(member, instance.as_deref()) {
                 Ok(Some(id)) => {
+                    let has_hung =
+                        reason.as_ref().is_some_and(|it| it.contains(POLL_TIMEOUT_REASON));
+                    self.last_exit = match self.members.get(&id) {
+                        Some(member) if !has_hung => {
+                            Some(MemberExit::Left { poll_interval: member.rebalance_timeout })
+                        }
+                        _ => Some(MemberExit::TimedOut),
+                    };
                     self.remove(&id, turn);
                     cause = Some(because(format!("member {id} left"), reason.as_deref()));
                     Ok(())
@@ -235,7 +246,10 @@ impl Group {
         };
         let gone = self.members.iter().filter(|(_, member)| is_gone(member));
         let gone: Vec<String> = gone.map(|(id, _)| id.clone()).collect();
-        gone.iter().for_each(|id| self.remove(id, turn));
+        for id in &gone {
+            self.last_exit = Some(MemberExit::TimedOut);
+            self.remove(id, turn);
+        }
         let cause = gone.first().map(|id| {
             format!("member {id} sent no heartbeat in time, or did not ask for its assignment")
         });
@@ -265,14 +279,16 @@ impl Group {
     }
 
     pub fn listed(&self) -> (ListedGroup, GroupType) {
+        let last_commit = self.positions.values().map(|committed| committed.at).max();
         if let Some(consumers) = &self.consumers {
-            return (consumers.listed(), GroupType::Consumer);
+            return (ListedGroup { last_commit, ..consumers.listed() }, GroupType::Consumer);
         }
         let listed = ListedGroup {
             group: self.id.to_string(),
             protocol_type: self.protocol_type.clone(),
             state: self.state(),
             members: self.members.len(),
+            last_commit,
         };
         (listed, GroupType::Classic)
     }
@@ -303,6 +319,7 @@ impl Group {
             generation: self.generation,
             rebalanced_because: self.cause.clone(),
             rebalances_for: self.unsettled_since.map(|since| now.saturating_sub(since)),
+            last_exit: self.last_exit,
             members: members.collect(),
         }
     }

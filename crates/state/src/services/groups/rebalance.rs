@@ -4,8 +4,8 @@ use super::group::{Group, Phase};
 use super::member::{Member, Waits};
 use super::turn::GroupStep;
 use crate::api::groups::{
-    GROUP_BYTES_MAX, GroupAnswer, GroupError, Joined, JoinedMember, SESSION_TIMEOUT_MIN, SyncGroup,
-    Synced,
+    GROUP_BYTES_MAX, GroupAnswer, GroupError, Joined, JoinedMember, MemberExit,
+    SESSION_TIMEOUT_MIN, SyncGroup, Synced,
 };
 use crate::services::fold::Ticket;
 use duramen_model::Payload;
@@ -64,7 +64,11 @@ impl Group {
 
     /// Goes on with the members that have joined. Of the others only those with an instance id stay.
     fn next_generation(&mut self, turn: &mut GroupStep) {
+        let members_before = self.members.len();
         self.members.retain(|_, member| member.has_joined() || member.instance.is_some());
+        if self.members.len() < members_before {
+            self.last_exit = Some(MemberExit::TimedOut);
+        }
         let joined = self.members.iter().find(|(_, member)| member.has_joined());
         let Some(first) = joined.map(|(id, _)| id.clone()) else {
             return self.without_joined(turn);

@@ -18,6 +18,7 @@ impl Consumers {
             protocol_type: consumer::PROTOCOL_TYPE.into(),
             state: self.state(),
             members: self.members.len(),
+            last_commit: None,
         }
     }
 
@@ -60,6 +61,7 @@ impl Consumers {
             generation: self.generation,
             rebalanced_because: self.cause.0.clone(),
             rebalances_for: is_moving.then(|| now.saturating_sub(self.cause.1)),
+            last_exit: self.last_exit,
             members: members.collect(),
         }
     }

@@ -29,6 +29,7 @@ pub use topic_list::{ListedTopic, TopicList};
 
 use super::stored::member_key;
 use super::turn::GroupStep;
+use crate::api::groups::MemberExit;
 use crate::api::groups::assigned::{ConsumerError, Partitions};
 use crate::api::groups::{GroupError, GroupState, Membership, Position, TopicPartition};
 use assignors::Assignor;
@@ -71,6 +72,7 @@ pub(super) struct Consumers {
     matches: BTreeMap<String, Matches>,
     /// Why it last rebalanced, and since when (monotonic).
     cause: (String, Duration),
+    last_exit: Option<MemberExit>,
     /// No member's time is up before then (monotonic).
     checks_at: Option<Duration>,
 }
@@ -129,7 +131,12 @@ impl Consumers {
                     true => "sent no heartbeat in time",
                     false => "did not release its partitions in time",
                 };
+                // A paused member was closed, and no successor with its instance id has come.
+                let was_closed = self.members.get(&id).is_some_and(|member| member.is_paused);
                 self.remove(&id, what, turn);
+                if !was_closed {
+                    self.last_exit = Some(MemberExit::TimedOut);
+                }
             }
             self.checks_at = self.members.values().map(|one| one.removed_at(session)).min();
         }
@@ -152,6 +159,7 @@ impl Consumers {
     fn remove(&mut self, id: &str, what: &str, turn: &mut GroupStep) {
         self.outdate(format!("member {id} {what}"), turn.now.monotonic);
         let Some(member) = self.members.remove(id) else { return };
+        self.last_exit = Some(MemberExit::Left { poll_interval: member.rebalance_timeout });
         for at in member.assigned.iter().chain(&member.revoking) {
             self.held.remove(at);
         }

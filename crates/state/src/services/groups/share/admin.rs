@@ -29,7 +29,13 @@ impl Share {
 
     pub(super) fn listed(&self) -> ListedGroup {
         let (group, protocol_type) = (self.id.to_string(), PROTOCOL_TYPE.into());
-        ListedGroup { group, protocol_type, state: self.state(), members: self.members.len() }
+        ListedGroup {
+            group,
+            protocol_type,
+            state: self.state(),
+            members: self.members.len(),
+            last_commit: None,
+        }
     }
 
     pub(super) fn described(&self, turn: &GroupStep) -> Result<ShareGroup, GroupError> {
@@ -51,6 +57,7 @@ impl Share {
             generation: self.epoch.ok_or(GroupError::UnknownGroup)?,
             rebalanced_because: String::new(),
             rebalances_for: None,
+            last_exit: self.last_exit,
             members: members.collect(),
         };
         let details = |member: &Member| {

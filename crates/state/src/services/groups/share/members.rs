@@ -4,13 +4,15 @@ use super::Share;
 use super::stored::{self, Part};
 use crate::api::groups::assigned::{Assigned, JOINS, LEAVES};
 use crate::api::groups::share::{PARTITIONS_MAX, ShareError, ShareHeartbeat, TOPICS_MAX};
-use crate::api::groups::{GroupError, MEMBER_TEXT_BYTES_MAX, MEMBERS_MAX, Permissions};
+use crate::api::groups::{GroupError, MEMBER_TEXT_BYTES_MAX, MEMBERS_MAX, MemberExit, Permissions};
 use crate::services::groups::permission::check_all;
 use crate::services::groups::turn::GroupStep;
 use duramen_model::{TopicId, TopicName};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+/// The default of Kafka's `max.poll.interval.ms`. Members of share groups do not send theirs.
+const POLL_INTERVAL_USUAL: Duration = Duration::from_secs(300);
 /// Longest id of a member (unit: bytes). Clients use a UUID, and each lock is stored with it.
 const MEMBER_ID_BYTES_MAX: usize = 64;
 
@@ -73,7 +75,8 @@ impl Share {
             known => known.cloned().unwrap_or_default(),
         };
         if beat.epoch == LEAVES {
-            self.remove_member(&beat.member, turn);
+            let exit = MemberExit::Left { poll_interval: POLL_INTERVAL_USUAL };
+            self.remove_member(&beat.member, exit, turn);
             let interval = Duration::ZERO;
             return Ok(Assigned { member: beat.member, epoch: LEAVES, interval, partitions: None });
         }
@@ -117,7 +120,8 @@ impl Share {
     }
 
     /// Its locks stay: a client leaves while its last acknowledgements are on their way.
-    pub(super) fn remove_member(&mut self, id: &str, turn: &mut GroupStep) {
+    pub(super) fn remove_member(&mut self, id: &str, exit: MemberExit, turn: &mut GroupStep) {
+        self.last_exit = Some(exit);
         self.members.remove(id);
         turn.change(stored::key(&self.id, Part::Member(id)), None);
         self.next_epoch(turn);

@@ -23,6 +23,7 @@ use super::TopicsVersion;
 use super::stored::Unreadable;
 use super::turn::GroupStep;
 use crate::api::groups::ListedGroup;
+use crate::api::groups::MemberExit;
 use crate::api::groups::assigned::GroupType;
 use crate::api::groups::share::{ShareSettings, Terms};
 use bytes::Bytes;
@@ -56,6 +57,7 @@ struct Share {
     waiters: BTreeMap<u64, Waiter>,
     /// Since when it has had members at this coordinator.
     read_since: Duration,
+    last_exit: Option<MemberExit>,
     /// The catalogue that its partitions were last compared with.
     reconciled: Option<TopicsVersion>,
     wakes: Option<Duration>,
@@ -103,7 +105,7 @@ impl Share {
         let is_over = |it: &Member| it.heard_at + self.terms.session_timeout <= turn.now.monotonic;
         let silent = self.members.iter().filter(|(_, member)| is_over(member));
         for id in silent.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
-            self.remove_member(&id, turn);
+            self.remove_member(&id, MemberExit::TimedOut, turn);
         }
         self.expire(turn);
     }

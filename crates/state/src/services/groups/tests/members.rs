@@ -252,3 +252,23 @@ fn a_new_coordinator_goes_on_with_the_generation_and_gives_each_member_a_full_se
     world.pass(seconds(1));
     assert_eq!(world.ask(heartbeat(&other)), Err(GroupError::UnknownMember));
 }
+
+#[test]
+fn a_group_knows_whether_its_last_member_left_or_timed_out() {
+    let mut world = World::new(1);
+    let poll_interval = client("a").rebalance_timeout;
+    for (reason, exit) in [
+        ("the consumer is being closed", MemberExit::Left { poll_interval }),
+        ("consumer poll timeout has expired.", MemberExit::TimedOut),
+    ] {
+        let member = world.stable(client("a")).member;
+        let leaving = LeavingMember { member, instance: None, reason: Some(reason.into()) };
+        world.ask(GroupRequest::Leave(vec![leaving])).unwrap();
+        assert_eq!(world.described().last_exit, Some(exit));
+    }
+    let member = world.stable(client("a")).member;
+    world.ask(leave(&member, None)).unwrap();
+    world.stable(client("a"));
+    world.pass(client("a").session_timeout + seconds(1));
+    assert_eq!(world.described().last_exit, Some(MemberExit::TimedOut));
+}
