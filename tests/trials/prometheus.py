@@ -92,6 +92,8 @@ def main(duramen: str, directory: Path, disk: Path) -> None:
             node.kill()
         prometheus.expect("DuramenNoMajority")
         assert "no_majority" in paging(prometheus)
+        assert prometheus.query('ALERTS{alertname="DuramenNoMajority", topic="log"}')
+        assert len(prometheus.query("duramen_node_reachable == 0")) == len(others)
         for node in others:
             node.start()
         prometheus.expect_none()

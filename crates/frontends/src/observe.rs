@@ -28,7 +28,7 @@ pub fn alerts(observer: &dyn ObserveApi) -> pb::AlertsResponse {
         ..Default::default()
     };
     let of_service = |ServiceAlert { condition, since, ended }| {
-        let Condition { kind, subject, sentence, advice } = condition;
+        let Condition { kind, subject, sentence, advice, .. } = condition;
         let (kind, since_ms, ended_ms) = (kind.into(), since.0, ended.map(|at| at.0));
         pb::Alert { kind, subject, sentence, advice, since_ms, ended_ms, ..Default::default() }
     };

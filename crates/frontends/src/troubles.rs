@@ -79,10 +79,11 @@ impl ClusterView {
             };
             troubles.push(Symptom {
                 kind: &NODE_LOST,
-                part: Part::Other(format!("node {id}")),
+                part: Part::Node(*id),
                 sentence: format!("{} is not there: {sign}", id.named_at(name, rpc_addr)),
                 advice: format!(
-                    "start it again; if it is lost for good, and a majority runs: duramen node replace {}",
+                    "start it again; if its disk is gone and a majority runs, type `duramen node remove {}`, \
+                     and start it with an empty data directory",
                     catalogue.node_argument(*id)
                 ),
             });

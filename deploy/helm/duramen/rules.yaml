@@ -1,6 +1,8 @@
 # Alerting rules for Prometheus: name this file under `rule_files`. The Helm chart installs it too.
-# A node raises an alert only once its cause has lasted, so these rules do not wait again. `duramen alerts` at that node
-# says more. `severity: page` means that clients are affected, or soon will be.
+# A node raises an alert only once its cause has lasted, so these rules do not wait again. `duramen alerts` says
+# more. `severity: page` means that clients are affected, or soon will be.
+# The labels `name`, `topic`, `group` and `queue` name the culprit. The second half of such a rule covers nodes of earlier
+# releases, which only count their alerts.
 # With several clusters, give each its own job. The chart narrows every `job!=""` to its own nodes.
 groups:
   - name: duramen
@@ -29,7 +31,28 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Prometheus gets no metrics from a node, and so none of its alerts.
+          description: The target is {{ $labels.instance }}.
           runbook: docs/runbooks.md#a-node-cannot-be-scraped
+      # These two count what is missing in the whole cluster, by the node that sees the least of it: one that is cut off
+      # sees no leader at all.
+      - alert: DuramenLeaderlessPartitions
+        expr: >-
+          min without (instance, pod) (duramen_topic_leaderless_partitions{job!=""})
+          and on (namespace, job) min by (namespace, job) (duramen_cluster_leaderless_partitions{job!=""}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: Partitions of a topic accept no records.
+          description: "Partitions of {{ $labels.topic }} without a leader: {{ $value }}."
+          runbook: docs/runbooks.md#a-partition-has-no-leader
+      - alert: DuramenUnderReplicatedPartitions
+        expr: min without (instance, pod) (duramen_cluster_under_replicated_partitions{job!=""}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Partitions have fewer working replicas than they should.
+          description: "Under-replicated partitions: {{ $value }}. duramen_topic_under_replicated_partitions has their topics."
+          runbook: docs/runbooks.md#a-node-is-lost
       # A node that exits before the cause of an alert has lasted raises nothing either.
       - alert: DuramenKeepsRestarting
         expr: changes(process_start_time_seconds{job!=""}[10m]) > 4 and on (job, instance) duramen_build_info{job!=""}
@@ -38,142 +61,211 @@ groups:
           summary: A node has started five times in ten minutes.
           runbook: docs/runbooks.md#a-node-is-lost
       - alert: DuramenSlowDisk
-        expr: duramen_alerts{job!="", kind="slow_disk"} > 0
+        expr: >-
+          duramen_alert_culprit{job!="", kind="slow_disk"}
+          or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="slow_disk"} > 0
         labels: {severity: page}
         annotations:
           summary: A flush takes far longer than usual.
+          description: At {{ or $labels.name $labels.instance }}.
           runbook: docs/runbooks.md#a-disk-is-slow
       - alert: DuramenErrors
-        expr: duramen_alerts{job!="", kind="errors"} > 0
+        expr: >-
+          duramen_alert_culprit{job!="", kind="errors"}
+          or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="errors"} > 0
         labels: {severity: page}
         annotations:
           summary: A partition rejects or fails far more requests than usual.
+          description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-part-is-out-of-service
       - alert: DuramenStuckGroup
-        expr: duramen_alerts{job!="", kind="stuck_group"} > 0
+        expr: >-
+          duramen_alert_culprit{job!="", kind="stuck_group"}
+          or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="stuck_group"} > 0
         labels: {severity: page}
         annotations:
           summary: A member of a consumer group does not advance.
+          description: At {{ or $labels.name $labels.instance }}{{ with $labels.group }}, for the group {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-group-is-stuck
       - alert: DuramenDamage
-        expr: duramen_alerts{job!="", kind="damage"} > 0
+        expr: >-
+          duramen_alert_culprit{job!="", kind="damage"}
+          or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="damage"} > 0
         labels: {severity: page}
         annotations:
           summary: A replica is damaged.
+          description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-replica-is-damaged
       - alert: DuramenNoMajority
-        expr: duramen_alerts{job!="", kind="no_majority"} > 0
+        expr: >-
+          duramen_alert_culprit{job!="", kind="no_majority"}
+          or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="no_majority"} > 0
         labels: {severity: page}
         annotations:
           summary: Too few replicas of a partition can be reached.
+          description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-majority-is-lost
       - alert: DuramenNoLeader
-        expr: duramen_alerts{job!="", kind="no_leader"} > 0
+        expr: >-
+          duramen_alert_culprit{job!="", kind="no_leader"}
+          or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="no_leader"} > 0
         labels: {severity: page}
         annotations:
           summary: A partition has no leader.
+          description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-partition-has-no-leader
       - alert: DuramenStalled
-        expr: duramen_alerts{job!="", kind="stalled"} > 0
+        expr: >-
+          duramen_alert_culprit{job!="", kind="stalled"}
+          or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="stalled"} > 0
         labels: {severity: page}
         annotations:
           summary: Requests wait for a disk, a replica or a thread that does not answer.
+          description: At {{ or $labels.name $labels.instance }}.
           runbook: docs/runbooks.md#a-disk-is-slow
       - alert: DuramenOutOfService
-        expr: duramen_alerts{job!="", kind="out_of_service"} > 0
+        expr: >-
+          duramen_alert_culprit{job!="", kind="out_of_service"}
+          or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="out_of_service"} > 0
         labels: {severity: page}
         annotations:
           summary: A part of a node is quarantined, has stopped or keeps failing.
+          description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-part-is-out-of-service
       - alert: DuramenDiskFull
-        expr: duramen_alerts{job!="", kind="disk_full"} > 0
+        expr: >-
+          duramen_alert_culprit{job!="", kind="disk_full"}
+          or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="disk_full"} > 0
         labels: {severity: page}
         annotations:
           summary: A disk is full.
+          description: At {{ or $labels.name $labels.instance }}.
           runbook: docs/runbooks.md#a-disk-is-full
       - alert: DuramenDiskFilling
-        expr: duramen_alerts{job!="", kind="disk_filling"} > 0
+        expr: >-
+          duramen_alert_culprit{job!="", kind="disk_filling"}
+          or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="disk_filling"} > 0
         labels: {severity: page}
         annotations:
           summary: A disk will be full within a day.
+          description: At {{ or $labels.name $labels.instance }}.
           runbook: docs/runbooks.md#a-disk-is-full
       - alert: DuramenTieringFailing
-        expr: duramen_alerts{job!="", kind="store_away"} > 0
+        expr: >-
+          duramen_alert_culprit{job!="", kind="store_away"}
+          or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="store_away"} > 0
         labels: {severity: page}
         annotations:
           summary: The store of tiered topics fails, or lacks an object.
+          description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#the-store-is-away
       - alert: DuramenCertificateExpiring
-        expr: duramen_alerts{job!="", kind="certificate_expiring"} > 0
+        expr: >-
+          duramen_alert_culprit{job!="", kind="certificate_expiring"}
+          or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="certificate_expiring"} > 0
         labels: {severity: page}
         annotations:
           summary: A certificate ends within a day, or has ended.
+          description: At {{ or $labels.name $labels.instance }}.
           runbook: docs/runbooks.md#a-certificate-ends
       - alert: DuramenConnectionsFull
-        expr: duramen_alerts{job!="", kind="connections_full"} > 0
+        expr: >-
+          duramen_alert_culprit{job!="", kind="connections_full"}
+          or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="connections_full"} > 0
         labels: {severity: page}
         annotations:
           summary: A port has as many connections as it may.
+          description: At {{ or $labels.name $labels.instance }}.
           runbook: docs/runbooks.md#a-client-is-noisy
       - alert: DuramenDuplicateNode
-        expr: duramen_alerts{job!="", kind="duplicate_node"} > 0
+        expr: >-
+          duramen_alert_culprit{job!="", kind="duplicate_node"}
+          or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="duplicate_node"} > 0
         labels: {severity: page}
         annotations:
           summary: A node runs twice.
+          description: At {{ or $labels.name $labels.instance }}.
           runbook: docs/runbooks.md#a-node-runs-twice
       - alert: DuramenLaggingFollower
-        expr: duramen_warnings{job!="", kind="lagging_follower"} > 0
+        expr: >-
+          count without (instance, pod) (duramen_alert_culprit{job!="", kind="lagging_follower"}
+          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="lagging_follower"} > 0)
         labels: {severity: warning}
         annotations:
           summary: Replicas on another node are behind.
+          description: "Node {{ or $labels.name \"unknown\" }}; nodes that report it: {{ $value }}."
           runbook: docs/runbooks.md#a-node-is-lost
       - alert: DuramenFlood
-        expr: duramen_warnings{job!="", kind="flood"} > 0
+        expr: >-
+          duramen_alert_culprit{job!="", kind="flood"}
+          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="flood"} > 0
         labels: {severity: warning}
         annotations:
           summary: A partition receives far more than usual.
+          description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-client-is-noisy
       - alert: DuramenRestarts
-        expr: duramen_warnings{job!="", kind="restarts"} > 0
+        expr: >-
+          duramen_alert_culprit{job!="", kind="restarts"}
+          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="restarts"} > 0
         labels: {severity: warning}
         annotations:
           summary: A partition has restarted.
+          description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-part-is-out-of-service
       - alert: DuramenDeadLetters
-        expr: duramen_warnings{job!="", kind="dead_letters"} > 0
+        expr: >-
+          duramen_alert_culprit{job!="", kind="dead_letters"}
+          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="dead_letters"} > 0
         labels: {severity: warning}
         annotations:
           summary: A queue has new dead letters.
+          description: At {{ or $labels.name $labels.instance }}{{ with $labels.queue }}, for the queue {{ . }}{{ end }}.
           runbook: docs/runbooks.md#dead-letters-arrive
       - alert: DuramenNodeLost
-        expr: duramen_warnings{job!="", kind="node_lost"} > 0
+        expr: >-
+          count without (instance, pod) (duramen_alert_culprit{job!="", kind="node_lost"}
+          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="node_lost"} > 0)
         labels: {severity: warning}
         annotations:
           summary: A member of the cluster is not there.
+          description: "Node {{ or $labels.name \"unknown\" }}; nodes that report it: {{ $value }}."
           runbook: docs/runbooks.md#a-node-is-lost
       - alert: DuramenTooFewReplicas
-        expr: duramen_warnings{job!="", kind="too_few_replicas"} > 0
+        expr: >-
+          duramen_alert_culprit{job!="", kind="too_few_replicas"}
+          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="too_few_replicas"} > 0
         labels: {severity: warning}
         annotations:
           summary: A partition has fewer working replicas than it should.
+          description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-node-is-lost
       - alert: DuramenCertificateDue
-        expr: duramen_warnings{job!="", kind="certificate_due"} > 0
+        expr: >-
+          duramen_alert_culprit{job!="", kind="certificate_due"}
+          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="certificate_due"} > 0
         labels: {severity: warning}
         annotations:
           summary: A certificate ends within two weeks.
+          description: At {{ or $labels.name $labels.instance }}.
           runbook: docs/runbooks.md#a-certificate-ends
       - alert: DuramenCertificateRejected
-        expr: duramen_warnings{job!="", kind="certificate_rejected"} > 0
+        expr: >-
+          duramen_alert_culprit{job!="", kind="certificate_rejected"}
+          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="certificate_rejected"} > 0
         labels: {severity: warning}
         annotations:
           summary: A node has not applied its changed certificate, CAs or revocation lists.
+          description: At {{ or $labels.name $labels.instance }}.
           runbook: docs/runbooks.md#a-certificate-is-rejected
       - alert: DuramenOpenTransaction
-        expr: duramen_warnings{job!="", kind="open_transaction"} > 0
+        expr: >-
+          duramen_alert_culprit{job!="", kind="open_transaction"}
+          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="open_transaction"} > 0
         labels: {severity: warning}
         annotations:
           summary: A transaction has held readers back for more than a minute.
+          description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-transaction-holds-readers-back
       # A node that was down during the last backup knows only an older one, so all that know one must agree.
       - alert: DuramenBackupOld
@@ -185,32 +277,56 @@ groups:
           summary: The last backup is older than alerts.backup_age_max.
           runbook: docs/runbooks.md#backups-have-stopped
       - alert: DuramenNotReady
-        expr: duramen_warnings{job!="", kind="not_ready"} > 0
+        expr: >-
+          duramen_alert_culprit{job!="", kind="not_ready"}
+          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="not_ready"} > 0
         labels: {severity: warning}
         annotations:
           summary: A node is still starting, joining or leaving, or was removed.
+          description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-node-is-lost
       - alert: DuramenDegraded
-        expr: duramen_warnings{job!="", kind="degraded"} > 0
+        expr: >-
+          duramen_alert_culprit{job!="", kind="degraded"}
+          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="degraded"} > 0
         labels: {severity: warning}
         annotations:
           summary: Background work fails, such as compaction or the index of a table.
+          description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-part-is-out-of-service
+      - alert: DuramenSlowQueueShard
+        expr: >-
+          duramen_alert_culprit{job!="", kind="slow_queue_shard"}
+          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="slow_queue_shard"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A shard of a queue responds so late that dequeues leave it out.
+          description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
+          runbook: docs/runbooks.md#a-queue-shard-is-slow
       - alert: DuramenSlowRequests
-        expr: duramen_warnings{job!="", kind="slow_requests"} > 0
+        expr: >-
+          duramen_alert_culprit{job!="", kind="slow_requests"}
+          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="slow_requests"} > 0
         labels: {severity: warning}
         annotations:
           summary: Flushes or replicas keep taking longer than 100 ms.
+          description: At {{ or $labels.name $labels.instance }}.
           runbook: docs/runbooks.md#a-disk-is-slow
       - alert: DuramenOverloaded
-        expr: duramen_warnings{job!="", kind="overloaded"} > 0
+        expr: >-
+          duramen_alert_culprit{job!="", kind="overloaded"}
+          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="overloaded"} > 0
         labels: {severity: warning}
         annotations:
           summary: Requests are rejected or delayed because of load.
+          description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-client-is-noisy
       - alert: DuramenBadClient
-        expr: duramen_warnings{job!="", kind="bad_client"} > 0
+        expr: >-
+          duramen_alert_culprit{job!="", kind="bad_client"}
+          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="bad_client"} > 0
         labels: {severity: warning}
         annotations:
           summary: A client sends invalid requests or timestamps, or does not read.
+          description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-client-is-noisy

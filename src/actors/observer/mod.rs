@@ -11,7 +11,7 @@ pub use crate::api::observe::{
 };
 
 use super::plugins::Plugins;
-use crate::api::observe::{Explanation, ShardsReport, Subject};
+use crate::api::observe::{Explanation, ShardsReport, Subject, Usage};
 use crate::api::plugins::PluginsApi;
 use crate::model::Clock;
 use crate::observe::alerts::{Alert, Alerts, ServiceAlert};
@@ -168,6 +168,10 @@ impl ObserveApi for Observer {
 
     fn service_alerts(&self) -> Vec<ServiceAlert> {
         self.alerts.load().services.list()
+    }
+
+    fn usage(&self) -> Usage {
+        self.explainer.usage()
     }
 
     fn plugins(&self) -> &dyn PluginsApi {

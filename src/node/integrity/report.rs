@@ -5,7 +5,7 @@ use crate::actors::explain::DamageFacts;
 use crate::api::partition::PartitionState;
 use crate::cluster::{Catalogue, Placement, damaged_label};
 use crate::model::{GroupId, ReplicaId};
-use crate::observe::alerts::{Condition, DAMAGE};
+use crate::observe::alerts::{Condition, Culprit, DAMAGE};
 use crate::observe::metrics::Snapshot;
 use crate::observe::metrics::catalogue as of;
 use crate::wire::pb::duramen::v1 as pb;
@@ -73,6 +73,7 @@ impl Checker {
     pub fn conditions(&self) -> Vec<Condition> {
         let condition = |DamageFacts { partition, sentence, advice, .. }| Condition {
             kind: DAMAGE,
+            culprits: Culprit::topic_of(&partition).into_iter().collect(),
             subject: partition,
             sentence,
             advice,

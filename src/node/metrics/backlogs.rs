@@ -10,9 +10,11 @@ use std::time::Duration;
 
 /// Queues that a node names in its metrics.
 const QUEUES_MAX: usize = 200;
+/// So many of them are chosen by their dead letters. Those stay for long, and must not displace all other queues.
+const BY_DEAD_LETTERS_MAX: usize = QUEUES_MAX / 2;
 pub(super) const STATES: [&str; 4] = ["ready", "delayed", "leased", "dead"];
 
-/// The queues with the most dead letters, then those with the most messages.
+/// The queues with the most dead letters, and those with the most messages that are yet to be processed.
 #[derive(Debug, Default)]
 pub(super) struct Backlogs {
     named: Vec<(TopicName, String, Backlog)>,
@@ -54,6 +56,11 @@ impl Backlogs {
             self.named.sort_by_key(|(.., Backlog { messages, .. })| {
                 Reverse((messages[3], messages.iter().sum::<usize>()))
             });
+            let by_dead_letters = self.named[..BY_DEAD_LETTERS_MAX]
+                .partition_point(|(.., backlog)| backlog.messages[3] > 0);
+            self.named[by_dead_letters..].sort_by_key(|(.., Backlog { messages, .. })| {
+                Reverse(messages[..3].iter().sum::<usize>())
+            });
             self.omitted += self.named.len() - QUEUES_MAX;
             self.named.truncate(QUEUES_MAX);
         }
@@ -80,9 +87,8 @@ impl Backlogs {
 mod tests {
     use super::*;
 
-    #[test]
-    fn the_queues_with_dead_letters_and_the_fullest_are_named() {
-        let status = |queue: String, ready| QueueStatus {
+    fn status(queue: String, ready: usize) -> QueueStatus {
+        QueueStatus {
             queue,
             ready,
             delayed: 0,
@@ -90,7 +96,20 @@ mod tests {
             waiting_workers: 0,
             ready_for: None,
             next_in: None,
-        };
+        }
+    }
+
+    #[test]
+    fn old_dead_letters_do_not_displace_a_queue_with_a_backlog() {
+        let dead = (0..2 * QUEUES_MAX).map(|number| status(format!("q{number}.dead"), 50));
+        let statuses: Vec<_> = dead.chain([status("work".into(), 3)]).collect();
+        let mut backlogs = Backlogs::default();
+        backlogs.add(&TopicName::new("n").unwrap(), &statuses);
+        assert!(backlogs.named.iter().any(|(_, queue, _)| queue == "work"));
+    }
+
+    #[test]
+    fn the_queues_with_dead_letters_and_the_fullest_are_named() {
         let mut statuses: Vec<_> =
             (1..=QUEUES_MAX + 5).map(|n| status(format!("q{n}"), n)).collect();
         statuses.extend([status("q1.dead".into(), 1), status("q1.dead".into(), 2)]);

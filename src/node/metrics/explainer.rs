@@ -3,13 +3,14 @@
 
 use super::groups::GroupMetrics;
 use super::space::DiskSpace;
+use super::throughput::Throughput;
 use super::transactions::TransactionMetrics;
 use crate::actors::explain::{
     ClusterFacts, ElsewhereFacts, Explanation, Facts, Outlook, PartitionFacts, PortFacts,
     SlowedFacts, Subject, explain, symptoms,
 };
 use crate::actors::log::{Excess, IoPool};
-use crate::api::observe::{Explainer, LogLevelControl, ShardsReport};
+use crate::api::observe::{Explainer, LogLevelControl, ShardsReport, Usage};
 use crate::api::partition::PartitionState;
 use crate::cluster::{Catalogue, INTERNAL, NodeState};
 use crate::frontends::cluster::progress;
@@ -72,6 +73,7 @@ pub(crate) struct NodeExplainer {
     pub io_pool: Arc<IoPool>,
     pub quotas: Quotas,
     pub space: Arc<DiskSpace>,
+    pub throughput: Throughput,
     pub backup: Arc<LastBackup>,
     pub certificates: Option<Arc<Certificates>>,
 }
@@ -139,6 +141,7 @@ impl NodeExplainer {
             is_removed: state == Some(NodeState::Removed),
             leaving: leaves.map(|me| progress(&catalogue, me)),
             policy: view.gate.rejects_all(),
+            waits_for_policy: view.gate.waits_for().is_some(),
             hidden_kafka: kafka,
             missing_listeners: missing_listeners(&catalogue),
             slowed: self.quotas.slowed().into_iter().map(slowed).collect(),
@@ -237,6 +240,15 @@ impl Explainer for NodeExplainer {
         let mut report = ShardsReport::default();
         (report.each, report.actors) = (self.shards.report(&self.partitions), self.tree.shards());
         report
+    }
+
+    fn usage(&self) -> Usage {
+        let appended = self.throughput.read(&self.partitions);
+        Usage {
+            disk: self.space.usage(),
+            appended_records: appended.records,
+            appended_bytes: appended.bytes,
+        }
     }
 
     fn content(&self, path: &str) -> Option<String> {

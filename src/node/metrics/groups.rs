@@ -1,26 +1,28 @@
 //! Metrics, histories and alerts of the consumer groups that this node coordinates. Coordinators and other nodes have to
 //! be asked for them, so they are gathered now and then, in ways that wake no Raft group.
 
+use super::alerts::stuck_group::StuckAlert;
 use crate::api::ends::EndsApi;
 use crate::api::groups::share::{PROTOCOL_TYPE, ShareAnswer, ShareGroup, ShareRequest};
-use crate::api::groups::{DescribedGroup, GroupAnswer, GroupState, GroupsApi};
+use crate::api::groups::{DescribedGroup, GroupAnswer, GroupState, GroupsApi, ListedGroup};
 use crate::api::lag::{self, Finding, History, HistoryApi, Kind, LOOK_INTERVAL, Progress, Times};
 use crate::model::{Clock, Timestamp, TopicName};
-use crate::observe::alerts::{Condition, STUCK_GROUP};
+use crate::observe::alerts::Condition;
 use crate::observe::metrics::catalogue as of;
 use crate::observe::metrics::{Counter, Snapshot};
 use arc_swap::ArcSwap;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// So many groups are asked for their positions, and so many pairs of a group and a topic have a series. Later
-/// groups are only counted.
+/// So many groups with members are watched for alerts.
+const GROUPS_IN_USE_MAX: usize = 10_000;
+/// So many pairs of a group and a topic have a series. Groups without members are looked at only while there are fewer
+/// groups than this.
 const SERIES_MAX: usize = 1_000;
 /// So many partitions have a history, in all groups together. Each takes about a kilobyte.
 const WATCHED_MAX: usize = 20_000;
-/// A member that is stuck for so long raises an alert. Some clients commit only once a minute.
-const ALERT_AFTER: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub(crate) struct GroupMetrics {
@@ -34,11 +36,18 @@ struct Gathered {
     states: [u64; 4],
     members: u64,
     series: Vec<Series>,
+    /// Groups that lack series because of the limit.
+    omitted: usize,
     histories: BTreeMap<String, History>,
     /// Some groups have no history because of the limits.
     is_full: bool,
     /// By group.
-    alerts: BTreeMap<String, Condition>,
+    alerts: BTreeMap<String, StuckAlert>,
+}
+
+enum Description {
+    Consumer(DescribedGroup),
+    Share(Box<ShareGroup>),
 }
 
 /// A group in a topic.
@@ -75,37 +84,51 @@ impl GroupMetrics {
     }
 
     async fn gather(&self, groups: &dyn GroupsApi, ends: &dyn EndsApi, times: &mut Times) {
-        let mut listed = groups.list_loaded().await.unwrap_or_default();
-        listed.sort_by(|a, b| a.group.cmp(&b.group));
-        let mut gathered = Gathered { is_full: listed.len() > SERIES_MAX, ..Gathered::default() };
-        let (mut found, mut partitions, mut shares) = (Vec::new(), Vec::new(), Vec::new());
-        for (number, group) in listed.into_iter().enumerate() {
+        let listed = groups.list_loaded().await.unwrap_or_default();
+        let before = self.latest.load_full();
+        let mut gathered = Gathered::default();
+        for group in &listed {
             let state = STATES.iter().position(|state| *state == group.state).unwrap_or(0);
             gathered.states[state] += 1;
             gathered.members += group.members as u64;
-            if number < SERIES_MAX
-                && group.protocol_type == PROTOCOL_TYPE
-                && let Ok(ShareAnswer::Described(one)) =
-                    groups.ask_share(&group.group, ShareRequest::DescribeHint, None).await
-            {
-                shares.push((group.group, one));
-            } else if number < SERIES_MAX
-                && let Ok(GroupAnswer::Described(one)) = groups.describe_hint(&group.group).await
-                && let Ok(GroupAnswer::Positions(all)) = groups.positions_hint(&group.group).await
-            {
-                partitions.push(lag::progress_of(&one, all, ends));
-                found.push((group.group, one));
+        }
+        let listed_count = listed.len();
+        let chosen = choose(listed, &before);
+        gathered.omitted = listed_count - chosen.len();
+        gathered.is_full = gathered.omitted > 0;
+
+        let mut described = Vec::new();
+        let mut partitions = Vec::new();
+        for group in chosen {
+            if let Some((description, progress)) = describe(groups, ends, &group).await {
+                described.push((group.group, description));
+                partitions.push(progress);
             }
         }
-        partitions.extend(shares.iter().map(|(_, group)| lag::share::progress_of(group)));
         lag::measure(ends, &mut partitions, times).await;
-        let (before, now, mut room) = (self.latest.load_full(), self.now(), WATCHED_MAX);
-        for ((name, group), measured) in shares.into_iter().zip(partitions.split_off(found.len())) {
-            gathered.add_share_series(&name, &group, &measured, now.1);
-            gathered.raise(&before, &name, lag::share::findings(&group, &measured));
+
+        let now = self.now();
+        let mut consumer_groups = Vec::new();
+        for ((name, description), partitions) in described.into_iter().zip(partitions) {
+            match description {
+                Description::Share(group) => {
+                    gathered.add_share_series(&name, &group, &partitions, now.1);
+                    let findings = lag::share::findings(&group, &partitions);
+                    gathered.raise(&before, &name, &group.group, findings, now.0);
+                }
+                Description::Consumer(group) => {
+                    gathered.add_series(&name, &partitions, now.1);
+                    consumer_groups.push((name, group, partitions));
+                }
+            }
         }
-        for ((name, group), partitions) in found.into_iter().zip(partitions) {
-            gathered.add_series(&name, &partitions, now.1);
+        // Only a group with members and unread records can become stuck, so those get a history first.
+        consumer_groups.sort_by_cached_key(|(name, group, partitions)| {
+            let has_read_all = lag::unread(partitions) == Some(0);
+            (!before.alerts.contains_key(name), group.members.is_empty(), has_read_all)
+        });
+        let mut room = WATCHED_MAX;
+        for (name, group, partitions) in consumer_groups {
             if let Some(left) = room.checked_sub(partitions.len()) {
                 room = left;
                 gathered.watch(&before, name, &group, &partitions, now);
@@ -118,7 +141,7 @@ impl GroupMetrics {
 
     /// One for each group that is stuck.
     pub fn conditions(&self) -> Vec<Condition> {
-        self.latest.load().alerts.values().cloned().collect()
+        self.latest.load().alerts.values().map(|alert| alert.condition.clone()).collect()
     }
 
     /// How many groups there are, for people; `None` if there are none.
@@ -135,6 +158,7 @@ impl GroupMetrics {
             snapshot.number(&of::GROUPS, &[state.name()], count as f64);
         }
         snapshot.number(&of::GROUP_MEMBERS, &[], latest.members as f64);
+        snapshot.number(&of::GROUPS_OMITTED, &[], latest.omitted as f64);
         snapshot.counter(&of::GROUP_REBALANCES, &[], &self.rebalances);
         for Series { group, topic, lag, unread, oldest, deliveries } in &latest.series {
             let labels = [group, topic.as_str()];
@@ -182,8 +206,7 @@ impl Gathered {
                 deliveries: None,
             })
         });
-        let left = SERIES_MAX - self.series.len();
-        self.series.extend(topics.take(left));
+        self.extend_series(topics);
     }
 
     fn add_share_series(
@@ -212,8 +235,7 @@ impl Gathered {
                 deliveries: each.reduce(|a, b| [a[0] + b[0], a[1] + b[1], a[2] + b[2]]),
             })
         });
-        let left = SERIES_MAX - self.series.len();
-        self.series.extend(topics.take(left));
+        self.extend_series(topics);
     }
 
     /// Continues the history of a group, and its alert.
@@ -228,41 +250,85 @@ impl Gathered {
         let mut history = before.histories.get(&name).cloned().unwrap_or_default();
         history.observe(group, partitions, now.0);
         let mut findings = lag::findings(group, partitions, &history, now);
+        // Caches and broadcast listeners read without ever committing, and the coordinator sees only commits.
+        let commits = partitions.iter().any(|one| one.committed().is_some());
         findings.retain(|one| {
-            one.kind != Kind::Stuck || !history.may_wait_at_the_end(&one.member, partitions, now.0)
+            one.kind != Kind::Stuck
+                || commits && !history.may_wait_at_the_end(&one.member, partitions, now.0)
         });
-        self.raise(before, &name, findings);
+        self.raise(before, &name, group, findings, now.0);
         self.histories.insert(name, history);
     }
 
     /// Raises or continues the alert of a group that is stuck.
-    fn raise(&mut self, before: &Self, name: &str, findings: Vec<Finding>) {
-        let lasts = before.alerts.contains_key(name);
-        let raises = |found: &Finding| match found.kind {
-            Kind::Stuck => lasts || found.since >= Some(ALERT_AFTER),
-            // A client that hangs is removed from its group in the end, and its records still wait.
-            Kind::NoMembers => lasts && !found.partitions.is_empty(),
-            _ => false,
-        };
-        if let Some(Finding { sentence, .. }) = findings.into_iter().find(raises) {
-            let condition = Condition {
-                kind: STUCK_GROUP,
-                subject: format!("group/{name}"),
-                sentence: format!("group {name}: {sentence}"),
-                advice: format!("duramen explain group {}", lag::quoted(name)),
-            };
-            self.alerts.insert(name.into(), condition);
+    fn raise(
+        &mut self,
+        before: &Self,
+        name: &str,
+        group: &DescribedGroup,
+        findings: Vec<Finding>,
+        now: Duration,
+    ) {
+        let alert = StuckAlert::next(before.alerts.get(name), name, group.last_exit, findings, now);
+        self.alerts.extend(alert.map(|alert| (name.to_owned(), alert)));
+    }
+
+    /// Adds the series of one group, as far as there is room.
+    fn extend_series(&mut self, series: impl Iterator<Item = Series>) {
+        self.series.extend(series);
+        if self.series.len() > SERIES_MAX {
+            self.series.truncate(SERIES_MAX);
+            self.omitted += 1;
         }
     }
 }
 
+/// Returns the groups to look at, the most important first: stuck ones, those with members, and then the others by their
+/// last commit. Consumers that choose their own partitions commit without being members, while abandoned groups stay for
+/// days.
+fn choose(mut listed: Vec<ListedGroup>, before: &Gathered) -> Vec<ListedGroup> {
+    let is_stuck = |group: &ListedGroup| before.alerts.contains_key(&group.group);
+    let rank = |group: &ListedGroup| match group.members {
+        _ if is_stuck(group) => (0, Reverse(None)),
+        1.. => (1, Reverse(None)),
+        0 => (2, Reverse(group.last_commit)),
+    };
+    listed.sort_unstable_by(|a, b| rank(a).cmp(&rank(b)).then_with(|| a.group.cmp(&b.group)));
+    let in_use = listed.partition_point(|group| group.members > 0 || is_stuck(group));
+    listed.truncate(in_use.clamp(SERIES_MAX, GROUPS_IN_USE_MAX));
+    listed
+}
+
+/// Returns a group's description and its partitions, which are not measured yet. `None` if it has gone.
+async fn describe(
+    groups: &dyn GroupsApi,
+    ends: &dyn EndsApi,
+    listed: &ListedGroup,
+) -> Option<(Description, Vec<Progress>)> {
+    let name = &listed.group;
+    if listed.protocol_type == PROTOCOL_TYPE
+        && let Ok(ShareAnswer::Described(group)) =
+            groups.ask_share(name, ShareRequest::DescribeHint, None).await
+    {
+        let partitions = lag::share::progress_of(&group);
+        return Some((Description::Share(group), partitions));
+    }
+    let Ok(GroupAnswer::Described(group)) = groups.describe_hint(name).await else { return None };
+    let Ok(GroupAnswer::Positions(offsets)) = groups.positions_hint(name).await else {
+        return None;
+    };
+    let partitions = lag::progress_of(&group, offsets, ends);
+    Some((Description::Consumer(group), partitions))
+}
+
 #[cfg(test)]
 mod tests {
+    use super::super::alerts::stuck_group::ALERT_AFTER;
     use super::*;
     use crate::api::ends::{Extent, PendingEnds};
     use crate::api::groups::{
-        Answering, CallerPermissions, DescribedMember, GroupRequest, ListedGroup, Position,
-        TopicPartition, consumer,
+        Answering, CallerPermissions, DescribedMember, GroupRequest, Position, TopicPartition,
+        consumer,
     };
     use crate::model::{ManualClock, NodeId, Offset};
     use std::future::ready;
@@ -294,6 +360,7 @@ mod tests {
             generation: 1,
             rebalanced_because: String::new(),
             rebalances_for: None,
+            last_exit: None,
             members: vec![member],
         }
     }
@@ -320,6 +387,7 @@ mod tests {
                 protocol_type: "consumer".into(),
                 state: GroupState::Stable,
                 members: 2,
+                last_commit: None,
             };
             Box::pin(ready(Ok((0..self.0).map(group).collect())))
         }
@@ -379,19 +447,57 @@ mod tests {
         assert_eq!(alerts, [0, 0, 1, 0, 0]);
     }
 
-    #[test]
-    fn a_member_that_never_committed_raises_an_alert_only_when_new_records_wait() {
-        let (mut before, mut raised) = (Gathered::default(), Vec::new());
+    /// Returns how many alerts there are at five looks, a minute apart. A record arrives before the fourth. The member
+    /// has never committed in its partition.
+    fn alerts_without_commits(offset_elsewhere: Option<i64>) -> Vec<usize> {
+        let mut before = Gathered::default();
+        let mut raised = Vec::new();
         for (minute, end) in (0..).zip([5, 5, 5, 6, 6]) {
             let extent = Some(Extent { start: Some(Offset(0)), ..Extent::to(Offset(end)) });
             let mut partitions = lag::progress_of(&described(), Vec::new(), &Ends::default());
             partitions[0].extent = extent;
+            partitions.push(Progress { position: offset_elsewhere, ..Progress::new(at("a", 1)) });
             let mut gathered = Gathered::default();
             let now = (ALERT_AFTER * minute, Timestamp(0));
             gathered.watch(&before, "g".into(), &described(), &partitions, now);
             raised.push(gathered.alerts.len());
             before = gathered;
         }
-        assert_eq!(raised, [0, 0, 0, 0, 1]);
+        raised
+    }
+
+    #[test]
+    fn a_member_that_never_committed_raises_an_alert_only_when_new_records_wait() {
+        assert_eq!(alerts_without_commits(Some(3)), [0, 0, 0, 0, 1]);
+    }
+
+    #[test]
+    fn a_group_that_never_commits_raises_no_alert() {
+        assert_eq!(alerts_without_commits(None), [0; 5]);
+    }
+
+    #[test]
+    fn abandoned_groups_come_after_those_with_members_and_those_that_still_commit() {
+        let group = |name: String, members, last_commit| ListedGroup {
+            group: name,
+            protocol_type: "consumer".into(),
+            state: GroupState::Empty,
+            members,
+            last_commit: Some(Timestamp(last_commit)),
+        };
+        let mut listed: Vec<_> =
+            (0..2 * SERIES_MAX).map(|number| group(format!("abandoned-{number}"), 0, 50)).collect();
+        listed.push(group("assigns-itself".into(), 0, 99));
+        listed.push(group("shipping".into(), 1, 1));
+        let chosen = choose(listed, &Gathered::default());
+        assert_eq!(chosen.len(), SERIES_MAX);
+        assert_eq!([&chosen[0].group, &chosen[1].group], ["shipping", "assigns-itself"]);
+    }
+
+    #[tokio::test]
+    async fn groups_with_members_are_watched_also_beyond_the_limit_of_series() {
+        let gathered = gather(&Fake(SERIES_MAX + 200), &Ends::default()).await;
+        assert_eq!(gathered.histories.len(), SERIES_MAX + 200);
+        assert_eq!(gathered.omitted, SERIES_MAX / 2 + 200, "each has two series");
     }
 }

@@ -3,6 +3,7 @@
 
 pub(super) mod alerts;
 mod backlogs;
+mod cluster;
 mod compaction;
 pub(super) mod explainer;
 pub(super) mod groups;
@@ -13,6 +14,7 @@ pub(super) mod open_files;
 pub(super) mod queues;
 pub(super) mod space;
 mod tables;
+pub(super) mod throughput;
 mod tiering;
 pub(super) mod transactions;
 
@@ -72,6 +74,7 @@ pub(super) struct NodeMetrics {
     pub crashes: Arc<CrashStore>,
     pub peers: Arc<Peers>,
     pub names: crate::api::names::Names,
+    pub cluster: crate::frontends::cluster::ClusterView,
     pub copies: Option<Arc<Copies>>,
     /// Set once the tree runs.
     pub tree: OnceLock<TreeHandle>,
@@ -237,7 +240,11 @@ impl Measure for NodeMetrics {
         self.backup.read(&mut snapshot);
         self.space.read(&mut snapshot);
         self.plugins.read(&mut snapshot);
-        self.alerts.load().read(&mut snapshot);
+        cluster::read(&mut snapshot, &self.cluster);
+        let alerts = self.alerts.load();
+        alerts.read(&mut snapshot);
+        let names = self.names.members().into_iter().collect();
+        alerts.read_culprits(&mut snapshot, self.cluster.control.node(), &names);
         if let Some(copies) = &self.copies {
             copies.read(&mut snapshot);
         }

@@ -1,6 +1,7 @@
 //! Metrics of the shards that this node leads, by namespace. They are gathered now and then, and metrics show the latest.
 
 use super::alerts::dead_letters::DeadLetters;
+use super::alerts::slow_shards::SlowShards;
 use super::backlogs::{Backlogs, STATES};
 use crate::api::queue::{DEAD_SUFFIX, QueueApi, QueueStatus};
 use crate::model::TopicName;
@@ -11,13 +12,14 @@ use crate::observe::metrics::Snapshot;
 use crate::observe::metrics::catalogue as of;
 use arc_swap::ArcSwap;
 use futures_util::future::join_all;
+use std::cmp::Reverse;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// How often the metrics are gathered.
 const GATHER_INTERVAL: Duration = Duration::from_secs(5);
-/// Later namespaces have no metrics.
+/// Namespaces that have series: those with the most messages. Alerts cover all.
 const NAMESPACES_MAX: usize = 1_000;
 
 #[derive(Debug, Default)]
@@ -29,6 +31,7 @@ pub(crate) struct QueueMetrics {
     began: OnceLock<Instant>,
     /// For `explain`.
     pub failures: Arc<ResultFailures>,
+    pub slow_shards: SlowShards,
 }
 
 #[derive(Debug, PartialEq)]
@@ -48,7 +51,7 @@ impl QueueMetrics {
             let (mut gathered, mut backlogs) = (Vec::new(), Backlogs::default());
             let (before, mut dead) = (self.dead_letters.load_full(), DeadLetters::default());
             let now = self.began.get_or_init(Instant::now).elapsed();
-            for namespace in queue.namespaces().into_iter().flatten().take(NAMESPACES_MAX) {
+            for namespace in queue.namespaces().into_iter().flatten() {
                 let shards =
                     (0..namespace.shards.used).map(|shard| queue.queues_hint(&namespace, shard));
                 // No answer means that another node leads the shard, or that it is about to start.
@@ -60,6 +63,8 @@ impl QueueMetrics {
                     gathered.push(NamespaceMetrics::of(namespace.name, &led.concat()));
                 }
             }
+            gathered.sort_by_key(|one: &NamespaceMetrics| Reverse(one.messages));
+            gathered.truncate(NAMESPACES_MAX);
             self.backlogs.store(Arc::new(backlogs));
             self.dead_letters.store(Arc::new(dead));
             self.latest.store(Arc::new(gathered));

@@ -1,12 +1,13 @@
 //! Measures the free space of the node's disk, also while nobody appends.
 
+use crate::api::observe::DiskUsage;
 use crate::log::disk::Disk;
 use crate::node::partitions::partition::PartitionContext;
 use crate::node::task;
 use crate::observe::alerts::SpaceTrend;
 use crate::observe::metrics::{Snapshot, catalogue};
 use parking_lot::Mutex;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +17,8 @@ pub(crate) struct DiskSpace {
     reserve_bytes: u64,
     /// The free bytes at the last measurement, and their trend.
     known: Mutex<Option<(u64, SpaceTrend)>>,
+    /// The size of the file system at the last measurement.
+    total_bytes: Mutex<Option<u64>>,
 }
 
 impl DiskSpace {
@@ -25,14 +28,17 @@ impl DiskSpace {
             directory: settings.data_dir.clone(),
             reserve_bytes: settings.log.reserve_free_bytes.bytes(),
             known: Mutex::default(),
+            total_bytes: Mutex::default(),
         })
     }
 
     /// Takes as long as the disk does.
     pub async fn measure(&self, now: Duration) {
         let (disk, directory) = (Arc::clone(&self.disk), self.directory.clone());
+        let measure = move || (disk.free_bytes(&directory), total_bytes(&directory));
         // If the file system does not answer, the partitions report why.
-        if let Ok(free_bytes) = task::blocking(move || disk.free_bytes(&directory)).await {
+        if let (Ok(free_bytes), total_bytes) = task::blocking(measure).await {
+            *self.total_bytes.lock() = total_bytes;
             let mut known = self.known.lock();
             let (free, trend) = known.get_or_insert_default();
             *free = free_bytes;
@@ -45,9 +51,23 @@ impl DiskSpace {
         self.known.lock().clone().unwrap_or_default()
     }
 
+    /// Returns the free space and the size of the file system, once both are known.
+    pub fn usage(&self) -> Option<DiskUsage> {
+        let free_bytes = self.known.lock().as_ref()?.0;
+        let total_bytes = (*self.total_bytes.lock())?;
+        (free_bytes <= total_bytes).then_some(DiskUsage { free_bytes, total_bytes })
+    }
+
     pub fn read(&self, snapshot: &mut Snapshot) {
         if let Some((free_bytes, _)) = *self.known.lock() {
             snapshot.number(&catalogue::DISK_FREE, &[], free_bytes as f64);
         }
     }
+}
+
+/// Returns the size of a directory's file system, without the blocks that are reserved for root.
+fn total_bytes(directory: &Path) -> Option<u64> {
+    let status = rustix::fs::statvfs(directory).ok()?;
+    let reserved = status.f_bfree.saturating_sub(status.f_bavail);
+    Some(status.f_blocks.saturating_sub(reserved).saturating_mul(status.f_frsize))
 }

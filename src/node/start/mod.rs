@@ -448,6 +448,7 @@ impl Base {
             peers: Arc::clone(&self.peers),
             copies,
             names: context.leadership.names().clone(),
+            cluster: self.view(cluster, access),
             tree: OnceLock::new(),
             certificates: self.certificates.clone(),
             authenticator: Arc::clone(&access.authenticator),
@@ -487,6 +488,7 @@ impl Base {
             io_pool: Arc::clone(&metrics.io_pool),
             quotas: self.limits.quotas.clone(),
             space: Arc::clone(&metrics.space),
+            throughput: Default::default(),
             backup: Arc::clone(&metrics.backup),
             certificates: self.certificates.clone(),
         })

@@ -88,7 +88,14 @@ impl Base {
         }
         let PartitionContext { seed, shard, .. } = &self.partition_context;
         let headroom = Headroom::new(&self.partition_context);
-        let queues = NodeQueues::new(topics.clone(), headroom, Arc::clone(&self.clock), *seed);
+        let queue_metrics = Arc::clone(&metrics.queue);
+        let queues = NodeQueues::new(
+            topics.clone(),
+            headroom,
+            queue_metrics,
+            Arc::clone(&self.clock),
+            *seed,
+        );
         let (route, actor_logger) = (self.route(topics), self.named("node/queues"));
         let results = queues.results(route, &metrics.queue, Arc::clone(&self.clock), actor_logger);
         queues.spawn(&self.root, self.hosts_on(shard), results, &metrics.queue);

@@ -61,10 +61,11 @@ fn the_metrics_of_a_live_node_match_the_catalogue_and_count_requests() {
     assert_eq!(status, 400);
 
     let (text, after) = scrape(&node.http);
-    // This node has no peers, groups, queues, plugins, tables, backup or certificate, is no mirror, and may not have
-    // measured its disk yet.
+    // This node has no peers, groups, queues, plugins, tables, backup or certificate, is no mirror, has no topic in
+    // trouble, and may not have measured its disk yet.
     let of_peers = |family: &Family| {
-        family.labels.contains(&"node") && family.name != "duramen_node_info"
+        family.labels.contains(&"node") && !family.name.starts_with("duramen_node_")
+            || family.name.starts_with("duramen_topic_")
             || family.labels.contains(&"group")
             || family.labels.contains(&"plugin")
             || family.labels.contains(&"namespace")

@@ -186,6 +186,7 @@ const TABLE: &[(&str, Needed)] = &[
     ("/duramen.v1.Observe/AddKafkaFault", Whole(Admin)),
     ("/duramen.v1.Observe/ClearKafkaFaults", Whole(Admin)),
     ("/duramen.v1.Observe/Alerts", Whole(Observe)),
+    ("/duramen.v1.Observe/Usage", Whole(Observe)),
     ("/duramen.v1.Observe/ListPlugins", Whole(Observe)),
     ("/duramen.v1.Observe/CallPlugin", Whole(Admin)),
     ("/duramen.v1.Observe/PluginDocs", Whole(Observe)),

@@ -194,6 +194,16 @@ impl pb::observe_server::Observe for ObserveService {
         Ok(Response::new(words::alerts(&*self.observer)))
     }
 
+    async fn usage(&self, _: Request<pb::UsageRequest>) -> Answer<pb::UsageResponse> {
+        let usage = self.observer.usage();
+        Ok(Response::new(pb::UsageResponse {
+            disk_free_bytes: usage.disk.map(|disk| disk.free_bytes),
+            disk_total_bytes: usage.disk.map(|disk| disk.total_bytes),
+            appended_records: usage.appended_records,
+            appended_bytes: usage.appended_bytes,
+        }))
+    }
+
     async fn list_plugins(
         &self,
         _: Request<pb::ListPluginsRequest>,

@@ -36,7 +36,8 @@ const PASSED_ON: [&str; 3] =
     ["/duramen.v1.Schemas/Send", "/duramen.v1.Keys/GetKeys", "/duramen.v1.Keys/PutKey"];
 
 /// The methods that are relayed. None waits for news, and each can be repeated.
-const RELAYED: [&str; 5] = [
+const RELAYED: [&str; 6] = [
+    "/duramen.v1.Observe/Usage",
     FETCH,
     COMMIT,
     "/duramen.v1.Log/Describe",

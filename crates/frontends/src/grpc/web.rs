@@ -56,6 +56,7 @@ const OFFERED: &[&str] = &[
     "Observe/Tap",
     "Observe/Explain",
     "Observe/Alerts",
+    "Observe/Usage",
     "Observe/Command",
     "Observe/GetLogLevels",
     "Observe/ListDnsFaults",

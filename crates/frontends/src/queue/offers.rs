@@ -110,6 +110,7 @@ impl QueueRoute {
             let namespace = scope.namespace.id;
             for shard in missing {
                 merging.lateness.lock().left_out((namespace, shard), clock.monotonic());
+                self.queue.note_lateness(&scope.namespace, shard, true, clock.monotonic());
             }
             tokio::spawn(async move {
                 while let Some((shard, offer)) = asking.next().await {
@@ -141,6 +142,9 @@ impl QueueRoute {
                 }
                 _ => merging.lateness.lock().failed(key),
             }
+            let now = self.clock.monotonic();
+            let is_late = now.saturating_sub(asked) >= LATE_AFTER;
+            self.queue.note_lateness(&scope.namespace, shard, is_late, now);
             answer
         });
         join_all(asking).await.into_iter().flatten().collect()

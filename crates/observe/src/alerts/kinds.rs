@@ -113,6 +113,8 @@ kinds! {
     NOT_READY = "not_ready", Warning, "a-node-is-lost", 300;
     /// Background work fails, such as compaction or the index of a table.
     DEGRADED = "degraded", Warning, "a-part-is-out-of-service", 60;
+    /// A shard of a queue responds so late that dequeues leave it out.
+    SLOW_QUEUE_SHARD = "slow_queue_shard", Warning, "a-queue-shard-is-slow", 60;
     /// Flushes or replicas keep taking longer than 100 ms.
     SLOW_REQUESTS = "slow_requests", Warning, "a-disk-is-slow", 300;
     /// Requests are rejected or delayed because of load.

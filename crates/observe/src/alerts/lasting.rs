@@ -1,8 +1,9 @@
 //! Turns what `cluster health` and `explain node` call wrong into conditions, once it has lasted. So an election or a
 //! restart raises no alert.
 
-use super::Condition;
 use super::kinds::Kind;
+use super::{Condition, Culprit};
+use duramen_model::NodeId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -16,8 +17,20 @@ const PARTITIONS: &str = "partitions";
 pub enum Part {
     /// As `orders/0`, or `controller`. One cause affects many partitions, so they share an alert.
     Partition(String),
+    /// A member of the cluster.
+    Node(NodeId),
     /// The subject of an alert of its own.
     Other(String),
+}
+
+impl Part {
+    fn culprit(&self) -> Option<Culprit> {
+        match self {
+            Self::Partition(name) => Culprit::topic_of(name),
+            Self::Node(node) => Some(Culprit::Node(*node)),
+            Self::Other(_) => None,
+        }
+    }
 }
 
 /// Something that is wrong at one moment.
@@ -76,9 +89,12 @@ impl Symptoms {
             }
             let subject = match part {
                 Part::Partition(_) => PARTITIONS.into(),
+                Part::Node(node) => format!("node {node}"),
                 Part::Other(subject) => subject,
             };
-            Condition { kind: kind.name, subject, sentence, advice }
+            let mut culprits: Vec<_> = same.iter().filter_map(|one| one.part.culprit()).collect();
+            culprits.dedup();
+            Condition { kind: kind.name, subject, sentence, advice, culprits }
         };
         lasting.chunk_by(share).map(condition).collect()
     }

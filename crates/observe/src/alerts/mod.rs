@@ -6,6 +6,7 @@
 //! Symptom ─▶ Symptoms (those that last) ─▶ Condition ─▶ ServiceAlerts (one for each kind and subject)
 //! ```
 
+mod culprits;
 pub mod kinds;
 mod lasting;
 mod partition;
@@ -17,6 +18,7 @@ mod stops;
 mod tests;
 mod wording;
 
+pub use culprits::Culprit;
 pub use lasting::{Part, Symptom, Symptoms};
 pub use partition::{PartitionWatch, Sample};
 pub use services::{Condition, DAMAGE, DEAD_LETTERS, STUCK_GROUP, ServiceAlert, ServiceAlerts};

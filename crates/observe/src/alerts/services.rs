@@ -1,6 +1,6 @@
 //! Alerts for which nothing is learned: each lasts while its condition holds.
 
-use super::{ENDED_MAX, kinds};
+use super::{Culprit, ENDED_MAX, kinds};
 use duramen_model::Timestamp;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -24,6 +24,8 @@ pub struct Condition {
     pub sentence: String,
     /// What to do.
     pub advice: String,
+    /// What metrics name as its cause. If it is empty, they name this node.
+    pub culprits: Vec<Culprit>,
 }
 
 /// A condition, for as long as it holds.
@@ -73,6 +75,11 @@ impl ServiceAlerts {
         self.active.values().chain(&self.ended).cloned().collect()
     }
 
+    /// The conditions of the active alerts.
+    pub(super) fn conditions(&self) -> impl Iterator<Item = &Condition> {
+        self.active.values().map(|alert| &alert.condition)
+    }
+
     pub(super) fn count(&self, kind: &str) -> usize {
         self.active.keys().filter(|(known, _)| *known == kind).count()
     }
@@ -89,6 +96,7 @@ mod tests {
             subject: subject.to_string(),
             sentence: String::new(),
             advice: String::new(),
+            culprits: Vec::new(),
         };
         let mut alerts = ServiceAlerts::default();
         let mut round = |count, now| {

@@ -299,6 +299,19 @@ catalogue! {
     NODE_INFO = "duramen_node_info" Gauge "1" ["node", "name"]
         "Always 1, for each member of the cluster. The label `node` of all metrics is a number: \
          `n2` is node 2, whose `name` may be n3.";
+    NODE_REACHABLE = "duramen_node_reachable" Gauge "1" ["node", "name"]
+        "For each member of the cluster: 1 if this node reaches it, else 0.";
+    LEADERLESS = "duramen_cluster_leaderless_partitions" Gauge "{partition}" []
+        "Partitions of the whole cluster without a leader that has a majority, as this node sees them.";
+    UNDER_REPLICATED = "duramen_cluster_under_replicated_partitions" Gauge "{partition}" []
+        "Partitions of the whole cluster with fewer working replicas than they should have, as this \
+         node sees them. A replica does not work while it is unreachable, being copied or damaged, \
+         or cannot store.";
+    TOPIC_LEADERLESS = "duramen_topic_leaderless_partitions" Gauge "{partition}" ["topic"]
+        "The leaderless partitions by topic. Only topics that have some are listed: the 100 with the \
+         most, and the rest summed as `(other)`.";
+    TOPIC_UNDER_REPLICATED = "duramen_topic_under_replicated_partitions" Gauge "{partition}" ["topic"]
+        "The under-replicated partitions by topic, with the same limit.";
     PEER_FRAMES = "duramen_peer_frames_total" Counter "{frame}" ["node"]
         "Frames sent to another node.";
     PEER_MESSAGES = "duramen_peer_messages_total" Counter "{message}" ["node"]
@@ -340,11 +353,13 @@ catalogue! {
     GROUP_REBALANCES = "duramen_group_rebalances_total" Counter "{rebalance}" []
         "Rebalances of the groups that this node coordinates.";
     GROUP_LAG = "duramen_group_lag_records" Gauge "{record}" ["group", "topic"]
-        "Records that a group has yet to read, from the node that coordinates it. A node shows at most 1000 series.";
+        "Records that a group has yet to read, from the node that coordinates it. A node shows at most 1000 series: first of stuck groups, then of groups with members, then of those that committed last.";
     GROUP_UNREAD = "duramen_group_unread_records" Gauge "{record}" ["group", "topic"]
         "As duramen_group_lag_records, but partitions without a position count with all their records, and records that retention has removed do not.";
     GROUP_OLDEST_UNREAD = "duramen_group_oldest_unread_seconds" Gauge "s" ["group", "topic"]
         "Age of the oldest record that a group has yet to read, by its timestamp; 0 if it has read all.";
+    GROUPS_OMITTED = "duramen_groups_omitted" Gauge "{group}" []
+        "Groups that this node coordinates, and that lack series because of that limit.";
     SHARE_IN_FLIGHT = "duramen_share_group_in_flight_records" Gauge "{record}" ["group", "topic"]
         "Records that members of a share group have locked.";
     SHARE_REDELIVERED = "duramen_share_group_redeliveries_total" Counter "{record}" ["group", "topic"]
@@ -366,7 +381,7 @@ catalogue! {
     QUEUE_READY_FOR = "duramen_queue_ready_seconds" Gauge "s" ["namespace"]
         "How long the next message of the work queue has been ready.";
     QUEUE_BACKLOG = "duramen_queue_backlog_messages" Gauge "{message}" ["namespace", "queue", "state"]
-        "Messages of one queue that are ready, delayed, leased or dead, in the shards that this node leads. A node names at most 200 queues: those with the most dead letters, then the fullest. An empty queue has no series.";
+        "Messages of one queue that are ready, delayed, leased or dead, in the shards that this node leads. A node names at most 200 queues: up to 100 with the most dead letters, then the fullest. An empty queue has no series.";
     QUEUE_BACKLOG_READY_FOR = "duramen_queue_backlog_ready_seconds" Gauge "s" ["namespace", "queue"]
         "How long the next message of one queue has been ready.";
     QUEUE_BACKLOG_OMITTED = "duramen_queue_backlog_omitted_queues" Gauge "{queue}" []
@@ -383,6 +398,10 @@ catalogue! {
         "Active alerts of severity page, and the warnings lagging_follower, flood, restarts and dead_letters.";
     WARNINGS = "duramen_warnings" Gauge "{alert}" ["kind"]
         "Active alerts of severity warning.";
+    ALERT_CULPRIT = "duramen_alert_culprit" Gauge "1" ["kind", "node", "name", "topic", "group", "queue"]
+        "Always 1, for each node, topic, group or queue that an active alert is about. `node` and \
+         `name` are those of the member that is lost or behind, and otherwise of this node. Each kind \
+         has at most 100 series, and one more with `(other)` for the rest.";
     DISK_FREE = "duramen_disk_free_bytes" Gauge "By" []
         "Free space on the disk of the data directory, with the reserve.";
     TAPS = "duramen_taps_open" Gauge "{tap}" []

@@ -55,6 +55,11 @@ pub trait ObserveApi: fmt::Debug + Send + Sync + 'static {
         Vec::new()
     }
 
+    /// The node's disk use and throughput.
+    fn usage(&self) -> Usage {
+        Usage::default()
+    }
+
     /// The node's plugins.
     fn plugins(&self) -> &dyn PluginsApi;
 
@@ -73,6 +78,24 @@ pub trait ObserveApi: fmt::Debug + Send + Sync + 'static {
     /// # Errors
     /// When the specification is invalid, or the node does not control its logger.
     fn set_log_levels(&self, spec: &str) -> Result<LogLevels, ObserveError>;
+}
+
+/// The disk use and the throughput of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Usage {
+    /// `None` before the first measurement, and for a file system without a limit.
+    pub disk: Option<DiskUsage>,
+    /// A growing count of the records that were appended to users' partitions while this node led them.
+    pub appended_records: u64,
+    /// Their size as they are stored.
+    pub appended_bytes: u64,
+}
+
+/// The file system of a node's data directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DiskUsage {
+    pub free_bytes: u64,
+    pub total_bytes: u64,
 }
 
 /// What an operator may do to a part of the node.
@@ -152,6 +175,11 @@ pub trait Explainer: Send + Sync + 'static {
     /// The shard threads, and which actors run on them.
     fn shards(&self) -> ShardsReport {
         ShardsReport::default()
+    }
+
+    /// The node's disk use and throughput.
+    fn usage(&self) -> Usage {
+        Usage::default()
     }
 
     /// What the part at this path looks after, for people, if that is worth knowing.

@@ -3,16 +3,15 @@
 use crate::api::lag::quoted;
 use crate::api::queue::{DEAD_SUFFIX, QueueStatus};
 use crate::model::TopicName;
-use crate::observe::alerts::{Condition, DEAD_LETTERS};
+use crate::observe::alerts::{Condition, Culprit, DEAD_LETTERS};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// For so long a dead letter is new.
 const NEW_FOR: Duration = Duration::from_secs(300);
-/// So many queues of dead letters are watched; a queue counts once for each shard that holds some.
-const WATCHED_MAX: usize = 10_000;
 
-/// The dead letters in the shards that this node leads, at one look.
+/// The dead letters in the shards that this node leads, at one look. It has an entry for each queue that those shards
+/// keep in memory anyway, and no limit of its own: old dead letters would use up the room for new ones.
 #[derive(Debug, Default)]
 pub(crate) struct DeadLetters(BTreeMap<(String, usize), Watched>);
 
@@ -36,7 +35,7 @@ impl DeadLetters {
             for status in queues.iter().flatten() {
                 let Some(queue) = status.queue.strip_suffix(DEAD_SUFFIX) else { continue };
                 let count = status.ready + status.delayed + status.leased;
-                if count == 0 || self.0.len() == WATCHED_MAX {
+                if count == 0 {
                     continue;
                 }
                 let key = (format!("{namespace}/{queue}"), shard);
@@ -68,6 +67,7 @@ impl DeadLetters {
                 "{queue} has new dead letters; the shards that this node leads hold {count}"
             ),
             advice: format!("duramen explain queue {}", quoted(queue)),
+            culprits: vec![Culprit::Queue(queue.into())],
         });
         conditions.collect()
     }
@@ -102,5 +102,26 @@ mod tests {
         assert_eq!(look(310, 0, 0), [""; 0]);
         assert_eq!(look(315, 1, 2), ["queue/n/mail"]);
         assert_eq!(look(320, 0, 0), [""; 0], "they were sent back");
+    }
+
+    #[test]
+    fn old_dead_letters_in_many_queues_do_not_hide_a_new_one() {
+        let status = |queue: String, age| QueueStatus {
+            queue,
+            ready: 1,
+            delayed: 0,
+            leased: 0,
+            waiting_workers: 0,
+            ready_for: Some(age),
+            next_in: None,
+        };
+        let old = (0..12_000).map(|number| status(format!("old{number}.dead"), 2 * NEW_FOR));
+        let queues = old.chain([status("young.dead".into(), Duration::ZERO)]).collect();
+        let namespace = TopicName::new("n").unwrap();
+        let mut known = DeadLetters::default();
+        known.add(&DeadLetters::default(), &namespace, &[Some(queues)], Duration::ZERO);
+        let culprits: Vec<_> =
+            known.conditions().into_iter().flat_map(|one| one.culprits).collect();
+        assert_eq!(culprits, [Culprit::Queue("n/young".into())]);
     }
 }

@@ -4,6 +4,8 @@
 
 pub(super) mod dead_letters;
 mod reactions;
+pub(super) mod slow_shards;
+pub(super) mod stuck_group;
 
 use super::NodeMetrics;
 use super::explainer::NodeExplainer;
@@ -85,7 +87,8 @@ impl Alerter {
             self.until_next_look().await;
             // With thousands of partitions this takes too long for the thread of the actors.
             let (explainer, now) = (Arc::clone(&self.explainer), self.clock.monotonic());
-            let found = task::blocking(move || explainer.symptoms()).await;
+            let mut found = task::blocking(move || explainer.symptoms()).await;
+            found.extend(self.metrics.queue.slow_shards.symptoms(now));
             symptoms.borrow_mut().observe(found, now);
         }
     }
@@ -107,7 +110,8 @@ impl Alerter {
             for alert in changed {
                 let (kind, subject) = (alert.worst.cause.kind(), alert.subject());
                 let (sentence, advice) = (alert.sentence(), alert.advice());
-                self.log(Condition { kind, subject, sentence, advice }, alert.ended.is_some());
+                let condition = Condition { kind, subject, sentence, advice, culprits: Vec::new() };
+                self.log(condition, alert.ended.is_some());
             }
             let conditions = [
                 self.metrics.groups.conditions(),
@@ -127,7 +131,7 @@ impl Alerter {
         }
     }
 
-    fn log(&self, Condition { kind, subject, sentence, advice }: Condition, has_ended: bool) {
+    fn log(&self, Condition { kind, subject, sentence, advice, .. }: Condition, has_ended: bool) {
         if has_ended {
             info!(self.logger, "alert ended"; "kind" => kind, "subject" => subject);
         } else {

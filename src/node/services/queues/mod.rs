@@ -49,6 +49,7 @@ pub(crate) struct NodeQueues {
     ahead: Arc<Mutex<Recent>>,
     /// A message was finished with a result that is to be appended.
     results_wanted: Arc<Notify>,
+    metrics: Arc<QueueMetrics>,
 }
 
 impl fmt::Debug for NodeQueues {
@@ -58,7 +59,13 @@ impl fmt::Debug for NodeQueues {
 }
 
 impl NodeQueues {
-    pub fn new(topics: NodeTopics, headroom: Headroom, clock: Arc<dyn Clock>, seed: u64) -> Self {
+    pub fn new(
+        topics: NodeTopics,
+        headroom: Headroom,
+        metrics: Arc<QueueMetrics>,
+        clock: Arc<dyn Clock>,
+        seed: u64,
+    ) -> Self {
         let wall = Arc::clone(&clock);
         // Each leader in turn needs a seed of its own: ids are made from it.
         let create = move |topic: TopicId, partition| {
@@ -67,7 +74,14 @@ impl NodeQueues {
         };
         let hosts = Hosts::new(SERVICE, topics.clone(), clock, create);
         let headroom = Arc::new(headroom);
-        Self { topics, hosts, headroom, ahead: Arc::default(), results_wanted: Arc::default() }
+        Self {
+            topics,
+            hosts,
+            headroom,
+            ahead: Arc::default(),
+            results_wanted: Arc::default(),
+            metrics,
+        }
     }
 
     /// What appends the results of finished messages.
@@ -297,6 +311,10 @@ impl QueueApi for NodeQueues {
 
     fn name_of(&self, leader: &LeaderHint) -> String {
         self.topics.name_of(leader.node)
+    }
+
+    fn note_lateness(&self, namespace: &Namespace, shard: u32, is_late: bool, now: Duration) {
+        self.metrics.slow_shards.note(&namespace.name, shard, is_late, now);
     }
 
     fn leader_elsewhere(&self, namespace: &Namespace, shard: u32) -> Option<LeaderHint> {

@@ -94,6 +94,9 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
     /// The number of a topic that results can be appended to, and how many partitions it has.
     fn target(&self, topic: &str) -> Option<(u32, u32)>;
 
+    /// Records for alerts that a shard was late with its offer, or is in time again. `now` is monotonic.
+    fn note_lateness(&self, namespace: &Namespace, shard: u32, is_late: bool, now: Duration);
+
     /// The node that leads a shard, if that is another one.
     fn leader_elsewhere(&self, namespace: &Namespace, shard: u32) -> Option<LeaderHint>;
 

@@ -1,0 +1,167 @@
+//! Names the node, topic, group or queue of each active alert in metrics, so that an alert in Prometheus can name it too.
+
+use super::kinds::{self, Kind};
+use super::{Alerts, Cause};
+use crate::metrics::{Snapshot, catalogue};
+use duramen_model::{NodeId, escape};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The culprits of one kind of alert that have a series of their own.
+const NAMED_MAX: usize = 100;
+/// Stands for the culprits beyond that limit.
+const OTHERS: &str = "(other)";
+/// These kinds show in all partitions of a disk, so their topics say nothing.
+const OF_THE_DISK: [&Kind; 3] = [&kinds::DISK_FULL, &kinds::STALLED, &kinds::SLOW_REQUESTS];
+
+/// What an alert is about, if that is not simply the node that raises it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Culprit {
+    /// A member of the cluster.
+    Node(NodeId),
+    Topic(String),
+    /// A consumer group or a share group.
+    Group(String),
+    /// As `NAMESPACE/QUEUE`.
+    Queue(String),
+}
+
+impl Culprit {
+    /// Returns the topic of a partition such as `orders/0`. The controller has none.
+    pub fn topic_of(partition: &str) -> Option<Self> {
+        partition.split_once('/').map(|(topic, _)| Self::Topic(topic.into()))
+    }
+
+    /// Returns the culprit that stands for this one when there are too many to name.
+    fn summed(self) -> Self {
+        match self {
+            Self::Node(_) => self,
+            Self::Topic(_) => Self::Topic(OTHERS.into()),
+            Self::Group(_) => Self::Group(OTHERS.into()),
+            Self::Queue(_) => Self::Queue(OTHERS.into()),
+        }
+    }
+}
+
+impl Alerts {
+    /// Adds a series for each culprit of the active alerts. `own` is this node, and `names` has the members' names.
+    pub fn read_culprits(
+        &self,
+        snapshot: &mut Snapshot,
+        own: Option<NodeId>,
+        names: &BTreeMap<NodeId, String>,
+    ) {
+        // Two culprits can have the same labels, and Prometheus rejects a series that occurs twice.
+        let mut series = BTreeSet::new();
+        for (kind, culprits) in self.culprits() {
+            for (rank, culprit) in culprits.into_iter().enumerate() {
+                let culprit = if rank < NAMED_MAX { culprit } else { culprit.map(Culprit::summed) };
+                series.insert((kind, labels(culprit, own, names)));
+            }
+        }
+        for (kind, [node, name, topic, group, queue]) in &series {
+            let labels: [&str; 6] = [kind, node, name, topic, group, queue];
+            snapshot.number(&catalogue::ALERT_CULPRIT, &labels, 1.0);
+        }
+    }
+
+    /// Returns the culprits by kind of alert. `None` is this node.
+    fn culprits(&self) -> BTreeMap<&'static str, BTreeSet<Option<Culprit>>> {
+        let mut by_kind: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        for cause in self.active.keys() {
+            let culprit = match cause {
+                Cause::SlowDisk => None,
+                Cause::LaggingFollower(node) => Some(Culprit::Node(*node)),
+                Cause::Flood((topic, _))
+                | Cause::Restarts((topic, _))
+                | Cause::Errors((topic, _)) => Some(Culprit::Topic(topic.to_string())),
+            };
+            by_kind.entry(cause.kind()).or_default().insert(culprit);
+        }
+        for condition in self.services.conditions() {
+            let culprits = by_kind.entry(condition.kind).or_default();
+            let is_of_disk = OF_THE_DISK.iter().any(|kind| kind.name == condition.kind);
+            if is_of_disk || condition.culprits.is_empty() {
+                culprits.insert(None);
+            } else {
+                culprits.extend(condition.culprits.iter().cloned().map(Some));
+            }
+        }
+        by_kind
+    }
+}
+
+/// Returns the values of the labels `node`, `name`, `topic`, `group` and `queue`.
+fn labels(
+    culprit: Option<Culprit>,
+    own: Option<NodeId>,
+    names: &BTreeMap<NodeId, String>,
+) -> [String; 5] {
+    let mut node = own;
+    let [mut topic, mut group, mut queue] = <[String; 3]>::default();
+    match culprit {
+        None => {}
+        Some(Culprit::Node(other)) => node = Some(other),
+        Some(Culprit::Topic(name)) => topic = name,
+        Some(Culprit::Group(name)) => group = name,
+        Some(Culprit::Queue(name)) => queue = escape::one_line(&name).into_owned(),
+    }
+    let name = node.and_then(|node| names.get(&node)).cloned().unwrap_or_default();
+    [node.map(|node| node.label()).unwrap_or_default(), name, topic, group, queue]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::alerts::{Part, Symptom, Symptoms};
+    use duramen_model::Timestamp;
+    use std::time::Duration;
+
+    /// Returns the labels of all series at the node alder, once these symptoms have lasted.
+    fn series(found: Vec<(&'static Kind, Part)>) -> Vec<String> {
+        let symptom = |(kind, part)| Symptom { kind, part, sentence: "".into(), advice: "".into() };
+        let found: Vec<Symptom> = found.into_iter().map(symptom).collect();
+        let mut symptoms = Symptoms::default();
+        symptoms.observe(found.clone(), Duration::ZERO);
+        symptoms.observe(found, Duration::from_secs(600));
+        let mut alerts = Alerts::default();
+        alerts.services.update(symptoms.conditions(), Timestamp(0));
+        let names = [(NodeId(1), "alder".into()), (NodeId(2), "cedar".into())].into();
+        let mut snapshot = Snapshot::default();
+        alerts.read_culprits(&mut snapshot, Some(NodeId(1)), &names);
+        let samples = snapshot.families().flat_map(|(_, samples)| samples);
+        samples.map(|sample| sample.labels.join(",")).collect()
+    }
+
+    fn partition(name: &str) -> Part {
+        Part::Partition(name.into())
+    }
+
+    #[test]
+    fn series_name_the_lost_node_the_topics_without_a_leader_and_the_node_with_a_full_disk() {
+        let found = series(vec![
+            (&kinds::NODE_LOST, Part::Node(NodeId(2))),
+            (&kinds::NO_LEADER, partition("orders/0")),
+            (&kinds::NO_LEADER, partition("orders/1")),
+            (&kinds::NO_LEADER, partition("prices/0")),
+            (&kinds::NO_MAJORITY, partition("controller")),
+            (&kinds::DISK_FULL, partition("orders/0")),
+            (&kinds::DISK_FULL, partition("prices/0")),
+        ]);
+        let expected = [
+            "disk_full,n1,alder,,,",
+            "no_leader,n1,alder,orders,,",
+            "no_leader,n1,alder,prices,,",
+            "no_majority,n1,alder,,,",
+            "node_lost,n2,cedar,,,",
+        ];
+        assert_eq!(found, expected);
+    }
+
+    #[test]
+    fn culprits_beyond_the_limit_share_one_series() {
+        let leaderless = |number| (&kinds::NO_LEADER, partition(&format!("t{number}/0")));
+        let found = series((0..3 * NAMED_MAX).map(leaderless).collect());
+        assert_eq!(found.len(), NAMED_MAX + 1);
+        assert_eq!(found[0], "no_leader,n1,alder,(other),,");
+    }
+}

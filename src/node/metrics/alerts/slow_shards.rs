@@ -1,0 +1,66 @@
+//! The shards of the work queue that respond late to this node's requests. Dequeues leave such a shard out and succeed,
+//! so its messages starve while no client sees an error.
+
+use crate::model::TopicName;
+use crate::observe::alerts::kinds::SLOW_QUEUE_SHARD;
+use crate::observe::alerts::{Part, Symptom};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A shard counts as slow for this long after a late response. Busy workers ask a slow shard more often than that.
+const REMEMBERED: Duration = Duration::from_secs(30);
+
+/// When each shard was last late (monotonic), by namespace and number.
+#[derive(Debug, Default)]
+pub(crate) struct SlowShards(Mutex<BTreeMap<(TopicName, u32), Duration>>);
+
+impl SlowShards {
+    /// Records whether a shard's latest response was late.
+    pub fn note(&self, namespace: &TopicName, shard: u32, is_late: bool, now: Duration) {
+        let key = (namespace.clone(), shard);
+        if is_late {
+            self.0.lock().insert(key, now);
+        } else {
+            self.0.lock().remove(&key);
+        }
+    }
+
+    /// Returns a symptom for each shard that was late recently, and forgets the others.
+    pub fn symptoms(&self, now: Duration) -> Vec<Symptom> {
+        let mut shards = self.0.lock();
+        shards.retain(|_, late_at| now.saturating_sub(*late_at) < REMEMBERED);
+        let symptoms = shards.keys().map(|(namespace, shard)| Symptom {
+            kind: &SLOW_QUEUE_SHARD,
+            part: Part::Partition(format!("{namespace}/{shard}")),
+            sentence: format!(
+                "shard {shard} of the namespace {namespace} responds so late that most dequeues \
+                 leave out its messages"
+            ),
+            advice: format!(
+                "`duramen topic describe {namespace}` names its leader; there: duramen explain node"
+            ),
+        });
+        symptoms.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shard_is_slow_until_it_responds_in_time_or_is_no_longer_asked() {
+        let namespace = TopicName::new("mail").unwrap();
+        let shards = SlowShards::default();
+        let slow_at = |seconds| {
+            let symptoms = shards.symptoms(Duration::from_secs(seconds));
+            symptoms.into_iter().map(|symptom| symptom.part).collect::<Vec<_>>()
+        };
+        shards.note(&namespace, 1, true, Duration::ZERO);
+        shards.note(&namespace, 2, true, Duration::ZERO);
+        shards.note(&namespace, 2, false, Duration::from_secs(1));
+        assert_eq!(slow_at(29), [Part::Partition("mail/1".into())]);
+        assert_eq!(slow_at(30), []);
+    }
+}

@@ -1,0 +1,112 @@
+//! Decides when the alert `stuck_group` begins and ends. Pure.
+
+use crate::api::groups::MemberExit;
+use crate::api::lag::{self, Finding, Kind};
+use crate::observe::alerts::{Condition, Culprit, STUCK_GROUP};
+use std::time::Duration;
+
+/// A member that is stuck for so long raises an alert. Some clients commit only once a minute.
+pub(crate) const ALERT_AFTER: Duration = Duration::from_secs(60);
+/// How exactly the time for which a member was stuck is known: both ends are seen up to one look late, and an automatic
+/// commit can follow the last poll.
+const TIMING_TOLERANCE: Duration = Duration::from_secs(15);
+
+/// The active alert of a group.
+#[derive(Debug, Clone)]
+pub(crate) struct StuckAlert {
+    pub condition: Condition,
+    /// Since when records have waited without a commit (monotonic).
+    stuck_since: Duration,
+    /// The stuck member has dropped out, and the group is empty.
+    has_dropped_out: bool,
+}
+
+impl StuckAlert {
+    /// Returns a group's alert after a look with these findings.
+    pub fn next(
+        before: Option<&Self>,
+        name: &str,
+        last_exit: Option<MemberExit>,
+        findings: Vec<Finding>,
+        now: Duration,
+    ) -> Option<Self> {
+        findings.into_iter().find_map(|finding| {
+            let stuck_since = match (finding.kind, before) {
+                (Kind::Stuck, _) if before.is_some() || finding.since >= Some(ALERT_AFTER) => {
+                    now.saturating_sub(finding.since.unwrap_or_default())
+                }
+                // A client that hangs drops out of its group in the end, and its records still wait.
+                (Kind::NoMembers, Some(before))
+                    if !finding.partitions.is_empty() && !before.was_closed(last_exit, now) =>
+                {
+                    before.stuck_since
+                }
+                _ => return None,
+            };
+            let condition = Condition {
+                kind: STUCK_GROUP,
+                subject: format!("group/{name}"),
+                sentence: format!("group {name}: {}", finding.sentence),
+                advice: format!("duramen explain group {}", lag::quoted(name)),
+                culprits: vec![Culprit::Group(name.into())],
+            };
+            Some(Self { condition, stuck_since, has_dropped_out: finding.kind == Kind::NoMembers })
+        })
+    }
+
+    /// Whether the last member of the group, which is empty now, was closed on purpose.
+    ///
+    /// librdkafka sends the same request when it is closed as when its application hangs. Only the moment differs: in the
+    /// second case it leaves when it has been stuck for its `max.poll.interval.ms`.
+    fn was_closed(&self, last_exit: Option<MemberExit>, now: Duration) -> bool {
+        let Some(MemberExit::Left { poll_interval }) = last_exit else { return false };
+        let stuck_for = now.saturating_sub(self.stuck_since);
+        !self.has_dropped_out && stuck_for.abs_diff(poll_interval) > TIMING_TOLERANCE
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::lag::Severity;
+
+    const LEFT: MemberExit = MemberExit::Left { poll_interval: Duration::from_secs(300) };
+
+    fn finding(kind: Kind, since: Option<Duration>) -> Vec<Finding> {
+        vec![Finding {
+            kind,
+            severity: Severity::Error,
+            sentence: String::new(),
+            since,
+            advice: String::new(),
+            member: String::new(),
+            partitions: vec!["orders/0".into()],
+        }]
+    }
+
+    /// Whether the alert is active at the first look after the member's exit, and an hour later.
+    fn is_active_after(exit: MemberExit, stuck_seconds: u64) -> [bool; 2] {
+        let stuck_for = Duration::from_secs(stuck_seconds);
+        let stuck = finding(Kind::Stuck, Some(stuck_for));
+        let mut alert = StuckAlert::next(None, "g", None, stuck, stuck_for);
+        assert!(alert.is_some());
+        [5, 3_600].map(|seconds| {
+            let now = stuck_for + Duration::from_secs(seconds);
+            let empty = finding(Kind::NoMembers, None);
+            alert = StuckAlert::next(alert.as_ref(), "g", Some(exit), empty, now);
+            alert.is_some()
+        })
+    }
+
+    #[test]
+    fn the_alert_ends_when_the_consumer_is_closed() {
+        assert_eq!(is_active_after(LEFT, 70), [false; 2]);
+        assert_eq!(is_active_after(LEFT, 900), [false; 2]);
+    }
+
+    #[test]
+    fn the_alert_stays_when_the_consumer_times_out_or_gives_up_at_its_poll_interval() {
+        assert_eq!(is_active_after(MemberExit::TimedOut, 70), [true; 2]);
+        assert_eq!(is_active_after(LEFT, 295), [true; 2]);
+    }
+}

@@ -1,0 +1,116 @@
+//! Metrics of the whole cluster as this node sees it: which members it reaches, and which partitions lack a leader or
+//! replicas. Every node reports them, so they are there while the node that is at fault is not.
+
+use crate::cluster::{Catalogue, NodeState, Placement, ReplicaState};
+use crate::frontends::cluster::ClusterView;
+use crate::model::{GroupId, NodeId, ReplicaId};
+use crate::observe::metrics::Snapshot;
+use crate::observe::metrics::catalogue::{self as of, Family};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Topics that have a series of their own in each metric.
+const TOPICS_MAX: usize = 100;
+/// The label under which the rest is summed. No topic can have this name.
+const OTHERS: &str = "(other)";
+
+/// Adds the metrics to a snapshot. A node that is in no cluster knows none of them.
+pub(super) fn read(snapshot: &mut Snapshot, view: &ClusterView) {
+    let catalogue = view.control.catalogue();
+    let own = view.control.node().and_then(|own| catalogue.nodes.get(&own));
+    if own.is_none_or(|own| own.state == NodeState::Removed) {
+        return;
+    }
+    let mut reachable = BTreeSet::new();
+    for (id, node) in catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed) {
+        let is_there = view.is_there(*id);
+        snapshot.number(&of::NODE_REACHABLE, &[&id.label(), &node.name], u8::from(is_there).into());
+        if is_there {
+            reachable.insert(*id);
+        }
+    }
+    read_partitions(snapshot, view, &catalogue, &reachable);
+}
+
+fn read_partitions(
+    snapshot: &mut Snapshot,
+    view: &ClusterView,
+    catalogue: &Catalogue,
+    reachable: &BTreeSet<NodeId>,
+) {
+    let active_nodes = catalogue.active_nodes().count();
+    let conditions = view.leadership.conditions();
+    let works = |group: GroupId, replica: ReplicaId| {
+        reachable.contains(&replica.node())
+            && conditions.of(replica.node()).can_store(group)
+            && !catalogue.is_damaged(group, replica)
+    };
+    let mut leaderless = PartitionCounts::default();
+    let mut under_replicated = PartitionCounts::default();
+    for (group, name, topic, placement) in catalogue.partitions() {
+        let reached = voters(placement).filter(|voter| reachable.contains(&voter.node())).count();
+        // An idle leader does not notice by itself that it has lost its majority.
+        if view.leader(group).0.is_none() || 2 * reached <= voters(placement).count() {
+            leaderless.add(name.as_str());
+        }
+        let working = voters(placement).filter(|voter| works(group, *voter)).count();
+        if working < active_nodes.min(topic.replication_factor as usize) {
+            under_replicated.add(name.as_str());
+        }
+    }
+    leaderless.read(snapshot, &of::LEADERLESS, &of::TOPIC_LEADERLESS);
+    under_replicated.read(snapshot, &of::UNDER_REPLICATED, &of::TOPIC_UNDER_REPLICATED);
+}
+
+fn voters(placement: &Placement) -> impl Iterator<Item = ReplicaId> {
+    let replicas = placement.replicas.iter();
+    replicas.filter(|replica| replica.state != ReplicaState::Joining).map(|replica| replica.id)
+}
+
+/// Numbers of partitions by topic.
+#[derive(Default)]
+struct PartitionCounts<'a>(BTreeMap<&'a str, u32>);
+
+impl<'a> PartitionCounts<'a> {
+    fn add(&mut self, topic: &'a str) {
+        *self.0.entry(topic).or_default() += 1;
+    }
+
+    fn read(self, snapshot: &mut Snapshot, total: &'static Family, by_topic: &'static Family) {
+        snapshot.number(total, &[], self.0.values().sum::<u32>().into());
+        let mut topics: Vec<_> = self.0.into_iter().collect();
+        topics.sort_by_key(|(_, count)| Reverse(*count));
+        if topics.len() > TOPICS_MAX {
+            let rest = topics.drain(TOPICS_MAX..).map(|(_, count)| count).sum();
+            topics.push((OTHERS, rest));
+        }
+        for (topic, count) in topics {
+            snapshot.number(by_topic, &[topic], count.into());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_topics_with_the_most_partitions_are_named_and_the_rest_is_summed() {
+        let names: Vec<String> = (0..TOPICS_MAX + 5).map(|number| format!("t{number}")).collect();
+        let mut counts = PartitionCounts::default();
+        for name in names.iter().map(String::as_str).chain(["worst", "worst"]) {
+            counts.add(name);
+        }
+        let mut snapshot = Snapshot::default();
+        counts.read(&mut snapshot, &of::LEADERLESS, &of::TOPIC_LEADERLESS);
+        let text = snapshot.text();
+        for line in [
+            "duramen_cluster_leaderless_partitions 107\n",
+            "duramen_topic_leaderless_partitions{topic=\"worst\"} 2\n",
+            "duramen_topic_leaderless_partitions{topic=\"(other)\"} 6\n",
+        ] {
+            assert!(text.contains(line), "{text} lacks {line}");
+        }
+        assert_eq!(text.matches("{topic=").count(), TOPICS_MAX + 1);
+    }
+}

@@ -1,0 +1,93 @@
+//! Counts what clients append to the partitions that this node leads. Each record counts at one node only, so the counts of
+//! all nodes add up to the throughput of the cluster.
+//!
+//! The count advances when it is read, which keeps it off the path of a record. What was appended between two readings
+//! counts by the replica's role at the second one.
+
+use crate::cluster::INTERNAL;
+use crate::model::ReplicaId;
+use crate::node::partitions::Registry;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+
+/// Records, and their size as they are stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct Volume {
+    pub records: u64,
+    pub bytes: u64,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Throughput(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    total: Volume,
+    /// The counters of each replica at the last reading.
+    replicas: BTreeMap<ReplicaId, Volume>,
+}
+
+/// The counters of a replica at one moment.
+struct ReplicaSample {
+    replica: ReplicaId,
+    is_leader: bool,
+    appended: Volume,
+}
+
+impl Throughput {
+    /// Returns the count, which only grows.
+    pub fn read(&self, partitions: &Registry) -> Volume {
+        // The lock is taken first, so that no reading is applied after a newer one.
+        let mut state = self.0.lock();
+        let samples = partitions.all().into_iter().filter_map(|(_, _, local)| {
+            if local.plan.settings.0.contains_key(INTERNAL) {
+                return None;
+            }
+            let partition = local.started()?;
+            Some(ReplicaSample {
+                replica: local.plan.me,
+                is_leader: partition.handle.published().leads().is_some(),
+                appended: Volume {
+                    records: partition.metrics.appended_records.get(),
+                    bytes: partition.metrics.appended_bytes.get(),
+                },
+            })
+        });
+        state.advance(samples)
+    }
+}
+
+impl State {
+    fn advance(&mut self, samples: impl IntoIterator<Item = ReplicaSample>) -> Volume {
+        let before = std::mem::take(&mut self.replicas);
+        for ReplicaSample { replica, is_leader, appended } in samples {
+            if is_leader {
+                let known = before.get(&replica).copied().unwrap_or_default();
+                self.total.records += appended.records.saturating_sub(known.records);
+                self.total.bytes += appended.bytes.saturating_sub(known.bytes);
+            }
+            self.replicas.insert(replica, appended);
+        }
+        self.total
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::NodeId;
+
+    #[test]
+    fn only_what_a_replica_appends_as_leader_counts() {
+        let mut state = State::default();
+        let mut read = |is_leader, records| {
+            let appended = Volume { records, bytes: 10 * records };
+            let replica = ReplicaId::new(NodeId(1), 2);
+            state.advance([ReplicaSample { replica, is_leader, appended }])
+        };
+        assert_eq!(read(false, 100), Volume::default());
+        assert_eq!(read(true, 130), Volume { records: 30, bytes: 300 });
+        assert_eq!(read(false, 500), Volume { records: 30, bytes: 300 });
+        assert_eq!(state.advance([]).records, 30, "a deleted topic takes nothing away");
+    }
+}
