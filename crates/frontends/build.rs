@@ -1,4 +1,5 @@
-//! Lists the files of the web console, which are compiled into the program.
+//! Lists the files of the web console, which are compiled into the program. `runbooks.md` is a link to the manual's
+//! page; `cargo package` copies the file.
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -18,7 +19,7 @@ fn console_files() -> std::io::Result<String> {
     for folder in ["", "pages/"] {
         for entry in std::fs::read_dir(format!("{CONSOLE}/{folder}"))? {
             let name = format!("{folder}{}", entry?.file_name().display());
-            if [".html", ".css", ".js", ".svg"].iter().any(|ending| name.ends_with(ending)) {
+            if [".html", ".css", ".js", ".svg", ".md"].iter().any(|ending| name.ends_with(ending)) {
                 let path = format!(r#"concat!(env!("CARGO_MANIFEST_DIR"), "/{CONSOLE}/{name}")"#);
                 files.push(format!("({name:?}, include_bytes!({path}))"));
             }

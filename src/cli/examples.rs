@@ -48,7 +48,7 @@ const EXAMPLES: &[(&str, &str)] = &[
         "alerts",
         "\
   duramen alerts
-  duramen alerts --all --addr n2:8400                   of another node, also those that have ended",
+  duramen alerts --all                                  also those that have ended",
     ),
     (
         "produce",

@@ -154,7 +154,7 @@ enum Command {
     Tap(observe::tap::TapArgs),
     /// Explain why something waits, and what to do about it.
     Explain(observe::explain::ExplainArgs),
-    /// Show what is wrong: no majority, a full disk, a stuck group.
+    /// Show what is wrong at any node: no majority, a full disk, a stuck group.
     Alerts(observe::alerts::AlertsArgs),
     /// Restart an actor, take it out of service or bring it back.
     Actor(observe::actor::ActorArgs),

@@ -22,6 +22,7 @@ const PAGES = {
   users: "1\u00a0MiB/s",
   actors: "housekeeping",
   alerts: "slow disk",
+  "runbook?name=a-replica-is-damaged": "duramen partition repair orders",
   crashes: "maintenance",
   crash: "Last messages",
   settings: "--data-dir",

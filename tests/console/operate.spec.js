@@ -102,7 +102,56 @@ test("pages come first, and nodes have names", async ({ page, nodes }) => {
   ];
   await page.route("**/observe/alerts", (route) => route.fulfill({ json: { alerts } }));
   await page.goto(`${nodes.urls[0]}#/alerts`);
-  await expect(page.locator(".finding")).toHaveText([/^page.*#a-disk-is-full/, /^warning.*n2 \(node 2\)/]);
+  await expect(page.locator(".finding")).toHaveText([/^page.*at n1.*#a-disk-is-full/, /^warning.*n2 \(node 2\)/]);
+  await follow("a-disk-is-full");
+  await expect(page.getByRole("heading", { level: 1 })).toHaveText("A disk is full");
+  await sees("It is over");
   await follow("Actors");
   await sees("n2 (to n2)");
+});
+
+test("the console shows the whole cluster, and names the nodes that it cannot reach", async ({ page, nodes }) => {
+  const { follow, sees } = user(page);
+  nodes.nodeEnv.DURAMEN_ALERTS_INTERVAL = "200ms";
+  await nodes.start();
+  await nodes.start();
+  // More than any disk has, so that only this node pages.
+  nodes.nodeEnv.DURAMEN_LOG_RESERVE_FREE_BYTES = "1000TiB";
+  await nodes.start();
+
+  await page.goto(`${nodes.urls[0]}#/cluster`);
+  await expect(page.locator("dd", { hasText: /iB of .*iB/ })).toHaveCount(3);
+  await look(page, "cluster-of-three");
+  await follow("Alerts");
+  await expect(page.locator(".finding", { hasText: "disk full" }).first()).toContainText("at n3", { timeout: 90_000 });
+  await follow("Overview");
+  await sees(/needs attention.*at n3/s);
+
+  nodes.run("topic create far --replication-factor 1 --partitions 3");
+  const led = () => JSON.parse(nodes.run("topic describe far --json")).partitions;
+  const { partition } = led().find((/** @type {{replicas: {node: number}[]}} */ one) => one.replicas[0].node === 2);
+  const peak = page.locator("figure", { hasText: "Records appended in the cluster" }).getByText(/^peak/);
+  await expect(async () => {
+    await nodes.append("far", partition, [{ value: "stored only at n2" }]);
+    await expect(peak).toBeVisible({ timeout: 3000 });
+  }).toPass();
+
+  for (const process of nodes.processes.splice(1)) process.kill("SIGKILL");
+  await sees("The alerts of n3 could not be read");
+  await sees(/Nodes\s+1 of 3/);
+  await look(page, "overview-in-an-outage");
+  await follow("Groups");
+  await sees("The groups cannot be listed completely now");
+});
+
+test("numbers stand below the headings of their columns", async ({ page, nodes }) => {
+  await nodes.start();
+  await page.goto(`${nodes.urls[0]}#/topics`);
+  const cell = page.locator('td[data-title="Records/s"] .inline').first();
+  const gap = await cell.evaluate((inline) => {
+    const number = document.createRange();
+    number.selectNode(inline.firstChild ?? inline);
+    return inline.getBoundingClientRect().right - number.getBoundingClientRect().right;
+  });
+  expect(gap).toBeLessThan(1);
 });

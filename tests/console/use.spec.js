@@ -121,6 +121,12 @@ test("a certificate signs in, and its permissions hold at other nodes", async ({
     await page.goto(`${url}#/group?group=billing`);
     await expect(page.getByLabel("Positions").getByRole("link")).toHaveText(["orders/0"]);
   }
+  nodes.run("acl add alice * observe,describe");
+  await page.goto(`${nodes.urls[0]}#/cluster`);
+  await expect(page.locator("dd", { hasText: /iB of .*iB/ })).toHaveCount(2, { timeout: 60_000 });
+  await page.goto(`${nodes.urls[0]}#/alerts`);
+  await expect(page.getByRole("heading", { name: "Open" })).toBeVisible();
+  await expect(page.locator("main")).not.toContainText("could not be read");
   await page.close();
 });
 

@@ -1,12 +1,13 @@
 // Faults raise alerts, and reactions last as long as their alert. `.ci/alerts` does so with the default interval.
 
-use crate::harness::binary::http;
+use crate::harness::binary::{http, run};
 use duramen::log::disk::SimDisk;
 use duramen::observe::alerts::kinds;
 use duramen::ops::settings::Settings;
 use duramen::testing::{Cluster, LoadPlan, TestNode, block_on};
 use duramen::wire::pb::duramen::v1 as pb;
 use pb::observe_client::ObserveClient;
+use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -81,6 +82,52 @@ fn the_leader_reports_a_follower_until_it_has_caught_up() {
 }
 
 #[test]
+fn metrics_name_a_lost_node_and_count_the_partitions_that_suffer() {
+    let mut cluster = Cluster::start(3);
+    cluster.create_topic("orders", 2, 3);
+    let until_shown = |cluster: &Cluster, lines: &[&str]| {
+        cluster.until(&lines.join(", "), |cluster| {
+            std::thread::sleep(ROUND);
+            let (_, text) = http(&cluster.node(1).http_addr().to_string(), "GET", "/metrics", "");
+            lines.iter().all(|wanted| text.lines().any(|line| line == *wanted))
+        });
+    };
+    until_shown(&cluster, &["duramen_cluster_under_replicated_partitions 0"]);
+    cluster.crash(3);
+    let degraded = [
+        r#"duramen_node_reachable{node="n2",name="n2"} 1"#,
+        r#"duramen_node_reachable{node="n3",name="n3"} 0"#,
+        r#"duramen_topic_under_replicated_partitions{topic="orders"} 2"#,
+        "duramen_cluster_leaderless_partitions 0",
+    ];
+    until_shown(&cluster, &degraded);
+    cluster.crash(2);
+    until_shown(&cluster, &[r#"duramen_topic_leaderless_partitions{topic="orders"} 2"#]);
+}
+
+#[test]
+fn the_command_shows_the_alerts_of_other_nodes_and_names_those_that_it_cannot_reach() {
+    let mut cluster = Cluster::start_with(3, quick);
+    cluster.until_healthy();
+    cluster.crash(3);
+    cluster.until("a record is stored", |cluster| append(cluster.node(1), 1).0 < 300);
+    // Only the leader reports a follower, and the command asks the other node.
+    let (json, leader) = cluster.until_some("the leader's alert is shown", |cluster| {
+        std::thread::sleep(ROUND);
+        let leader = cluster.leader_now(cluster.group("log", 0)).filter(|node| *node != 3)?;
+        let address = cluster.node(3 - leader).rpc_addr().to_string();
+        let output = run(&["alerts", "--json", "--addr", &address], b"");
+        assert!(output.status.success(), "{output:?}");
+        let json: Value = serde_json::from_slice(&output.stdout).unwrap();
+        let is_shown = json["other_nodes"][0]["alerts"].to_string().contains("lagging_follower");
+        is_shown.then_some((json, leader))
+    });
+    assert_eq!(json["other_nodes"][0]["id"], leader, "{json}");
+    assert_eq!(json["node"]["id"], 3 - leader, "{json}");
+    assert_eq!(json["unreachable"][0]["name"], "n3", "{json}");
+}
+
+#[test]
 fn a_dead_letter_raises_an_alert_that_names_its_queue() {
     let node = TestNode::builder().settings(quick).start();
     let post = |path: &str, body: &str| http(&node.http_addr().to_string(), "POST", path, body);
@@ -97,6 +144,9 @@ fn a_dead_letter_raises_an_alert_that_names_its_queue() {
         active(node, "dead_letters", "queue/mail/welcome")
     });
     assert_eq!(alert.advice, "duramen explain queue mail/welcome");
+    let (_, metrics) = http(&node.http_addr().to_string(), "GET", "/metrics", "");
+    let culprit = metrics.lines().find(|line| line.contains(r#"culprit{kind="dead_letters""#));
+    assert!(culprit.is_some_and(|line| line.ends_with(r#"queue="mail/welcome"} 1"#)), "{metrics}");
 }
 
 /// A soak: it runs for a fixed time, and needs a steady thousand records a second.
@@ -144,6 +194,10 @@ fn every_kind_has_a_rule_with_its_severity_and_a_runbook_that_exists() {
         ] {
             assert!(rule.contains(&text), "{rule} lacks {text}");
         }
+        // Stopped backups are no single node's fault.
+        let names_culprit =
+            rule.contains(&format!("duramen_alert_culprit{{job!=\"\", {selector}}}"));
+        assert!(names_culprit || **kind == kinds::BACKUPS_STOPPED, "{rule} names no culprit");
         let (page, anchor) = kind.runbook.split_once('#').unwrap();
         let heading = format!("## {}\n", anchor.replace('-', " "));
         assert!(read(page).unwrap().to_lowercase().contains(&heading), "{page} lacks {heading}");

@@ -203,8 +203,9 @@ pub const TOOLS: &[Tool] = &[
     },
     Tool {
         name: "list_alerts",
-        description: "Lists what one node finds unusual: a slow disk, a lagging follower, a flood of \
-            requests, a stuck group, new dead letters. Each node has its own alerts.",
+        description: "Lists what the nodes find wrong or unusual, such as a full disk, a lost node, a \
+            stuck group or new dead letters. `alerts` has those of the node that is asked, \
+            `other_nodes` those of the others, and `unreachable` the nodes whose alerts are not known.",
         effect: Reads,
         parameters: &[NODE, optional("ended", Flag, "Also the latest that have ended."), SKIP],
         action: Command(|given| {

@@ -4,7 +4,7 @@
 import { decode, encode, learn } from "./protobuf.js";
 
 /** Status codes of gRPC. */
-export const CODE = { unknown: 2, denied: 7, outOfRange: 11, unavailable: 14, unauthenticated: 16 };
+export const CODE = { unknown: 2, denied: 7, outOfRange: 11, unimplemented: 12, unavailable: 14, unauthenticated: 16 };
 /** A little more than the node's own deadline. */
 const WAIT_MS_MAX = 35_000;
 const SILENT_AFTER_MS = 3000;

@@ -1,7 +1,8 @@
 // Findings: why something waits, and alerts.
 
-/** @import {Alert, Explanation, GroupFinding} from "duramen" */
+/** @import {Explanation, GroupFinding} from "duramen" */
 /** @import {Child} from "./dom.js" */
+/** @import {NodeAlert} from "./members.js" */
 import { h } from "./dom.js";
 import { millis, shortPath, time } from "./format.js";
 import { withNodeName } from "./names.js";
@@ -40,15 +41,21 @@ export function groupFinding(finding) {
   return h("div.finding", {}, head, h("p", {}, sentence), line("Try", advice));
 }
 
-/** Those that page come first. @param {Alert[]} alerts */
+/** Those that page come first. @param {NodeAlert[]} alerts */
 export const pagesFirst = (alerts) =>
   alerts.toSorted((a, b) => Number(b.severity === "page") - Number(a.severity === "page"));
 
-/** @param {Alert} alert */
-export function alertOf({ kind, severity, subject, sentence, advice, runbook, reaction, since_ms, ended_ms }) {
+/** @param {string} runbook as in `docs/runbooks.md#a-disk-is-full` */
+const runbookLink = (runbook) => link(runbook, "runbook", { name: runbook.replace(/^.*#/, "") });
+
+/** @param {NodeAlert} alert */
+export function alertOf({ kind, severity, subject, sentence, advice, runbook, reaction, since_ms, ended_ms, node }) {
   const when = ended_ms ? `${time(since_ms)}, for ${millis(ended_ms - since_ms)}` : `since ${time(since_ms)}`;
   const tone = ended_ms ? "" : severity === "page" ? "bad" : "warn";
-  const head = h("div.row", {}, !!severity && badge(severity, tone), badge(kind, tone), about(subject), muted(when));
-  const lines = [line("Done", reaction), line("Try", advice && code(advice)), line("Read", runbook && code(runbook))];
+  // The page of actors shows only those of this node, so a path at any node of a cluster is no link.
+  const what = node ? [h("span", {}, shortPath(subject)), h("strong", {}, `at ${node}`)] : about(subject);
+  const head = h("div.row", {}, !!severity && badge(severity, tone), badge(kind, tone), what, muted(when));
+  const read = line("Read", runbook && runbookLink(runbook));
+  const lines = [line("Done", reaction), line("Try", advice && code(advice)), read];
   return h("div.finding", {}, head, h("p", {}, sentence), lines);
 }

@@ -1,11 +1,12 @@
 // Gathers what is spread over the nodes of a cluster.
 
-/** @import {MetadataResponse, MetadataTopic, Partition, TopicDescription} from "duramen" */
+/** @import {ClusterStatus, MetadataResponse, MetadataTopic, Partition, TopicDescription} from "duramen" */
 import { CODE, call, optional, Refusal, stream } from "./api.js";
 
 /** The lag by topic takes a request for each group: it covers the groups that lag most, and is kept for a while. */
 const LAG_GROUPS_MAX = 50;
 const LAG_KEPT_MS = 10_000;
+const OFFSETS_TOPIC = "__consumer_offsets";
 
 /** @typedef {{nodes: {id: number, name: string}[]}} Named */
 
@@ -14,6 +15,13 @@ export function nodeName({ nodes }, id) {
   const name = nodes.find((node) => node.id === id)?.name;
   if (!name) return `node ${id}`;
   return nodes.filter((node) => node.name === name).length === 1 ? name : `${name} (node ${id})`;
+}
+
+/** The number of members, as in `5`; or `3 of 5` if not all are alive. @param {ClusterStatus} status */
+export function nodesUp({ nodes }) {
+  const members = nodes.filter(({ state }) => state !== "removed");
+  const up = members.filter(({ presence }) => presence === "alive").length;
+  return up === members.length ? `${up}` : `${up} of ${members.length}`;
 }
 
 /** @param {string} name */
@@ -60,6 +68,10 @@ export async function allGroups(cluster) {
     });
     return parts.flatMap(({ groups }) => groups.map((group) => ({ ...group, node })));
   });
+  const offsets = cluster.topics.find(({ name }) => name === OFFSETS_TOPIC);
+  if (offsets?.partitions.some(({ leader }) => !leader)) {
+    missing.push("Groups without a coordinator are missing: a partition with their offsets has no leader.");
+  }
   return { groups: (await Promise.all(lists)).flat().sort((a, b) => a.group.localeCompare(b.group)), missing };
 }
 

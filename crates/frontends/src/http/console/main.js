@@ -6,6 +6,7 @@ import { authorization, CODE, call, denied, hasCode } from "./api.js";
 import { h, update } from "./dom.js";
 import { troubles } from "./explain.js";
 import { nodeName } from "./gather.js";
+import { allAlerts } from "./members.js";
 import { learnNames } from "./names.js";
 import { access } from "./pages/access.js";
 import { actors } from "./pages/actors.js";
@@ -19,6 +20,7 @@ import { overview } from "./pages/overview.js";
 import { queues } from "./pages/queues.js";
 import { records } from "./pages/records.js";
 import { requests } from "./pages/requests.js";
+import { runbook } from "./pages/runbook.js";
 import { schema, schemas } from "./pages/schemas.js";
 import { services } from "./pages/services.js";
 import { settings } from "./pages/settings.js";
@@ -50,7 +52,7 @@ const MENU = [
   ["Access", { access }, "M3 7h10v7H3zM5 7V5a3 3 0 0 1 6 0v2"],
   ["Actors", { actors }, "M2 2h5v3H2zM4 5v8h5M4 8h5M9 6.5h5v3H9zM9 11.5h5v3H9z"],
   ["Requests", { requests }, "M2 5h12l-3-3M14 11H2l3 3"],
-  ["Alerts", { alerts }, "M2 12h12l-2-3V6a4 4 0 0 0-8 0v3zM7 14.5h2"],
+  ["Alerts", { alerts, runbook }, "M2 12h12l-2-3V6a4 4 0 0 0-8 0v3zM7 14.5h2"],
   ["Crashes", { crashes, crash }, "M9 1 3 9h5l-1 6 6-8H8z"],
   ["Settings", { settings }, "M2 4.5h12M2 11.5h12M6 2v5M10 9v5"],
 ];
@@ -118,11 +120,13 @@ async function loadFrame() {
   const unknown = () => undefined;
   const [found, raised, status] = await Promise.all([
     call("Observe/Explain").catch(unknown),
-    call("Observe/Alerts").catch(unknown),
+    allAlerts().catch(unknown),
     node ? undefined : call("Admin/ClusterStatus").catch(unknown),
     learnNames().catch(unknown),
   ]);
-  findings = { Actors: troubles(found).length, Alerts: raised?.alerts.filter((alert) => !alert.ended_ms).length };
+  // A node whose alerts are not known counts as one.
+  const open = raised && raised.alerts.filter((alert) => !alert.ended_ms).length + raised.missing.length;
+  findings = { Actors: troubles(found).length, Alerts: open };
   if (status?.node) node = nodeName(status, status.node);
   draw();
 }

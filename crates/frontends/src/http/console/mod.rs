@@ -42,6 +42,7 @@ pub fn file(request: &Request<impl http_body::Body>) -> Option<Response> {
         Some("js") => "text/javascript; charset=utf-8",
         Some("css") => "text/css; charset=utf-8",
         Some("svg") => "image/svg+xml",
+        Some("md") => "text/plain; charset=utf-8",
         _ => "application/octet-stream",
     };
     let headers = [

@@ -1,20 +1,20 @@
-// The alerts of this node.
+// The alerts of all nodes.
 
-/** @import {AlertsResponse} from "duramen" */
 /** @import {Page} from "../route.js" */
 
-import { observe } from "../api.js";
 import { alertOf, pagesFirst } from "../explain.js";
-import { card, empty, heading } from "../widgets.js";
+import { allAlerts } from "../members.js";
+import { card, empty, heading, warnings } from "../widgets.js";
 
 /** @type {Page} */
 export const alerts = () => async () => {
-  /** @type {AlertsResponse} */
-  const { alerts } = await observe("alerts");
+  const { alerts, missing } = await allAlerts();
   const { open, ended } = Object.groupBy(pagesFirst(alerts), (alert) => (alert.ended_ms ? "ended" : "open"));
+  const none = missing.length ? "No alert is open at the nodes that responded." : "No alert is open.";
   return () => [
-    heading("Alerts", "What this node finds wrong. A page means that clients are affected, or soon will be."),
-    card("Open", open?.map(alertOf) ?? empty("No alert is open.")),
+    heading("Alerts", "What the nodes find wrong. A page means that clients are affected, or soon will be."),
+    warnings(missing),
+    card("Open", open?.map(alertOf) ?? empty(none)),
     ended && card("Ended", ended.map(alertOf)),
   ];
 };

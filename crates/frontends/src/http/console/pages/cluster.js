@@ -1,14 +1,15 @@
 // The nodes, and which of them leads and follows each partition.
 
-/** @import {ClusterStatus, NodeStatus, PartitionPlacement} from "duramen" */
+/** @import {ClusterStatus, NodeStatus, PartitionPlacement, UsageResponse} from "duramen" */
 /** @import {Child} from "../dom.js" */
 /** @import {Page} from "../route.js" */
 
-import { call } from "../api.js";
+import { call, optional } from "../api.js";
 import { bar } from "../charts.js";
 import { h } from "../dom.js";
-import { count, plural } from "../format.js";
-import { isInternal, nodeName } from "../gather.js";
+import { bytes, count, plural } from "../format.js";
+import { isInternal, nodeName, nodesUp } from "../gather.js";
+import { allUsage } from "../members.js";
 import { param } from "../route.js";
 import {
   badge,
@@ -28,8 +29,15 @@ import {
 
 const ROWS = 50;
 
-/** @type {(status: ClusterStatus, node: NodeStatus) => Node} */
-function nodeCard(status, { id, presence, state, rpc_addr, version, leaders, replicas, labels, progress }) {
+/** @param {UsageResponse} [usage] */
+function diskUse(usage) {
+  const { disk_free_bytes: free, disk_total_bytes: total } = usage ?? {};
+  if (free === undefined || total === undefined) return "–";
+  return bar(total - free, total, (used) => `${bytes(used)} of ${bytes(total)}`);
+}
+
+/** @type {(status: ClusterStatus, node: NodeStatus, usage?: UsageResponse) => Node} */
+function nodeCard(status, { id, presence, state, rpc_addr, version, leaders, replicas, labels, progress }, usage) {
   const marks = [
     presence,
     state !== "active" && state,
@@ -50,6 +58,7 @@ function nodeCard(status, { id, presence, state, rpc_addr, version, leaders, rep
       gRPC: code(rpc_addr),
       Version: version,
       Leads: bar(leaders, replicas, (led) => `${count(led)} of ${plural(replicas, "replica")}`),
+      "Disk use": diskUse(usage),
       ...Object.fromEntries(labels.map(({ key, value }) => [`Label ${key}`, code(value)]).sort()),
       ...(progress && { Leaving: progress }),
     }),
@@ -67,7 +76,10 @@ function role({ leader, replicas }, { id, presence }) {
 
 /** @type {Page} */
 export const cluster = () => async () => {
-  const status = await call("Admin/ClusterStatus");
+  const [status, usage] = await Promise.all([
+    call("Admin/ClusterStatus"),
+    optional(call("Log/Metadata").then(allUsage)),
+  ]);
   const nodes = status.nodes.filter(({ state }) => state !== "removed");
   return () => {
     const topics = status.topics.filter((topic) => passes(topic.name) && (param("internal") || !isInternal(topic)));
@@ -88,7 +100,7 @@ export const cluster = () => async () => {
     return [
       heading(
         "Cluster",
-        `${plural(nodes.length, "node")}, protocol ${status.protocol}`,
+        `${nodesUp(status)} ${nodes.length === 1 ? "node" : "nodes"}, protocol ${status.protocol}`,
         badge(status.healthy ? "healthy" : "needs attention"),
       ),
       warnings(status.troubles),
@@ -96,7 +108,7 @@ export const cluster = () => async () => {
       h(
         "div.charts",
         {},
-        nodes.map((node) => nodeCard(status, node)),
+        nodes.map((node) => nodeCard(status, node, usage?.responses.get(node.id))),
       ),
       h("div.row", {}, filterBox("Filter topics"), toggle("Internal", "internal")),
       card("", table("Replicas", rows, { Partition, ...Object.fromEntries(roles) }), pager),

@@ -17,6 +17,10 @@ export const groups = () => async () => {
   const { groups, missing } = await allGroups(cluster);
   const all = groups.filter(({ group }) => passes(group));
   const rows = paged(all, ROWS).rows.map((row) => ({ ...row, lags: sample(`lag ${row.group}`, lagOf(row)) }));
+  const none = () =>
+    missing.length
+      ? empty("The groups cannot be listed completely now.")
+      : empty("No consumer group yet.", "duramen consume log --group billing");
   const list = () =>
     table(
       "Groups",
@@ -31,7 +35,7 @@ export const groups = () => async () => {
         "#Lag": ({ lags }) => spark(lags),
         "#Oldest unread": ({ oldest_unread_ms }) => millis(oldest_unread_ms),
       },
-      { none: empty("No consumer group yet.", "duramen consume log --group billing") },
+      { none: none() },
     );
   return () => [
     heading(

@@ -1,4 +1,4 @@
-// Whether all is well, and what this node is doing.
+// Whether all is well, and what the cluster and this node are doing.
 
 /** @import {ClusterStatus} from "duramen" */
 /** @import {Page} from "../route.js" */
@@ -8,7 +8,8 @@ import { chart, rate, sample } from "../charts.js";
 import { h } from "../dom.js";
 import { alertOf, explanation, pagesFirst, troubles } from "../explain.js";
 import { bytes, count, millis, percent, perSecond } from "../format.js";
-import { isInternal } from "../gather.js";
+import { isInternal, nodesUp } from "../gather.js";
+import { allAlerts, allUsage, appendedInCluster } from "../members.js";
 import { badge, card, empty, facts, firstOf, heading, link, warnings } from "../widgets.js";
 
 /** The sum over all labels, for each metric. */
@@ -21,20 +22,20 @@ async function metrics() {
   return sums;
 }
 
-/** @param {Record<string, number>} now */
-function charts(now) {
+/** @param {Record<string, number>} now @param {{records: number, bytes: number}} appended in the cluster */
+function charts(now, appended) {
   const of = (/** @type {string} */ name) => sample(name, now[name] ?? 0);
   const flushes = rate(of("duramen_flush_duration_seconds_count"));
   const flushing = rate(of("duramen_flush_duration_seconds_sum"));
   const mean = flushing.map(({ at, value }, index) => ({ at, value: (value * 1000) / flushes[index]?.value }));
   /** @type {Parameters<typeof chart>[]} */
   const all = [
-    ["Records appended", rate(of("duramen_log_appended_records_total")), perSecond(count)],
-    ["Bytes appended", rate(of("duramen_log_appended_bytes_total")), perSecond(bytes)],
-    ["Mean time of a flush", mean, millis],
-    ["CPU, of one core", rate(of("process_cpu_seconds_total")), percent],
-    ["Resident memory", of("process_resident_memory_bytes"), bytes],
-    ["Connections", of("duramen_connections_open"), count],
+    ["Records appended in the cluster", rate(sample("cluster records", appended.records)), perSecond(count)],
+    ["Bytes appended in the cluster", rate(sample("cluster bytes", appended.bytes)), perSecond(bytes)],
+    ["Mean time of a flush here", mean, millis],
+    ["CPU here, of one core", rate(of("process_cpu_seconds_total")), percent],
+    ["Resident memory here", of("process_resident_memory_bytes"), bytes],
+    ["Connections here", of("duramen_connections_open"), count],
   ];
   return () =>
     h(
@@ -53,30 +54,35 @@ function lastBackup(status) {
 /** @type {Page} */
 export const overview = () => async () => {
   const cluster = await call("Log/Metadata");
-  const [status, found, raised, now] = await Promise.all([
+  const [status, found, raised, now, usage] = await Promise.all([
     optional(call("Admin/ClusterStatus")),
     optional(call("Observe/Explain")),
-    optional(call("Observe/Alerts")),
+    optional(allAlerts(cluster)),
     optional(metrics()),
+    allUsage(cluster),
   ]);
   const open = pagesFirst(raised?.alerts.filter((alert) => !alert.ended_ms) ?? []);
   const hasFindings = troubles(found).length + open.length > 0;
   const me = status?.nodes.find(({ id }) => id === status.node);
   const topics = status?.topics.filter((topic) => !isInternal(topic)) ?? cluster.topics;
-  const drawCharts = now && charts(now);
+  const drawCharts = now && charts(now, appendedInCluster(usage.responses));
+  // A node that is down lacks both, and one notice says enough.
+  const missing = raised?.missing.length ? raised.missing : now ? usage.missing : [];
+  const isWell = status?.healthy && !hasFindings && !raised?.missing.length;
   return () => [
     heading(
       "Overview",
       me && `Node ${me.name}, version ${me.version}, gRPC at ${me.rpc_addr}`,
-      status && badge(status.healthy && !hasFindings ? "healthy" : "needs attention"),
+      status && badge(isWell ? "healthy" : "needs attention"),
     ),
     warnings(status?.troubles ?? []),
+    missing.length > 0 && warnings(missing),
     hasFindings && card("Needs attention", firstOf([...open.map(alertOf), ...troubles(found).map(explanation)])),
     h(
       "div.card.figures",
       {},
       facts({
-        Nodes: link(count(cluster.nodes.length), "cluster"),
+        Nodes: link(status ? nodesUp(status) : count(cluster.nodes.length), "cluster"),
         Topics: link(count(topics.length), "topics"),
         Partitions: count(topics.flatMap(({ partitions }) => [...partitions]).length),
         "Stored here": bytes(now?.duramen_log_size_bytes),

@@ -1,0 +1,78 @@
+// What each member of the cluster knows only of itself: its alerts, its disk and its throughput.
+
+/** @import {Alert, AlertsResponse, MetadataResponse, UsageResponse} from "duramen" */
+import { CODE, call, hasCode, observe, optional } from "./api.js";
+import { nodeName } from "./gather.js";
+
+/** @typedef {Alert & {node?: string}} NodeAlert */
+
+/**
+ * Asks these members at once. `missing` has a sentence for each that gives no response.
+ * @template T
+ * @param {MetadataResponse} cluster
+ * @param {number[]} nodes
+ * @param {string} what begins the sentence, as in "The alerts of"
+ * @param {(node: number) => Promise<T>} ask
+ */
+async function askEach(cluster, nodes, what, ask) {
+  const settled = await Promise.allSettled(nodes.map(ask));
+  /** @type {Map<number, T>} */
+  const responses = new Map();
+  /** @type {string[]} */
+  const missing = [];
+  for (const [index, result] of settled.entries()) {
+    if (result.status === "fulfilled") responses.set(nodes[index], result.value);
+    else missing.push(`${what} ${nodeName(cluster, nodes[index])} could not be read: ${reasonOf(result.reason)}`);
+  }
+  return { responses, missing };
+}
+
+/** Earlier releases lack methods, and reject calls that a node passes on. @param {Error} error */
+function reasonOf(error) {
+  const mayBeOld = [CODE.denied, CODE.unauthenticated, CODE.unimplemented].some((code) => hasCode(error, code));
+  return mayBeOld ? `${error.message}. If it runs an earlier release, open its own console.` : error.message;
+}
+
+/**
+ * The alerts of all members, each with the name of the node that raised it. Fails only if this node gives none.
+ * @param {MetadataResponse} [known] saves a request
+ * @returns {Promise<{alerts: NodeAlert[], missing: string[]}>}
+ */
+export async function allAlerts(known) {
+  /** @type {AlertsResponse} */
+  const own = await observe("alerts");
+  const cluster = known ?? (await optional(call("Log/Metadata")));
+  if (!cluster) return { alerts: own.alerts, missing: ["This node cannot list the others: their alerts are missing."] };
+  const others = cluster.nodes.map(({ id }) => id).filter((id) => id !== cluster.node);
+  const ask = (/** @type {number} */ node) => call("Observe/Alerts", {}, { node });
+  const { responses, missing } = await askEach(cluster, others, "The alerts of", ask);
+  const alerts = [...responses.set(cluster.node, own)].flatMap(([id, response]) =>
+    response.alerts.map((alert) => ({ ...alert, node: others.length ? nodeName(cluster, id) : undefined })),
+  );
+  return { alerts, missing };
+}
+
+/** The disk use and the counters of all members, by number. @param {MetadataResponse} cluster */
+export function allUsage(cluster) {
+  const nodes = cluster.nodes.map(({ id }) => id);
+  return askEach(cluster, nodes, "The throughput of", (node) => call("Observe/Usage", {}, { node }));
+}
+
+/** The counters of each member at the last poll. @type {Map<number, UsageResponse>} */
+let previous = new Map();
+const appended = { records: 0, bytes: 0 };
+
+/**
+ * Adds what the members have appended since the last poll to a total, and returns that. A plain sum of their counters
+ * would jump whenever a member goes or comes back.
+ * @param {Map<number, UsageResponse>} current
+ */
+export function appendedInCluster(current) {
+  for (const [node, now] of current) {
+    const before = previous.get(node) ?? now;
+    appended.records += Math.max(0, now.appended_records - before.appended_records);
+    appended.bytes += Math.max(0, now.appended_bytes - before.appended_bytes);
+  }
+  previous = current;
+  return { ...appended };
+}
