@@ -261,8 +261,11 @@ async fn a_shard_that_is_away_holds_up_no_other_and_is_named() {
     assert_eq!(work.take(20).await, away);
 }
 
-#[test]
-fn a_slow_shard_delivers_whether_or_not_the_others_have_messages() {
+/// The shard whose leader is behind the slow link.
+const SLOW_SHARD: u32 = 2;
+
+/// Starts three nodes that lead one shard each. The third is reached through the link, which has no delay yet.
+fn with_slow_link() -> (Cluster, SlowLink, Work) {
     let (mut cluster, rpc) = (Cluster::start(2), free_addr());
     let link = SlowLink::to(&rpc);
     let third = cluster.builder().settings(|settings| {
@@ -275,13 +278,42 @@ fn a_slow_shard_delivers_whether_or_not_the_others_have_messages() {
     let request = pb::CreateNamespaceRequest { name: "work".into(), shards: 3 };
     block_on(until_ok_async("create", async || work.0.create_namespace(request.clone()).await));
     cluster.until_healthy();
-    let (slow, mut admin) = (2, cluster.admin(1));
-    for (partition, leader) in [(0, 1), (1, 2), (slow, 3)] {
+    let mut admin = cluster.admin(1);
+    for (partition, leader) in [(0, 1), (1, 2), (SLOW_SHARD, 3)] {
         let (topic, to) = ("work".into(), format!("n{leader}"));
         let request = pb::TransferLeaderRequest { topic, partition, to };
         block_on(until_ok_async("transfer", async || admin.transfer_leader(request.clone()).await));
         cluster.until("it leads", |cluster| cluster.leader_of("work", partition) == leader);
     }
+    (cluster, link, work)
+}
+
+#[test]
+#[ignore = "soak: run by .ci/nightly"]
+fn a_slow_shard_raises_an_alert() {
+    let (cluster, link, mut work) = with_slow_link();
+    link.delay(Duration::from_millis(300));
+    let mut observer = cluster.client(1).observer();
+    // The shard must be slow for a minute, which is longer than `until_async` waits.
+    let alert = block_on(async {
+        for _ in 0..300 {
+            work.add(vec![message(0, ""); 3]).await;
+            work.take(3).await;
+            let alerts = observer.alerts().await.unwrap().alerts;
+            if let Some(alert) = alerts.into_iter().find(|one| one.kind == "slow_queue_shard") {
+                return alert;
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        panic!("no alert");
+    });
+    assert!(alert.sentence.starts_with("shard 2 of the namespace work"), "{alert:?}");
+    link.delay(Duration::ZERO);
+}
+
+#[test]
+fn a_slow_shard_delivers_whether_or_not_the_others_have_messages() {
+    let (_cluster, link, mut work) = with_slow_link();
     block_on(async {
         let mut left = BTreeSet::from_iter(work.add_keyed(60).await);
         link.delay(Duration::from_millis(300));
@@ -300,7 +332,7 @@ fn a_slow_shard_delivers_whether_or_not_the_others_have_messages() {
             let ids = work.take(3).await;
             assert!(ids.iter().all(|id| left.remove(id)), "none comes twice");
             left.extend(work.add(vec![message(1000, ""); ids.len()]).await);
-            turns += u32::from(ids.iter().any(|id| shard_of(id) == slow));
+            turns += u32::from(ids.iter().any(|id| shard_of(id) == SLOW_SHARD));
             turns == 2
         })
         .await;
