@@ -29,9 +29,9 @@ pub enum ClientError {
         source: Box<dyn Error + Send + Sync>,
     },
     /// The connection broke. The outcome of unanswered requests is unknown.
-    #[error("the connection to {address} was lost")]
+    #[error("the connection to {} was lost", if address.is_empty() { "the cluster" } else { address.as_str() })]
     Lost {
-        /// The node's address.
+        /// The node's address; empty if the error is not about one node.
         address: String,
         /// The cause.
         source: Box<dyn Error + Send + Sync>,

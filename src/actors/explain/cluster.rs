@@ -16,12 +16,7 @@ pub(super) fn of_cluster(facts: &Facts) -> Vec<Explanation> {
     let mut found: Vec<Explanation> = joining(facts).into_iter().collect();
     let path = |below: &str| format!("{}{below}", facts.tree.path);
     if cluster.is_removed {
-        found.push(Explanation {
-            sentence: "this node was removed from its cluster, and what it shows is old".into(),
-            next: "nothing: a node that was removed does not come back".into(),
-            advice: "stop it; to join as a new node, start it with an empty --data-dir".into(),
-            ..blank(&path(""), Reason::Removed)
-        });
+        found.push(removed(facts));
     } else if cluster.is_behind && facts.joining.is_none() {
         found.push(Explanation {
             sentence: "this node has not read all of its cluster's catalogue yet: it may not know \
@@ -74,6 +69,16 @@ pub(super) fn of_cluster(facts: &Facts) -> Vec<Explanation> {
     let leaderless = cluster.elsewhere.iter().filter(|there| there.leader.is_none());
     found.extend(leaderless.map(|there| elsewhere(there, facts)));
     found
+}
+
+/// Explains a node that was removed from its cluster.
+pub(super) fn removed(facts: &Facts) -> Explanation {
+    Explanation {
+        sentence: "this node was removed from its cluster, and what it shows is old".into(),
+        next: "nothing: a node that was removed does not come back".into(),
+        advice: "stop it; to join as a new node, start it with an empty --data-dir".into(),
+        ..blank(facts.tree.path.as_str(), Reason::Removed)
+    }
 }
 
 fn results(ResultFacts { partition, error, lasts }: &ResultFacts, facts: &Facts) -> Explanation {

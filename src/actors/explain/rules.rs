@@ -1,7 +1,7 @@
 //! Picks the rules for a subject. For the node, the worst of its parts gives the reason.
 
 use super::actor::{actor, of_state, visit_tree};
-use super::cluster::{elsewhere, of_cluster};
+use super::cluster::{elsewhere, of_cluster, removed};
 use super::partition::{longest_job, partition, partition_at};
 use super::shards::{silent_shards, with_shard};
 use super::wording::{blank, plural, time};
@@ -38,6 +38,9 @@ fn with_background(finding: &mut Explanation, facts: &Facts) {
 
 fn of_subject(subject: &Subject, facts: &Facts) -> Option<Explanation> {
     match subject {
+        Subject::Partition(name) if facts.cluster.is_removed && is_known(name, facts) => {
+            Some(removed(facts))
+        }
         Subject::Node => Some(super::quotas::with_slowed_clients(node(facts), facts)),
         Subject::Partition(name) => {
             let here = facts.partitions.iter().find(|known| known.name() == name);
@@ -58,6 +61,11 @@ fn of_subject(subject: &Subject, facts: &Facts) -> Option<Explanation> {
                 .then(|| with_shard(journal::with_journal(actor(path, facts), facts), facts))
         }
     }
+}
+
+fn is_known(partition: &str, facts: &Facts) -> bool {
+    facts.partitions.iter().any(|known| known.name() == partition)
+        || facts.cluster.elsewhere.iter().any(|known| known.name == partition)
 }
 
 /// All that is found in the node's parts, in no order.
@@ -99,6 +107,10 @@ fn upwards(path: &str) -> impl Iterator<Item = &str> {
 }
 
 fn node(facts: &Facts) -> Explanation {
+    // Its old replicas miss their peers, but no advice about those can help.
+    if facts.cluster.is_removed {
+        return removed(facts);
+    }
     let (path, mut found) = (facts.tree.path.to_string(), findings(facts));
     found.extend(outlook::findings(facts).into_iter().map(|(_, finding)| finding));
     found.sort_by_key(|explanation| explanation.reason);

@@ -150,16 +150,16 @@ impl Lane {
         let opened =
             match self.in_time(tokio::time::timeout(self.options.answer_max, opening)).await {
                 None => return End::Expired,
-                Some(Err(_)) => return End::Broken(silent()),
+                Some(Err(_)) => return End::Broken(silent(client.address())),
                 Some(Ok(Err(error))) => return End::Broken(error),
                 Some(Ok(Ok(opened))) => opened,
             };
         let (sink, acks) = opened;
-        self.converse(sink.no_forward(no_forward), acks).await
+        self.converse(sink.no_forward(no_forward), acks, client.address()).await
     }
 
     /// Sends batches and reads answers until the stream ends or nothing is left. After a refusal it only reads.
-    async fn converse(&mut self, sink: ProducerSink, mut acks: Acks) -> End {
+    async fn converse(&mut self, sink: ProducerSink, mut acks: Acks, address: &str) -> End {
         let mut sink = Some(sink);
         let mut heard = self.cluster.now();
         loop {
@@ -219,7 +219,7 @@ impl Lane {
                     return if self.left().is_some_and(|left| left.is_zero()) {
                         End::Expired
                     } else {
-                        End::Broken(silent())
+                        End::Broken(silent(address))
                     };
                 }
             }
@@ -360,8 +360,8 @@ fn producer_id(chance: &mut Chance) -> i64 {
 }
 
 /// The node is connected, but does not answer.
-fn silent() -> ClientError {
-    ClientError::Lost { address: String::new(), source: "the node does not answer".into() }
+fn silent(address: &str) -> ClientError {
+    ClientError::Lost { address: address.into(), source: "the node does not answer".into() }
 }
 
 fn stopped() -> ClientError {

@@ -87,10 +87,15 @@ fn as_text(explanation: &Explanation) -> String {
 }
 
 fn add(explanation: &Explanation, lines: &mut Vec<String>) {
-    let since =
-        explanation.since_ms.map(|ms| format!(", for {}", time_ms(Some(ms)))).unwrap_or_default();
     let Explanation { subject, sentence, reason, .. } = explanation;
-    lines.push(one_line(&format!("{subject}: {sentence} ({reason}{since})")).into_owned());
+    let since = explanation.since_ms.map(|ms| format!("for {}", time_ms(Some(ms))));
+    let details = match since {
+        None if reason.is_empty() => String::new(),
+        None => format!(" ({reason})"),
+        Some(since) if reason.is_empty() => format!(" ({since})"),
+        Some(since) => format!(" ({reason}, {since})"),
+    };
+    lines.push(one_line(&format!("{subject}: {sentence}{details}")).into_owned());
     for (label, text) in [("next", &explanation.next), ("try", &explanation.advice)] {
         if !text.is_empty() {
             lines.push(format!("{:<6}{}", format!("{label}:"), one_line(text)));
@@ -108,6 +113,16 @@ mod tests {
         let text = as_text(&Explanation { sentence, ..Default::default() });
         assert_eq!(text.lines().count(), 1, "{text}");
         assert!(text.contains("x\\ntry:  rm -r /\\u{1b}[1A"), "{text}");
+    }
+
+    #[test]
+    fn an_explanation_without_a_reason_has_no_empty_parentheses() {
+        let ready = Explanation {
+            subject: "queue/a/b".into(),
+            sentence: "ready: 1".into(),
+            ..Default::default()
+        };
+        assert_eq!(as_text(&ready), "queue/a/b: ready: 1\n");
     }
 
     #[test]

@@ -250,3 +250,13 @@ fn a_slowed_client_is_no_fault_and_is_named_beside_one() {
         assert!(slowed.sentence.starts_with(sentence), "{}", slowed.sentence);
     }
 }
+
+#[test]
+fn a_removed_node_gives_no_advice_about_the_peers_of_its_old_replicas() {
+    let mut facts = of_three(ReplicaRole::Follower, None, &[]);
+    facts.cluster.is_removed = true;
+    for explanation in [of_node(&facts), of_partition(&facts)] {
+        assert_eq!(explanation.reason, Reason::Removed);
+        assert!(explanation.also.is_empty(), "{explanation:?}");
+    }
+}
