@@ -43,6 +43,7 @@ const SHOWN_AS_JSON: &[&str] = &[
     "KafkaFault",
     "KafkaFaults",
     "ClusterStatus",
+    "NodeProblem",
     "NodeStatus",
     "TopicDescription",
     "TopicSettings",

@@ -199,7 +199,7 @@ const EXAMPLES: &[(&str, &str)] = &[
   duramen cluster status
   duramen cluster health --exit-when-healthy            waits until the cluster is healthy
   duramen cluster health --exit-when-healthy --nodes 3   and until it has three nodes
-  duramen cluster status --addr n1:8400,n2:8400         asks the first that answers
+  duramen cluster status --addr n1:8400,n2:8400         asks the first that can serve
   duramen cluster finish-upgrade                        after the last node's upgrade",
     ),
     (

@@ -1,6 +1,7 @@
 //! What the clients of all gRPC services share: the trace context of requests, and the errors of responses.
 
 use super::{Client, ClientError};
+use crate::wire::convert::RELAY_TO_KEY;
 use tonic::{Request, Response, Status};
 
 impl Client {
@@ -9,6 +10,9 @@ impl Client {
         let mut request = Request::new(message);
         if let Some(traceparent) = &self.traceparent {
             request.metadata_mut().insert("traceparent", traceparent.clone());
+        }
+        if let Some(member) = self.relay_to {
+            request.metadata_mut().insert(RELAY_TO_KEY, member.into());
         }
         request
     }

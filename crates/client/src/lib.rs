@@ -132,6 +132,8 @@ pub struct Client {
     grpc: LogClient<AuthChannel>,
     /// The trace context sent with each request.
     traceparent: Option<AsciiMetadataValue>,
+    /// The member to which the node relays each request.
+    relay_to: Option<u32>,
 }
 
 /// Sets flow-control windows that have room for large messages to this client.
@@ -172,7 +174,14 @@ impl Client {
             .max_decoding_message_size(options.message_bytes_max)
             .max_encoding_message_size(options.message_bytes_max);
         let message_bytes_max = options.message_bytes_max;
-        Ok(Self { address: address.into(), channel, message_bytes_max, grpc, traceparent: None })
+        Ok(Self {
+            address: address.into(),
+            channel,
+            message_bytes_max,
+            grpc,
+            traceparent: None,
+            relay_to: None,
+        })
     }
 
     /// Makes further requests part of a trace (W3C Trace Context,
@@ -180,6 +189,15 @@ impl Client {
     #[must_use]
     pub fn traced(mut self, traceparent: &str) -> Self {
         self.traceparent = traceparent.parse().ok();
+        self
+    }
+
+    /// Has the node relay further requests to the member with this number. Nodes relay only a few methods, and
+    /// those of earlier releases respond themselves.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn through(mut self, member: u32) -> Self {
+        self.relay_to = Some(member);
         self
     }
 
@@ -260,9 +278,16 @@ impl Client {
     /// # Errors
     /// The node cannot answer now, or cannot be reached.
     pub async fn metadata(&mut self, topics: Vec<String>) -> Result<MetadataResponse, ClientError> {
-        let request = self.request(MetadataRequest { topics });
+        let request = self.request(MetadataRequest { topics, probe: false });
         let answered = self.grpc.metadata(request).await;
         self.read(answered)
+    }
+
+    /// Asks whether the node can serve requests now.
+    async fn probe(&mut self) -> Result<MetadataResponse, ClientError> {
+        let request = self.request(MetadataRequest { topics: Vec::new(), probe: true });
+        let response = self.grpc.metadata(request).await;
+        self.read(response)
     }
 
     /// Asks for the state of a topic's partitions.

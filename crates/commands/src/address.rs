@@ -2,7 +2,9 @@
 
 use super::{Class, Failure, misdirected, path, secure};
 use clap::Args;
-use duramen_client::{BreakerListener, Client, ClusterClient, ClusterOptions, Observer};
+use duramen_client::{
+    BreakerListener, Client, ClientOptions, ClusterClient, ClusterOptions, Observer,
+};
 use duramen_ops::settings::{CLIENTS_VARIABLE, SERVERS_VARIABLE, Sources};
 use std::path::PathBuf;
 use std::sync::OnceLock;
@@ -69,9 +71,14 @@ impl NodeAddress {
         Self { addr: vec![addr], reached: OnceLock::new(), secure }
     }
 
-    /// Connects to the first that answers.
+    /// As [`NodeAddress::client`], for looking inside the node.
     pub async fn connect(&self) -> Result<Observer, Failure> {
-        let options = self.secure.options()?;
+        Ok(self.client().await?.observer())
+    }
+
+    /// Connects to the first node that responds, in whatever state it is: the command is about that node.
+    pub async fn client(&self) -> Result<Client, Failure> {
+        let options = self.options()?;
         let mut failed = None;
         let mut addresses = addresses(&self.addr).into_iter().peekable();
         while let Some(address) = addresses.next() {
@@ -81,12 +88,18 @@ impl NodeAddress {
                 }
                 Ok(client) => {
                     self.reached.get_or_init(|| address);
-                    return Ok(client.observer());
+                    return Ok(client);
                 }
+                Err(error) if error.turned_away().is_some() => return Err(error.into()),
                 Err(error) => failed = Some(error),
             }
         }
         Err(failed.expect("there is at least one address").into())
+    }
+
+    /// How to connect to any node, with the same credentials.
+    pub fn options(&self) -> Result<ClientOptions, Failure> {
+        self.secure.options()
     }
 
     /// The address that was reached, else the one that is tried first.
@@ -110,9 +123,10 @@ impl NodeAddress {
 }
 
 /// Whether a node accepts connections without answering, as a frozen process does. An error is an answer too.
+/// The health service is asked, because a node that is starting or cut off lets other requests wait.
 async fn is_silent(client: &Client) -> bool {
     const PROBE_MAX: Duration = Duration::from_millis(1500);
-    tokio::time::timeout(PROBE_MAX, client.observer().log_levels()).await.is_err()
+    tokio::time::timeout(PROBE_MAX, client.is_ready()).await.is_err()
 }
 
 /// Where a node keeps what it stores; the node need not run.
@@ -136,7 +150,8 @@ impl NodeDirectory {
 /// The cluster that a client command speaks to.
 #[derive(Debug, Clone, Args)]
 pub struct ClusterAddress {
-    /// gRPC addresses of one or more nodes of the cluster; the others are found automatically
+    /// gRPC addresses of one or more nodes of the cluster; the others are found automatically. Of several,
+    /// the first whose node can serve is used
     /// [env: DURAMEN_ADDR] [default: 127.0.0.1:8400].
     #[arg(
         long,
@@ -176,7 +191,8 @@ impl ClusterAddress {
         Ok(Client::connect(&address, self.secure.options()?).await?)
     }
 
-    /// Connects to the first that answers.
+    /// Connects to the first node that can serve, or else to the best one that responds. All commands about a cluster
+    /// pass here.
     pub async fn connect(&self, traceparent: Option<String>) -> Result<ClusterClient, Failure> {
         let addresses = addresses(&self.addr);
         let on_change = self.verbose.then(|| {
@@ -186,7 +202,7 @@ impl ClusterAddress {
         });
         let client = self.secure.options()?;
         let options = ClusterOptions { told: on_change, client, ..ClusterOptions::default() };
-        let cluster = ClusterClient::connect(&addresses, options, traceparent).await?;
+        let cluster = ClusterClient::connect_to_fit_node(&addresses, options, traceparent).await?;
         // A node has listed the cluster's nodes by now. With none known, the address may be an HTTP port.
         if cluster.knows_no_node()
             && let Some(failure) = misdirected::http_port(&addresses).await
@@ -196,9 +212,22 @@ impl ClusterAddress {
         Ok(cluster)
     }
 
-    /// The given addresses, and how to connect to any node.
-    pub fn nodes(&self) -> Result<(Vec<String>, duramen_client::ClientOptions), Failure> {
-        Ok((addresses(&self.addr), self.secure.options()?))
+    /// The given addresses, that of a node which can serve first, and how to connect to any node. For commands that
+    /// open their own connections, and report themselves if there is none.
+    pub async fn nodes(&self) -> Result<(Vec<String>, ClientOptions), Failure> {
+        let options = self.options()?;
+        let mut addresses = addresses(&self.addr);
+        if addresses.len() > 1
+            && let Ok(cluster) = self.connect(None).await
+        {
+            addresses = cluster.given_addresses();
+        }
+        Ok((addresses, options))
+    }
+
+    /// How to connect to any node, with the same credentials.
+    pub fn options(&self) -> Result<ClientOptions, Failure> {
+        self.secure.options()
     }
 
     /// Connects to one node of the cluster, with the same credentials.

@@ -14,6 +14,7 @@ pub mod duration;
 pub mod exit;
 pub mod health;
 pub mod keys;
+pub mod members;
 pub mod misdirected;
 mod names;
 pub mod observe;

@@ -1,7 +1,6 @@
 //! Describes the cluster (topics, nodes and problems), and changes its catalogue on behalf of a client.
 
 use crate::net::authenticator::AuthContext;
-use crate::troubles::listed;
 use duramen_client::wire::notes::add_notes;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{GroupId, NodeId, TopicName};
@@ -215,7 +214,8 @@ impl ClusterView {
             let leads = leaders.get(id).copied().unwrap_or_default();
             self.node(&catalogue, *id, node, leads)
         });
-        let troubles = listed(self.troubles(&catalogue));
+        let troubles: Vec<String> =
+            self.troubles(&catalogue).into_iter().map(|trouble| trouble.sentence).collect();
         let mut status = pb::ClusterStatus {
             cluster_id: catalogue.cluster_id.clone(),
             node: self.control.node().map_or(0, |node| node.0),
@@ -229,6 +229,8 @@ impl ClusterView {
             protocol_available: catalogue.protocol_to_raise().unwrap_or(catalogue.protocol),
             notes: Vec::new(),
             backup_age_ms: None,
+            node_problems: Vec::new(),
+            reports_node_problems: false,
         };
         add_notes(&mut status);
         let all = self.control.catalogue_with_restoring();
@@ -304,7 +306,8 @@ pub fn progress(catalogue: &Catalogue, node: NodeId) -> String {
 }
 
 /// The first few of many names.
-pub(crate) fn named(names: &[String]) -> String {
+#[doc(hidden)]
+pub fn named(names: &[String]) -> String {
     let shown = names.iter().take(NAMED_MAX).map(String::as_str).collect::<Vec<_>>().join(", ");
     match names.len().saturating_sub(NAMED_MAX) {
         0 => shown,

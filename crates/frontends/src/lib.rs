@@ -16,6 +16,7 @@ pub mod edge;
 pub mod forward;
 mod groups;
 pub mod grpc;
+pub mod health;
 pub mod http;
 pub mod integrity;
 pub mod kafka;

@@ -70,7 +70,8 @@ impl From<CallError> for Refusal {
         match error {
             CallError::Refused { status, .. } => Self::of_leader(status),
             // Workers give up at any other code.
-            other => Self::unavailable(other.to_string()),
+            CallError::Unreachable { .. } => Self::unavailable(error.to_string()),
+            CallError::Unanswered { .. } => Self::interrupted(error.to_string()),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! What is wrong with the cluster, as one node sees it. `cluster health` lists it, and alerts are raised from it.
 
 use crate::cluster::{ClusterView, seen_name};
+use duramen_client::wire::notes::NOT_THERE;
 use duramen_model::{GroupId, NodeId};
 use duramen_observe::alerts::kinds::{
     Kind, NO_LEADER, NO_MAJORITY, NODE_LOST, NOT_READY, TOO_FEW_REPLICAS,
@@ -9,16 +10,6 @@ use duramen_observe::alerts::{Part, Symptom};
 use duramen_state::api::presence::Seen;
 use duramen_state::cluster::{Catalogue, Node, NodeState, Placement, Replica, ReplicaState};
 use std::collections::BTreeSet;
-
-/// Problems listed in a status; further ones are only counted.
-const TROUBLES_MAX: usize = 100;
-
-/// The sentences of the first problems.
-pub(crate) fn listed(troubles: Vec<Symptom>) -> Vec<String> {
-    let more = troubles.len().saturating_sub(TROUBLES_MAX);
-    let first = troubles.into_iter().take(TROUBLES_MAX).map(|trouble| trouble.sentence);
-    first.chain((more > 0).then(|| format!("and {more} more like these"))).collect()
-}
 
 fn not_ready(sentence: &str) -> Symptom {
     let (part, advice) = (Part::Other("node".into()), "duramen explain node".into());
@@ -80,7 +71,7 @@ impl ClusterView {
             troubles.push(Symptom {
                 kind: &NODE_LOST,
                 part: Part::Node(*id),
-                sentence: format!("{} is not there: {sign}", id.named_at(name, rpc_addr)),
+                sentence: format!("{}{NOT_THERE}{sign}", id.named_at(name, rpc_addr)),
                 advice: format!(
                     "start it again; if its disk is gone and a majority runs, type `duramen node remove {}`, \
                      and start it with an empty data directory",

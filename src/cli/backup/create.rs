@@ -80,10 +80,10 @@ enum Origin {
 }
 
 impl CreateArgs {
-    fn origin(&self) -> Result<Origin, Failure> {
+    async fn origin(&self) -> Result<Origin, Failure> {
         let (Self { kafka, full: is_full, .. }, defaults) = (self, BatchLimits::default());
         if kafka.from_kafka.is_empty() {
-            let (addresses, options) = self.cluster.nodes()?;
+            let (addresses, options) = self.cluster.nodes().await?;
             return Ok(Origin::Cluster(Source { addresses, options, is_full: *is_full }));
         }
         let read = kafka.command_config.as_deref().map(Security::read).transpose();
@@ -114,7 +114,8 @@ impl CreateArgs {
 }
 
 pub(super) async fn run(args: CreateArgs) -> Result<(), Failure> {
-    let (origin, store) = (args.origin()?, args.place.open()?);
+    let origin = args.origin().await?;
+    let store = args.place.open()?;
     let mut runs = Runs { args: &args, origin, store, taken_ms: None, not_copied: Vec::new() };
     let Some(interval) = args.every else { return runs.one().await };
     match args.keep.map(|keep| indicatif::HumanDuration(interval.saturating_mul(keep))) {
@@ -169,6 +170,12 @@ impl Runs<'_> {
             return Err(failure.advice(
                 "check that its disk is mounted; to begin anew there, start the command again",
             ));
+        }
+        if self.taken_ms.is_some()
+            && let Origin::Cluster(source) = &mut self.origin
+        {
+            // The node that could serve the last backup may not be able to now.
+            source.addresses = self.args.cluster.nodes().await?.0;
         }
         let created = match &self.origin {
             Origin::Cluster(source) => {

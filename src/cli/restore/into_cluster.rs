@@ -27,7 +27,8 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
             Failure::new(Class::BadInput, "--as names one topic").advice("give one --topic")
         );
     }
-    let ((addresses, options), manifest) = (args.cluster.nodes()?, args.chosen(store).await?);
+    let (addresses, options) = args.cluster.nodes().await?;
+    let manifest = args.chosen(store).await?;
     let names =
         if args.all_topics { of_users(&manifest) } else { args.topic.iter().cloned().collect() };
     if names.is_empty() {

@@ -6,6 +6,7 @@ mod calls;
 pub mod controller;
 pub(super) mod group_health;
 pub(super) mod handover;
+pub(super) mod health;
 pub(super) mod membership;
 pub mod peers;
 pub(super) mod usage;

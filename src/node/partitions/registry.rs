@@ -3,7 +3,6 @@
 use super::partition::{Partition, PartitionPlan};
 use crate::actors::handle::PartitionHandle;
 use crate::api::partition::PartitionState;
-use crate::api::topics::LocalReplicas;
 use crate::cluster::INTERNAL;
 use crate::model::{GroupId, TopicName};
 use crate::supervision::ActorPath;
@@ -234,12 +233,4 @@ fn entries(
     here: &BTreeMap<u32, Arc<LocalReplica>>,
 ) -> impl Iterator<Item = RegistryEntry> {
     here.iter().map(move |(number, local)| (topic.clone(), *number, Arc::clone(local)))
-}
-
-impl LocalReplicas for Registry {
-    fn quarantined(&self) -> Vec<String> {
-        let is_out = |(.., local): &RegistryEntry| local.state().0 == PartitionState::Quarantined;
-        let out = self.all().into_iter().filter(is_out);
-        out.map(|(topic, number, _)| format!("{topic}/{number}")).collect()
-    }
 }

@@ -10,6 +10,7 @@ use crate::frontends::integrity::IntegrityApi;
 use crate::frontends::route::Route;
 use crate::net::quota::Quotas;
 use crate::node::cluster::Cluster;
+use crate::node::cluster::health::HealthCheck;
 use crate::node::cluster::membership::advertised_rpc;
 use crate::node::cluster::usage::UsageMeter;
 use crate::node::integrity::NodeIntegrity;
@@ -20,7 +21,7 @@ use crate::node::partitions::topics::NodeTopics;
 use crate::node::partitions::{tombstones, topic_settings};
 use crate::node::ports::{FrontendContext, Sockets};
 use crate::node::services::transactions::NodeTransactions;
-use crate::node::{ClusterView, supervisor};
+use crate::node::supervisor;
 use crate::supervision::{Exhausted, Order, Strategy, SupervisorSpec};
 use std::sync::Arc;
 
@@ -89,13 +90,13 @@ impl Base {
         cluster: &Cluster,
         (compaction, integrity): (Arc<dyn CompactionApi>, Arc<dyn IntegrityApi>),
         transactions: NodeTransactions,
-        view: &ClusterView,
+        health: &Arc<HealthCheck>,
         topics: &NodeTopics,
         metrics: &NodeMetrics,
     ) -> AdminService {
         AdminService {
-            view: view.clone(),
-            replicas: Arc::new(topics.partitions.clone()),
+            view: health.groups.view.clone(),
+            health: Arc::clone(health) as _,
             acts: Arc::clone(&cluster.acts),
             anyone_may_act: self.settings.insecure_listen,
             wait_max: self.settings.rpc.request_deadline,

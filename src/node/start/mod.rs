@@ -13,6 +13,7 @@ use super::access::audit::{AuditCopy, report_cut_off};
 use super::access::certificates::Certificates;
 use super::cluster::group_health::GroupHealth;
 use super::cluster::handover::HandOver;
+use super::cluster::health::HealthCheck;
 use super::cluster::membership::advertised_rpc;
 use super::cluster::{Cluster, advertise, peer_proof};
 use super::condition::ConditionMonitor;
@@ -119,7 +120,9 @@ impl Node {
         let (view, invalid_requests) = (base.view(&cluster, &access), base.invalid_request_log());
         let groups = base.groups(&view, &cluster);
         let explainer = base.explainer(groups.clone(), &invalid_requests, &metrics);
-        base.spawn_maintenance(&partitions, &cluster, store, base.alerter(&metrics, &explainer));
+        let health = base.health_check(groups.clone(), &metrics);
+        let alerter = base.alerter(&metrics, &explainer, &health);
+        base.spawn_maintenance(&partitions, &cluster, store, alerter);
         base.spawn_condition_monitor(&cluster, &metrics);
         let topics = NodeTopics { partitions: registry.clone(), groups, read_only };
         base.copy_audit(&audit, &topics, &access);
@@ -132,7 +135,7 @@ impl Node {
             peer: base.peer_service(&cluster, &files.0, &groups, &transactions, &files.1),
             groups,
             queue: base.queue(&topics, &metrics),
-            admin: base.admin_service(&cluster, files, transactions, &view, &topics, &metrics),
+            admin: base.admin_service(&cluster, files, transactions, &health, &topics, &metrics),
             topics,
             info: base.info(),
             clock: Arc::clone(&base.clock),
@@ -397,8 +400,24 @@ impl Base {
         .spawn(&self.root);
     }
 
-    fn alerter(&self, metrics: &Arc<NodeMetrics>, explainer: &Arc<NodeExplainer>) -> Alerter {
+    fn health_check(&self, groups: GroupHealth, metrics: &NodeMetrics) -> Arc<HealthCheck> {
+        Arc::new(HealthCheck::new(
+            groups,
+            metrics.partitions.clone(),
+            self.root.handle(),
+            Arc::clone(&metrics.checker),
+            Arc::clone(&self.partition_context.space),
+        ))
+    }
+
+    fn alerter(
+        &self,
+        metrics: &Arc<NodeMetrics>,
+        explainer: &Arc<NodeExplainer>,
+        health: &Arc<HealthCheck>,
+    ) -> Alerter {
         Alerter {
+            health: Arc::clone(health),
             explainer: Arc::clone(explainer),
             settings: self.settings.alerts.clone(),
             metrics: Arc::clone(metrics),

@@ -1,5 +1,6 @@
 // Several nodes as one: what a cluster promises to clients and operators.
 
+mod addresses;
 mod balance;
 mod deposed;
 mod failover;

@@ -5,6 +5,7 @@ use super::{Client, ClientError, ClusterClient};
 use crate::wire::pb::duramen::v1 as pb;
 use duramen_guards::{Classify, ErrorClass};
 use std::time::Duration;
+use tonic::Code;
 
 /// How long a list waits for coordinators that are loading or being elected.
 const LOADING_MAX: Duration = Duration::from_secs(5);
@@ -48,7 +49,10 @@ impl ClusterClient {
         let (mut list, mut failed, mut retry_after) = (GroupList::default(), None, None);
         for address in &addresses {
             let listed = async { self.node(address).await?.groups().list().await };
-            match listed.await {
+            let is_only_node = addresses.len() == 1;
+            let listed =
+                if is_only_node { listed.await } else { self.in_time(address, listed).await };
+            match listed {
                 Ok(groups) => list.groups.extend(groups),
                 Err(error) => {
                     list.missing.push(address.clone());
@@ -93,6 +97,27 @@ impl ClusterClient {
         let question = &question;
         let asked = |client| async move { question(&client).await };
         NodeFinder::new(self.clone(), patience).ask(asked).await
+    }
+
+    /// As [`ClusterClient::ask_any`], for a change that must not be made twice. It is sent again only after an error
+    /// which proves that it had no effect.
+    #[doc(hidden)]
+    pub async fn change_at_any<T>(
+        &self,
+        patience: Duration,
+        change: impl AsyncFn(&Client) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        let mut finder = NodeFinder::new(self.clone(), patience);
+        loop {
+            let error = match finder.responsive_client().await {
+                Ok(client) => match change(&client).await {
+                    Err(error) if error.is_definite() => error,
+                    outcome => return outcome,
+                },
+                Err(error) => error,
+            };
+            finder.on_failure(error).await?;
+        }
     }
 }
 
@@ -140,6 +165,16 @@ impl NodeFinder {
         }
     }
 
+    /// As [`NodeFinder::client`], once the node has responded. A change that is sent on a connection which died while
+    /// it was idle would have an unknown outcome.
+    async fn responsive_client(&self) -> Result<Client, ClientError> {
+        let client = self.client().await?;
+        match self.cluster.in_time(client.address(), client.is_ready()).await {
+            Ok(_) | Err(ClientError::Refused(_)) => Ok(client),
+            Err(error) => Err(error),
+        }
+    }
+
     /// The right node has answered.
     pub fn found(&mut self) {
         self.failures = 0;
@@ -176,6 +211,11 @@ impl NodeFinder {
             let pause = self.cluster.0.options.pauses.pause(failures, 1.0);
             let pause = pause.max(error.retry_after().unwrap_or_default());
             tokio::time::sleep(pause.min(self.patience.saturating_sub(waited))).await;
+        }
+        // Other errors, such as an exceeded quota, say nothing against the node.
+        let is_unavailable = error.code().is_none_or(|code| code == Code::Unavailable);
+        if self.address.is_none() && is_unavailable {
+            self.address = Box::pin(self.cluster.choose_node(self.failures as usize)).await;
         }
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! A client of a whole cluster. From any address it learns the nodes and the leaders of partitions.
 //! It keeps a connection to each node that it needs, and follows leaders as they change.
 
+mod choice;
 mod fetch;
 mod groups;
 mod keys;
@@ -40,6 +41,8 @@ use std::time::Duration;
 const CONNECTIONS_MAX: usize = 1024;
 /// How long a node may take to send the cluster's metadata.
 const METADATA_MAX: Duration = Duration::from_secs(2);
+/// How long each node may take when several are asked, and the result can do without one.
+const EACH_NODE_MAX: Duration = Duration::from_secs(5);
 
 /// A client of a cluster. Clones share its connections and what it learned.
 #[derive(Debug, Clone)]
@@ -48,6 +51,10 @@ pub struct ClusterClient(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     seeds: Vec<String>,
+    /// Whether the client probes its seeds for a node that can serve. If so, there are several.
+    chooses_node: bool,
+    /// The seed that was chosen last.
+    preferred: Mutex<Option<String>>,
     options: ClusterOptions,
     clock: Arc<dyn Clock>,
     traceparent: Option<String>,
@@ -59,6 +66,29 @@ struct Shared {
     refreshes: AtomicUsize,
     /// Producer ids for writes by key that are not in use, each with its next sequence number in the partition.
     key_writers: Mutex<HashMap<Target, Vec<(i64, i32)>>>,
+}
+
+impl Shared {
+    fn new(
+        addresses: &[String],
+        options: ClusterOptions,
+        traceparent: Option<String>,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        Self {
+            seeds: addresses.to_vec(),
+            chooses_node: false,
+            preferred: Mutex::default(),
+            options,
+            clock,
+            traceparent,
+            routes: Mutex::default(),
+            nodes: Mutex::default(),
+            turn: AtomicUsize::new(0),
+            refreshes: AtomicUsize::new(0),
+            key_writers: Mutex::default(),
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -94,28 +124,36 @@ impl ClusterClient {
             .await
     }
 
+    /// As [`ClusterClient::connect`], but among several addresses it prefers a node that can serve to one that only
+    /// responds. It chooses again when that node becomes unavailable.
+    #[doc(hidden)]
+    pub async fn connect_to_fit_node(
+        addresses: &[String],
+        options: ClusterOptions,
+        traceparent: Option<String>,
+    ) -> Result<Self, ClientError> {
+        let clock = Arc::new(SystemClock::new());
+        let shared = Shared::new(addresses, options, traceparent, clock);
+        let cluster = Self(Arc::new(Shared { chooses_node: addresses.len() > 1, ..shared }));
+        cluster.choose_node(0).await;
+        cluster.learn_cluster().await
+    }
+
     async fn connect_with_clock(
         addresses: &[String],
         options: ClusterOptions,
         traceparent: Option<String>,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, ClientError> {
-        let cluster = Self(Arc::new(Shared {
-            seeds: addresses.to_vec(),
-            options,
-            clock,
-            traceparent,
-            routes: Mutex::default(),
-            nodes: Mutex::default(),
-            turn: AtomicUsize::new(0),
-            refreshes: AtomicUsize::new(0),
-            key_writers: Mutex::default(),
-        }));
-        cluster.any().await?;
-        cluster.refresh().await;
-        match cluster.turned_away(false) {
+        Self(Arc::new(Shared::new(addresses, options, traceparent, clock))).learn_cluster().await
+    }
+
+    async fn learn_cluster(self) -> Result<Self, ClientError> {
+        self.any().await?;
+        self.refresh().await;
+        match self.turned_away(false) {
             Some(error) => Err(error),
-            None => Ok(cluster),
+            None => Ok(self),
         }
     }
 
@@ -265,9 +303,8 @@ impl ClusterClient {
         others.dedup();
         for address in others {
             // If a leader cannot be asked, the first node's description of its partitions stays.
-            if let Ok(mut client) = self.node(address).await
-                && let Ok(described) = client.describe(topic).await
-            {
+            let request = async { self.node(address).await?.describe(topic).await };
+            if let Ok(described) = self.in_time(address, request).await {
                 add(described, Some(address));
             }
         }
@@ -314,11 +351,33 @@ impl ClusterClient {
         }
     }
 
+    /// The addresses that the caller gave, the preferred one first.
+    #[doc(hidden)]
+    pub fn given_addresses(&self) -> Vec<String> {
+        let preferred = self.0.preferred.lock();
+        let mut given = self.0.seeds.clone();
+        given.sort_by_key(|address| Some(address) != preferred.as_ref());
+        given
+    }
+
+    /// Limits the wait for one of several nodes that are asked, so that a node that hangs holds up nothing else.
+    async fn in_time<T>(
+        &self,
+        address: &str,
+        request: impl Future<Output = Result<T, ClientError>>,
+    ) -> Result<T, ClientError> {
+        tokio::time::timeout(EACH_NODE_MAX, request).await.unwrap_or_else(|_| {
+            self.lost(address);
+            let source = "the node does not respond".into();
+            Err(ClientError::Unavailable { address: address.into(), source })
+        })
+    }
+
     /// The known addresses of nodes, those given by the caller first.
     fn addresses(&self) -> Vec<String> {
         let mut learned = self.routes().addresses();
         learned.retain(|address| !self.0.seeds.contains(address));
-        [self.0.seeds.clone(), learned].concat()
+        [self.given_addresses(), learned].concat()
     }
 
     /// Remembers a permanent TLS failure, if the error is one.

@@ -10,6 +10,10 @@ pub const MESSAGE_BYTES_MAX_KEY: &str = "duramen-message-bytes-max";
 /// With this metadata key, of any value, a client asks the node to record its appends in the audit log.
 pub const AUDIT_KEY: &str = "duramen-audit";
 
+/// The metadata key with the number of the member to which a node is to relay a call.
+#[doc(hidden)]
+pub const RELAY_TO_KEY: &str = "duramen-node";
+
 /// The keys that name the leader in the `ErrorInfo` metadata of a refusal.
 pub mod leader_keys {
     /// The number of the leader's node.

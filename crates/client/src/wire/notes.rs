@@ -7,19 +7,62 @@ use std::collections::BTreeMap;
 /// How the note on versions begins. Nodes up to protocol 11 report it as a trouble.
 const MIXED_VERSIONS: &str = "the nodes run different versions: ";
 
+/// What follows a member's name in the trouble that it cannot be reached.
+pub const NOT_THERE: &str = " is not there: ";
+
+/// The name of the controller's replica in a list of partitions.
+pub const CONTROLLER_REPLICA: &str = "controller";
+
+/// How many further partitions a trouble names.
+const PARTITIONS_NAMED_MAX: usize = 5;
+
 /// How many topics a note names.
 const TOPICS_NAMED_MAX: usize = 20;
 
-/// Gives a status its notes, unless it has some. Mixed versions no longer count as a trouble in it.
+/// Gives a status its notes, unless it has some. Mixed versions no longer count as a trouble in it, and
+/// partitions with the same trouble share a line.
 pub fn add_notes(status: &mut pb::ClusterStatus) {
     let troubles = status.troubles.len();
     status.troubles.retain(|trouble| !trouble.starts_with(MIXED_VERSIONS));
     status.healthy |= troubles > 0 && status.troubles.is_empty();
+    status.troubles = merge_partitions(std::mem::take(&mut status.troubles));
     if status.notes.is_empty() {
         status.notes = mixed_versions(status).into_iter().chain(too_few_nodes(status)).collect();
         let topics = status.topics.iter().map(|it| (it.name.as_str(), it.replication_factor));
         status.notes.extend(two_replicas_warning(topics));
     }
+}
+
+/// Merges the troubles that say the same of different partitions, as in `partition orders/0 has no leader`.
+fn merge_partitions(troubles: Vec<String>) -> Vec<String> {
+    let mut merged = Vec::new();
+    let mut partitions: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for trouble in troubles {
+        match trouble.strip_prefix("partition ").and_then(|rest| rest.split_once(" has ")) {
+            Some((name, what)) => partitions.entry(what.into()).or_default().push(name.into()),
+            None => merged.push(trouble),
+        }
+    }
+    for (what, mut names) in partitions {
+        // Users know their own topics better than the internal ones.
+        names.sort_by_key(|name| name.starts_with('_'));
+        let mut line = format!("partition {} has {what}", names.remove(0));
+        if !names.is_empty() {
+            let count = names.len();
+            if count > PARTITIONS_NAMED_MAX {
+                names.truncate(PARTITIONS_NAMED_MAX);
+                names.push("...".into());
+            }
+            line += &format!("; the same is true of {count} more ({})", names.join(", "));
+        }
+        merged.push(line);
+    }
+    merged
+}
+
+/// Whether a topic belongs to one of the cluster's own services.
+pub fn is_internal(topic: &pb::TopicDescription) -> bool {
+    topic.settings.as_ref().is_some_and(|settings| settings.values.contains_key("internal"))
 }
 
 /// Returns a warning if any of the topics, each given with its replication factor, has two replicas. Such a topic
@@ -59,9 +102,6 @@ fn mixed_versions(status: &pb::ClusterStatus) -> Option<String> {
 fn too_few_nodes(status: &pb::ClusterStatus) -> Option<String> {
     let nodes = status.nodes.iter().filter(|node| node.state == "active").count();
     // The schemas' topic asks for a replica on as many nodes as there may be.
-    let is_internal = |topic: &&pb::TopicDescription| {
-        topic.settings.as_ref().is_some_and(|settings| settings.values.contains_key("internal"))
-    };
     let of_users = status.topics.iter().filter(|topic| !is_internal(topic));
     let wanted = of_users.map(|topic| topic.replication_factor as usize).max()?;
     (nodes < wanted).then(|| {
@@ -71,4 +111,22 @@ fn too_few_nodes(status: &pb::ClusterStatus) -> Option<String> {
              {wanted}` waits for them"
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partitions_with_the_same_trouble_share_a_line() {
+        let mut troubles = vec!["n3 is gone".to_owned(), "partition _audit/0 has no leader".into()];
+        troubles.extend((0..1000).map(|number| format!("partition a/{number} has no leader")));
+        troubles.push("partition b/0 has 2 of 3 replicas".into());
+        let expected = [
+            "n3 is gone",
+            "partition b/0 has 2 of 3 replicas",
+            "partition a/0 has no leader; the same is true of 1000 more (a/1, a/2, a/3, a/4, a/5, ...)",
+        ];
+        assert_eq!(merge_partitions(troubles), expected);
+    }
 }

@@ -162,7 +162,9 @@ pub fn run(args: GroupArgs) -> Result<(), Failure> {
             let what = format!("this deletes the group {name} with all its positions");
             let consent = Consent::to(&what, &name, yes)?;
             let deleted = about.asked_of_cluster(async |cluster| {
-                cluster.ask_group(PATIENCE, async |groups| groups.delete(&name).await).await
+                cluster
+                    .change_at_any(PATIENCE, async |client| client.groups().delete(&name).await)
+                    .await
             });
             block_on(deleted).map_err(|failure| unknown(failure, &name))?;
             consent.tell(&format!("group {name} was deleted with all its positions"));
@@ -251,7 +253,9 @@ fn reset(reset: Reset) -> Result<(), Failure> {
         }
         if !dry_run && !moved.is_empty() {
             cluster
-                .ask_group(PATIENCE, async |groups| groups.commit(&name, new(&moved)).await)
+                .change_at_any(PATIENCE, async |client| {
+                    client.groups().commit(&name, new(&moved)).await
+                })
                 .await?;
         }
         Ok(moved)

@@ -8,6 +8,7 @@ mod compact;
 pub mod consent;
 pub mod getservers;
 pub mod group;
+mod health;
 mod init;
 pub mod node;
 pub mod partition;
@@ -80,7 +81,7 @@ impl About {
         self.cluster.read_password()?;
         let asked = async {
             let cluster = self.cluster.connect(None).await?;
-            question(&cluster).await.map_err(failed)
+            question(&cluster).await.map_err(change_failed)
         };
         in_time(asked).await
     }
@@ -118,6 +119,23 @@ pub fn failed(error: ClientError) -> Failure {
         }
         _ => failure,
     }
+}
+
+/// As [`failed`], for a request that may change something. If it may have taken effect, the failure says so.
+pub fn change_failed(error: ClientError) -> Failure {
+    let is_interrupted = match &error {
+        ClientError::Refused(refusal) => refusal.may_be_interrupted(),
+        ClientError::Lost { .. } => error.turned_away().is_none(),
+        _ => false,
+    };
+    let failure = failed(error);
+    if !is_interrupted {
+        return failure;
+    }
+    let warning = "it is not known whether the request was carried out: if it changes something, \
+                   check that before you repeat it";
+    let usual = failure.advice.as_ref().map(|advice| format!("\n{advice}")).unwrap_or_default();
+    failure.advice(format!("{warning}{usual}"))
 }
 
 /// Waits between two questions about the progress of long work, each time twice as long. Counts the question.

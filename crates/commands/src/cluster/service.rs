@@ -113,7 +113,7 @@ async fn list(about: &About, request: ListServicesRequest) -> Result<(), Failure
 
 async fn deregister(about: &About, request: DeregisterServiceRequest) -> Result<(), Failure> {
     let end = async |client: &Client| client.admin().deregister_service(request.clone()).await;
-    let ended = about.asked_of_cluster(async |cluster| cluster.ask_any(PATIENCE, end).await);
+    let ended = about.asked_of_cluster(async |cluster| cluster.change_at_any(PATIENCE, end).await);
     about.shape.print(&ended.await?, |ServiceRegistrations { services }| {
         if services.is_empty() {
             return "it was not registered; `duramen service list` shows what is\n".into();

@@ -1,29 +1,23 @@
-//! `duramen cluster`: its subcommands, and the state of a cluster, once or whenever it changes.
+//! `duramen cluster`: its subcommands, and the state of a cluster as one node sees it.
 
+use super::health::{Health, Verdict};
 use super::topic::{as_table as topics_table, compact_note};
-use super::{About, Class, Failure, Names, align, block_on, failed, stdout};
-use crate::shape::json_line;
+use super::{About, Failure, Names, align, block_on, dash, failed, stdout};
 use clap::{Args, Subcommand};
 use duramen_client::wire::notes::add_notes;
 use duramen_client::wire::pb::duramen::v1::{
     ClusterStatus, ClusterStatusRequest, FinishUpgradeRequest, ListTopicsRequest,
     ListTopicsResponse, NodeStatus,
 };
-use duramen_model::escape::one_line;
-use duramen_model::{NodeId, PROTOCOL};
+use duramen_model::PROTOCOL;
 use futures_util::future::join_all;
-use serde_json::json;
 use std::fmt::Write;
 use std::time::Duration;
 use tokio::time::timeout;
 use tonic::Code;
 
-/// How often a watched cluster is asked.
-const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a command waits for each further member.
 const MEMBER_ANSWER_MAX: Duration = Duration::from_secs(2);
-/// With this many voters, the controller survives the loss of one.
-const VOTERS_ENOUGH: usize = 3;
 
 /// Arguments of `duramen cluster`.
 #[derive(Debug, Args)]
@@ -42,6 +36,8 @@ enum Act {
     /// Show the nodes, topics and problems of a cluster, as one node sees them.
     Status(Status),
     /// Check whether the cluster is healthy; exit code 75 if not.
+    ///
+    /// All members are asked. It also prints how many more nodes the cluster can lose.
     Health(Health),
     /// Finish an upgrade: use the new version's protocol, once all nodes run that version.
     ///
@@ -52,21 +48,6 @@ enum Act {
 
 #[derive(Debug, Args)]
 struct Status {
-    #[command(flatten)]
-    about: About,
-}
-
-#[derive(Debug, Args)]
-struct Health {
-    /// Keep running and print every change; Ctrl-C ends it.
-    #[arg(long)]
-    watch: bool,
-    /// Wait until the cluster is healthy.
-    #[arg(long)]
-    exit_when_healthy: bool,
-    /// The cluster is healthy only with at least this many nodes.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
-    nodes: Option<u16>,
     #[command(flatten)]
     about: About,
 }
@@ -121,123 +102,6 @@ async fn check_none_is_newer(about: &About) -> Result<(), Failure> {
     answers.into_iter().find_map(|answer| answer.ok()?).map_or(Ok(()), |error| Err(failed(error)))
 }
 
-/// Why a cluster does not have `wanted` nodes yet.
-fn lack_of_nodes(status: &ClusterStatus, wanted: usize) -> Option<String> {
-    let active = || status.nodes.iter().filter(|node| node.state == "active");
-    let (nodes, voters) = (active().count(), active().filter(|it| it.controller_voter).count());
-    if nodes < wanted {
-        return Some(format!(
-            "the cluster has {nodes} of the {wanted} nodes that --nodes asks for"
-        ));
-    }
-    (wanted > 1 && voters < wanted.min(VOTERS_ENOUGH))
-        .then(|| format!("only {voters} of {nodes} nodes vote in the controller's group yet"))
-}
-
-/// The health of a cluster, as it is printed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Verdict {
-    is_healthy: bool,
-    troubles: Vec<String>,
-    notes: Vec<String>,
-}
-
-impl Verdict {
-    fn of(asked: Result<ClusterStatus, Failure>) -> Self {
-        match asked {
-            Ok(ClusterStatus { healthy, troubles, notes, .. }) => {
-                Self { is_healthy: healthy, troubles, notes }
-            }
-            Err(failure) => {
-                let cause = failure.cause.map(|cause| format!(": {cause}")).unwrap_or_default();
-                Self {
-                    is_healthy: false,
-                    troubles: vec![format!("{}{cause}", failure.error)],
-                    notes: Vec::new(),
-                }
-            }
-        }
-    }
-
-    fn print(&self, is_json: bool) -> Result<(), Failure> {
-        if is_json {
-            let object =
-                json!({"healthy": self.is_healthy, "troubles": self.troubles, "notes": self.notes});
-            return stdout::write(json_line(&object).as_bytes());
-        }
-        stdout::write_text(&self.as_text())
-    }
-
-    fn as_text(&self) -> String {
-        let verdict = if self.is_healthy { "healthy" } else { "not healthy" };
-        let troubles = self.troubles.iter().map(|trouble| format!("  {}\n", one_line(trouble)));
-        let notes = self.notes.iter().map(|note| format!("  note: {}\n", one_line(note)));
-        format!("{verdict}\n{}", troubles.chain(notes).collect::<String>())
-    }
-}
-
-impl Health {
-    /// The status from any node. If that finds nothing wrong, the other members are asked: each knows only the
-    /// state of its own replicas.
-    async fn status(&self) -> Result<ClusterStatus, Failure> {
-        let mut status = status_of(&self.about).await?;
-        if let Some(lack) = self.nodes.and_then(|nodes| lack_of_nodes(&status, nodes.into())) {
-            status.healthy = false;
-            status.troubles.push(lack);
-        }
-        if !status.healthy {
-            return Ok(status);
-        }
-        let others =
-            status.nodes.iter().filter(|node| node.id != status.node && node.state != "removed");
-        let asking = others
-            .map(|node| timeout(MEMBER_ANSWER_MAX, self.troubles_at(node, &status.cluster_id)));
-        // The cluster reaches all members, or it would not be healthy. This machine need not.
-        let answers = join_all(asking).await.into_iter().filter_map(|answer| answer.ok()?);
-        status.troubles = answers.flatten().collect();
-        status.healthy = status.troubles.is_empty();
-        Ok(status)
-    }
-
-    async fn troubles_at(&self, node: &NodeStatus, cluster_id: &str) -> Option<Vec<String>> {
-        let client = self.about.cluster.connect_to(&node.rpc_addr).await.ok()?;
-        let mut status = client.admin().cluster_status(ClusterStatusRequest {}).await.ok()?;
-        add_notes(&mut status);
-        let name = NodeId(node.id).named_at(&node.name, &node.rpc_addr);
-        let reported = |trouble| format!("{name} reports: {trouble}");
-        (status.cluster_id == cluster_id).then(|| status.troubles.iter().map(reported).collect())
-    }
-
-    async fn run(&self) -> Result<(), Failure> {
-        let is_json = self.about.shape.is_json();
-        let mut last_shown = None;
-        loop {
-            let asked = self.status().await;
-            if !self.watch && !self.exit_when_healthy {
-                let verdict = Verdict::of(Ok(asked?));
-                verdict.print(is_json)?;
-                return if verdict.is_healthy { Ok(()) } else { Err(unwell()) };
-            }
-            let verdict = Verdict::of(asked);
-            if last_shown.as_ref() != Some(&verdict) {
-                verdict.print(is_json)?;
-            }
-            if verdict.is_healthy && self.exit_when_healthy {
-                return Ok(());
-            }
-            last_shown = Some(verdict);
-            tokio::time::sleep(WATCH_INTERVAL).await;
-        }
-    }
-}
-
-fn unwell() -> Failure {
-    Failure::new(Class::Temporary, "the cluster is not healthy").advice(
-        "`duramen cluster status` shows details; `duramen cluster health --exit-when-healthy` \
-         waits until it is",
-    )
-}
-
 pub(super) fn as_text(status: &ClusterStatus) -> String {
     let names = Names::in_status(status);
     let mut text = format!(
@@ -262,10 +126,20 @@ pub(super) fn as_text(status: &ClusterStatus) -> String {
         )
         .expect("a string accepts any text");
     }
-    let (troubles, notes) = (status.troubles.clone(), status.notes.clone());
-    let verdict = Verdict { is_healthy: status.healthy, troubles, notes };
+    let verdict =
+        Verdict { troubles: status.troubles.clone(), notes: status.notes.clone(), tolerance: None };
     write!(text, "\n{}", verdict.as_text()).expect("a string accepts any text");
     text
+}
+
+fn controller_role(node: &NodeStatus) -> String {
+    if node.controller_voter {
+        "voter".into()
+    } else if node.state == "removed" {
+        dash()
+    } else {
+        "learner".into()
+    }
 }
 
 pub(super) fn nodes_table(nodes: &[NodeStatus]) -> String {
@@ -298,7 +172,7 @@ pub(super) fn nodes_table(nodes: &[NodeStatus]) -> String {
             node.version.clone(),
             node.replicas.to_string(),
             node.leaders.to_string(),
-            if node.controller_voter { "voter" } else { "learner" }.into(),
+            controller_role(node),
             labels.join(" "),
             node.progress.clone(),
         ]);

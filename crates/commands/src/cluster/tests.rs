@@ -70,6 +70,19 @@ fn a_cluster_is_printed_with_its_problems_and_without_control_characters() {
 }
 
 #[test]
+fn a_removed_node_has_no_role_in_the_controllers_group() {
+    let node = |state: &str| NodeStatus { state: state.into(), ..Default::default() };
+    assert!(status::nodes_table(&[node("active")]).contains("learner"));
+    assert!(!status::nodes_table(&[node("removed")]).contains("learner"));
+}
+
+#[test]
+fn a_lost_connection_without_an_address_leaves_no_hole_in_the_message() {
+    let lost = ClientError::Lost { address: String::new(), source: "it has ended".into() };
+    assert_eq!(failed(lost).error, "the connection to the cluster was lost");
+}
+
+#[test]
 fn servers_are_printed_as_the_book_prints_them() {
     use duramen_client::wire::pb::log::v1::Server;
     let server = |id: &str, is_leader| Server { id: id.into(), rpc_addr: "h:1".into(), is_leader };

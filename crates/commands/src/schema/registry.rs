@@ -361,8 +361,15 @@ impl Transport {
                 let request =
                     pb::SchemaRequest { method: method.to_string(), target: target.into(), body };
                 let send = async |client: &Client| client.schemas(request.clone()).await;
-                let answer =
-                    cluster.ask_any(PATIENCE, send).await.map_err(crate::cluster::failed)?;
+                // The registry recognises a schema or a setting that it has already, but not a deletion.
+                let answer = if method == Method::DELETE {
+                    cluster
+                        .change_at_any(PATIENCE, send)
+                        .await
+                        .map_err(crate::cluster::change_failed)?
+                } else {
+                    cluster.ask_any(PATIENCE, send).await.map_err(crate::cluster::failed)?
+                };
                 Ok(Response { status: answer.status, retry_after: None, body: answer.body })
             }
             Self::Http { origin, prefix, authorization } => {

@@ -102,7 +102,7 @@ pub struct Dispatch<B: log_v1::Log, D: duramen::Log> {
     client: Option<Client>,
     /// Set on a connection that is reserved for other nodes.
     reserved: Option<ReservedForPeers>,
-    /// Set for gRPC-Web, whose calls may name another node.
+    /// Passes on calls that name another node; `None` if the node has no cluster.
     relay: Option<Arc<Relay>>,
 }
 

@@ -4,9 +4,10 @@ use super::acks::{AckStream, Dialect, Preparing};
 use super::dispatch::Client;
 use super::fetch::{Fetch, FetchContext, FetchLimits};
 use super::message_limit::MessageLimit;
-use super::{Answer, Answers, deadline};
+use super::{AdminService, Answer, Answers, deadline};
 use crate::calls::Calls;
 use crate::cluster::{CATALOGUE_BEHIND, wait_until};
+use crate::health;
 use crate::links::is_forwarded;
 use crate::net::authenticator::{AuthContext, StreamPass};
 use crate::net::drain::Drain;
@@ -32,6 +33,8 @@ use tonic::{Request, Response, Status, Streaming};
 pub struct DuramenLog<T> {
     pub proposer: Proposer<T>,
     pub node: Arc<NodeInfo>,
+    /// Knows the node's place in its cluster; `None` if it has none.
+    pub admin: Option<AdminService>,
     pub outstanding_max: usize,
     pub fetch_limits: FetchLimits,
     /// The longest that one unary call may wait for its answer.
@@ -169,7 +172,7 @@ impl<T: TopicsApi> pb::log_server::Log for DuramenLog<T> {
         request: Request<pb::MetadataRequest>,
     ) -> Answer<pb::MetadataResponse> {
         let auth = AuthContext::of(request.extensions());
-        let asked = request.into_inner().topics;
+        let pb::MetadataRequest { topics: asked, probe } = request.into_inner();
         let topics = &self.proposer.route.topics;
         // An older catalogue is shown too: its partitions can be read without a majority.
         let mut is_current = wait_until(|| topics.is_current()).await;
@@ -185,8 +188,16 @@ impl<T: TopicsApi> pb::log_server::Log for DuramenLog<T> {
         if !is_current && (view.nodes.is_empty() || asked.iter().any(is_missing)) {
             return Err(Refusal::unavailable(CATALOGUE_BEHIND).into());
         }
+        let mut fitness = None;
+        if probe && let Some(admin) = &self.admin {
+            fitness = Some(health::fitness(&admin.view, &*admin.health).await);
+            view.topics.clear();
+        }
+        let node = self.admin.as_ref().and_then(|admin| admin.view.control.node());
         Ok(Response::new(pb::MetadataResponse {
             incomplete: !is_current,
+            node: node.map_or(0, |node| node.0),
+            fitness,
             ..metadata(view, &asked)
         }))
     }
@@ -274,7 +285,7 @@ fn metadata(view: ClusterView, asked: &[String]) -> pb::MetadataResponse {
         nodes: nodes.collect(),
         topics: topics.collect(),
         controller_leader: controller_leader.map_or(0, |node| node.0),
-        incomplete: false,
+        ..pb::MetadataResponse::default()
     }
 }
 

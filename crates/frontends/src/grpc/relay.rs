@@ -1,11 +1,11 @@
-//! Passes a call of gRPC-Web on to the node that it names. A web page reaches only the node that it came from, but
-//! each node knows only the groups that it coordinates and the replicas that it has.
+//! Passes a call on to the node that it names. A web page, or a command behind a port-forward, reaches only one node,
+//! but each node knows only the groups that it coordinates and the replicas that it has.
 
 use crate::links::{CONNECT_MAX, NodeLinks, ON_BEHALF_OF, on_behalf_of};
 use crate::net::authenticator::AuthContext;
 use crate::refusal::Refusal;
 use bytes::Bytes;
-use duramen_client::wire::convert::MESSAGE_BYTES_MAX_KEY;
+use duramen_client::wire::convert::{MESSAGE_BYTES_MAX_KEY, RELAY_TO_KEY};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::NodeId;
 use duramen_state::access::{Action, Named};
@@ -23,9 +23,6 @@ use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
 use tower::ServiceExt;
 
-/// The header with the number of the node that is to answer.
-const NODE: &str = "duramen-node";
-
 /// The largest request that is relayed. It is held in memory until the other node answers.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
 
@@ -36,11 +33,14 @@ const PASSED_ON: [&str; 3] =
     ["/duramen.v1.Schemas/Send", "/duramen.v1.Keys/GetKeys", "/duramen.v1.Keys/PutKey"];
 
 /// The methods that are relayed. None waits for news, and each can be repeated.
-const RELAYED: [&str; 6] = [
+const RELAYED: &[&str] = &[
     "/duramen.v1.Observe/Usage",
     FETCH,
     COMMIT,
     "/duramen.v1.Log/Describe",
+    "/duramen.v1.Log/Metadata",
+    "/duramen.v1.Admin/ClusterStatus",
+    "/duramen.v1.Observe/Alerts",
     "/duramen.v1.Groups/ListGroups",
     "/duramen.v1.Groups/DescribeGroup",
 ];
@@ -65,7 +65,7 @@ impl Relay {
 
     /// The address of the node that a call names; `None` if it names none, or this one.
     pub fn target<B>(&self, call: &Request<B>) -> Option<Result<String, Refusal>> {
-        let number = call.headers().get(NODE)?.to_str().ok();
+        let number = call.headers().get(RELAY_TO_KEY)?.to_str().ok();
         let node = number.and_then(|number| number.parse().ok()).map(NodeId);
         if node.is_some() && node == self.control.node() {
             return None;

@@ -200,13 +200,7 @@ impl<T: TopicsApi> GrpcFrontend<T> {
 
     /// The services for clients, as the HTTP port offers them.
     pub(crate) fn web(self, drain: Drain) -> GrpcWeb<T> {
-        GrpcWeb::new(move || {
-            let relay = self.admin.as_ref().map(|admin| Relay {
-                control: Arc::clone(&admin.view.control),
-                links: self.backend.links.clone(),
-            });
-            self.for_clients(&drain).with(self.transactions()).relaying(relay)
-        })
+        GrpcWeb::new(move || self.for_clients(&drain).with(self.transactions()))
     }
 
     fn dispatch(&self, health: &HealthSwitch, drain: &Drain) -> Dispatch<LogV1<T>, DuramenLog<T>> {
@@ -261,6 +255,7 @@ impl<T: TopicsApi> GrpcFrontend<T> {
                 pass: None,
             },
             node: Arc::clone(&backend.node),
+            admin: self.admin.clone(),
             outstanding_max: limits.outstanding_batches_max,
             fetch_limits: FETCH_LIMITS,
             wait_max: limits.request_deadline,
@@ -292,7 +287,12 @@ impl<T: TopicsApi> GrpcFrontend<T> {
             QueueServer::new(QueueService(queue))
                 .max_decoding_message_size(limits.message_bytes_max)
         });
+        let relay = self.admin.as_ref().map(|admin| Relay {
+            control: Arc::clone(&admin.view.control),
+            links: backend.links.clone(),
+        });
         Dispatch::new(log_v1, duramen, calls, authenticator, limits.port_limits())
+            .relaying(relay)
             .with(self.admin.clone().map(|admin| AdminServer::new(admin.draining(drain))))
             .with(Some(KeysServer::new(keys).max_decoding_message_size(limits.message_bytes_max)))
             .with(groups.map(GroupsServer::new))

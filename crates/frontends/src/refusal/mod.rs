@@ -168,6 +168,11 @@ impl Refusal {
         Self { retry_after, ..Self::new(Code::Unavailable, "UNAVAILABLE", message) }
     }
 
+    /// As [`Refusal::unavailable`], for a request that may have taken effect.
+    pub fn interrupted(message: String) -> Self {
+        Self { definite: false, ..Self::unavailable(message) }
+    }
+
     /// The reason, for people.
     pub fn message(&self) -> &str {
         &self.message

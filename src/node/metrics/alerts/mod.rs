@@ -11,6 +11,7 @@ use super::NodeMetrics;
 use super::explainer::NodeExplainer;
 use crate::api::control::ControlApi;
 use crate::model::{Clock, RaftIndex, ReplicaId};
+use crate::node::cluster::health::HealthCheck;
 use crate::node::partitions::partition::Partition;
 use crate::node::task;
 use crate::observe::Wait;
@@ -37,6 +38,7 @@ pub(crate) struct Alerter {
     pub settings: AlertSettings,
     pub metrics: Arc<NodeMetrics>,
     pub explainer: Arc<NodeExplainer>,
+    pub health: Arc<HealthCheck>,
     pub control: Arc<dyn ControlApi>,
     pub clock: Arc<dyn Clock>,
     pub logger: Logger,
@@ -65,10 +67,15 @@ impl Alerter {
         ]
     }
 
-    /// Three loops, so that a disk that hangs holds up no alert.
+    /// Separate loops, so that a disk that hangs holds up no alert.
     async fn run(self) {
         let symptoms = RefCell::default();
-        tokio::join!(self.measure_space(), self.look(&symptoms), self.judge(&symptoms));
+        tokio::join!(
+            self.measure_space(),
+            self.look(&symptoms),
+            self.judge(&symptoms),
+            self.health.sample_lag()
+        );
     }
 
     async fn until_next_look(&self) {

@@ -1,7 +1,7 @@
 //! `duramen queue peek`, `show`, `redrive` and `delete`: looking at messages, and dealing with dead letters.
 
 use super::printed::{self, print_with_details};
-use super::{QueuePath, ask, counted, queue_path};
+use super::{QueuePath, ask, change, counted, queue_path};
 use crate::cluster::{About, Class, Consent, Failure};
 use clap::Args;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -106,10 +106,11 @@ pub(super) fn redrive(Redrive { queue, id, about }: Redrive) -> Result<(), Failu
     }
     let done = if let Some(id) = id {
         let request = pb::MessageRequest { namespace, queue, id: id.to_string() };
-        ask(&about, async |queue| queue.redrive_message(request.clone()).await).map_err(advised)?
+        change(&about, async |queue| queue.redrive_message(request.clone()).await)
+            .map_err(advised)?
     } else {
         let request = pb::SweepQueueRequest { namespace, queue };
-        ask(&about, async |queue| queue.redrive_queue(request.clone()).await)?
+        change(&about, async |queue| queue.redrive_queue(request.clone()).await)?
     };
     counted(&about, done.messages, "sent back")
 }
@@ -120,8 +121,8 @@ pub(super) fn delete(Delete { id, yes, about }: Delete) -> Result<(), Failure> {
     let consent = Consent::to(&what, &queue, yes)?;
     // With its queue: a dead letter that was sent back meanwhile stays.
     let request = pb::MessageRequest { namespace, queue, id: id.to_string() };
-    let done =
-        ask(&about, async |queue| queue.delete_message(request.clone()).await).map_err(advised)?;
+    let done = change(&about, async |queue| queue.delete_message(request.clone()).await)
+        .map_err(advised)?;
     consent.tell(&format!("message {id} was removed"));
     counted(&about, done.messages, "removed")
 }

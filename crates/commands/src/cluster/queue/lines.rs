@@ -1,7 +1,7 @@
 //! `duramen queue enqueue` without a text: each line of standard input is a message. Lines are sent as soon as the input
 //! pauses, and after a signal those that were read are still sent.
 
-use super::{About, Class, Failure, ask_cluster, block_on, counted, warn};
+use super::{About, Class, Failure, block_on, change_in, counted, warn};
 use crate::produce::LineSplitter;
 use bytes::Bytes;
 use duramen_client::ClusterClient;
@@ -136,8 +136,7 @@ impl Sender {
             let messages = now.iter().map(message).collect();
             let request = pb::EnqueueRequest { namespace: self.namespace.clone(), messages };
             self.is_sending = true;
-            let done =
-                ask_cluster(&self.cluster, async |queue| queue.enqueue(request.clone()).await);
+            let done = change_in(&self.cluster, async |queue| queue.enqueue(request.clone()).await);
             let done = done.await?;
             self.is_sending = false;
             // All lines have the same times, so later requests get the same warnings.

@@ -9,7 +9,7 @@ mod work;
 
 pub use status::explained;
 
-use super::{About, Class, Consent, Failure, block_on, failed, in_time};
+use super::{About, Class, Consent, Failure, block_on, change_failed, failed, in_time};
 use crate::duration::duration;
 use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -210,7 +210,7 @@ pub fn run(args: QueueArgs) -> Result<(), Failure> {
             let what = format!("this removes all waiting messages of {namespace}/{queue}");
             let consent = Consent::to(&what, &queue, yes)?;
             let request = pb::SweepQueueRequest { namespace, queue };
-            let done = ask(&about, async |queue| queue.purge_queue(request.clone()).await)?;
+            let done = change(&about, async |queue| queue.purge_queue(request.clone()).await)?;
             consent.tell(&format!("{} messages were removed", done.messages));
             counted(&about, done.messages, "removed")
         }
@@ -221,6 +221,7 @@ fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
+/// Sends a request that does no harm if it is carried out twice.
 fn ask<T>(
     about: &About,
     question: impl AsyncFn(&mut Queue) -> Result<T, ClientError>,
@@ -233,7 +234,30 @@ async fn ask_cluster<T>(
     question: impl AsyncFn(&mut Queue) -> Result<T, ClientError>,
 ) -> Result<T, Failure> {
     let asked = cluster.ask_any(PATIENCE, async |client| question(&mut client.queue()).await);
-    in_time(async { asked.await.map_err(failed) }).await.map_err(|failure| {
+    with_queue_advice(async { asked.await.map_err(failed) }).await
+}
+
+/// Sends a request that is not repeated while its outcome is unknown.
+fn change<T>(
+    about: &About,
+    request: impl AsyncFn(&mut Queue) -> Result<T, ClientError>,
+) -> Result<T, Failure> {
+    block_on(in_time(async { change_in(&about.cluster.connect(None).await?, request).await }))
+}
+
+async fn change_in<T>(
+    cluster: &ClusterClient,
+    request: impl AsyncFn(&mut Queue) -> Result<T, ClientError>,
+) -> Result<T, Failure> {
+    let changed =
+        cluster.change_at_any(PATIENCE, async |client| request(&mut client.queue()).await);
+    with_queue_advice(async { changed.await.map_err(change_failed) }).await
+}
+
+async fn with_queue_advice<T>(
+    response: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    in_time(response).await.map_err(|failure| {
         let cause = failure.cause.as_deref().unwrap_or_default();
         let is_unknown = cause.contains("no such namespace");
         if is_unknown {
@@ -272,7 +296,7 @@ fn enqueue(args: Enqueue) -> Result<(), Failure> {
     let Some(text) = args.text else { return lines::enqueue(&args.about, namespace, message) };
     let messages = vec![pb::QueueMessage { payload: text.into(), ..message }];
     let request = pb::EnqueueRequest { namespace, messages };
-    let done = ask(&args.about, async |queue| queue.enqueue(request.clone()).await)?;
+    let done = change(&args.about, async |queue| queue.enqueue(request.clone()).await)?;
     warn(&done.warnings);
     args.about.shape.print(&done, |done| {
         let ids = done.messages.iter().map(|message| match message.existed {

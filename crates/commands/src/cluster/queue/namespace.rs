@@ -1,6 +1,6 @@
 //! `duramen queue namespace`.
 
-use super::ask;
+use super::{ask, change};
 use crate::cluster::{About, Consent, Failure, align};
 use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -61,21 +61,21 @@ pub fn run(NamespaceArgs { action }: NamespaceArgs) -> Result<(), Failure> {
     match action {
         NamespaceAct::Create { name, shards, about } => {
             let request = pb::CreateNamespaceRequest { name, shards };
-            let made = ask(&about, async |queue| queue.create_namespace(request.clone()).await)?;
+            let made = change(&about, async |queue| queue.create_namespace(request.clone()).await)?;
             about
                 .shape
                 .print(&made, |made| format!("namespace {} has number {}\n", made.name, made.id))
         }
         NamespaceAct::Resize { name, shards, about } => {
             let request = pb::ResizeNamespaceRequest { name, shards };
-            let now = ask(&about, async |queue| queue.resize_namespace(request.clone()).await)?;
+            let now = change(&about, async |queue| queue.resize_namespace(request.clone()).await)?;
             about.shape.print(&now, |now| as_table(std::slice::from_ref(now)))
         }
         NamespaceAct::Delete { name, yes, about } => {
             let what = format!("this deletes the namespace {name} with all its messages");
             let consent = Consent::to(&what, &name, yes)?;
             let request = pb::DeleteNamespaceRequest { name: name.clone() };
-            ask(&about, async |queue| queue.delete_namespace(request.clone()).await)?;
+            change(&about, async |queue| queue.delete_namespace(request.clone()).await)?;
             consent.tell(&format!("namespace {name} was deleted with all its messages"));
             about
                 .shape

@@ -20,6 +20,7 @@ use super::{Answer, Answers, deadline, directory};
 use crate::cluster::{self, ClusterView, named};
 use crate::compaction::CompactionApi;
 use crate::directory as services;
+use crate::health::{self, HealthApi};
 use crate::integrity::IntegrityApi;
 use crate::net::authenticator::AuthContext;
 use crate::refusal::Refusal;
@@ -32,7 +33,6 @@ use duramen_state::access::{ANYONE, Action, Effect, Named};
 use duramen_state::api::control::ControlError;
 use duramen_state::api::directory::DirectoryApi;
 use duramen_state::api::replicas::ReplicaControl;
-use duramen_state::api::topics::LocalReplicas;
 use duramen_state::api::transactions::TransactionsApi;
 use duramen_state::cluster::{AccessChange, Command, Outcome};
 use std::sync::Arc;
@@ -49,8 +49,8 @@ type SettingToStore = fn(&str, &str) -> Result<String, String>;
 pub struct AdminService {
     /// What is known of the cluster.
     pub view: ClusterView,
-    /// The replicas of this node.
-    pub replicas: Arc<dyn LocalReplicas>,
+    /// Finds sick nodes and replicas.
+    pub health: Arc<dyn HealthApi>,
     /// Acts on the groups that have a replica on this node.
     pub acts: Arc<dyn ReplicaControl>,
     /// Whether clients on other machines may make changes without authentication (the setting `insecure_listen`).
@@ -241,7 +241,7 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         _: Request<pb::ClusterStatusRequest>,
     ) -> Answer<pb::ClusterStatus> {
-        let mut status = self.view.status_with(&*self.replicas);
+        let mut status = health::status(&self.view, &*self.health);
         status.backup_age_ms = self.backups.as_ref().and_then(|backups| backups.api.age_ms());
         Ok(Response::new(status))
     }

@@ -22,10 +22,10 @@ use tokio::sync::watch;
 use tonic::Code;
 
 #[derive(Debug)]
-struct NoReplicas;
+struct NoProblems;
 
-impl LocalReplicas for NoReplicas {
-    fn quarantined(&self) -> Vec<String> {
+impl HealthApi for NoProblems {
+    fn problems(&self) -> Vec<pb::NodeProblem> {
         Vec::new()
     }
 }
@@ -171,7 +171,7 @@ impl Cluster {
         let view = ClusterView { control: control.clone() as _, leadership, presence, peers, gate };
         let service = AdminService {
             transactions: None,
-            replicas: Arc::new(NoReplicas),
+            health: Arc::new(NoProblems),
             view,
             acts: acts.clone() as _,
             anyone_may_act: false,

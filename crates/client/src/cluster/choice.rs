@@ -1,0 +1,117 @@
+//! Chooses, among the addresses that the caller gave, a node that can serve.
+//!
+//! The choice is made with requests that change nothing, before the caller's own request is sent. So a change goes
+//! to one node only, and is never repeated because that node turned out to be unfit.
+
+use super::{ClientError, ClusterClient};
+use crate::wire::pb::duramen::v1 as pb;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tonic::Code;
+
+/// How long a node has to respond before the next one is probed as well.
+const HEAD_START: Duration = Duration::from_millis(500);
+/// How long a probe may take, connecting included.
+const PROBE_MAX: Duration = Duration::from_secs(3);
+
+/// How well a node can serve, the best first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    Fit,
+    Sick,
+    WithoutMajority,
+    SickWithoutMajority,
+    /// It rejects the client's credentials, which is the error to show if no node is better.
+    Denies,
+    /// It was removed from its cluster, or knows none yet.
+    Outside,
+    Silent,
+}
+
+impl Rank {
+    fn of(response: &Result<pb::MetadataResponse, ClientError>) -> Self {
+        let metadata = match response.as_ref().map_err(ClientError::code) {
+            Ok(metadata) => metadata,
+            Err(Some(Code::Unauthenticated | Code::PermissionDenied)) => return Self::Denies,
+            Err(Some(_)) => return Self::Outside,
+            Err(None) => return Self::Silent,
+        };
+        // An earlier release ignores the probe, but says whether it knows the controller's leader.
+        let fitness = metadata.fitness.unwrap_or(pb::NodeFitness {
+            has_majority: !metadata.incomplete && metadata.controller_leader != 0,
+            ..pb::NodeFitness::default()
+        });
+        match fitness {
+            pb::NodeFitness { removed: true, .. } => Self::Outside,
+            pb::NodeFitness { has_majority: true, sick: false, .. } => Self::Fit,
+            pb::NodeFitness { has_majority: true, .. } => Self::Sick,
+            pb::NodeFitness { sick: false, .. } => Self::WithoutMajority,
+            pb::NodeFitness { .. } => Self::SickWithoutMajority,
+        }
+    }
+}
+
+impl ClusterClient {
+    /// Probes the given addresses, beginning with number `turn`, and prefers the best node from then on. Returns its
+    /// address, or `None` if no node responds or this client does not choose.
+    pub(super) async fn choose_node(&self, turn: usize) -> Option<String> {
+        if !self.0.chooses_node {
+            return None;
+        }
+        let mut addresses = self.0.seeds.clone();
+        let first = turn % addresses.len();
+        addresses.rotate_left(first);
+        let mut probes = JoinSet::new();
+        let mut started = 0;
+        let mut ranks = BTreeSet::new();
+        while ranks.first().is_none_or(|(rank, _)| *rank != Rank::Fit) {
+            if let Some(address) = addresses.get(started) {
+                let probe = self.clone().probe(address.clone());
+                let place = started;
+                probes.spawn(async move { (probe.await, place) });
+                started += 1;
+            }
+            let patience = if started < addresses.len() { HEAD_START } else { PROBE_MAX };
+            match timeout(patience, probes.join_next()).await {
+                Ok(Some(finished)) => ranks.extend(finished.ok()),
+                Ok(None) => break,
+                Err(_) => {}
+            }
+        }
+        probes.shutdown().await;
+        let best = ranks.first().filter(|(rank, _)| *rank != Rank::Silent).map(|(_, place)| *place);
+        // Later requests go to connected nodes first, and a node that hangs may have accepted its connection.
+        for (place, address) in addresses.iter().enumerate().take(started) {
+            if Some(place) != best {
+                self.lost(address);
+            }
+        }
+        let chosen = best.map(|place| addresses.swap_remove(place));
+        self.0.preferred.lock().clone_from(&chosen);
+        chosen
+    }
+
+    async fn probe(self, address: String) -> Rank {
+        let probed = async { self.node(&address).await?.probe().await };
+        timeout(PROBE_MAX, probed).await.map_or(Rank::Silent, |response| Rank::of(&response))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_of_an_earlier_release_is_ranked_by_what_it_knows_of_the_controller() {
+        let rank = |incomplete, controller_leader| {
+            let metadata =
+                pb::MetadataResponse { incomplete, controller_leader, ..Default::default() };
+            Rank::of(&Ok(metadata))
+        };
+        assert_eq!(rank(false, 2), Rank::Fit);
+        assert_eq!(rank(false, 0), Rank::WithoutMajority);
+        assert_eq!(rank(true, 2), Rank::WithoutMajority);
+    }
+}

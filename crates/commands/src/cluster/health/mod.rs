@@ -1,0 +1,106 @@
+//! `duramen cluster health`: whether a cluster has all the redundancy that it was configured with.
+
+#[cfg(test)]
+mod tests;
+mod tolerance;
+mod verdict;
+
+pub(super) use verdict::Verdict;
+
+use super::{About, Class, Failure, stdout};
+use crate::members::Members;
+use crate::shape::json_line;
+use clap::Args;
+use duramen_client::wire::notes::add_notes;
+use duramen_client::wire::pb::duramen::v1::{ClusterStatus, ClusterStatusRequest};
+use duramen_client::{Client, ClientError};
+use std::time::Duration;
+
+/// How often a watched cluster is asked.
+const WATCH_INTERVAL: Duration = Duration::from_millis(500);
+/// With this many voters, the controller survives the loss of one.
+const VOTERS_ENOUGH: usize = 3;
+
+#[derive(Debug, Args)]
+pub(super) struct Health {
+    /// Keep running and print every change; Ctrl-C ends it.
+    #[arg(long)]
+    watch: bool,
+    /// Wait until the cluster is healthy.
+    #[arg(long)]
+    exit_when_healthy: bool,
+    /// The cluster is healthy only with at least this many nodes.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    nodes: Option<u16>,
+    #[command(flatten)]
+    about: About,
+}
+
+impl Health {
+    pub(super) async fn run(&self) -> Result<(), Failure> {
+        if !self.watch && !self.exit_when_healthy {
+            let verdict = self.verdict().await?;
+            self.print(&verdict)?;
+            return if verdict.is_healthy() { Ok(()) } else { Err(unwell()) };
+        }
+        let mut last_shown = None;
+        loop {
+            let verdict = self.verdict().await.unwrap_or_else(Verdict::of_failure);
+            if last_shown.as_ref() != Some(&verdict) {
+                self.print(&verdict)?;
+            }
+            if verdict.is_healthy() && self.exit_when_healthy {
+                return Ok(());
+            }
+            last_shown = Some(verdict);
+            tokio::time::sleep(WATCH_INTERVAL).await;
+        }
+    }
+
+    /// Asks any node, and then the other members: each knows best how its own disk and replicas are.
+    async fn verdict(&self) -> Result<Verdict, Failure> {
+        let first = self.about.asked_of_cluster(async |cluster| {
+            let entry = cluster.any().await?;
+            Ok((status_at(entry.clone()).await?, entry))
+        });
+        let (status, entry) = first.await?;
+        let others = verdict::members_to_ask(&status);
+        let others = Members::of_status(entry, self.about.cluster.options()?, &status, others);
+        let mut verdict = Verdict::of_cluster(&status, &others.ask(status_at).await);
+        verdict.troubles.extend(self.nodes.and_then(|nodes| lack_of_nodes(&status, nodes.into())));
+        Ok(verdict)
+    }
+
+    fn print(&self, verdict: &Verdict) -> Result<(), Failure> {
+        if self.about.shape.is_json() {
+            return stdout::write(json_line(&verdict.as_json()).as_bytes());
+        }
+        stdout::write_text(&verdict.as_text())
+    }
+}
+
+async fn status_at(client: Client) -> Result<ClusterStatus, ClientError> {
+    let mut status = client.admin().cluster_status(ClusterStatusRequest {}).await?;
+    add_notes(&mut status);
+    Ok(status)
+}
+
+/// Why a cluster does not have `wanted` nodes yet.
+fn lack_of_nodes(status: &ClusterStatus, wanted: usize) -> Option<String> {
+    let active = || status.nodes.iter().filter(|node| node.state == "active");
+    let (nodes, voters) = (active().count(), active().filter(|it| it.controller_voter).count());
+    if nodes < wanted {
+        return Some(format!(
+            "the cluster has {nodes} of the {wanted} nodes that --nodes asks for"
+        ));
+    }
+    (wanted > 1 && voters < wanted.min(VOTERS_ENOUGH))
+        .then(|| format!("only {voters} of {nodes} nodes vote in the controller's group yet"))
+}
+
+fn unwell() -> Failure {
+    Failure::new(Class::Temporary, "the cluster is not healthy").advice(
+        "`duramen cluster status` shows details; `duramen cluster health --exit-when-healthy` \
+         waits until it is",
+    )
+}

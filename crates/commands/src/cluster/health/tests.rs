@@ -1,0 +1,113 @@
+//! Verdicts on clusters that are described by hand.
+
+use super::verdict::{Verdict, members_to_ask};
+use crate::members::{Member, MemberReply};
+use duramen_client::wire::pb::duramen::v1 as pb;
+
+fn topic(name: &str, nodes: &[u32]) -> pb::TopicDescription {
+    let replica =
+        |&node: &u32| pb::ReplicaPlacement { node, incarnation: 1, state: "member".into() };
+    let replicas = nodes.iter().map(replica).collect();
+    let partitions = vec![pb::PartitionPlacement { replicas, ..Default::default() }];
+    pb::TopicDescription { name: name.into(), partitions, ..Default::default() }
+}
+
+/// The status that `node` gives of a healthy cluster of five.
+fn status(node: u32) -> pb::ClusterStatus {
+    let member = |id| pb::NodeStatus {
+        id,
+        name: format!("n{id}"),
+        state: "active".into(),
+        controller_voter: true,
+        ..Default::default()
+    };
+    pb::ClusterStatus {
+        node,
+        nodes: (1..=5).map(member).collect(),
+        topics: vec![topic("orders", &[1, 2, 3, 4, 5])],
+        healthy: true,
+        reports_node_problems: true,
+        ..Default::default()
+    }
+}
+
+fn with_problem(node: u32, about: u32, cause: &str) -> pb::ClusterStatus {
+    let sentence = format!("n{about} is {cause}");
+    let problem = pb::NodeProblem {
+        node: about,
+        cause: cause.into(),
+        sentence: sentence.clone(),
+        replicas: vec!["orders/0".into()],
+        all_replicas: false,
+    };
+    pb::ClusterStatus { troubles: vec![sentence], node_problems: vec![problem], ..status(node) }
+}
+
+fn judge(
+    first: &pb::ClusterStatus,
+    reply: impl Fn(u32) -> MemberReply<pb::ClusterStatus>,
+) -> Verdict {
+    let with_reply = |member: Member| {
+        let reply = reply(member.id);
+        (member, reply)
+    };
+    let replies: Vec<_> = members_to_ask(first).into_iter().map(with_reply).collect();
+    Verdict::of_cluster(first, &replies)
+}
+
+fn well(node: u32) -> MemberReply<pb::ClusterStatus> {
+    MemberReply::Response(status(node))
+}
+
+#[test]
+fn a_tolerance_of_zero_by_configuration_is_healthy_and_names_its_topic() {
+    let mut first = status(1);
+    let expected = "healthy\n  failure tolerance: 2 nodes, limited by the topic orders\n";
+    assert_eq!(judge(&first, well).as_text(), expected);
+    first.topics.push(topic("scratch", &[4]));
+    let json = judge(&first, well).as_json();
+    assert_eq!(json["healthy"], true);
+    assert_eq!(json["failure_tolerance"], 0);
+    assert_eq!(json["limiting_topic"], "scratch");
+}
+
+#[test]
+fn a_cause_that_all_members_see_is_one_line_and_costs_one_node() {
+    let lost = |node| pb::ClusterStatus {
+        troubles: vec![format!("n5 (node 5) is not there: as n{node} sees it")],
+        ..status(node)
+    };
+    assert_eq!(members_to_ask(&lost(1)).len(), 3);
+    let behind = |node| with_problem(node, 5, "behind");
+    let reports: [&dyn Fn(u32) -> pb::ClusterStatus; 2] = [&lost, &behind];
+    for report in reports {
+        let verdict = judge(&report(1), |node| MemberReply::Response(report(node)));
+        assert_eq!(verdict.troubles.len(), 1, "{verdict:?}");
+        assert_eq!(verdict.tolerance.unwrap().nodes, 1);
+    }
+}
+
+#[test]
+fn a_member_knows_its_own_state_better_than_the_others() {
+    assert!(judge(&with_problem(1, 2, "full"), well).is_healthy());
+    let reply = |node| match node {
+        2 => MemberReply::Response(with_problem(2, 2, "damaged")),
+        _ => well(node),
+    };
+    assert_eq!(judge(&status(1), reply).troubles, ["n2 is damaged"]);
+}
+
+#[test]
+fn an_error_is_a_trouble_and_what_an_earlier_release_cannot_say_is_a_note() {
+    let failing = |node| if node == 3 { MemberReply::Failed("no".into()) } else { well(node) };
+    assert_eq!(judge(&status(1), failing).troubles, ["n3 (node 3) gives no status: no"]);
+    let earlier = |node| match node {
+        2 => MemberReply::NotAsked("too far".into()),
+        3 => MemberReply::Response(pb::ClusterStatus { reports_node_problems: false, ..status(3) }),
+        _ => well(node),
+    };
+    let verdict = judge(&status(1), earlier);
+    assert!(verdict.is_healthy(), "{verdict:?}");
+    assert_eq!(verdict.notes[0], "n2 (node 2) was not asked: too far");
+    assert!(verdict.notes[1].contains("earlier release (n3)"), "{verdict:?}");
+}

@@ -1,0 +1,69 @@
+//! How many more nodes a cluster can lose before a partition or the controller has no majority.
+
+use duramen_client::wire::notes::{CONTROLLER_REPLICA, is_internal};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_state::access::AUDIT_TOPIC;
+use std::collections::BTreeSet;
+use std::fmt;
+
+/// The replicas that do not count towards a majority now.
+#[derive(Debug, Default)]
+pub struct Outages {
+    /// The nodes on which no replica counts.
+    pub nodes: BTreeSet<u32>,
+    /// Single replicas, each as its node and its partition.
+    pub replicas: BTreeSet<(u32, String)>,
+}
+
+impl Outages {
+    /// Returns how many of a group's voters can still be lost. It is negative without a majority.
+    fn spare_voters(&self, group: &str, voters: &[u32]) -> i64 {
+        let works = |node: &&u32| {
+            !self.nodes.contains(*node) && !self.replicas.contains(&(**node, group.to_owned()))
+        };
+        voters.iter().filter(works).count() as i64 - (voters.len() / 2 + 1) as i64
+    }
+}
+
+/// The failure tolerance of a cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Tolerance {
+    /// How many more nodes can be lost, whichever they are.
+    pub nodes: u64,
+    /// The topic that allows no more; `None` if the controller allows less than every topic.
+    pub topic: Option<String>,
+}
+
+impl Tolerance {
+    pub fn of(status: &pb::ClusterStatus, outages: &Outages) -> Self {
+        let voters = status.nodes.iter().filter(|node| node.controller_voter);
+        let voters: Vec<u32> = voters.map(|node| node.id).collect();
+        let of_controller = outages.spare_voters(CONTROLLER_REPLICA, &voters);
+        let of_topics = status.topics.iter().filter_map(|topic| {
+            let of_partitions = topic.partitions.iter().map(|partition| {
+                let voters = partition.replicas.iter().filter(|replica| replica.state != "joining");
+                let voters: Vec<u32> = voters.map(|replica| replica.node).collect();
+                outages.spare_voters(&format!("{}/{}", topic.name, partition.partition), &voters)
+            });
+            // Among equals, a user's topic is named before an internal one or the audit log.
+            let is_of_cluster = is_internal(topic) || topic.name == AUDIT_TOPIC;
+            Some((of_partitions.min()?, is_of_cluster, &topic.name))
+        });
+        let (spare, topic) = match of_topics.min() {
+            Some((spare, _, name)) if spare <= of_controller => (spare, Some(name.clone())),
+            _ => (of_controller, None),
+        };
+        Self { nodes: spare.try_into().unwrap_or(0), topic }
+    }
+}
+
+impl fmt::Display for Tolerance {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let noun = if self.nodes == 1 { "node" } else { "nodes" };
+        write!(f, "failure tolerance: {} {noun}, limited by ", self.nodes)?;
+        match &self.topic {
+            Some(topic) => write!(f, "the topic {topic}"),
+            None => f.write_str("the controller"),
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! Merges what the members of a cluster report into one verdict, with one line for each cause.
+
+use super::tolerance::{Outages, Tolerance};
+use crate::Failure;
+use crate::members::{Member, MemberReply};
+use duramen_client::wire::notes::NOT_THERE;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::escape::one_line;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+/// The cause of the only problem that a node cannot see in itself.
+const BEHIND: &str = "behind";
+
+/// The health of a cluster, as it is printed.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Verdict {
+    pub troubles: Vec<String>,
+    pub notes: Vec<String>,
+    /// `None` if no member has responded.
+    pub tolerance: Option<Tolerance>,
+}
+
+/// Whether the node that sent `status` belongs to a cluster.
+fn is_from_member(status: &pb::ClusterStatus) -> bool {
+    status.nodes.iter().any(|node| node.id == status.node && node.state != "removed")
+}
+
+/// Whether the node that sent `status` cannot reach `member`. All releases say that in the same words.
+fn misses(status: &pb::ClusterStatus, member: &Member) -> bool {
+    let start = format!("{member}{NOT_THERE}");
+    status.troubles.iter().any(|trouble| trouble.starts_with(&start))
+}
+
+/// Whether a trouble is about the node that reports it, and not about the cluster as that node sees it.
+fn is_about_reporter(trouble: &str) -> bool {
+    trouble.starts_with("this node ") || trouble.contains(" has quarantined replicas ")
+}
+
+/// Returns the members whose reports can add to `status`: all others that its node reaches.
+pub fn members_to_ask(status: &pb::ClusterStatus) -> Vec<Member> {
+    if !is_from_member(status) {
+        return Vec::new();
+    }
+    let others = status.nodes.iter().filter(|it| it.id != status.node && it.state != "removed");
+    others.map(Member::from).filter(|member| !misses(status, member)).collect()
+}
+
+/// Collects the reports of members.
+#[derive(Default)]
+struct Reports {
+    /// What the first node that sees any finds wrong with the cluster. The others would repeat it in their own words.
+    cluster_troubles: Vec<String>,
+    node_troubles: Vec<String>,
+    /// The nodes and causes that are listed.
+    listed: BTreeSet<(u32, String)>,
+    outages: Outages,
+    /// The members that report their own problems, which are newer than what others know of them.
+    self_reporting: BTreeSet<u32>,
+}
+
+impl Reports {
+    /// Adds a node's status. `prefix` goes before sentences that depend on who says them.
+    fn add(&mut self, status: &pb::ClusterStatus, prefix: &str) {
+        for problem in &status.node_problems {
+            let is_second_hand =
+                problem.node != status.node && self.self_reporting.contains(&problem.node);
+            if is_second_hand && problem.cause != BEHIND {
+                continue;
+            }
+            if problem.all_replicas {
+                self.outages.nodes.insert(problem.node);
+            }
+            let replicas = problem.replicas.iter().map(|name| (problem.node, name.clone()));
+            self.outages.replicas.extend(replicas);
+            if self.listed.insert((problem.node, problem.cause.clone())) {
+                self.node_troubles.push(problem.sentence.clone());
+            }
+        }
+        let missed = status.nodes.iter().filter(|node| misses(status, &Member::from(*node)));
+        self.outages.nodes.extend(missed.map(|node| node.id));
+        let is_first = self.cluster_troubles.is_empty();
+        for trouble in &status.troubles {
+            if status.node_problems.iter().any(|problem| problem.sentence == *trouble) {
+                continue;
+            }
+            if is_about_reporter(trouble) {
+                self.outages.nodes.insert(status.node);
+                self.node_troubles.push(format!("{prefix}{trouble}"));
+            } else if is_first {
+                self.cluster_troubles.push(format!("{prefix}{trouble}"));
+            }
+        }
+    }
+}
+
+impl Verdict {
+    /// Judges a cluster by the status of one node, and the replies of [`members_to_ask`].
+    pub fn of_cluster(
+        first: &pb::ClusterStatus,
+        replies: &[(Member, MemberReply<pb::ClusterStatus>)],
+    ) -> Self {
+        let responses = replies.iter().filter_map(|(_, reply)| match reply {
+            MemberReply::Response(status) => Some(status),
+            MemberReply::Failed(_) | MemberReply::NotAsked(_) => None,
+        });
+        let (current, earlier): (Vec<_>, Vec<_>) =
+            std::iter::once(first).chain(responses).partition(|it| it.reports_node_problems);
+        let self_reporting = current.iter().map(|status| status.node).collect();
+        let mut reports = Reports { self_reporting, ..Reports::default() };
+        let mut notes = first.notes.clone();
+        reports.add(first, "");
+        for (member, reply) in replies {
+            match reply {
+                MemberReply::Response(status) => {
+                    reports.add(status, &format!("{member} reports: "))
+                }
+                MemberReply::Failed(reason) => {
+                    reports.outages.nodes.insert(member.id);
+                    reports.node_troubles.push(format!("{member} gives no status: {reason}"));
+                }
+                MemberReply::NotAsked(reason) => {
+                    notes.push(format!("{member} was not asked: {reason}"));
+                }
+            }
+        }
+        let earlier = first.nodes.iter().filter(|node| earlier.iter().any(|it| it.node == node.id));
+        let earlier: Vec<&str> = earlier.map(|node| node.name.as_str()).collect();
+        if !earlier.is_empty() {
+            notes.push(format!(
+                "nodes of an earlier release ({}) do not report a full or stalled disk, damage, or a port \
+                 that is out of service: run `duramen explain node` at each",
+                earlier.join(", ")
+            ));
+        }
+        let tolerance = is_from_member(first).then(|| Tolerance::of(first, &reports.outages));
+        let troubles = [reports.cluster_troubles, reports.node_troubles].concat();
+        Self { troubles, notes, tolerance }
+    }
+
+    /// The verdict when no node gives a status.
+    pub fn of_failure(failure: Failure) -> Self {
+        let cause = failure.cause.map(|cause| format!(": {cause}")).unwrap_or_default();
+        Self { troubles: vec![format!("{}{cause}", failure.error)], ..Self::default() }
+    }
+
+    pub fn is_healthy(&self) -> bool {
+        self.troubles.is_empty()
+    }
+
+    pub fn as_json(&self) -> Value {
+        let tolerance = self.tolerance.as_ref();
+        json!({
+            "healthy": self.is_healthy(),
+            "troubles": self.troubles,
+            "notes": self.notes,
+            "failure_tolerance": tolerance.map(|tolerance| tolerance.nodes),
+            "limiting_topic": tolerance.and_then(|tolerance| tolerance.topic.as_ref()),
+        })
+    }
+
+    pub fn as_text(&self) -> String {
+        let verdict = if self.is_healthy() { "healthy" } else { "not healthy" };
+        let details = (self.troubles.iter().cloned())
+            .chain(self.tolerance.as_ref().map(Tolerance::to_string))
+            .chain(self.notes.iter().map(|note| format!("note: {note}")));
+        let details: String = details.map(|line| format!("  {}\n", one_line(&line))).collect();
+        format!("{verdict}\n{details}")
+    }
+}

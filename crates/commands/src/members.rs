@@ -1,0 +1,206 @@
+//! Sends a request that changes nothing to every member of a cluster.
+//!
+//! A member is asked at its own address. If this machine does not reach it there, as behind a port-forward, the node
+//! that the command is connected to relays the request.
+
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{Client, ClientError, ClientOptions};
+use duramen_model::{NodeId, with_causes};
+use futures_util::future::join_all;
+use std::fmt;
+use std::time::Duration;
+use tokio::time::timeout;
+use tonic::Code;
+
+/// How long a member has to respond at its own address.
+const DIRECT_MAX: Duration = Duration::from_secs(3);
+/// How long it has through another node: longer than that node waits, so that its reason arrives.
+const RELAYED_MAX: Duration = Duration::from_secs(5);
+
+/// A member of a cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Member {
+    pub id: u32,
+    pub name: String,
+    pub rpc_addr: String,
+}
+
+impl fmt::Display for Member {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&NodeId(self.id).named_at(&self.name, &self.rpc_addr))
+    }
+}
+
+impl From<&pb::NodeStatus> for Member {
+    fn from(node: &pb::NodeStatus) -> Self {
+        Self { id: node.id, name: node.name.clone(), rpc_addr: node.rpc_addr.clone() }
+    }
+}
+
+/// The result of asking one member. Reasons do not name the member.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum MemberReply<T> {
+    Response(T),
+    /// The member returned an error, or the cluster cannot reach it either.
+    Failed(String),
+    /// This machine cannot reach the member, and a node of an earlier release prevents relaying.
+    NotAsked(String),
+}
+
+/// Why one way to a member gave no response.
+enum AskError {
+    /// No node responded, or another one than the member.
+    NotReached(String),
+    /// A node returned an error.
+    Rejected(String),
+    /// A node denied the request, and may be too old to accept one that is relayed.
+    DeniedByOldNode(String),
+}
+
+impl AskError {
+    fn new(error: &ClientError, may_be_old: bool) -> Self {
+        let ClientError::Refused(refusal) = error else {
+            return Self::NotReached(with_causes(error));
+        };
+        let reason = refusal.message.clone();
+        if may_be_old && matches!(refusal.code, Code::PermissionDenied | Code::Unauthenticated) {
+            Self::DeniedByOldNode(reason)
+        } else {
+            Self::Rejected(reason)
+        }
+    }
+
+    fn into_reason(self) -> String {
+        let (Self::NotReached(reason) | Self::Rejected(reason) | Self::DeniedByOldNode(reason)) =
+            self;
+        reason
+    }
+}
+
+/// The members of a cluster, and a connection to one of them: the entry node.
+#[derive(Debug)]
+pub struct Members {
+    entry: Client,
+    entry_node: Option<u32>,
+    /// Earlier releases ignore a request to relay, and respond themselves.
+    entry_relays: bool,
+    options: ClientOptions,
+    cluster_id: String,
+    members: Vec<Member>,
+}
+
+impl Members {
+    /// Lists the members as the node of `entry` knows them.
+    ///
+    /// # Errors
+    /// The node does not know its cluster yet, or cannot be reached.
+    pub async fn list(mut entry: Client, options: ClientOptions) -> Result<Self, ClientError> {
+        let pb::MetadataResponse { cluster_id, nodes, node, .. } =
+            entry.metadata(Vec::new()).await?;
+        let members: Vec<Member> = nodes
+            .into_iter()
+            .map(|node| Member { id: node.id, name: node.name, rpc_addr: node.rpc_addr })
+            .collect();
+        let entry_node = match &members[..] {
+            _ if node != 0 => Some(node),
+            [only] => Some(only.id),
+            all => all.iter().find(|it| it.rpc_addr == entry.address()).map(|member| member.id),
+        };
+        Ok(Self { entry, entry_node, entry_relays: node != 0, options, cluster_id, members })
+    }
+
+    /// Takes the given members of the cluster whose status the node of `entry` has sent.
+    pub fn of_status(
+        entry: Client,
+        options: ClientOptions,
+        status: &pb::ClusterStatus,
+        members: Vec<Member>,
+    ) -> Self {
+        Self {
+            entry,
+            entry_node: Some(status.node),
+            entry_relays: status.reports_node_problems,
+            options,
+            cluster_id: status.cluster_id.clone(),
+            members,
+        }
+    }
+
+    /// Returns the number of the entry node, which an earlier release may not tell.
+    pub fn entry_node(&self) -> Option<u32> {
+        self.entry_node
+    }
+
+    /// Asks all members at once. `request` may be sent to a member twice, and must be one that nodes relay.
+    pub async fn ask<T>(
+        &self,
+        request: impl AsyncFn(Client) -> Result<T, ClientError>,
+    ) -> Vec<(Member, MemberReply<T>)> {
+        let replies = join_all(self.members.iter().map(|member| self.ask_one(member, &request)));
+        self.members.iter().cloned().zip(replies.await).collect()
+    }
+
+    async fn ask_one<T>(
+        &self,
+        member: &Member,
+        request: &impl AsyncFn(Client) -> Result<T, ClientError>,
+    ) -> MemberReply<T> {
+        let failed = |error: AskError| MemberReply::Failed(error.into_reason());
+        if Some(member.id) == self.entry_node {
+            let asked = async {
+                request(self.entry.clone()).await.map_err(|error| AskError::new(&error, false))
+            };
+            return within(RELAYED_MAX, asked).await.map_or_else(failed, MemberReply::Response);
+        }
+        let direct = async {
+            let client = Client::connect(&member.rpc_addr, self.options.clone()).await;
+            let client = client.map_err(|error| AskError::new(&error, false))?;
+            self.ask_at(client, member, request).await
+        };
+        let direct_error = match within(DIRECT_MAX, direct).await {
+            Ok(response) => return MemberReply::Response(response),
+            Err(error) => error,
+        };
+        // An error at the member's address may come from a node of another cluster, so the entry node is asked too.
+        if self.entry_relays {
+            let relayed = self.ask_at(self.entry.clone().through(member.id), member, request);
+            match within(RELAYED_MAX, relayed).await {
+                Ok(response) => return MemberReply::Response(response),
+                Err(AskError::DeniedByOldNode(_)) => {}
+                Err(error) => return failed(error),
+            }
+        }
+        match direct_error {
+            AskError::NotReached(reason) => MemberReply::NotAsked(format!(
+                "{reason}; a node of an earlier release prevents asking it through another node"
+            )),
+            error => failed(error),
+        }
+    }
+
+    /// Makes sure that `client` leads to the member, and sends the request.
+    async fn ask_at<T>(
+        &self,
+        mut client: Client,
+        member: &Member,
+        request: &impl AsyncFn(Client) -> Result<T, ClientError>,
+    ) -> Result<T, AskError> {
+        let there =
+            client.metadata(Vec::new()).await.map_err(|error| AskError::new(&error, true))?;
+        let is_old = there.node == 0;
+        if there.cluster_id != self.cluster_id || !(is_old || there.node == member.id) {
+            let reason = format!("another node responds at {}", member.rpc_addr);
+            return Err(AskError::NotReached(reason));
+        }
+        request(client).await.map_err(|error| AskError::new(&error, is_old))
+    }
+}
+
+async fn within<T>(
+    time: Duration,
+    asked: impl Future<Output = Result<T, AskError>>,
+) -> Result<T, AskError> {
+    timeout(time, asked).await.unwrap_or_else(|_| {
+        Err(AskError::NotReached(format!("no response within {} s", time.as_secs())))
+    })
+}

@@ -1,0 +1,41 @@
+//! What a node knows to be wrong with itself and with other members, although they run.
+
+use crate::cluster::ClusterView;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_state::cluster::NodeState;
+use std::fmt;
+use std::time::Duration;
+
+/// How long a probe waits for the controller's majority. Clients probe the next node meanwhile.
+const CONFIRM_MAX: Duration = Duration::from_secs(1);
+
+/// Finds sick nodes and replicas. Callable from any thread; it waits for no actor and no disk.
+pub trait HealthApi: Send + Sync + fmt::Debug {
+    /// Returns one problem for each node and cause.
+    fn problems(&self) -> Vec<pb::NodeProblem>;
+}
+
+/// Returns the status of the cluster, which is healthy only if no node has a problem.
+pub(crate) fn status(view: &ClusterView, health: &dyn HealthApi) -> pb::ClusterStatus {
+    let mut status = view.status();
+    status.node_problems = health.problems();
+    status.reports_node_problems = true;
+    status.troubles.extend(status.node_problems.iter().map(|problem| problem.sentence.clone()));
+    status.healthy = status.troubles.is_empty();
+    status
+}
+
+/// Finds out whether this node can serve a client's requests now.
+pub(crate) async fn fitness(view: &ClusterView, health: &dyn HealthApi) -> pb::NodeFitness {
+    let control = &view.control;
+    let Some(me) = control.node() else { return pb::NodeFitness::default() };
+    let state = control.catalogue().nodes.get(&me).map(|node| node.state);
+    if state == Some(NodeState::Removed) {
+        return pb::NodeFitness { removed: true, ..pb::NodeFitness::default() };
+    }
+    // A node that is cut off does not notice at once, so its own opinion is not enough.
+    let has_majority = control.leader().is_some()
+        && matches!(tokio::time::timeout(CONFIRM_MAX, control.confirm()).await, Ok(Ok(())));
+    let sick = health.problems().iter().any(|problem| problem.node == me.0);
+    pb::NodeFitness { has_majority, sick, removed: false }
+}

@@ -1,0 +1,66 @@
+//! Tells a follower that has been behind for long from one that trails by moments.
+//!
+//! A number of entries cannot tell that, because it depends on the load. So a leader remembers where its log ended
+//! at earlier times, and a follower is behind while it lacks an entry that is older than [`LAG_MAX`].
+
+use crate::model::{RaftIndex, Term};
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// How long a follower may lack an entry.
+pub(super) const LAG_MAX: Duration = Duration::from_secs(10);
+
+/// Where a leader's log has ended during the last [`LAG_MAX`], and once before that.
+#[derive(Debug, Default)]
+pub(super) struct LogEnds {
+    term: Term,
+    /// Each end with the time when it was first seen, the oldest first.
+    samples: VecDeque<(Duration, RaftIndex)>,
+}
+
+impl LogEnds {
+    /// Notes that the log ends at `last` now. Returns the entry that every follower should have by now.
+    pub fn observe(&mut self, term: Term, last: RaftIndex, now: Duration) -> Option<RaftIndex> {
+        if self.term != term {
+            // Another leader may have replaced the entries meanwhile.
+            self.term = term;
+            self.samples.clear();
+        }
+        if self.samples.back().is_none_or(|(_, known)| *known != last) {
+            self.samples.push_back((now, last));
+        }
+        let is_old = |(seen, _): &&(Duration, RaftIndex)| now.saturating_sub(*seen) >= LAG_MAX;
+        while self.samples.get(1).filter(is_old).is_some() {
+            self.samples.pop_front();
+        }
+        self.samples.front().filter(is_old).map(|(_, index)| *index)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn due(ends: &mut LogEnds, term: u64, last: u64, second: u64) -> Option<u64> {
+        ends.observe(Term(term), RaftIndex(last), Duration::from_secs(second)).map(|index| index.0)
+    }
+
+    #[test]
+    fn under_load_only_entries_older_than_the_limit_are_due() {
+        let mut ends = LogEnds::default();
+        for second in 0..60_u64 {
+            let expected = second.checked_sub(10).map(|then| then * 1000);
+            assert_eq!(due(&mut ends, 1, second * 1000, second), expected);
+        }
+        assert_eq!(ends.samples.len(), 11);
+    }
+
+    #[test]
+    fn the_last_entry_of_an_idle_log_stays_due_until_the_term_changes() {
+        let mut ends = LogEnds::default();
+        assert_eq!(due(&mut ends, 1, 7, 0), None);
+        assert_eq!(due(&mut ends, 1, 7, 500), Some(7));
+        assert_eq!(due(&mut ends, 1, 8, 501), Some(7));
+        assert_eq!(due(&mut ends, 3, 6, 502), None);
+    }
+}

@@ -1,0 +1,209 @@
+//! Finds the nodes and replicas that run, but are sick, for `cluster health`. It reads only what is published, so it
+//! works while a shard or a disk hangs.
+
+mod lag;
+mod problems;
+
+use super::group_health::GroupHealth;
+use crate::actors::handle::PartitionHandle;
+use crate::actors::published::Phase;
+use crate::api::partition::PartitionState;
+use crate::cluster::NodeState;
+use crate::frontends::health::HealthApi;
+use crate::log::SpaceAccount;
+use crate::model::{GroupId, NodeId, RaftIndex};
+use crate::node::integrity::Checker;
+use crate::node::partitions::Registry;
+use crate::supervision::{State, TreeHandle, TreeStatus};
+use crate::wire::notes::CONTROLLER_REPLICA;
+use crate::wire::pb::duramen::v1 as pb;
+use lag::LogEnds;
+use parking_lot::Mutex;
+use problems::Sickness;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often leaders note where their logs end.
+const LAG_SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The actors below the root without which a node replicates or serves less than it should.
+const NEEDED_ACTORS: [&str; 14] = [
+    "access",
+    "condition",
+    "planter",
+    "controller",
+    "replicators",
+    "members",
+    "membership",
+    "journal",
+    "services",
+    "coordinator",
+    "transactions",
+    "queues",
+    "directory",
+    "schemas",
+];
+
+pub(crate) struct HealthCheck {
+    pub groups: GroupHealth,
+    partitions: Registry,
+    tree: TreeHandle,
+    checker: Arc<Checker>,
+    space: Arc<SpaceAccount>,
+    /// Of the groups that this node leads.
+    log_ends: Mutex<BTreeMap<GroupId, LogEnds>>,
+}
+
+impl fmt::Debug for HealthCheck {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("HealthCheck").finish_non_exhaustive()
+    }
+}
+
+impl HealthCheck {
+    pub fn new(
+        groups: GroupHealth,
+        partitions: Registry,
+        tree: TreeHandle,
+        checker: Arc<Checker>,
+        space: Arc<SpaceAccount>,
+    ) -> Self {
+        Self { groups, partitions, tree, checker, space, log_ends: Mutex::default() }
+    }
+
+    /// Samples the ends of logs for ever, so that the first check already knows how old an entry is.
+    pub async fn sample_lag(&self) {
+        loop {
+            tokio::time::sleep(LAG_SAMPLE_INTERVAL).await;
+            self.followers_behind();
+        }
+    }
+
+    /// Returns the voters that are behind in the groups that this node leads, and takes a sample of those groups.
+    fn followers_behind(&self) -> BTreeMap<NodeId, Vec<String>> {
+        let view = &self.groups.view;
+        let mut log_ends = self.log_ends.lock();
+        let now = self.groups.clock.monotonic();
+        let mut earlier = std::mem::take(&mut *log_ends);
+        let mut behind: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
+        let mut sample = |group: GroupId, handle: &PartitionHandle, name: &dyn Fn() -> String| {
+            let Some(term) = handle.published().leads() else { return };
+            let replica = handle.published().replica();
+            let [any, _, ..] = &replica.progress[..] else { return };
+            let mut ends = earlier.remove(&group).unwrap_or_default();
+            let due = ends.observe(term, RaftIndex(any.matched.0 + any.lag), now);
+            log_ends.insert(group, ends);
+            for member in &replica.progress {
+                let node = member.replica.node();
+                let is_behind = !member.is_learner && due.is_some_and(|due| member.matched < due);
+                // A replica that cannot store is reported with that cause.
+                if is_behind && view.leadership.conditions().of(node).can_store(group) {
+                    behind.entry(node).or_default().push(name());
+                }
+            }
+        };
+        for (_, _, local) in self.partitions.all() {
+            if let Some(started) = local.started()
+                && !local.is_hidden()
+            {
+                sample(local.plan.group, &started.handle, &|| local.plan.name());
+            }
+        }
+        if let Some(controller) = self.groups.controller.get() {
+            sample(GroupId::CONTROLLER, controller, &|| CONTROLLER_REPLICA.to_owned());
+        }
+        behind
+    }
+
+    fn own_sickness(&self) -> Sickness {
+        let view = &self.groups.view;
+        let mut sickness = Sickness {
+            is_disk_full: self.space.is_full(),
+            is_disk_stalled: view.leadership.conditions().own().is_disk_stalled,
+            // A policy that is not known yet is among the cluster's troubles.
+            is_policy_broken: view.gate.rejects_all().is_some() && view.gate.waits_for().is_none(),
+            damaged: self.checker.facts().into_iter().map(|damage| damage.partition).collect(),
+            ..Sickness::default()
+        };
+        for (_, _, local) in self.partitions.all() {
+            sickness.is_disk_full |= local.started().is_some_and(|started| {
+                matches!(&*started.handle.published().phase(), Phase::Full { .. })
+            });
+            match local.state().0 {
+                PartitionState::Quarantined => sickness.quarantined.push(local.plan.name()),
+                PartitionState::Serving => {}
+                // No client waits for a topic that is being restored.
+                _ if local.is_hidden() => {}
+                _ => sickness.not_running.push(local.plan.name()),
+            }
+        }
+        match self.groups.controller.get().map(|controller| controller.state().0) {
+            None | Some(PartitionState::Serving) => {}
+            Some(PartitionState::Quarantined) => {
+                sickness.quarantined.push(CONTROLLER_REPLICA.into());
+            }
+            Some(_) => sickness.not_running.push(CONTROLLER_REPLICA.into()),
+        }
+        let is_controller_reported = sickness.quarantined.iter().any(|it| it == CONTROLLER_REPLICA);
+        for part in &self.tree.status().children {
+            match part.path.name() {
+                "frontends" => {
+                    let down =
+                        part.children.iter().filter(|it| !matches!(it.state, State::Running));
+                    sickness.ports_out_of_service = down.map(|it| it.path.name().into()).collect();
+                }
+                "controller" if is_controller_reported => {}
+                name if NEEDED_ACTORS.contains(&name) => {
+                    find_quarantined(part, &mut sickness.actors_out_of_service);
+                }
+                _ => {}
+            }
+        }
+        sickness
+    }
+
+    /// Returns what another member has last reported of itself.
+    fn sickness_of(&self, node: NodeId) -> Sickness {
+        let condition = self.groups.view.leadership.conditions().of(node);
+        Sickness {
+            is_disk_full: condition.is_disk_full,
+            is_disk_stalled: condition.is_disk_stalled,
+            ports_out_of_service: condition.ports_out_of_service.iter().cloned().collect(),
+            ..Sickness::default()
+        }
+    }
+}
+
+impl HealthApi for HealthCheck {
+    fn problems(&self) -> Vec<pb::NodeProblem> {
+        let view = &self.groups.view;
+        let catalogue = view.control.catalogue();
+        let me = view.control.node();
+        let mut behind = self.followers_behind();
+        let mut problems = Vec::new();
+        for (&node, entry) in &catalogue.nodes {
+            // A member that cannot be reached is among the cluster's troubles, and its last report is old.
+            if entry.state == NodeState::Removed || !view.is_there(node) {
+                continue;
+            }
+            let mut sickness =
+                if Some(node) == me { self.own_sickness() } else { self.sickness_of(node) };
+            sickness.behind = behind.remove(&node).unwrap_or_default();
+            problems.extend(sickness.problems(node, &catalogue.node_name(node)));
+        }
+        problems
+    }
+}
+
+/// Adds the path of `part` if it is quarantined, otherwise the paths of the quarantined actors below it.
+fn find_quarantined(part: &TreeStatus, found: &mut Vec<String>) {
+    if matches!(part.state, State::Quarantined { .. }) {
+        found.push(part.path.to_string());
+        return;
+    }
+    for child in &part.children {
+        find_quarantined(child, found);
+    }
+}

@@ -1,0 +1,96 @@
+//! Words what is known of a sick node as one problem for each cause.
+
+use super::lag::LAG_MAX;
+use crate::frontends::cluster::named;
+use crate::model::NodeId;
+use crate::wire::pb::duramen::v1 as pb;
+
+/// What is wrong with a node that runs. Replicas are named as in `orders/0`, or `controller`.
+#[derive(Debug, Default)]
+pub(super) struct Sickness {
+    pub is_disk_full: bool,
+    pub is_disk_stalled: bool,
+    /// Whether its access policy is unusable, so that it rejects all clients but administrators.
+    pub is_policy_broken: bool,
+    pub damaged: Vec<String>,
+    pub quarantined: Vec<String>,
+    /// Replicas that are starting, restarting or stopped.
+    pub not_running: Vec<String>,
+    pub behind: Vec<String>,
+    pub ports_out_of_service: Vec<String>,
+    /// Quarantined actors on which replication or clients depend.
+    pub actors_out_of_service: Vec<String>,
+}
+
+impl Sickness {
+    /// Returns the problems of the node with this number and name.
+    pub fn problems(mut self, node: NodeId, name: &str) -> Vec<pb::NodeProblem> {
+        // Damage is why such a replica is quarantined, and a sick disk is why replicas do not start or keep up.
+        self.quarantined.retain(|replica| !self.damaged.contains(replica));
+        if self.is_disk_full || self.is_disk_stalled {
+            self.not_running.clear();
+            self.behind.clear();
+        }
+        let problem = |cause: &str, what: &str| pb::NodeProblem {
+            node: node.0,
+            cause: cause.into(),
+            sentence: format!("{name} {what}: `duramen explain node` at that node says more"),
+            ..pb::NodeProblem::default()
+        };
+        let mut problems = Vec::new();
+        for (holds, cause, what) in [
+            (self.is_disk_full, "disk_full", "has a full disk, and stores no records"),
+            (self.is_disk_stalled, "disk_stalled", "has a stalled disk, and stores nothing"),
+        ] {
+            if holds {
+                problems.push(pb::NodeProblem { all_replicas: true, ..problem(cause, what) });
+            }
+        }
+        let behind = format!("replicas that are more than {} s behind", LAG_MAX.as_secs());
+        for (replicas, cause, what) in [
+            (self.damaged, "damaged", "damaged replicas"),
+            (self.quarantined, "quarantined", "quarantined replicas"),
+            (self.not_running, "not_running", "replicas that are starting or stopped"),
+            (self.behind, "behind", behind.as_str()),
+        ] {
+            if !replicas.is_empty() {
+                let what = format!("has {what} ({})", named(&replicas));
+                problems.push(pb::NodeProblem { replicas, ..problem(cause, &what) });
+            }
+        }
+        for (parts, cause, what) in [
+            (self.ports_out_of_service, "port_out_of_service", "client ports"),
+            (self.actors_out_of_service, "actor_out_of_service", "actors"),
+        ] {
+            if !parts.is_empty() {
+                let what = format!("has {what} out of service ({})", named(&parts));
+                problems.push(problem(cause, &what));
+            }
+        }
+        if self.is_policy_broken {
+            problems.push(problem("policy_broken", "cannot use its access policy"));
+        }
+        problems
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn causes(sickness: Sickness) -> Vec<String> {
+        sickness.problems(NodeId(3), "n3").into_iter().map(|problem| problem.cause).collect()
+    }
+
+    #[test]
+    fn a_cause_is_listed_once_and_without_its_effects() {
+        let replicas = || (0..1000).map(|number| format!("orders/{number}")).collect();
+        let full = Sickness { is_disk_full: true, not_running: replicas(), ..Sickness::default() };
+        assert_eq!(causes(full), ["disk_full"]);
+        let damaged =
+            Sickness { damaged: replicas(), quarantined: replicas(), ..Sickness::default() };
+        assert_eq!(causes(damaged), ["damaged"]);
+        assert_eq!(causes(Sickness { behind: replicas(), ..Sickness::default() }), ["behind"]);
+        assert!(causes(Sickness::default()).is_empty());
+    }
+}
