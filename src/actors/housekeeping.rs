@@ -141,7 +141,7 @@ impl HousekeepingActor {
                 || published.transactions().needs_housekeeping();
             let is_changed = before.flushes != now.flushes;
             let has_unneeded = view.as_ref().is_some_and(|view| unneeded > view.start());
-            // A partition starts again when its retention is changed.
+            // The replica may have restarted, or be another one under the same name.
             let may_be_new = before
                 .flushes
                 .zip(now.flushes)

@@ -2,9 +2,10 @@
 //! it without a message or a wait, also while the actors restart.
 
 use super::log::PublishedHistory;
+use super::raft::EntryLimits;
 use super::settled::PublishedTransactions;
 use super::table::Table;
-use super::tier::Tier;
+use super::tier::{Tier, TierConfig};
 use crate::api::partition::{ReplicaProgress, ReplicaRole};
 use crate::api::readers::{Gone, Readers};
 use crate::log::LogView;
@@ -84,7 +85,10 @@ pub struct Published {
     readers: Arc<Readers>,
     history: PublishedHistory,
     tier: OnceLock<Box<Tier>>,
+    /// Kept while the topic is no table, because it can become one again.
     table: OnceLock<Arc<Table>>,
+    is_table: AtomicBool,
+    entry_limits: ArcSwapOption<EntryLimits>,
     damage: DamageSink,
     transactions: PublishedTransactions,
 }
@@ -111,6 +115,8 @@ impl Default for Published {
             history: PublishedHistory::default(),
             tier: OnceLock::new(),
             table: OnceLock::new(),
+            is_table: AtomicBool::new(false),
+            entry_limits: ArcSwapOption::empty(),
             damage: DamageSink::default(),
             transactions: PublishedTransactions::default(),
         }
@@ -238,19 +244,36 @@ impl Published {
         self.tier.get().map(|tier| &**tier)
     }
 
-    /// Called once, before the log is opened.
-    pub(crate) fn set_tier(&self, tier: Tier) {
-        self.tier.get_or_init(|| Box::new(tier));
+    /// Makes the replica tiered, or gives a tiered one new settings.
+    pub(crate) fn set_tier(&self, config: &Arc<TierConfig>) {
+        let tier = self.tier.get_or_init(|| Box::new(Tier::new(config)));
+        tier.config.store(Arc::clone(config));
     }
 
     /// `None` if its topic is not a table.
     pub fn table(&self) -> Option<&Arc<Table>> {
-        self.table.get()
+        if self.is_table.load(Ordering::Acquire) { self.table.get() } else { None }
     }
 
-    /// Called once, before the log is opened.
-    pub(crate) fn set_table(&self, table: Arc<Table>) {
-        self.table.get_or_init(|| table);
+    /// Makes the replica a table's. `create` is called only the first time.
+    pub(crate) fn begin_table(&self, create: impl FnOnce() -> Arc<Table>) -> Arc<Table> {
+        let table = Arc::clone(self.table.get_or_init(create));
+        self.is_table.store(true, Ordering::Release);
+        table
+    }
+
+    /// Makes it an ordinary replica again.
+    pub(crate) fn end_table(&self) {
+        self.is_table.store(false, Ordering::Release);
+    }
+
+    /// The limits by the topic's current settings, if any were set.
+    pub(crate) fn entry_limits(&self) -> Option<EntryLimits> {
+        self.entry_limits.load().as_deref().copied()
+    }
+
+    pub(crate) fn set_entry_limits(&self, limits: EntryLimits) {
+        self.entry_limits.store(Some(Arc::new(limits)));
     }
 
     /// No pass of compaction may go beyond this offset.

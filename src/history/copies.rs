@@ -86,11 +86,8 @@ impl History {
 
     /// Ends all work for the list of cold files that is about to be replaced.
     pub(super) fn want(&mut self, wanted: Option<Wanted>, out: &mut Vec<Command>) {
-        (self.wanted, self.measuring) = (wanted, None);
-        if let Some(pass) = self.pass.as_mut().filter(|pass| !pass.is_cancelled) {
-            pass.is_cancelled = true;
-            out.push(Command::Cancel);
-        }
+        self.wanted = wanted;
+        self.cancel_pass(out);
         out.extend(self.is_copying.then_some(Command::Cancel));
     }
 

@@ -1,7 +1,8 @@
 //! What the state machine is told, and what it asks for.
 
 use super::{
-    ColdSource, CopyOutcome, ExpiryLimit, Housekept, Note, PassOutcome, StoreAnswer, StoreRequest,
+    ColdSource, CopyOutcome, ExpiryLimit, Housekept, Note, PassOutcome, Policy, StoreAnswer,
+    StoreRequest, TierSettings,
 };
 use crate::api::compaction::CompactionState;
 use crate::api::names::Names;
@@ -15,6 +16,18 @@ use std::time::{Duration, Instant};
 pub enum Event {
     /// The log is open. `floor`: a tiered replica had no record below it when it became tiered.
     Opened {
+        floor: Option<Offset>,
+    },
+    /// The topic's settings have changed.
+    SettingsChanged {
+        policy: Policy,
+        /// `None` if the topic is not tiered.
+        tier: Option<TierSettings>,
+        /// Whether a pass would now keep or remove other records than before.
+        has_new_rules: bool,
+    },
+    /// The replica became tiered while its log was open. `floor`: see [`Event::Opened`].
+    TieringBegan {
         floor: Option<Offset>,
     },
     Housekept(Housekept),
@@ -54,6 +67,8 @@ impl Event {
     pub fn name(&self) -> &'static str {
         match self {
             Self::Opened { .. } => "Opened",
+            Self::SettingsChanged { .. } => "SettingsChanged",
+            Self::TieringBegan { .. } => "TieringBegan",
             Self::Housekept(_) => "Housekept",
             Self::PassBegan => "PassBegan",
             Self::PassEnded(_) => "PassEnded",

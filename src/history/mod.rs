@@ -18,7 +18,7 @@ pub use events::{Command, Event, Facts, LocalRecords, Trouble};
 pub use expiry::{Expiry, ExpiryLimit};
 pub use followers::Followers;
 pub use passes::{Housekeeping, Housekept, Measure, Measured, PassOutcome, Removal};
-pub use tier::{Note, StoreAnswer, StoreRequest, TierState};
+pub use tier::{Note, StoreAnswer, StoreRequest, TierSettings, TierState};
 
 use crate::api::compaction::{CompactionState, CompactionStatus};
 use crate::log::cold::ColdList;
@@ -86,6 +86,27 @@ impl History {
         }
     }
 
+    /// Takes over a topic's settings. While work may be running, use [`Event::SettingsChanged`] instead. A tiered
+    /// replica stays tiered, because the store may have the only copy of its old records.
+    pub fn set_settings(&mut self, policy: Policy, tier: Option<TierSettings>) {
+        self.policy = policy;
+        let Some(settings) = tier else { return };
+        match &mut self.tier {
+            Some(tier) => tier.set_retention(settings.retention),
+            None => self.tier = Some(TierState::new(settings.retention, settings.has_store)),
+        }
+    }
+
+    /// Cancels the work that was decided under the old rules, and lets the next housekeeping decide again.
+    fn rules_changed(&mut self, facts: &Facts<'_>, out: &mut Vec<Command>) {
+        self.cancel_pass(out);
+        self.retry_at = Duration::ZERO;
+        self.pause_until = Duration::ZERO;
+        if !self.is_busy() {
+            self.start_clean(facts);
+        }
+    }
+
     pub fn step(&mut self, event: Event, facts: &Facts<'_>) -> Vec<Command> {
         let mut commands = Vec::new();
         let out = &mut commands;
@@ -94,6 +115,14 @@ impl History {
                 self.start_clean(facts);
                 self.with_tier(|tier| tier.opened(floor, facts, out));
             }
+            Event::SettingsChanged { policy, tier, has_new_rules } => {
+                self.set_settings(policy, tier);
+                if has_new_rules {
+                    self.rules_changed(facts, out);
+                }
+                self.with_tier(|tier| tier.look(facts, out));
+            }
+            Event::TieringBegan { floor } => self.with_tier(|tier| tier.opened(floor, facts, out)),
             Event::Housekept(done) => {
                 self.with_tier(|tier| tier.housekept(done.wanted, facts, out));
                 self.housekept(done, facts, out);

@@ -144,6 +144,15 @@ impl History {
         self.pass.is_some_and(|pass| !pass.is_cancelled)
     }
 
+    /// Cancels the pass, and discards the measurement that could lead to one.
+    pub(super) fn cancel_pass(&mut self, out: &mut Vec<Command>) {
+        self.measuring = None;
+        if let Some(pass) = self.pass.as_mut().filter(|pass| !pass.is_cancelled) {
+            pass.is_cancelled = true;
+            out.push(Command::Cancel);
+        }
+    }
+
     /// Whether a requested pass is neither queued nor running.
     pub fn has_waiting_request(&self, requests: u64) -> bool {
         self.is_requested(requests) && !matches!(self.status.state, State::Queued | State::Running)
@@ -183,6 +192,8 @@ impl History {
             return None;
         };
         if !(self.policy.has_passes || facts.wants_purge) {
+            // Compaction may have been turned off after a client requested a pass.
+            self.request = Request::None;
             self.wait(not_compacted(), measuring.held);
             return None;
         }

@@ -139,6 +139,14 @@ impl World {
         Trouble::of("the work", &LogError::FileMissing { file: "x".into() })
     }
 
+    fn change_settings(&mut self, has_passes: bool) {
+        let policy = Policy { has_passes, ..Policy::default() };
+        let retention = Retention { age_max: None, bytes_max: Some(5 * SEGMENT) };
+        let tier = self.history.tier().map(|_| TierSettings { retention, has_store: true });
+        self.tell(Event::SettingsChanged { policy, tier, has_new_rules: true });
+        assert!(!self.history.may_list(), "a pass goes on with the old rules");
+    }
+
     /// What comes from outside.
     fn disturb(&mut self) {
         match self.chance.below(40) {
@@ -157,6 +165,10 @@ impl World {
                 self.tell(Event::Opened { floor: None });
             }
             6..=8 => self.disk.closed_end.0 += SEGMENT,
+            9 if self.fault(3) => {
+                let has_passes = self.history.tier.is_none() && self.chance.below(4) > 0;
+                self.change_settings(has_passes);
+            }
             _ => {}
         }
     }
@@ -318,4 +330,20 @@ fn no_object_is_deleted_until_the_controller_confirms_the_settings() {
     }
     assert!(world.counts["SettingsConfirmed"] > 0);
     assert_eq!((world.store.start(), world.store.bytes()), (Offset(0), 10 * SEGMENT));
+}
+
+#[test]
+fn a_confirmation_does_not_count_for_settings_that_came_meanwhile() {
+    let mut world = World::new(1, true);
+    world.has_faults = false;
+    world.disk.closed_end = Offset(10 * SEGMENT);
+    for _ in 0..5_000 {
+        if world.running.request.take_if(|it| matches!(it, StoreRequest::Confirm)).is_some() {
+            world.change_settings(false);
+            world.tell(Event::Store(StoreAnswer::Confirmed(true)));
+        }
+        world.step();
+    }
+    assert!(world.counts["SettingsConfirmed"] > 0);
+    assert_eq!(world.store.start(), Offset(0));
 }

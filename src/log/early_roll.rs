@@ -5,6 +5,7 @@
 use super::commit_log::Log;
 use super::view::LogView;
 use crate::model::Offset;
+use std::sync::Arc;
 
 /// Retention by size removes whole files, so it needs at least this many.
 pub(crate) const FILES_PER_RETENTION: u64 = 4;
@@ -24,11 +25,13 @@ pub(super) struct EarlyRoll {
 }
 
 impl Log {
-    /// Makes new segments end at `bytes`. A larger entry gets a segment of its own. Call it once, after the log is
-    /// opened.
+    /// Makes new segments end at `bytes`. A larger entry gets a segment of its own.
     pub(crate) fn roll_early(&mut self, bytes: u64) {
+        if self.view.early_roll().is_some_and(|early| early.bytes == bytes) {
+            return;
+        }
         let except = self.has_outgrown(bytes).then_some(self.active.segment.base);
-        self.view.early_roll.get_or_init(|| EarlyRoll { bytes, except });
+        self.view.early_roll.store(Some(Arc::new(EarlyRoll { bytes, except })));
     }
 
     /// The size at which the active segment is closed.
@@ -38,7 +41,7 @@ impl Log {
 
     /// The same for the next segment.
     pub(super) fn next_bytes_max(&self) -> u64 {
-        let early = self.view.early_roll.get().map_or(u64::MAX, |early| early.bytes);
+        let early = self.view.early_roll().map_or(u64::MAX, |early| early.bytes);
         self.options.segment_bytes_max.min(early)
     }
 
@@ -65,8 +68,12 @@ impl LogView {
         })
     }
 
+    fn early_roll(&self) -> Option<EarlyRoll> {
+        self.early_roll.load().as_deref().copied()
+    }
+
     fn bytes_max_of(&self, base: Offset, segment_bytes_max: u64) -> u64 {
-        let early = self.early_roll.get().filter(|early| early.except != Some(base));
+        let early = self.early_roll().filter(|early| early.except != Some(base));
         early.map_or(segment_bytes_max, |early| early.bytes.min(segment_bytes_max))
     }
 }

@@ -64,6 +64,7 @@ mod idle;
 mod index;
 mod local;
 mod options;
+mod reconfigure;
 mod recovery;
 mod reset;
 mod roll;

@@ -14,10 +14,10 @@ use super::frame_part;
 use super::scrub::DamageSink;
 use super::segment::Segment;
 use crate::model::{Offset, RaftIndex};
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 
 /// The readers' side of a [`super::Log`]. May outlive the log; then it shows the log's last state.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ pub struct LogView {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) directory: PathBuf,
     pub(super) limits: BatchLimits,
-    pub(super) early_roll: OnceLock<EarlyRoll>,
+    pub(super) early_roll: ArcSwapOption<EarlyRoll>,
     start: AtomicU64,
     damage: DamageSink,
 }
@@ -54,7 +54,15 @@ impl LogView {
     ) -> Self {
         let segments = ArcSwap::from_pointee(segments);
         let (start, damage) = (AtomicU64::new(start.0), DamageSink::default());
-        Self { segments, disk, directory, limits, early_roll: OnceLock::new(), start, damage }
+        Self {
+            segments,
+            disk,
+            directory,
+            limits,
+            early_roll: ArcSwapOption::empty(),
+            start,
+            damage,
+        }
     }
 
     pub(super) fn set_start(&self, start: Offset) {

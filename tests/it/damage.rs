@@ -231,12 +231,8 @@ fn a_leader_that_cannot_read_for_a_follower_hands_over_and_a_repair_survives_a_c
 fn a_single_node_finds_damage_by_itself_mends_indexes_and_serves_no_damage_on_any_port() {
     let cluster = Cluster::start_with(1, |all| all.check.interval = Some(Duration::from_secs(1)));
     let node = cluster.node(1);
-    let before = node.partition("log", 0);
     expect(node, "topic alter log --set segment_bytes_max=64KiB", 0, "");
-    node.until("it runs with the setting", |node| {
-        let now = node.partitions().get("log", 0);
-        now.is_some_and(|now| !std::sync::Arc::ptr_eq(now.published(), before.published()))
-    });
+    node.await_message("log/0/log/flush", "Configure", duramen::observe::Outcome::Done);
     fill(&cluster, "log", 0, 4);
     let indexes = ["index", "time"].map(|ending| files(node, "log", 0, ending).remove(0));
     let intact = indexes.clone().map(|file| fs::read(file).unwrap());

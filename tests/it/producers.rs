@@ -218,7 +218,6 @@ fn a_stream_through_a_dying_partition_is_stored_once_and_in_order() {
     }
 }
 
-/// Each change restarts the partition's only replica.
 #[test]
 fn a_producer_goes_on_while_the_settings_of_its_topic_change() {
     let node = TestNode::start();
@@ -236,13 +235,10 @@ fn a_producer_goes_on_while_the_settings_of_its_topic_change() {
         Ok::<_, ClientError>(sent)
     });
     for days in 1..=10 {
-        let before = node.partition("log", 0);
         done(&node, &format!("topic alter log --set segment_age_max={days}d"), "");
-        until("the new replica has stored a record", || {
-            let (old, new) = (before.published(), node.partition("log", 0));
-            let is_new = !Arc::ptr_eq(old, new.published());
-            let has_grown = new.describe().high_watermark > before.describe().high_watermark;
-            is_new && has_grown || sending.is_finished()
+        let end = node.log().high_watermark();
+        until("another record is stored", || {
+            node.log().high_watermark() > end || sending.is_finished()
         });
     }
     is_over.store(true, Ordering::Release);

@@ -3,6 +3,7 @@
 use crate::cluster::Cluster;
 use crate::node::Excuse;
 use crate::plan::{pick, up_to};
+use crate::settings_changes::change_all_topics;
 use crate::{decay, story};
 use duramen::supervision;
 use duramen::testing::Chance;
@@ -50,11 +51,13 @@ pub enum FaultKind {
     StoresAway,
     /// Rejected commands fill the controller's log, so that a node that is behind needs a snapshot.
     CatalogueSnapshot,
+    /// An operator changes a setting of each topic.
+    SettingsChange,
 }
 
 impl FaultKind {
     pub const CRASHES: [Self; 3] = [Self::Kill, Self::PowerCut, Self::PowerCutOfAll];
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::Kill,
         Self::PowerCut,
         Self::PowerCutOfAll,
@@ -73,6 +76,7 @@ impl FaultKind {
         Self::Hang,
         Self::StoresAway,
         Self::CatalogueSnapshot,
+        Self::SettingsChange,
     ];
 }
 
@@ -205,6 +209,9 @@ impl Fault {
                 self.during(cluster, set(true), set(false)).await;
             }
             FaultKind::CatalogueSnapshot => drop(timeout(STOP_MAX, fill_catalogue(cluster)).await),
+            FaultKind::SettingsChange => {
+                drop(timeout(STOP_MAX, change_all_topics(cluster, chance)).await)
+            }
             FaultKind::ClockJump => {
                 let offset_ms =
                     chance.below(2 * CLOCK_JUMP_MS_MAX as u64) as i64 - CLOCK_JUMP_MS_MAX;

@@ -63,6 +63,12 @@ pub static ALL: &[Regression] = &[
         script: |cluster, _| Box::pin(outages::rolling_restart(cluster)),
     },
     Regression {
+        name: "settings-change",
+        nodes: 3,
+        seeds: 1..=1,
+        script: |cluster, _| Box::pin(crate::settings_changes::unnoticed(cluster)),
+    },
+    Regression {
         name: "kill-while-a-replica-is-removed",
         nodes: 1,
         seeds: 4..=12,

@@ -18,6 +18,7 @@ pub mod rights;
 pub mod runner;
 pub mod scenario;
 pub mod stalls;
+pub mod settings_changes;
 pub mod story;
 pub mod workloads;
 

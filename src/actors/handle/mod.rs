@@ -35,6 +35,7 @@ use crate::log::batch::{self, BatchBuilder, BatchLimits, Compression, ValidBatch
 use crate::model::{Clock, Durability, LogThrottle, Offset, Record, Term, Timestamp};
 use crate::observe::Instruments;
 use crate::supervision::{ActorRef, State};
+use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use check::{check_batches, check_records, check_request};
 use decode::decode;
@@ -77,7 +78,7 @@ struct Inner {
     instruments: Instruments,
     plugins: OnceLock<Arc<PluginQueue>>,
     /// Set only if the topic has any.
-    rules: OnceLock<RecordRules>,
+    rules: ArcSwapOption<RecordRules>,
     expires_by_age: AtomicBool,
 }
 
@@ -117,7 +118,7 @@ impl PartitionHandle {
             logger,
             instruments,
             plugins: OnceLock::new(),
-            rules: OnceLock::new(),
+            rules: ArcSwapOption::empty(),
             expires_by_age: AtomicBool::new(false),
         });
         Self { inner, read_only: None, shows_deleted: false }
@@ -157,6 +158,15 @@ impl PartitionHandle {
     /// From now on appends wait in this queue first. A partition gets at most one.
     pub fn pass_through(&self, plugins: Arc<PluginQueue>) {
         self.inner.plugins.get_or_init(|| plugins);
+    }
+
+    /// The queue that appends pass. It stays when the topic's plugins are removed, so that no append overtakes another.
+    pub(crate) fn plugin_queue(&self) -> Option<&PluginQueue> {
+        self.inner.plugins.get().map(|queue| &**queue)
+    }
+
+    fn has_plugins(&self) -> bool {
+        self.plugin_queue().is_some_and(PluginQueue::has_plugins)
     }
 
     /// Requests that were refused since the replica was started.
@@ -270,7 +280,7 @@ impl PartitionHandle {
             in_flight: raft.in_flight(),
             in_flight_max: raft.admission().messages_max,
             overload: overload.lock().streak,
-            plugins: self.inner.plugins.get().and_then(|plugins| plugins.chain.trouble()),
+            plugins: self.inner.plugins.get().and_then(|plugins| plugins.trouble()),
             compaction: self.compaction(),
             key_index: published.table().map(|table| table.status()),
             tiering: self.tiering(),
@@ -451,11 +461,11 @@ impl PartitionApi for PartitionHandle {
 
     fn faults_in(&self, raw: &Bytes) -> Vec<RecordFault> {
         // The rules are for the records that plugins make of these.
-        self.faults(raw, self.inner.plugins.get().is_none())
+        self.faults(raw, !self.has_plugins())
     }
 
     fn sets_timestamps(&self) -> bool {
-        self.inner.rules.get().is_some_and(|rules| rules.is_append_time)
+        self.rules().is_some_and(|rules| rules.is_append_time)
     }
 
     fn leads(&self) -> Option<Term> {
@@ -490,7 +500,7 @@ impl PartitionApi for PartitionHandle {
                 .as_ref()
                 .map_or(0, |view| u32::try_from(view.segments()).unwrap_or(u32::MAX)),
             term: published.term(),
-            durability: self.inner.durability,
+            durability: published.entry_limits().map_or(self.inner.durability, |it| it.durability),
             flushes: published.flushes(),
             refused: self.refused(),
             restarts: u32::try_from(raft.restarts()).unwrap_or(u32::MAX),

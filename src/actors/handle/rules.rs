@@ -12,6 +12,7 @@ use crate::log::batch::{
 use crate::model::{Offset, Record, Timestamp};
 use bytes::Bytes;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// What Kafka's clients write for a record without a timestamp.
@@ -20,20 +21,23 @@ const NO_TIMESTAMP: Timestamp = Timestamp(-1);
 const AHEAD_MS_MAX: i64 = 3_600_000;
 
 impl PartitionHandle {
-    /// Sets the topic's rules for records, and whether records expire by age. Called once, before the first append.
+    /// Sets the topic's rules for records, and whether records expire by age. They apply to later requests.
     pub(crate) fn enforce(&self, rules: RecordRules, expires_by_age: bool) {
-        if rules != RecordRules::default() {
-            self.inner.rules.get_or_init(|| rules);
-        }
+        self.inner.rules.store((rules != RecordRules::default()).then(|| Arc::new(rules)));
         self.inner.expires_by_age.store(expires_by_age, Ordering::Relaxed);
     }
 
+    /// `None` if the topic has no rules of its own.
+    pub(super) fn rules(&self) -> Option<RecordRules> {
+        self.inner.rules.load().as_deref().copied()
+    }
+
     pub(super) fn by_rules(&self, body: Body) -> Result<Body, ProduceError> {
-        let Some(rules) = self.inner.rules.get() else { return Ok(body) };
+        let Some(rules) = self.rules() else { return Ok(body) };
         if let Some(placement) = self.placement() {
             check_placement(placement, &body)?;
         }
-        apply(rules, body, self.inner.limits, self.inner.clock.wall())
+        apply(&rules, body, self.inner.limits, self.inner.clock.wall())
     }
 
     /// Set in a table of several partitions.
@@ -44,7 +48,8 @@ impl PartitionHandle {
     /// The records that break the node's limit or, with `by_rules`, a rule of the topic. None if the batches are
     /// damaged or too large as a whole.
     pub(super) fn faults(&self, raw: &Bytes, by_rules: bool) -> Vec<RecordFault> {
-        let rules = self.inner.rules.get().filter(|_| by_rules).copied().unwrap_or_default();
+        let rules =
+            if by_rules { self.rules().unwrap_or_default() } else { RecordRules::default() };
         let (limits, now) = (&self.inner.limits, self.inner.clock.wall());
         let (mut faults, mut index) = (Vec::new(), 0);
         let mut judge = |shape, time, bytes: usize| {

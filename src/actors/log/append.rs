@@ -59,7 +59,7 @@ impl OpenLog {
             Ok(Some(appended)) => appended,
             Ok(None) => {
                 let nothing =
-                    AppendResult { durability: self.plan.durability, entries: Vec::new() };
+                    AppendResult { durability: self.config.durability, entries: Vec::new() };
                 return self.report(append, Ok(nothing));
             }
             // A refusal would say that the old log is still there.
@@ -159,7 +159,7 @@ impl OpenLog {
     ) -> Result<(), Stop> {
         // Before the report, or the log's next append would be taken for that of another log.
         drop(counted);
-        measured.end(&self.plan, &outcome);
+        measured.end(&self.plan, self.config.durability, &outcome);
         let outcome = match outcome {
             Ok(kept) => Ok(kept),
             // None of the entries was kept. The raft actor decides how its clients are answered.

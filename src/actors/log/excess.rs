@@ -25,11 +25,13 @@ pub struct Excess {
 impl LogPlan {
     /// `None` while the replica is within its limits, or not recovered.
     pub(crate) fn excess(&self) -> Option<Excess> {
-        let (limit_bytes, log) = (self.options.retention_bytes_max?, self.published.view()?);
+        let config = self.config();
+        let limit_bytes = config.options.retention_bytes_max?;
+        let log = self.published.view()?;
         let cold = self.published.history().view();
         let size_bytes = log.size_bytes() + cold.map_or(0, |cold| cold.size_bytes());
-        let (open_bytes, open_bytes_max) = log.open_segment(self.options.segment_bytes_max);
-        let total = self.published.tier().map_or(Some(limit_bytes), |it| it.retention.bytes_max);
+        let (open_bytes, open_bytes_max) = log.open_segment(config.options.segment_bytes_max);
+        let total = config.tier.as_ref().map_or(Some(limit_bytes), |it| it.retention.bytes_max);
         let total_bytes = total.unwrap_or(u64::MAX);
         (size_bytes > limit_bytes).then_some(Excess {
             size_bytes,
@@ -39,7 +41,7 @@ impl LogPlan {
             open_bytes_max,
             // Beyond `retention_bytes`, the store would lose all its records at once.
             closes_for_store: limit_bytes < open_bytes && open_bytes <= total_bytes,
-            rolls_early: self.shared.early_roll_bytes.is_some(),
+            rolls_early: config.early_roll_bytes.is_some(),
             kept_file_bytes: self.kept_file_bytes(limit_bytes),
         })
     }

@@ -1,9 +1,9 @@
 //! The jobs of an open log, each stamped like a message between actors, and its reports.
 
-use super::Append;
 use super::history::{CopyTask, Session, WrittenFile};
 use super::plan::Counted;
 use super::timers;
+use super::{Append, LogConfig};
 use crate::actors::raft::LogReady;
 use crate::history::{Housekeeping, Housekept};
 use crate::log::producers::ProducerTable;
@@ -27,6 +27,8 @@ pub(in crate::actors::log) enum Job {
     AwaitSpace {
         needed_bytes: u64,
     },
+    /// Switch to new settings of the topic.
+    Configure(Arc<LogConfig>),
     /// With the table of producers to save first.
     RunRetention(Option<(RaftIndex, ProducerTable)>, Housekeeping),
     /// List the file that a pass has written.
@@ -85,6 +87,7 @@ impl Job {
             Self::Wait(_) => "Wait",
             Self::Sync => "Sync",
             Self::AwaitSpace { .. } => "AwaitSpace",
+            Self::Configure(_) => "Configure",
             Self::RunRetention(..) => "Tend",
             Self::SwitchCold(_) => "SwitchCold",
             Self::CopyCold(..) => "CopyCold",
@@ -136,7 +139,7 @@ impl QueuedJob {
         let show = || match &job {
             Job::Append(append) => format!("{append:?}"),
             Job::RunRetention(producers, _) => format!("{name}({producers:?})"),
-            Job::SwitchCold(_) | Job::CopyCold(..) => name.to_owned(),
+            Job::Configure(_) | Job::SwitchCold(_) | Job::CopyCold(..) => name.to_owned(),
             job => format!("{job:?}"),
         };
         let handled = recorder.begin_work(&stamp, name, job.load(), show);

@@ -4,7 +4,7 @@ use super::background::STALL;
 use super::plan::LogPlan;
 use crate::actors::raft::AppendResult;
 use crate::log::{Entry, LogError};
-use crate::model::with_causes;
+use crate::model::{Durability, with_causes};
 use crate::observe::TraceContext;
 use std::time::Duration;
 
@@ -35,7 +35,12 @@ impl Measured {
 
     /// Ends the measurement after the write and its sync, if there is one. Writes
     /// without records (a vote, the first entry of a term) do not count as flushes.
-    pub fn end(self, plan: &LogPlan, outcome: &Result<AppendResult, LogError>) {
+    pub fn end(
+        self,
+        plan: &LogPlan,
+        durability: Durability,
+        outcome: &Result<AppendResult, LogError>,
+    ) {
         let Self { since, queued_at, records, bytes, traces } = self;
         let (metrics, now) = (&plan.metrics, plan.clock.monotonic());
         match outcome {
@@ -55,7 +60,7 @@ impl Measured {
             let attributes = vec![
                 ("duramen.bytes", bytes.into()),
                 ("duramen.records", records.into()),
-                ("duramen.durability", plan.durability.name().into()),
+                ("duramen.durability", durability.name().into()),
             ];
             let error = outcome.as_ref().err().map(|error| with_causes(error).into());
             let tracer = &plan.instruments.tracer;

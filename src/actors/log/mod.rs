@@ -4,6 +4,7 @@
 
 mod append;
 mod background;
+mod config;
 mod excess;
 mod history;
 mod idle;
@@ -26,9 +27,10 @@ mod transactions;
 mod worker;
 
 pub use background::{Background, SlowFlush, Work};
+pub(crate) use config::LogConfig;
 pub use excess::Excess;
 pub(crate) use history::{
-    ColdPeers, ColdPlan, HistoryContext, HistoryEvent, Holds, PublishedHistory, RecordsHold,
+    ColdPeers, HistoryContext, HistoryEvent, Holds, PublishedHistory, RecordsHold,
 };
 pub use jobs::RetentionDone;
 pub use plan::{LogPlan, SharedLogState};
@@ -137,7 +139,7 @@ pub struct AwaitSpace {
 #[rtype(result = "()")]
 pub(crate) struct SyncSegment;
 
-/// Housekeeping: apply retention, write a checkpoint.
+/// Housekeeping: adopt new settings, apply retention, write a checkpoint.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct RunRetention;
@@ -155,6 +157,8 @@ pub struct SaveAndRetain {
 pub struct LogActor {
     env: ActorEnv<Self>,
     plan: Arc<LogPlan>,
+    /// The version by which it decides.
+    config: Arc<LogConfig>,
     jobs: Option<Jobs>,
     raft: ToRaft,
     ready: Option<Box<LogReady>>,
@@ -175,11 +179,13 @@ impl LogActor {
         let raft = ToRaft::default();
         let (log, is_over) = (env.addr(context), Arc::<AtomicBool>::default());
         let reports = Reports { log, raft: Arc::clone(&raft), is_over: Arc::clone(&is_over) };
-        let history = Runner::new(&plan, &env);
-        let jobs = opening::start(Arc::clone(&plan), &env, reports);
+        let config = plan.config();
+        let history = Runner::new(&plan, &config, &env);
+        let jobs = opening::start(Arc::clone(&plan), Arc::clone(&config), &env, reports);
         Self {
             env,
             plan,
+            config,
             jobs: Some(jobs),
             raft,
             ready: None,
@@ -300,6 +306,7 @@ impl Handler<Append> for LogActor {
     type Result = ();
 
     fn handle(&mut self, mut message: Append, context: &mut Self::Context) {
+        self.adopt_config(context);
         let is_copying = self.before_append(message.install.is_some(), context);
         if let Some(install) = &mut message.install {
             install.is_copying = is_copying;
@@ -337,7 +344,8 @@ impl Handler<SyncSegment> for LogActor {
 impl Handler<RunRetention> for LogActor {
     type Result = ();
 
-    fn handle(&mut self, _: RunRetention, _: &mut Self::Context) {
+    fn handle(&mut self, _: RunRetention, context: &mut Self::Context) {
+        self.adopt_config(context);
         self.run_retention();
     }
 }
@@ -346,6 +354,7 @@ impl Handler<SaveAndRetain> for LogActor {
     type Result = ();
 
     fn handle(&mut self, message: SaveAndRetain, context: &mut Self::Context) {
+        self.adopt_config(context);
         let plan = self.plan_housekeeping(&message.followers, context);
         self.send(Job::RunRetention(message.producers, plan));
     }
@@ -358,6 +367,7 @@ impl Handler<Report> for LogActor {
         match report {
             Report::Recovered(ready, session) => {
                 self.history_opened(session, context);
+                self.adopt_config(context);
                 match self.raft.load_full() {
                     Some(raft) => self.serve(&raft, *ready),
                     None => self.ready = Some(ready),

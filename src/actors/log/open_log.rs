@@ -6,6 +6,7 @@
 //! Every change of the disk is made inside the fence, so that a hung thread that was replaced can no longer write.
 
 use super::append::Staged;
+use super::config::LogConfig;
 use super::history::Session;
 use super::idle::IdleStep;
 use super::jobs::{Job, QueuedJob, Report};
@@ -35,6 +36,8 @@ const FREEING_RESUME_BYTES: u64 = 64 << 10;
 pub(super) struct OpenLog {
     pub worker: Arc<Worker>,
     pub plan: Arc<LogPlan>,
+    /// The version under which the actor decided the job in hand.
+    pub config: Arc<LogConfig>,
     pub fence: FencePass,
     pub log: Log,
     pub cold: Arc<Session>,
@@ -145,6 +148,7 @@ impl OpenLog {
 
     fn recover(worker: Worker, fence: FencePass) -> Result<Self, Stop> {
         let plan = Arc::clone(&worker.plan);
+        let config = Arc::clone(&worker.first_config);
         let open = plan.opened();
         let fenced = fence.enter()?;
         plan.published.enter(Phase::Recovering { done_bytes: 0, total_bytes: 0 });
@@ -155,7 +159,7 @@ impl OpenLog {
             Arc::clone(&plan.disk),
             Arc::clone(&plan.clock),
             &plan.directory,
-            plan.options.clone(),
+            config.options.clone(),
             &mut progress,
         )?;
         if let Some(space) = &plan.shared.space {
@@ -165,9 +169,7 @@ impl OpenLog {
             Some((journal, key)) => log.join(journal, key, &mut recovered)?,
             None => 0,
         };
-        if let Some(bytes) = plan.shared.early_roll_bytes {
-            log.roll_early(bytes);
-        }
+        log.reconfigure(&config.running_options(), config.early_roll_bytes)?;
         let cold = Session::open(&worker, &fence, &log)?;
         let hard_state = read_hard_state(&plan)?;
         let producers = find_producers(&plan, &log.view(), &recovered)?;
@@ -189,6 +191,7 @@ impl OpenLog {
         Ok(Self {
             worker: Arc::new(worker),
             plan,
+            config,
             fence,
             log,
             cold,
@@ -231,6 +234,7 @@ impl OpenLog {
                 };
                 self.awaiting_space = Some((free_bytes, self.plan.clock.monotonic()));
             }
+            Job::Configure(config) => self.configure(config)?,
             Job::RunRetention(producers, plan) => self.run_retention(producers, &plan)?,
             Job::SwitchCold(written) => self.switch_cold(&written)?,
             Job::CopyCold(task, runtime) => drop(runtime.spawn(task.run())),

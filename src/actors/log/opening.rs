@@ -1,11 +1,11 @@
 //! Opens a log for one generation of its actor, as soon as the process may open the files and the disk has room.
 
-use super::LogActor;
 use super::open_log::OpenLog;
 use super::plan::{Counted, LogPlan};
 use super::pool::{IoTask, PoolSlot};
 use super::queue::{self, Jobs, Queue};
 use super::worker::{Reports, Shortage, Worker};
+use super::{LogActor, LogConfig};
 use crate::actors::published::Phase;
 use crate::guards::OpenFiles;
 use crate::observe::Wait;
@@ -18,14 +18,19 @@ const OUT_OF_FILES: &str = "the process has as many files open as it may: the lo
     closed; raise the limit (ulimit -n, LimitNOFILE=), or lower rpc.connections_max";
 
 /// Starts to open the log for this generation of its actor.
-pub(super) fn start(plan: Arc<LogPlan>, env: &ActorEnv<LogActor>, reports: Reports) -> Jobs {
+pub(super) fn start(
+    plan: Arc<LogPlan>,
+    config: Arc<LogConfig>,
+    env: &ActorEnv<LogActor>,
+    reports: Reports,
+) -> Jobs {
     let recorder = plan.flush_recorder(env.recorder());
     let waits = plan.published.flush_wait();
     recorder.waits_by(waits);
     waits.set(Wait::Recovery, &*plan.clock);
-    let (sender, jobs) = queue::channel(&recorder, &plan);
+    let (sender, jobs) = queue::channel(&recorder, &plan, config.durability);
     let (io_pool, at_work) = (Arc::clone(&plan.io_pool), plan.thread());
-    let worker = Worker { plan, env: env.clone(), reports, recorder };
+    let worker = Worker { plan, first_config: config, env: env.clone(), reports, recorder };
     let opening = Opening { at_work, worker, jobs, fence: None, shortage: None };
     if let Err(error) = io_pool.submit(IoTask::Open(Box::new(opening))) {
         // A handler that panics counts as a crash, with backoff: threads may be available later.

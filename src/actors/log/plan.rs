@@ -1,7 +1,8 @@
 //! What is needed to open a partition's log, at the start and after each restart.
 
 use super::background::{Running, Work};
-use super::history::ColdPlan;
+use super::config::LogConfig;
+use super::history::HistoryContext;
 use super::pool::IoPool;
 use crate::actors::published::Published;
 use crate::log::LogOptions;
@@ -12,6 +13,7 @@ use crate::model::{Clock, Durability, ReplicaId};
 use crate::observe::metrics::LogMetrics;
 use crate::observe::{Instruments, Recorder};
 use crate::supervision::Fence;
+use arc_swap::ArcSwap;
 use slog::Logger;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -27,9 +29,9 @@ pub struct LogPlan {
     /// The replica that the log belongs to.
     pub me: ReplicaId,
     pub directory: PathBuf,
-    /// Limits of the log.
+    /// Limits of the log when its replica started. A topic can change those of segments and retention later.
     pub options: LogOptions,
-    /// When an append counts as done.
+    /// When an append counts as done, at that time. A topic can change this too.
     pub durability: Durability,
     /// How often [`Durability::Interval`] syncs.
     pub sync_interval: Duration,
@@ -63,28 +65,17 @@ pub struct SharedLogState {
     in_use: Arc<AtomicUsize>,
     /// Its name in the journal; `None` if it never uses that.
     pub(super) journal_key: Option<LogKey>,
-    /// How it makes cold files.
-    pub(super) cold: ColdPlan,
-    /// The size at which new segments are closed for the sake of `retention_bytes`.
-    pub(super) early_roll_bytes: Option<u64>,
+    /// What the old records of all replicas of the node share.
+    pub(super) history: Arc<HistoryContext>,
+    /// See [`LogPlan::config`].
+    pub(super) config: OnceLock<ArcSwap<LogConfig>>,
 }
 
 impl SharedLogState {
-    pub(crate) fn new(
-        cold: ColdPlan,
-        journal_key: Option<LogKey>,
-        early_roll_bytes: Option<u64>,
-    ) -> Self {
-        Self { cold, journal_key, early_roll_bytes, ..Self::default() }
+    pub(crate) fn new(history: Arc<HistoryContext>, journal_key: Option<LogKey>) -> Self {
+        Self { history, journal_key, ..Self::default() }
     }
 
-    /// How long tombstones stay.
-    pub(crate) fn tombstone_retention(&self) -> Duration {
-        self.cold.rules.tombstone_retention
-    }
-}
-
-impl SharedLogState {
     /// Makes the log share the node's account of free space.
     pub(crate) fn with_space(mut self, space: &Arc<SpaceAccount>, priority: Priority) -> Self {
         self.space = Some(Arc::clone(space));

@@ -66,12 +66,17 @@ impl fmt::Debug for Queue {
 }
 
 /// The two ends of a new queue, for a log with this recorder.
-pub(super) fn channel(recorder: &Arc<Recorder>, plan: &LogPlan) -> (Jobs, Arc<Queue>) {
+pub(super) fn channel(
+    recorder: &Arc<Recorder>,
+    plan: &LogPlan,
+    durability: Durability,
+) -> (Jobs, Arc<Queue>) {
     let (io_pool, is_urgent) = (Arc::clone(&plan.io_pool), plan.is_urgent);
     let queue = Arc::new(Queue { state: Mutex::default(), io_pool, is_urgent });
     let mailbox = Mailbox::of_new_life(recorder);
-    let may_share_syncs = plan.shared.journal_key.is_some() && plan.durability == Durability::Fsync;
-    (Jobs { queue: Arc::clone(&queue), mailbox, may_share_syncs }, queue)
+    let mut jobs = Jobs { queue: Arc::clone(&queue), mailbox, may_share_syncs: false };
+    jobs.set_durability(plan, durability);
+    (jobs, queue)
 }
 
 impl State {
@@ -167,6 +172,18 @@ impl Queue {
 }
 
 impl Jobs {
+    /// Sets the durability of the appends that are queued from now on.
+    pub fn set_durability(&mut self, plan: &LogPlan, durability: Durability) {
+        self.may_share_syncs = plan.shared.journal_key.is_some() && durability == Durability::Fsync;
+    }
+
+    /// Queues a job. If the last queued job is of its kind, that one is dropped.
+    pub fn send_replacing(&self, job: Job) {
+        let replaced = self.queue.state.lock().jobs.pop_back_if(|last| last.is_like(&job));
+        drop(replaced);
+        self.send(job);
+    }
+
     /// Queues a job, unless one of its kind is queued.
     pub fn send_once(&self, job: Job) {
         if !self.queue.state.lock().jobs.iter().any(|queued| queued.is_like(&job)) {

@@ -65,6 +65,8 @@ impl OpenLog {
     fn remove_old(&mut self, mut removal: Removal) -> Result<Option<Offset>, LogError> {
         // A node with a full disk may be unable to learn newer settings until retention has made room.
         removal.applies_limits = removal.applies_limits || self.is_short_of_space();
+        // Newer settings may have raised the limits. Another housekeeping follows once they are adopted.
+        removal.applies_limits = removal.applies_limits && self.plan.is_newest(&self.config);
         let published = &self.plan.published;
         let committed = published.removable();
         self.log.keep_after(published.committed_index());

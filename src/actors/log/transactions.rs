@@ -13,7 +13,11 @@ impl OpenLog {
             EntryPayload::Data(groups) => groups.iter().any(|group| group.has_transactions()),
             EntryPayload::Internal(_) => false,
         };
-        if entries.iter().any(has_transactions) { Durability::Fsync } else { self.plan.durability }
+        if entries.iter().any(has_transactions) {
+            Durability::Fsync
+        } else {
+            self.config.durability
+        }
     }
 
     /// Publishes the table of a snapshot. Call it after the log's reset to `start`, before the high watermark moves.

@@ -2,7 +2,7 @@
 
 use super::jobs::Report;
 use super::plan::LogPlan;
-use super::{LogActor, ToRaft};
+use super::{LogActor, LogConfig, ToRaft};
 use crate::actors::raft::RaftActor;
 use crate::log::LogError;
 use crate::model::{Disposition, with_causes};
@@ -75,6 +75,8 @@ impl From<FenceError> for Stop {
 #[derive(Clone)]
 pub(super) struct Worker {
     pub plan: Arc<LogPlan>,
+    /// The version with which this generation opens the log.
+    pub first_config: Arc<LogConfig>,
     pub env: ActorEnv<LogActor>,
     pub reports: Reports,
     pub recorder: Arc<Recorder>,

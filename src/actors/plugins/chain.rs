@@ -53,6 +53,9 @@ pub struct Failure {
 impl Chain {
     /// What to store for a request. Batches that no plugin changes keep their bytes.
     pub(super) async fn apply(&self, body: Body, arrived: Instant) -> Result<Body, ProduceError> {
+        if self.names.is_empty() {
+            return Ok(body);
+        }
         let mut claim = Claim::default();
         let (batches, as_body): (_, fn(ValidBatches, Claim) -> Body) = match body {
             Body::Records(mut records) => {

@@ -6,13 +6,19 @@ use crate::actors::raft::Body;
 use crate::api::partition::{AckSender, PendingAck, ProduceError};
 use crate::supervision::Admission;
 use arc_swap::ArcSwapOption;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::Instant;
 
 #[derive(Debug)]
 pub struct PluginQueue {
+    /// The plugins that the topic had when the queue was created.
     pub chain: Chain,
+    /// Takes the place of `chain` once the topic's settings have changed.
+    replacement: ArcSwapOption<Chain>,
+    /// See [`PluginQueue::open_early`].
+    early_requests: Mutex<Option<mpsc::Receiver<Request>>>,
     limits: Admission,
     free_bytes: Arc<Semaphore>,
     /// Leads to the latest life of the actor.
@@ -30,7 +36,39 @@ impl PluginQueue {
     /// A queue that accepts requests while [`PluginQueue::serve`] runs.
     pub fn new(chain: Chain, limits: Admission) -> Self {
         let free_bytes = Arc::new(Semaphore::new(limits.bytes_max));
-        Self { chain, limits, free_bytes, requests: ArcSwapOption::empty() }
+        Self {
+            chain,
+            replacement: ArcSwapOption::empty(),
+            early_requests: Mutex::default(),
+            limits,
+            free_bytes,
+            requests: ArcSwapOption::empty(),
+        }
+    }
+
+    /// Accepts requests before the actor has started, so that a partition which serves already rejects none.
+    pub(crate) fn open_early(&self) {
+        *self.early_requests.lock() = Some(self.open());
+    }
+
+    fn open(&self) -> mpsc::Receiver<Request> {
+        let (sender, requests) = mpsc::channel(self.limits.messages_max);
+        self.requests.store(Some(Arc::new(sender)));
+        requests
+    }
+
+    /// Sets the plugins for all requests that have not been begun yet.
+    pub(crate) fn replace_chain(&self, chain: Chain) {
+        self.replacement.store(Some(Arc::new(chain)));
+    }
+
+    pub(crate) fn has_plugins(&self) -> bool {
+        !self.replacement.load().as_deref().unwrap_or(&self.chain).names.is_empty()
+    }
+
+    /// See [`Chain::trouble`].
+    pub(crate) fn trouble(&self) -> Option<String> {
+        self.replacement.load().as_deref().unwrap_or(&self.chain).trouble()
     }
 
     /// Queues a request; `None` while the actor does not run.
@@ -57,8 +95,8 @@ impl PluginQueue {
 
     /// The work of the actor. The plugins get the next request while the one before it is being flushed.
     pub async fn serve(self: Arc<Self>, partition: PartitionHandle) {
-        let (sender, mut requests) = mpsc::channel(self.limits.messages_max);
-        self.requests.store(Some(Arc::new(sender)));
+        let early_requests = self.early_requests.lock().take();
+        let mut requests = early_requests.unwrap_or_else(|| self.open());
         let mut refused: Option<(Instant, ProduceError)> = None;
         while let Some(Request { body, arrived, answer, _bytes }) = requests.recv().await {
             // These must not overtake a request that the partition could not take, and that is sent again.
@@ -66,7 +104,8 @@ impl PluginQueue {
                 answer.send(Err(error.clone()));
                 continue;
             }
-            match self.chain.apply(body, arrived).await {
+            let replacement = self.replacement.load_full();
+            match replacement.as_deref().unwrap_or(&self.chain).apply(body, arrived).await {
                 Ok(body) => {
                     if let Err(error) = partition.propose_transformed(body, answer) {
                         refused = error.retry_after().map(|after| (Instant::now() + after, error));

@@ -38,6 +38,7 @@ pub use messages::{
 pub(crate) use messages::{
     Committed, ConditionUnmet, ConditionsChanged, IndexChanged, Precondition, ProposeIf,
 };
+pub(crate) use plan::EntryLimits;
 pub use plan::{RaftOptions, RaftPlan};
 pub use sequences::{Claim, ProducersFound};
 

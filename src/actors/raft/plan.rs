@@ -42,6 +42,21 @@ pub struct RaftOptions {
     pub seed: u64,
 }
 
+/// The part of [`RaftOptions`] that a topic's settings can change while its replicas run.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct EntryLimits {
+    pub entry_bytes_max: usize,
+    pub payload_bytes_max: usize,
+    pub durability: Durability,
+}
+
+impl EntryLimits {
+    pub fn of(options: &RaftOptions) -> Self {
+        let RaftOptions { entry_bytes_max, payload_bytes_max, durability, .. } = *options;
+        Self { entry_bytes_max, payload_bytes_max, durability }
+    }
+}
+
 /// What a replica is built from; the same for every generation.
 #[derive(Debug)]
 pub struct RaftPlan {
@@ -67,6 +82,11 @@ pub struct RaftPlan {
 }
 
 impl RaftPlan {
+    /// The limits that apply now. Those in `options` are the ones that the replica started with.
+    pub(super) fn entry_limits(&self) -> EntryLimits {
+        self.published.entry_limits().unwrap_or_else(|| EntryLimits::of(&self.options))
+    }
+
     /// A node, for people.
     pub(super) fn name_of(&self, node: NodeId) -> String {
         self.leadership.names().of(node)

@@ -16,5 +16,5 @@ pub(crate) use access::{Order, StoreAccess};
 pub(crate) use cache::{Cache, Load, PART_BYTES, Piece};
 pub(crate) use marker::Marker;
 pub use objects::{copy_partition, list_again, list_objects, stored_end};
-pub(crate) use replica::Tier;
+pub(crate) use replica::{Tier, TierConfig};
 pub(crate) use task::Tiering;

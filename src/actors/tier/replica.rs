@@ -9,6 +9,7 @@ use crate::history::{Event, LocalRecords};
 use crate::log::tier::{Object, Retention};
 use crate::model::{GroupId, Offset, TopicName};
 use crate::wire::client::Refusal;
+use arc_swap::ArcSwap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -19,15 +20,33 @@ const OBJECT_BYTES_MAX: u64 = 32 << 20;
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 const UNKNOWN: u64 = u64::MAX;
 
+/// What a replica needs for tiering, by one version of its topic's settings.
+#[derive(Debug)]
+pub(crate) struct TierConfig {
+    pub group: GroupId,
+    pub topic: TopicName,
+    pub partition: u32,
+    /// That version, which the controller must confirm before records leave the store.
+    pub settings: TopicSettings,
+    pub retention: Retention,
+    pub segment_bytes_max: u64,
+    /// `None` on a node without a store.
+    pub access: Option<Arc<StoreAccess>>,
+}
+
+impl TierConfig {
+    pub(super) fn object_bytes_max(&self) -> u64 {
+        self.segment_bytes_max.min(OBJECT_BYTES_MAX)
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Tier {
     pub group: GroupId,
     /// As `TOPIC/N`.
     pub name: String,
-    /// The topic, and the settings that the replica was started with.
-    pub(super) topic: (TopicName, TopicSettings),
-    pub retention: Retention,
-    pub(super) object_bytes_max: u64,
+    /// The version by which the log actor decides.
+    pub config: ArcSwap<TierConfig>,
     /// `None` on a node without a store.
     pub access: Option<Arc<StoreAccess>>,
     pub(super) uploaded_bytes: AtomicU64,
@@ -37,21 +56,12 @@ pub(crate) struct Tier {
 }
 
 impl Tier {
-    pub fn new(
-        group: GroupId,
-        (topic, partition): &(TopicName, u32),
-        settings: &TopicSettings,
-        retention: Retention,
-        segment_bytes_max: u64,
-        access: Option<Arc<StoreAccess>>,
-    ) -> Self {
+    pub fn new(config: &Arc<TierConfig>) -> Self {
         Self {
-            group,
-            name: format!("{topic}/{partition}"),
-            topic: (topic.clone(), settings.clone()),
-            retention,
-            object_bytes_max: segment_bytes_max.min(OBJECT_BYTES_MAX),
-            access,
+            group: config.group,
+            name: format!("{}/{}", config.topic, config.partition),
+            config: ArcSwap::new(Arc::clone(config)),
+            access: config.access.clone(),
             uploaded_bytes: AtomicU64::new(0),
             downloaded_bytes: AtomicU64::new(0),
             start: AtomicU64::new(UNKNOWN),

@@ -134,13 +134,14 @@ impl Work<'_> {
     }
 
     async fn has_current_settings(&self) -> bool {
-        let (control, (topic, settings)) = (&self.node.control, &self.tier.topic);
+        let control = &self.node.control;
+        let config = self.tier.config.load_full();
         if timeout(CONFIRM_MAX, control.confirm()).await != Ok(Ok(())) {
             return false;
         }
         let catalogue = control.catalogue();
-        let topic = catalogue.topics.get(topic);
-        topic.is_some_and(|topic| topic.settings.for_replica(catalogue.protocol) == *settings)
+        let topic = catalogue.topics.get(&config.topic);
+        topic.is_some_and(|topic| topic.settings.for_replica(catalogue.protocol) == config.settings)
     }
 
     async fn upload(&self, offsets: Range<Offset>) -> Result<StoreAnswer, String> {
@@ -148,7 +149,7 @@ impl Work<'_> {
         let aborted = self.published.settled().aborted;
         let Some(local) = self.published.local() else { return Ok(StoreAnswer::Unanswered) };
         let (end, bytes_max, now) =
-            (offsets.end, self.tier.object_bytes_max, self.node.clock.wall());
+            (offsets.end, self.tier.config.load().object_bytes_max(), self.node.clock.wall());
         let made = blocking(move || local.object(offsets, &aborted, bytes_max, now)).await;
         let made = made.map_err(|error| {
             self.published.damage().note(&error);

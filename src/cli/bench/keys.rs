@@ -151,7 +151,7 @@ fn put(key: Bytes, condition: Option<pb::put_key_request::Condition>) -> pb::Put
 async fn append_until_indexed(client: &Client) -> Result<[f64; 3], BenchError> {
     let (clock, mut appends, mut slowest) = (SystemClock::new(), 0.0, Duration::ZERO);
     let began = clock.monotonic();
-    // The partition restarts first.
+    // Conditional writes are rejected until the replica has the setting.
     let stored = async |request: pb::PutKeyRequest| match client.keys().put_key(request).await {
         Err(ClientError::Refused(it))
             if it.retry_after.is_some() || it.code == tonic::Code::Unavailable =>

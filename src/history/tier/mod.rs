@@ -34,6 +34,13 @@ pub enum Note {
     Starts(Offset),
 }
 
+/// What the settings of a tiered topic and of its node say about the store.
+#[derive(Debug, Clone, Copy)]
+pub struct TierSettings {
+    pub retention: Retention,
+    pub has_store: bool,
+}
+
 #[derive(Debug, Clone, Default)]
 pub struct TierState {
     retention: Retention,
@@ -82,6 +89,13 @@ pub struct TierState {
 impl TierState {
     pub fn new(retention: Retention, has_store: bool) -> Self {
         Self { retention, has_store, ..Self::default() }
+    }
+
+    pub(super) fn set_retention(&mut self, retention: Retention) {
+        self.retention = retention;
+        if let Some(turn) = &mut self.turn {
+            turn.has_new_settings = true;
+        }
     }
 
     pub(super) fn restarted(&self) -> Self {

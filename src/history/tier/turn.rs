@@ -19,6 +19,8 @@ pub(super) struct Turn {
     may_upload: bool,
     /// The local start when its listing began, and the term in which the replica led.
     before: (Offset, Option<Term>),
+    /// The settings changed during the turn, so the controller may have confirmed other ones than now apply.
+    pub has_new_settings: bool,
 }
 
 pub enum StoreRequest {
@@ -125,7 +127,8 @@ impl TierState {
         if let Some(turn) = &mut self.turn {
             turn.may_upload |= may_upload;
         } else if due.has_upkeep() || may_upload && due.uploads.is_some() {
-            self.turn = Some(Turn { may_upload, before: (Offset(0), None) });
+            self.turn =
+                Some(Turn { may_upload, before: (Offset(0), None), has_new_settings: false });
             out.push(Command::Store(StoreRequest::Check));
         } else {
             out.push(Command::EndTurn);
@@ -171,7 +174,9 @@ impl TierState {
                 self.listed(*listing, turn, facts, out)?;
                 self.confirm(facts)
             }
-            StoreAnswer::Confirmed(is_so) => self.move_start(is_so && !facts.is_held, facts),
+            StoreAnswer::Confirmed(is_so) => {
+                self.move_start(is_so && !facts.is_held && !turn.has_new_settings, facts)
+            }
             StoreAnswer::Started(start) => {
                 self.set_listing(self.listing.starting_at(start));
                 out.extend([Command::WakeReaders, Command::Note(Note::Starts(start))]);

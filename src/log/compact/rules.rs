@@ -18,7 +18,7 @@ pub enum Mode {
 }
 
 /// The settings of a topic that concern its passes.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct Rules {
     /// What a pass makes of the records.
     pub mode: Mode,

@@ -25,7 +25,7 @@ pub(crate) fn spawn(
             log: partition.log.clone(),
             handle: partition.handle.clone(),
             has_age_limit: {
-                let options = &partition.plan.options;
+                let options = &partition.plan.config().options;
                 options.retention_age_max.is_some() || options.segment_age_max.is_some()
             },
             has_excess: partition.plan.excess().is_some_and(|excess| {

@@ -13,6 +13,7 @@ mod plans;
 pub(super) mod plugins;
 mod readers;
 pub(super) mod reconcile;
+mod reconfigure;
 mod registry;
 mod slots;
 mod tables;
@@ -24,7 +25,7 @@ mod twins;
 use super::supervisor;
 use super::task::blocking;
 use crate::actors::handle::PartitionHandle;
-use crate::cluster::{CLEANUP_SINCE, Catalogue, Hosted, Placement, TopicSettings};
+use crate::cluster::{CLEANUP_SINCE, Catalogue, Hosted, Placement};
 use crate::log::Priority;
 use crate::model::{
     Disposition, FIRST_TOPIC, GroupId, NodeId, RESTORES_SINCE, ReplicaId, TopicName,
@@ -39,6 +40,7 @@ use futures_util::future::join_all;
 use partition::{PartitionContext, PartitionPlan};
 pub(super) use plans::plan_from;
 use plans::{plan_of, record_of};
+use reconfigure::SettingsChange;
 pub(super) use registry::{LocalReplica, Registry, RegistryEntry, ReplicaSlot};
 use slog::{Logger, info, o};
 use slots::{recover, start};
@@ -190,7 +192,7 @@ impl Partitions {
     }
 
     /// Makes the node's replicas match the catalogue: starts new ones, stops and deletes those that are no longer
-    /// listed, restarts those with changed settings, and sends each group the members that it should have.
+    /// listed, passes changed settings on to the others, and sends each group the members that it should have.
     ///
     /// The catalogue may be an old one, read on the way to the newest. So replicas that are newer than it
     /// stay, and replicas that were dropped since are not created again.
@@ -198,14 +200,16 @@ impl Partitions {
     /// # Errors
     /// The first change that failed. The others are made where possible, and another call does the rest.
     pub async fn follow(&self, catalogue: &Catalogue, me: NodeId) -> Result<(), ReconcileError> {
-        self.follow_since(None, catalogue, me).await
+        self.follow_since(None, catalogue, true, me).await
     }
 
-    /// As [`Partitions::follow`]. `before` is the catalogue of the last call, if that succeeded.
+    /// As [`Partitions::follow`]. `before` is the catalogue of the last call, if that succeeded. Unless
+    /// `is_current`, existing replicas keep their settings: an old catalogue may have a retention that was raised since.
     async fn follow_since(
         &self,
         before: Option<&Catalogue>,
         catalogue: &Catalogue,
+        is_current: bool,
         me: NodeId,
     ) -> Result<(), ReconcileError> {
         if catalogue.cluster_id.is_empty() {
@@ -226,11 +230,10 @@ impl Partitions {
                     readers::end(local, Some(catalogue));
                     unlisted.push(here);
                 }
+                Some(_) if !is_current => {}
                 Some(hosted) => {
                     let settings = hosted.settings.for_replica(catalogue.protocol);
-                    if settings != local.plan.settings && local.started().is_some() {
-                        changed.push((here, settings));
-                    }
+                    changed.extend(SettingsChange::of(local, settings));
                 }
             }
         }
@@ -243,8 +246,8 @@ impl Partitions {
         if catalogue.protocol >= crate::model::COLD_FILES_SINCE {
             self.0.context.history.allow();
         }
-        let restarted = self.restart_changed(changed).await;
-        let mut failed = dropped.and(restarted);
+        let reconfigured = self.reconfigure(changed).await;
+        let mut failed = dropped.and(reconfigured);
         let is_new = |hosted: &&Hosted<'_>| hosted.replica.id.incarnation() > *seen;
         let new: Vec<PartitionPlan> =
             wanted.values().filter(is_new).map(|hosted| plan_from(hosted, catalogue)).collect();
@@ -331,7 +334,7 @@ impl Partitions {
             info!(self.0.logger, "a replica leaves this node"; "partition" => local.plan.name(),
                 "replica" => %local.plan.me);
         }
-        let (closed, removed) = self.remove(unlisted, |here| here).await;
+        let (closed, removed) = self.remove(unlisted).await;
         if closed.is_empty() {
             return removed;
         }
@@ -346,33 +349,6 @@ impl Partitions {
             }
         }
         self.0.registry.take(&closed);
-        removed
-    }
-
-    /// Restarts replicas with new settings.
-    async fn restart_changed(
-        &self,
-        changed: Vec<(RegistryEntry, TopicSettings)>,
-    ) -> Result<(), ReconcileError> {
-        for ((_, _, local), _) in &changed {
-            info!(self.0.logger, "a partition starts again with other settings";
-                "partition" => local.plan.name());
-        }
-        let (closed, removed) = self.remove(changed, |(here, _)| here).await;
-        if closed.is_empty() {
-            return removed;
-        }
-        let plans = closed.into_iter().map(|((topic, partition, local), settings)| {
-            (topic, partition, PartitionPlan { settings, ..local.plan.clone() })
-        });
-        let plans: Vec<_> = plans.collect();
-        let put = plans.iter().filter_map(|(_, _, plan)| record_of(plan)).collect();
-        let change = ReplicasChange { put, ..ReplicasChange::default() };
-        self.record(change, Vec::new()).await?;
-        let started = plans.into_iter().map(|(topic, partition, plan)| {
-            (topic, partition, start(&self.0.parent, &self.0.context, plan))
-        });
-        self.0.registry.put(started.collect());
         removed
     }
 
@@ -406,19 +382,18 @@ impl Partitions {
 
     /// Removes replicas from the tree and waits until they have closed their logs. Returns those
     /// that have, and the first error of the others.
-    async fn remove<T>(
+    async fn remove(
         &self,
-        all: Vec<T>,
-        here: impl Fn(&T) -> &RegistryEntry,
-    ) -> (Vec<T>, Result<(), ReconcileError>) {
+        all: Vec<RegistryEntry>,
+    ) -> (Vec<RegistryEntry>, Result<(), ReconcileError>) {
         let (mut closed, mut outcome) = (Vec::with_capacity(all.len()), Ok(()));
         let mut left = all.into_iter();
         loop {
-            let some: Vec<T> = left.by_ref().take(REMOVED_AT_ONCE).collect();
+            let some: Vec<_> = left.by_ref().take(REMOVED_AT_ONCE).collect();
             if some.is_empty() {
                 return (closed, outcome);
             }
-            let ended = join_all(some.iter().map(|one| self.remove_one(here(one)))).await;
+            let ended = join_all(some.iter().map(|one| self.remove_one(one))).await;
             for (one, ended) in some.into_iter().zip(ended) {
                 match ended {
                     Ok(()) => closed.push(one),

@@ -1,7 +1,7 @@
 //! One replica of a Raft group on this node: its place in the tree, its directory and its settings. The group
 //! is a partition's or the controller's, which differ only in name and settings.
 
-use super::cold_plan::{cold_plan, early_roll_bytes};
+use super::cold_plan::log_config;
 use super::files::{self, Mark};
 use super::topic_settings::overridden;
 use super::{plugins, tables};
@@ -9,17 +9,18 @@ use crate::actors::gather::GatherOptions;
 use crate::actors::groups::{Groups, LocalReplica, Wanted};
 use crate::actors::handle::PartitionHandle;
 use crate::actors::log::{
-    self as log_actor, HistoryContext, IoPool, LogActor, LogPlan, SharedLogState,
+    self as log_actor, HistoryContext, IoPool, LogActor, LogPlan, RunRetention, SharedLogState,
 };
 use crate::actors::peers::PeerPost;
 use crate::actors::plugins::Plugins;
 use crate::actors::published::Published;
-use crate::actors::raft::{self as raft_actor, RaftActor, RaftOptions, RaftPlan};
+use crate::actors::raft::{self as raft_actor, EntryLimits, RaftActor, RaftOptions, RaftPlan};
 use crate::actors::table::IndexMemory;
 use crate::actors::tier::StoreAccess;
 use crate::api::leadership::Leadership;
 use crate::cluster::{INTERNAL, TopicSettings};
 use crate::guards::tls::ClientTls;
+use crate::history::{History, TierState};
 use crate::log::batch::BatchLimits;
 use crate::log::disk::Disk;
 use crate::log::journal::LogKey;
@@ -38,6 +39,7 @@ use crate::supervision::{
     ActorPath, ActorRef, ActorThread, Admission, ChildSpec, Exhausted, Strategy, Supervisor,
     TreeError,
 };
+use parking_lot::Mutex;
 use slog::{Logger, o};
 use std::io;
 use std::path::PathBuf;
@@ -190,6 +192,9 @@ pub(crate) struct Partition {
     pub log: ActorRef<LogActor>,
     pub plan: Arc<LogPlan>,
     pub metrics: Arc<LogMetrics>,
+    supervisor: Supervisor,
+    /// The topic's settings that it runs with. They can be newer than the recorded ones.
+    settings: Arc<Mutex<TopicSettings>>,
 }
 
 impl Partition {
@@ -207,19 +212,22 @@ impl Partition {
         let path = supervisor.path().clone();
         let partition_logger = logger.new(o!("actor" => path.clone()));
         let log_settings = wanted.log_settings(settings, &partition_logger);
-        let mut options = log_options(&log_settings);
-        let (limits, published) = (options.batch, Arc::new(Published::default()));
-        let roll = early_roll_bytes(&wanted.settings, &options);
-        let cold = cold_plan(wanted, &mut options, roll, context, &published);
+        let config = log_config(wanted, &log_settings, context);
+        let limits = config.options.batch;
+        let published = Arc::new(Published::default());
+        let tier = config.tier_settings().map(|it| TierState::new(it.retention, it.has_store));
+        published.history().begin(History::new(config.policy, tier));
+        if let Some(tier) = &config.tier {
+            published.set_tier(tier);
+        }
         published.damage().connect(&context.suspects);
-        tables::table_of(wanted, context).into_iter().for_each(|table| published.set_table(table));
         let metrics = Arc::new(LogMetrics::default());
         let plan = Arc::new(LogPlan {
             disk: Arc::clone(disk),
             clock: Arc::clone(clock),
             me: wanted.me,
             directory: wanted.directory(settings),
-            options,
+            options: config.options.clone(),
             durability: log_settings.durability,
             sync_interval: log_settings.sync_interval,
             published: Arc::clone(&published),
@@ -228,9 +236,10 @@ impl Partition {
             metrics: Arc::clone(&metrics),
             io_pool: Arc::clone(&context.io_pool),
             is_urgent: wanted.place.is_none(),
-            shared: SharedLogState::new(cold, wanted.journal_key(), roll)
+            shared: SharedLogState::new(Arc::clone(&context.history), wanted.journal_key())
                 .with_space(&context.space, wanted.priority()),
         });
+        plan.set_config(config);
         let (members, shard) = (Wanted::default(), shards.of_replica(wanted));
         let log = spawn_log(&supervisor, context, &plan, shard.clone())?;
         let raft_plan = Arc::new(RaftPlan {
@@ -261,10 +270,54 @@ impl Partition {
             partition_logger,
             instruments.clone(),
         );
-        handle.enforce(wanted.settings.record_rules(), log_settings.retention_age.is_some());
-        plugins::guard(&handle, &supervisor, context, wanted, &log_settings, limits)?;
-        tables::spawn(&handle, &supervisor, context, wanted)?;
-        Ok(Self { path, handle, log, plan, metrics })
+        let settings = Arc::new(Mutex::new(wanted.settings.clone()));
+        let partition = Self { path, handle, log, plan, metrics, supervisor, settings };
+        partition.configure_appends(context, wanted, &log_settings)?;
+        Ok(partition)
+    }
+
+    /// Whether the replica runs with these settings.
+    pub fn has_settings(&self, settings: &TopicSettings) -> bool {
+        *self.settings.lock() == *settings
+    }
+
+    /// Whether it was given the settings of a tiered topic.
+    pub fn is_tiered(&self) -> bool {
+        self.settings.lock().is_tiered()
+    }
+
+    /// Gives the running replica new settings. No actor restarts, and nothing has to be written first.
+    pub async fn reconfigure(
+        &self,
+        context: &PartitionContext,
+        wanted: &PartitionPlan,
+    ) -> Result<(), TreeError> {
+        let log_settings = wanted.log_settings(&context.settings, &self.plan.logger);
+        let config = log_config(wanted, &log_settings, context);
+        let needs_housekeeping = config.needs_housekeeping_after(&self.plan.config());
+        self.plan.set_config(config);
+        if needs_housekeeping {
+            // A log actor that is down reads the configuration at its next start.
+            let _ = self.log.complete(RunRetention);
+        }
+        tables::end(&self.handle, &self.supervisor, wanted).await?;
+        self.configure_appends(context, wanted, &log_settings)?;
+        self.settings.lock().clone_from(&wanted.settings);
+        Ok(())
+    }
+
+    /// Sets what an append passes on its way to the log: plugins, the topic's rules, a table's index and size limits.
+    fn configure_appends(
+        &self,
+        context: &PartitionContext,
+        wanted: &PartitionPlan,
+        log: &LogSettings,
+    ) -> Result<(), TreeError> {
+        let options = raft_options(&context.settings, log, context.seed);
+        self.handle.published().set_entry_limits(EntryLimits::of(&options));
+        self.handle.enforce(wanted.settings.record_rules(), log.retention_age.is_some());
+        plugins::guard(&self.handle, &self.supervisor, context, wanted, log)?;
+        tables::begin(&self.handle, &self.supervisor, context, wanted)
     }
 }
 
@@ -323,14 +376,11 @@ fn of_controller(own: LogSettings) -> LogSettings {
 
 pub(crate) fn log_options(log: &LogSettings) -> LogOptions {
     let defaults = LogOptions::default();
-    // A frame holds one request or many small ones. It may need a batch for each record, if
-    // their timestamps are too far apart to share one.
-    let frame_bytes_max = log.batch_bytes_max.bytes().saturating_mul(2).saturating_add(1 << 20);
     LogOptions {
         segment_bytes_max: log.segment_bytes_max.bytes(),
         segment_age_max: log.segment_age_max,
         batch: batch_limits(log),
-        frame_bytes_max: frame_bytes_max.min(1 << 30).min(log.segment_bytes_max.bytes()),
+        frame_bytes_max: frame_bytes_max(log).min(log.segment_bytes_max.bytes()),
         retention_bytes_max: log.retention_bytes.map(|bytes| bytes.bytes()),
         retention_age_max: log.retention_age,
         reserve_free_bytes: log.reserve_free_bytes.bytes(),
@@ -338,7 +388,14 @@ pub(crate) fn log_options(log: &LogSettings) -> LogOptions {
     }
 }
 
-fn batch_limits(log: &LogSettings) -> BatchLimits {
+/// The largest frame, whatever the size of a segment is.
+pub(super) fn frame_bytes_max(log: &LogSettings) -> u64 {
+    // A frame holds one request or many small ones. It may need a batch for each record, if
+    // their timestamps are too far apart to share one.
+    log.batch_bytes_max.bytes().saturating_mul(2).saturating_add(1 << 20).min(1 << 30)
+}
+
+pub(super) fn batch_limits(log: &LogSettings) -> BatchLimits {
     let batch_bytes_max = log.batch_bytes_max.len();
     BatchLimits {
         batch_bytes_max,

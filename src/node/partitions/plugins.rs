@@ -1,11 +1,11 @@
 //! The plugins in the tree: an actor for each one of the settings, and one in each partition that uses any.
 
-use super::partition::{PartitionContext, PartitionPlan, admission};
+use super::partition::{PartitionContext, PartitionPlan, admission, batch_limits};
 use crate::access::AUDIT_TOPIC;
 use crate::actors::handle::PartitionHandle;
 use crate::actors::plugins::{Chain, PluginQueue, Plugins, Program};
 use crate::actors::task::{self as task_actor, Serve, TaskActor};
-use crate::log::batch::BatchLimits;
+use crate::api::partition::PartitionState;
 use crate::node::task::until_stopped;
 use crate::node::{CLOSE_GRACE, supervisor};
 use crate::ops::settings::{LogSettings, Settings, WhenUnavailable};
@@ -50,27 +50,37 @@ pub(crate) fn spawn(root: &Supervisor, settings: &Settings, logger: &Logger) -> 
     Arc::new(plugins)
 }
 
-/// If a partition has plugins, adds their actor below its supervisor, and makes its appends pass them.
+/// Makes a partition's appends pass the plugins of its topic. When it first has any, adds their actor below its
+/// supervisor.
 pub(crate) fn guard(
     partition: &PartitionHandle,
     parent: &Supervisor,
     context: &PartitionContext,
     plan: &PartitionPlan,
     log: &LogSettings,
-    limits: BatchLimits,
 ) -> Result<(), TreeError> {
     let place = plan.place.as_ref().filter(|(topic, _)| topic.as_str() != AUDIT_TOPIC);
-    let Some(place) = place.filter(|_| !log.plugins.is_empty()) else { return Ok(()) };
+    let Some(place) = place else { return Ok(()) };
     let chain = Chain {
         plugins: Arc::clone(&context.plugins),
         names: log.plugins.clone(),
         place: place.clone(),
         deadline: log.plugin_deadline,
         skips: log.plugin_unavailable == WhenUnavailable::Skip,
-        limits,
+        limits: batch_limits(log),
         failures: Mutex::default(),
     };
+    if let Some(queue) = partition.plugin_queue() {
+        queue.replace_chain(chain);
+        return Ok(());
+    }
+    if chain.names.is_empty() {
+        return Ok(());
+    }
     let queue = Arc::new(PluginQueue::new(chain, admission(&context.settings)));
+    if partition.state().0 == PartitionState::Serving {
+        queue.open_early();
+    }
     partition.pass_through(Arc::clone(&queue));
     let partition = partition.clone();
     let serve = Serve::new(move |draining| {

@@ -1,4 +1,4 @@
-//! Ends reads from a replica that leaves the node or restarts. No more records arrive there, so a
+//! Ends reads from a replica that leaves the node. No more records arrive there, so a
 //! reader that waits for the next one would wait for ever.
 
 use super::LocalReplica;

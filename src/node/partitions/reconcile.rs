@@ -35,17 +35,26 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
     let mut before: Option<Arc<Catalogue>> = None;
     let history = Arc::clone(&partitions.0.context.history);
     let mut is_confirmed = false;
+    let mut is_current = false;
     loop {
+        // Read before the catalogue, which may become current at any moment.
+        if !is_current && control.is_current() {
+            is_current = true;
+            // No settings were compared so far.
+            before = None;
+        }
         let catalogue = catalogues.borrow_and_update().clone();
         let me = control.node();
         let step = task::Step::named("FollowCatalogue");
         let followed = match me {
-            Some(me) => partitions.follow_since(before.as_deref(), &catalogue, me).await,
+            Some(me) => {
+                partitions.follow_since(before.as_deref(), &catalogue, is_current, me).await
+            }
             None => Ok(()),
         };
         step.end(followed.is_ok());
-        // Also after a failure: one replica's trouble must not stop the retention of all others. But without
-        // writing its records the node may not have given any replica its new settings.
+        // Also after a failure: one replica's trouble must not stop the retention of all others. But if the data
+        // directory cannot be written, the node may not have given a replica all of its new settings.
         let has_settings = !matches!(followed, Err(ReconcileError::Record(_)));
         if has_settings && std::mem::take(&mut is_confirmed) {
             history.note_current_settings();
@@ -68,6 +77,7 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
         tokio::select! {
             changed = catalogues.changed() => if changed.is_err() { return },
             () = again => {}
+            () = until_current(&*control), if !is_current => {}
             () = confirmed, if !is_confirmed => is_confirmed = true,
         }
     }
@@ -75,10 +85,14 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
 
 /// Resolves once the node's catalogue has all changes that were made before the call.
 async fn until_confirmed(control: &dyn ControlApi) {
-    while !control.is_current() {
-        tokio::time::sleep(CURRENT_POLL_INTERVAL).await;
-    }
+    until_current(control).await;
     while tokio::time::timeout(CONFIRM_MAX, control.confirm()).await != Ok(Ok(())) {
         tokio::time::sleep(AGAIN_AFTER).await;
+    }
+}
+
+async fn until_current(control: &dyn ControlApi) {
+    while !control.is_current() {
+        tokio::time::sleep(CURRENT_POLL_INTERVAL).await;
     }
 }

@@ -7,20 +7,46 @@ use crate::node::task::try_spawn;
 use crate::supervision::{Supervisor, TreeError};
 use std::sync::Arc;
 
-/// `None` if the replica's topic is not a table.
-pub(super) fn table_of(plan: &PartitionPlan, context: &PartitionContext) -> Option<Arc<Table>> {
-    let (partition, partitions) = (plan.place.as_ref()?.1, plan.settings.table_partitions()?);
-    Some(Table::new(Placement { partition, partitions }, Arc::clone(&context.index_memory)))
-}
+const ACTOR: &str = "index";
 
-/// If the partition is a table's, adds the actor below its supervisor.
-pub(super) fn spawn(
+/// If the replica's topic is a table and the replica has no index yet, starts one.
+pub(super) fn begin(
     partition: &PartitionHandle,
     parent: &Supervisor,
     context: &PartitionContext,
     plan: &PartitionPlan,
 ) -> Result<(), TreeError> {
-    let Some(table) = partition.published().table().cloned() else { return Ok(()) };
-    let (partition, shard) = (partition.clone(), context.shards.of_replica(plan));
-    try_spawn(parent, "index".into(), shard, move || follow(Arc::clone(&table), partition.clone()))
+    let Some(placement) = placement_of(plan) else { return Ok(()) };
+    if partition.published().table().is_some() {
+        return Ok(());
+    }
+    // A topic that becomes a table again has the same placement as the first time.
+    let create = || Table::new(placement, Arc::clone(&context.index_memory));
+    let table = partition.published().begin_table(create);
+    let partition = partition.clone();
+    let shard = context.shards.of_replica(plan);
+    try_spawn(parent, ACTOR.into(), shard, move || follow(Arc::clone(&table), partition.clone()))
+}
+
+/// If the replica has an index and its topic is no longer a table, stops the actor and frees the index.
+pub(super) async fn end(
+    partition: &PartitionHandle,
+    parent: &Supervisor,
+    plan: &PartitionPlan,
+) -> Result<(), TreeError> {
+    let Some(table) = partition.published().table() else { return Ok(()) };
+    if plan.settings.is_table() {
+        return Ok(());
+    }
+    parent.handle().remove(&parent.path().child(ACTOR)).await?;
+    partition.published().end_table();
+    table.discard();
+    // The raft actor may be waiting for the index.
+    partition.index_changed();
+    Ok(())
+}
+
+fn placement_of(plan: &PartitionPlan) -> Option<Placement> {
+    let partition = plan.place.as_ref()?.1;
+    Some(Placement { partition, partitions: plan.settings.table_partitions()? })
 }

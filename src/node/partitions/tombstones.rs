@@ -38,7 +38,8 @@ pub(crate) fn spawn(
 
 /// What a replica reports to the others: below this offset it needs no replica to keep a tombstone.
 pub(super) fn due_before(replica: &Partition) -> Offset {
-    let (retention, now) = (replica.plan.shared.tombstone_retention(), replica.plan.clock.wall());
+    let retention = replica.plan.config().rules.tombstone_retention;
+    let now = replica.plan.clock.wall();
     let store = replica.handle.published().history().store();
     store.map_or(Offset(0), |store| store.view().list().tombstones_due_before(retention, now))
 }

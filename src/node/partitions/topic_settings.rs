@@ -1,5 +1,5 @@
 //! A topic's own settings. They have the names, types and limits of the node's section `log`, and are read by
-//! that declaration: once before a client's values are proposed, and again when a replica starts.
+//! that declaration: once before a client's values are proposed, and again when a replica gets them.
 
 use super::partition::log_options;
 use crate::cluster::{

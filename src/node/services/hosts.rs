@@ -266,7 +266,7 @@ impl<S: Service> Hosts<S> {
             tokio::select! {
                 biased;
                 _ = task.changed() => {}
-                // The replica has left this node, or starts again with other settings.
+                // The replica has left this node.
                 () = self.serve(hosted) => tokio::time::sleep(AGAIN_AFTER).await,
             }
         }

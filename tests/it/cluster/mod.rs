@@ -17,6 +17,7 @@ mod orchestrated;
 mod order;
 mod reports;
 mod routing;
+mod settings_changes;
 mod shortened;
 mod sick_nodes;
 mod small_segments;

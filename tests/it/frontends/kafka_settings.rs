@@ -92,7 +92,7 @@ impl Admin {
         all.join(" ")
     }
 
-    fn produce(self, topic: &str, value: &[u8], timestamps: &[i64]) -> Result<i64, Code> {
+    pub fn produce(self, topic: &str, value: &[u8], timestamps: &[i64]) -> Result<i64, Code> {
         let record = |at: &i64| Record {
             key: Some(b"k".to_vec().into()),
             ..Record::of_value(value.to_vec(), Timestamp(*at))

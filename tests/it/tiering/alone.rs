@@ -31,14 +31,11 @@ fn command(node: &TestNode, words: &[&str]) -> String {
     String::from_utf8(run(&[words, &["--addr", &address]].concat(), b"").stdout).unwrap()
 }
 
-/// The replica starts again, and so knows nothing of the store.
-fn restart_replica(node: &TestNode, change: &str) {
-    let before = replica(node);
-    set(node, change).unwrap();
-    node.until("the replica has started again", |node| {
-        let now = replica(node);
-        !std::sync::Arc::ptr_eq(now.published(), before.published()) && now.leads().is_some()
-    });
+/// Afterwards the replica knows nothing of the store.
+fn restart(node: TestNode) -> TestNode {
+    let node = node.stop().start();
+    node.until("the replica leads again", |node| replica(node).leads().is_some());
+    node
 }
 
 #[test]
@@ -60,7 +57,7 @@ fn the_latest_tiered_offset_is_the_last_one_in_the_store() {
 fn while_the_store_is_away_nothing_local_goes_and_old_reads_are_retried() {
     let (node, _store, faults) = tiered();
     faults.set_away(true);
-    restart_replica(&node, "durability=os");
+    let node = restart(node);
     append(&node, 30..45);
     node.until("the failure is known", |node| status(node).state == TieringState::Failing);
     assert_eq!([kafka_fetch(&node, 0), kafka_fetch(&node, 24)], [(RETRY, false), (0, true)]);
@@ -135,7 +132,7 @@ fn objects_may_overlap_but_one_that_is_missing_or_changed_is_damage() {
     flipped[500] ^= 1;
     block_on(store.put(saved[2].0, flipped.into())).unwrap();
     saved[..2].iter().for_each(|(key, _)| block_on(store.delete(key)).unwrap());
-    restart_replica(&node, "durability=os");
+    let node = restart(node);
     node.until("the gap is known", |node| status(node).reason.contains("lacks the records 0 to 1"));
     assert_eq!(kafka_offset(&node, EARLIEST), (0, 0), "a lost first object is no retention");
     let corrupt = (Code::CorruptMessage.code(), false);
@@ -155,7 +152,7 @@ fn retention_moves_the_start_in_the_store_and_what_it_removed_before_is_no_gap()
     set(&node, "segment_bytes_max=64KiB retention_bytes=400kB").unwrap();
     append(&node, 0..30);
     node.until("retention has run", |node| replica(node).start_offset().0 == 12);
-    restart_replica(&node, "local_retention_bytes=128KiB");
+    set(&node, "local_retention_bytes=128KiB").unwrap();
     until_local_from(&node, 24);
     assert_eq!((numbers(&node), status(&node).state), ((12..30).collect(), TieringState::Working));
     append(&node, 30..36);
@@ -187,7 +184,7 @@ fn the_store_gets_no_open_or_aborted_transaction() {
     }
     append(&node, 15..30);
     until_local_from(&node, 20);
-    restart_replica(&node, "durability=os");
+    let node = restart(node);
     let committed = Vec::from_iter((0..3).chain([200]).chain(3..30));
     assert_eq!(numbers(&node), committed);
 
@@ -218,17 +215,17 @@ fn nothing_local_goes_for_objects_that_were_there_before_their_records() {
     let prefix = all[0].0.rsplit_once('/').unwrap().0;
     let other = format!("{prefix}/{:020}-{:020}-5-00000000.cold", all[all.len() - 1].1.end.0, 60);
     block_on(store.put(&other, "other records".into())).unwrap();
-    restart_replica(&node, "durability=os");
+    let node = restart(node);
     let is_known = |node: &TestNode| status(node).reason.contains("from offset 30 on");
     node.until("the conflict is known", is_known);
     append(&node, 30..66);
-    restart_replica(&node, "durability=fsync");
+    let node = restart(node);
     node.until("it is known although the log has grown", is_known);
     assert_eq!((status(&node).local_start.0, numbers(&node)), (24, (0..66).collect()));
     for key in [other, format!("{prefix}/conflict-{:020}", 30)] {
         block_on(store.delete(&key)).unwrap();
     }
-    restart_replica(&node, "durability=os");
+    let node = restart(node);
     until_local_from(&node, 57);
     assert_eq!(numbers(&node), Vec::from_iter(0..66));
 }

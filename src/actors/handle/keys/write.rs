@@ -56,13 +56,14 @@ impl PartitionHandle {
     }
 
     fn table_for_conditions(&self) -> Result<&Table, KeyError> {
-        if self.inner.plugins.get().is_some() {
+        if self.has_plugins() {
             let why = "this table has plugins, which may change keys, so it takes no conditional writes: write \
                        without a condition, or remove the topic's plugins";
             return Err(KeyError::NoConditions(why.into()));
         }
         let table = self.inner.published.table();
-        Ok(table.ok_or_else(|| not_now("the partition is about to start as a table"))?)
+        Ok(table
+            .ok_or_else(|| not_now("the replica has not learnt yet that its topic is a table"))?)
     }
 
     async fn until_known(

@@ -2,7 +2,6 @@
 
 use super::Compactor;
 use crate::api::names::Names;
-use crate::log::compact::{Mode, Rules};
 use crate::model::{GroupId, NodeId};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -10,27 +9,6 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::Notify;
-
-/// How a replica makes cold files.
-#[derive(Debug)]
-pub(crate) struct ColdPlan {
-    /// [`Mode::DropAborted`] for an ordinary topic, which has a pass only if it has too many aborted transactions.
-    pub rules: Rules,
-    pub node: Arc<HistoryContext>,
-}
-
-impl Default for ColdPlan {
-    fn default() -> Self {
-        Self { rules: Rules::new(Mode::DropAborted), node: Arc::default() }
-    }
-}
-
-impl ColdPlan {
-    /// Whether all closed segments become cold files.
-    pub fn has_passes(&self) -> bool {
-        !matches!(self.rules.mode, Mode::DropAborted)
-    }
-}
 
 /// What cold files need of the node's cluster.
 pub(crate) trait ColdPeers: Send + Sync {

@@ -58,7 +58,7 @@ impl CopyTask {
             Err(Interrupted::Unwanted) => CopyOutcome::Cancelled,
             Err(Interrupted::Unsent(why)) => CopyOutcome::Unsent(why),
             Err(Interrupted::Failed(error)) => {
-                let name = self.session.plan().node.names.of(self.source.node);
+                let name = self.session.node().names.of(self.source.node);
                 let what = format!("the copy of cold files from {name}");
                 CopyOutcome::Failed(self.session.trouble(&what, &error))
             }
@@ -84,7 +84,7 @@ impl CopyTask {
             done_bytes += file.bytes;
         }
         info!(self.session.worker.plan.logger, "the leader's cold files are here";
-            "peer" => %source.node, "from_node" => self.session.plan().node.names.of(source.node),
+            "peer" => %source.node, "from_node" => self.session.node().names.of(source.node),
             "files" => source.list.files.len(),
             "copied_bytes" => missing_bytes);
         Ok(())

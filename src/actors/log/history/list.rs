@@ -42,8 +42,8 @@ impl OpenLog {
         if removal.is_passing || !removal.applies_limits {
             return Ok(None);
         }
-        let age_max = self.plan.options.retention_age_max;
-        let bytes_max = self.plan.options.retention_bytes_max;
+        let age_max = self.config.options.retention_age_max;
+        let bytes_max = self.config.options.retention_bytes_max;
         let now = self.plan.clock.wall();
         let view = self.cold.store.view();
         let Some(granted) = removal.granted else {

@@ -28,7 +28,7 @@ impl OpenLog {
         // Aborted transactions are counted until the log has released their records.
         let is_released = self.cold.store.view().end() <= self.log.view().start();
         let published = &self.plan.published;
-        let is_needed = self.cold.plan().has_passes()
+        let is_needed = self.config.policy.has_passes
             || is_released && published.wants_purge(&published.settled());
         match plan.measure.filter(|_| is_needed).map(|measure| self.measure(measure)) {
             None => {}
@@ -40,7 +40,8 @@ impl OpenLog {
     }
 
     fn measure(&mut self, Measure { kept_from, follower }: Measure) -> Result<Measured, LogError> {
-        let (plan, settled) = (&self.plan.shared.cold, self.plan.published.settled());
+        let config = &self.config;
+        let settled = self.plan.published.settled();
         let (stable, committed) = (settled.stable, settled.high_watermark);
         let (log, cold, now) = (self.log.view(), self.cold.store.view(), self.plan.clock.wall());
         // A follower may have written an entry before its leader has.
@@ -48,21 +49,21 @@ impl OpenLog {
         // What a follower lacks stays in the log. While it copies the cold files, they stay too.
         let needed = follower.map_or(committed, |(_, end)| end.unwrap_or(Offset(0)));
         let bound = stable.min(needed).max(log.start());
-        let due = cold.list().oldest_due(plan.rules.tombstone_retention, now);
+        let due = cold.list().oldest_due(config.rules.tombstone_retention, now);
         let measure = || {
-            let backlog = Backlog::measure(&log, &cold, &plan.rules, bound, now)?;
+            let backlog = Backlog::measure(&log, &cold, &config.rules, bound, now)?;
             let may_expire = due.is_some_and(|due| due <= kept_from);
             let tombstones_since = backlog.tombstones_since.filter(|_| may_expire);
             Ok::<_, LogError>(Backlog { tombstones_since, ..backlog })
         };
         let mut backlog = measure()?;
-        let verdict = backlog.verdict(&plan.rules, now);
+        let verdict = backlog.verdict(&config.rules, now);
         let is_open = matches!(verdict, Verdict::Wait(Wait::OpenSegment { .. }));
-        if verdict == Verdict::CloseSegment || is_open && !plan.has_passes() {
+        if verdict == Verdict::CloseSegment || is_open && !config.policy.has_passes {
             self.log.close_segment()?;
             backlog = measure()?;
         }
-        let (verdict, log_end) = (backlog.verdict(&plan.rules, now), log.next_offset());
+        let (verdict, log_end) = (backlog.verdict(&config.rules, now), log.next_offset());
         Ok(Measured { backlog, verdict, stable, committed, log_end, follower })
     }
 }

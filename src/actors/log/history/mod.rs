@@ -15,7 +15,7 @@ mod runner;
 mod session;
 
 pub(crate) use compactor::Compactor;
-pub(crate) use context::{ColdPeers, ColdPlan, HistoryContext, Holds, RecordsHold};
+pub(crate) use context::{ColdPeers, HistoryContext, Holds, RecordsHold};
 pub(super) use copy::CopyTask;
 pub(super) use pass::WrittenFile;
 pub(crate) use published::PublishedHistory;

@@ -6,7 +6,7 @@ use crate::actors::log::jobs::Report;
 use crate::actors::log::worker::Stop;
 use crate::history::{Event, PassOutcome};
 use crate::log::cold::Change;
-use crate::log::compact::{Pass, Step};
+use crate::log::compact::{Pass, Rules, Step};
 use crate::log::producers::Aborted;
 use crate::log::{LogError, LogView};
 use crate::model::Offset;
@@ -34,6 +34,8 @@ pub(super) struct PassTask {
     pub session: Arc<Session>,
     pub cancel: Arc<AtomicBool>,
     pub log: Arc<LogView>,
+    /// The pass is cancelled if they change.
+    pub rules: Rules,
     /// It reads the log up to here. No transaction before this offset is open.
     pub until: Offset,
     /// No tombstone from this offset on expires.
@@ -86,7 +88,7 @@ impl PassTask {
         session.report(Event::PassBegan);
         let (log, store) = (Arc::clone(&self.log), Arc::clone(&session.store));
         let aborted = self.aborted.within(log.start()..self.until);
-        let pass = Pass::new(log, store, session.plan().rules.clone(), self.until);
+        let pass = Pass::new(log, store, self.rules.clone(), self.until);
         let mut pass = pass.keeping_tombstones_from(self.kept_from);
         let mut go_on = |progress| {
             session.published().progressed(progress);

@@ -1,7 +1,7 @@
 //! What a replica publishes about its old records. It outlives restarts of the replica's actors.
 
 use super::HistoryEvent;
-use crate::actors::log::LogActor;
+use crate::actors::log::{LogActor, LogConfig};
 use crate::actors::published::Published;
 use crate::api::compaction::{CompactionState, CompactionStatus};
 use crate::history::{Event, History};
@@ -32,8 +32,11 @@ pub(crate) struct PublishedHistory {
 impl PublishedHistory {
     /// Called once, before the log is opened.
     pub fn begin(&self, history: History) {
-        self.has_passes.store(history.policy().has_passes, Ordering::Relaxed);
         self.current.write().0 = Arc::new(history);
+    }
+
+    pub(in crate::actors::log) fn set_has_passes(&self, has_passes: bool) {
+        self.has_passes.store(has_passes, Ordering::Relaxed);
     }
 
     pub fn state(&self) -> Arc<History> {
@@ -96,9 +99,15 @@ impl PublishedHistory {
     }
 
     /// Gives the state to a new generation of the log actor.
-    pub(super) fn take_over(&self, actor: &Arc<ActorRef<LogActor>>) -> Arc<History> {
+    pub(super) fn take_over(
+        &self,
+        actor: &Arc<ActorRef<LogActor>>,
+        config: &LogConfig,
+    ) -> Arc<History> {
         let mut current = self.current.write();
-        *current = (Arc::new(current.0.restarted()), Arc::downgrade(actor));
+        let mut state = current.0.restarted();
+        state.set_settings(config.policy, config.tier_settings());
+        *current = (Arc::new(state), Arc::downgrade(actor));
         Arc::clone(&current.0)
     }
 

@@ -3,7 +3,7 @@
 use super::pass::PassTask;
 use super::{CopyTask, Session, WrittenFile};
 use crate::actors::log::jobs::Job;
-use crate::actors::log::{LogActor, LogPlan};
+use crate::actors::log::{LogActor, LogConfig, LogPlan};
 use crate::actors::published::Phase;
 use crate::actors::tier::{Order, StoreAccess};
 use crate::history::{
@@ -55,7 +55,7 @@ impl Handler<HistoryEvent> for LogActor {
 
     fn handle(&mut self, HistoryEvent(event): HistoryEvent, context: &mut Self::Context) {
         // The leader sends its snapshot again.
-        if !matches!(event, Event::Offered(_)) || self.plan.shared.cold.node.peers().is_some() {
+        if !matches!(event, Event::Offered(_)) || self.plan.shared.history.peers().is_some() {
             self.step(event, context);
         }
     }
@@ -76,9 +76,12 @@ pub(in crate::actors::log) struct Runner {
 }
 
 impl Runner {
-    pub fn new(plan: &LogPlan, env: &ActorEnv<LogActor>) -> Self {
+    pub fn new(plan: &LogPlan, config: &LogConfig, env: &ActorEnv<LogActor>) -> Self {
         let me = Arc::new(env.me().clone());
-        let state = plan.published.history().take_over(&me);
+        if let Some(tier) = &config.tier {
+            plan.published.set_tier(tier);
+        }
+        let state = plan.published.history().take_over(&me, config);
         Self { state, me, session: None, cancel: None, room: Vec::new(), look: None }
     }
 
@@ -144,7 +147,7 @@ impl LogActor {
     fn decide<T>(&mut self, decide: impl FnOnce(&mut History, &Facts<'_>) -> T) -> T {
         let (plan, published) = (&self.plan, &self.plan.published);
         let (node, local, no_files) =
-            (&plan.shared.cold.node, published.local(), ColdList::default());
+            (&plan.shared.history, published.local(), ColdList::default());
         let settled = published.settled();
         let facts = Facts {
             now: plan.clock.monotonic(),
@@ -179,7 +182,7 @@ impl LogActor {
         for command in commands {
             match command {
                 Command::Housekeep => self.run_retention(),
-                Command::AskReplicas => self.plan.shared.cold.node.expiry_asked.notify_one(),
+                Command::AskReplicas => self.plan.shared.history.expiry_asked.notify_one(),
                 Command::Pass { until, kept_from } => self.queue_pass(until, kept_from, context),
                 Command::Copy(source) => self.queue_copy(source, context),
                 Command::Cancel => self.cancel(context),
@@ -209,9 +212,17 @@ impl LogActor {
         let aborted = self.plan.published.settled().aborted;
         // An index may have begun since the pass was decided.
         let kept_from = kept_from.min(self.plan.published.compactable());
-        let task =
-            PassTask { session: Arc::clone(&session), cancel, log, until, kept_from, aborted };
-        if let Err(source) = session.plan().node.compactor.submit(task) {
+        let rules = self.config.rules.clone();
+        let task = PassTask {
+            session: Arc::clone(&session),
+            cancel,
+            log,
+            rules,
+            until,
+            kept_from,
+            aborted,
+        };
+        if let Err(source) = session.node().compactor.submit(task) {
             let file = self.plan.directory.display().to_string();
             let error = LogError::WriteFailed { action: "start of a thread", file, source };
             let outcome = PassOutcome::Failed(session.trouble("the pass", &error));
@@ -226,7 +237,7 @@ impl LogActor {
 
     /// The copy begins as a job, so after all changes of the list that were decided before.
     fn queue_copy(&mut self, source: Arc<ColdSource>, context: &mut Context<Self>) {
-        match self.begin_work().zip(self.plan.shared.cold.node.peers()) {
+        match self.begin_work().zip(self.plan.shared.history.peers()) {
             Some(((session, cancel), peers)) => {
                 let task = CopyTask { session, cancel, peers, source };
                 self.send(Job::CopyCold(Box::new(task), Handle::current()));
@@ -242,7 +253,7 @@ impl LogActor {
         let Some(cancel) = &self.history.cancel else { return };
         cancel.store(true, Ordering::SeqCst);
         // A copy must not wait for the passes of other partitions.
-        if self.plan.shared.cold.node.compactor.withdraw(cancel) {
+        if self.plan.shared.history.compactor.withdraw(cancel) {
             self.end_pass(context);
         }
     }

@@ -1,6 +1,6 @@
 //! What one generation of an open log gives the passes and copies that work on its directory.
 
-use super::{ColdPlan, HistoryEvent, PublishedHistory};
+use super::{HistoryContext, HistoryEvent, PublishedHistory};
 use crate::actors::log::plan::{Counted, LogPlan};
 use crate::actors::log::worker::Worker;
 use crate::history::{Event, Trouble};
@@ -44,11 +44,18 @@ impl Session {
 
     /// Whether a backup reads. The state machine knew when it decided; work asks again before it removes anything.
     pub fn is_held(&self) -> bool {
-        self.plan().node.holds.is_held()
+        self.node().holds.is_held()
     }
 
-    pub(super) fn plan(&self) -> &ColdPlan {
-        &self.worker.plan.shared.cold
+    /// Saves where the records of a replica begin that has just become tiered, and reports it. Blocks; call it inside
+    /// the fence.
+    pub(in crate::actors::log) fn begin_tiering(&self, log_start: Offset) {
+        let floor = load_floor(&self.worker.plan, self.store.view().start_with(log_start));
+        self.report(Event::TieringBegan { floor });
+    }
+
+    pub(super) fn node(&self) -> &HistoryContext {
+        &self.worker.plan.shared.history
     }
 
     pub(super) fn published(&self) -> &PublishedHistory {
@@ -81,7 +88,7 @@ impl Session {
     }
 }
 
-/// The floor of a tiered replica, which is `local_start` at its first start as such. A failure does not stop the
+/// The floor of a tiered replica, which is `local_start` when it becomes tiered. A failure does not stop the
 /// replica: tiering may be what frees its full disk.
 fn load_floor(plan: &LogPlan, local_start: Offset) -> Option<Offset> {
     plan.published.tier()?;

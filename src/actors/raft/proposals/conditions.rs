@@ -32,9 +32,10 @@ impl Proposals {
     ) -> Answers {
         let (mut answers, mut passed, mut bytes) = (Answers::new(), Vec::new(), 0);
         let mut written = HashSet::new();
+        let entry_bytes_max = self.plan.entry_limits().entry_bytes_max;
         for (pending, precondition) in std::mem::take(&mut self.conditional) {
             let Precondition { key, condition, .. } = precondition;
-            let is_over = bytes > 0 && bytes + pending.bytes > self.plan.options.entry_bytes_max;
+            let is_over = bytes > 0 && bytes + pending.bytes > entry_bytes_max;
             // The key's state is known again when the entry is committed.
             if is_over || written.contains(&key) {
                 self.conditional.push_back((pending, precondition));

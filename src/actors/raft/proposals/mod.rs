@@ -3,10 +3,10 @@
 mod conditions;
 
 use super::super::gather::{Gather, Verdict};
-use super::RaftPlan;
 use super::messages::{Body, Precondition, Propose};
 use super::sequences::{Claim, Judged, Sequences, stands_for};
 use super::traces::{Appending, Queued, Tracing};
+use super::{EntryLimits, RaftPlan};
 use crate::api::partition::{Ack, AckSender, ProduceError};
 use crate::log::batch::{BatchBuilder, BatchFacts, ProducerBatch, ValidBatches};
 use crate::log::{EntryPayload, Placed};
@@ -186,15 +186,16 @@ impl Proposals {
         let mut requesters = Vec::with_capacity(self.pending.len());
         let mut bytes = 0;
         let mut relative = 0u32;
+        let limits = self.plan.entry_limits();
         while let Some(next) = self.pending.front() {
             let numbered = next.numbered();
-            let is_over = bytes > 0 && bytes + next.bytes > self.plan.options.entry_bytes_max;
+            let is_over = bytes > 0 && bytes + next.bytes > limits.entry_bytes_max;
             if is_over || numbered.is_some() && !sequences.is_complete() {
                 break;
             }
             let Some(pending) = self.pending.pop_front() else { break };
             self.pending_bytes -= pending.bytes;
-            if let Some(error) = self.exceeds_segment(&pending) {
+            if let Some(error) = self.exceeds_segment(&pending, limits) {
                 answers.push((pending.asked.receipt, Answer::Refused));
                 pending.asked.answer.send(Err(error));
                 continue;
@@ -282,7 +283,7 @@ impl Proposals {
                 if let Some(appending) = requester.traced {
                     self.tracing.committed(appending, base_offset, records);
                 }
-                let durability = self.plan.options.durability;
+                let durability = self.plan.entry_limits().durability;
                 requester.answer.send(Ok(Ack { base_offset, records, timestamp, durability }));
                 Err(Some((requester.receipt, Answer::Ok)))
             }
@@ -311,9 +312,9 @@ impl Proposals {
     }
 
     /// Why a proposal does not fit into a segment even in an entry of its own, if it does not.
-    fn exceeds_segment(&self, pending: &Pending) -> Option<ProduceError> {
+    fn exceeds_segment(&self, pending: &Pending, limits: EntryLimits) -> Option<ProduceError> {
         let options = &self.plan.options;
-        if pending.bytes <= options.entry_bytes_max {
+        if pending.bytes <= limits.entry_bytes_max {
             return None;
         }
         let bytes = match &pending.body {
@@ -330,7 +331,7 @@ impl Proposals {
                 batches.into_iter().chain(builder.finish()).map(|batch| batch.len_bytes()).sum()
             }
         };
-        let bytes_max = options.payload_bytes_max;
+        let bytes_max = limits.payload_bytes_max;
         (bytes > bytes_max).then(|| ProduceError::TooLarge {
             message: format!(
                 "a request of {bytes} bytes exceeds the {bytes_max} that a segment of this topic \

@@ -1,0 +1,138 @@
+//! The part of a log's configuration that a topic's settings can change, and how a change reaches a running log.
+//!
+//! The node stores each new version in the [`LogPlan`]. The log actor adopts it, and passes it on to the open log as a
+//! job. So every append and every housekeeping runs with the version under which the actor decided it.
+
+use super::jobs::Job;
+use super::open_log::OpenLog;
+use super::worker::Stop;
+use super::{LogActor, LogPlan};
+use crate::actors::tier::TierConfig;
+use crate::history::{Event, Policy, TierSettings};
+use crate::log::LogOptions;
+use crate::log::compact::{Mode, Rules};
+use crate::model::Durability;
+use actix::Context;
+use arc_swap::ArcSwap;
+use std::sync::Arc;
+
+/// One version of a log's configuration.
+#[derive(Debug)]
+pub(crate) struct LogConfig {
+    /// In a tiered replica, the limits of retention are the local ones.
+    pub options: LogOptions,
+    /// Replaces the frame limit of `options` once the log is open. Replicas learn of a new segment size at different
+    /// times, so only the leader's raft actor may reject an entry for it: every log must store what was proposed.
+    pub frame_bytes_max: u64,
+    pub durability: Durability,
+    /// The size at which new segments are closed for the sake of `retention_bytes`.
+    pub early_roll_bytes: Option<u64>,
+    /// [`Mode::DropAborted`] for an ordinary topic, which has a pass only if it has too many aborted transactions.
+    pub rules: Rules,
+    pub policy: Policy,
+    /// `None` if the topic is not tiered.
+    pub tier: Option<Arc<TierConfig>>,
+}
+
+impl LogConfig {
+    /// The configuration of a log that is neither compacted nor tiered.
+    fn plain(options: LogOptions, durability: Durability) -> Self {
+        Self {
+            frame_bytes_max: options.frame_bytes_max,
+            options,
+            durability,
+            early_roll_bytes: None,
+            rules: Rules::new(Mode::DropAborted),
+            policy: Policy::default(),
+            tier: None,
+        }
+    }
+
+    pub fn tier_settings(&self) -> Option<TierSettings> {
+        let tier = self.tier.as_ref()?;
+        Some(TierSettings { retention: tier.retention, has_store: tier.access.is_some() })
+    }
+
+    /// Whether an idle log may have work under this version that it did not have under `old`. A tiered log always has:
+    /// the controller confirms the settings only if the log has adopted all of them.
+    pub fn needs_housekeeping_after(&self, old: &Self) -> bool {
+        self.tier.is_some()
+            || self.durability != old.durability
+            || self.rules != old.rules
+            || self.options.segment_age_max != old.options.segment_age_max
+            || self.options.retention_age_max != old.options.retention_age_max
+            || self.options.retention_bytes_max != old.options.retention_bytes_max
+            || self.options.segment_bytes_max != old.options.segment_bytes_max
+    }
+
+    /// The options of the log while it is open.
+    pub(super) fn running_options(&self) -> LogOptions {
+        LogOptions { frame_bytes_max: self.frame_bytes_max, ..self.options.clone() }
+    }
+}
+
+impl LogPlan {
+    /// The newest version. The log may not have adopted it yet.
+    pub(crate) fn config(&self) -> Arc<LogConfig> {
+        self.config_cell().load_full()
+    }
+
+    /// Stores a new version. The log actor adopts it with its next append or housekeeping.
+    pub(crate) fn set_config(&self, config: LogConfig) {
+        let has_passes = config.policy.has_passes;
+        self.config_cell().store(Arc::new(config));
+        self.published.history().set_has_passes(has_passes);
+    }
+
+    pub(super) fn is_newest(&self, config: &Arc<LogConfig>) -> bool {
+        Arc::ptr_eq(&self.config_cell().load(), config)
+    }
+
+    fn config_cell(&self) -> &ArcSwap<LogConfig> {
+        let plain = || LogConfig::plain(self.options.clone(), self.durability);
+        self.shared.config.get_or_init(|| ArcSwap::from_pointee(plain()))
+    }
+}
+
+impl LogActor {
+    /// Switches to the newest version, once the log is open. A housekeeping is due afterwards.
+    pub(super) fn adopt_config(&mut self, context: &mut Context<Self>) {
+        if self.plan.is_newest(&self.config) || !self.history.is_open() {
+            return;
+        }
+        let config = self.plan.config();
+        let old = std::mem::replace(&mut self.config, Arc::clone(&config));
+        if let Some(tier) = &config.tier {
+            self.plan.published.set_tier(tier);
+        }
+        let event = Event::SettingsChanged {
+            policy: config.policy,
+            tier: config.tier_settings(),
+            has_new_rules: config.rules != old.rules,
+        };
+        if let Some(jobs) = &mut self.jobs {
+            jobs.set_durability(&self.plan, config.durability);
+            jobs.send_replacing(Job::Configure(config));
+        }
+        self.is_retention_due = true;
+        self.step(event, context);
+    }
+}
+
+impl OpenLog {
+    /// Switches to another version. Works on a full disk too.
+    pub(super) fn configure(&mut self, config: Arc<LogConfig>) -> Result<(), Stop> {
+        if config.durability != self.config.durability {
+            // The journal can vouch for an entry only if all entries before it are durable.
+            self.sync_segment()?;
+        }
+        let fence = self.fence.clone();
+        let _fenced = fence.enter()?;
+        self.log.reconfigure(&config.running_options(), config.early_roll_bytes)?;
+        if config.tier.is_some() && self.config.tier.is_none() {
+            self.cold.begin_tiering(self.log.view().start());
+        }
+        self.config = config;
+        Ok(())
+    }
+}

@@ -1,0 +1,82 @@
+//! Gives running replicas the new settings of their topics. No setting restarts a replica, so clients notice nothing.
+
+use super::partition::{Partition, PartitionPlan};
+use super::plans::record_of;
+use super::{LocalReplica, Partitions, ReconcileError, RegistryEntry, ReplicaSlot};
+use crate::cluster::{LOCAL_RETENTION, LOCAL_RETENTION_BYTES, TopicSettings};
+use crate::ops::data_dir::ReplicasChange;
+use slog::info;
+use std::sync::Arc;
+
+/// A running replica, and the plan that it should have.
+pub(super) struct SettingsChange {
+    replica: Partition,
+    plan: PartitionPlan,
+}
+
+impl SettingsChange {
+    /// `None` if the replica was not started, or if it runs with these settings and is recorded with them.
+    pub fn of(local: &LocalReplica, settings: TopicSettings) -> Option<Self> {
+        let replica = local.started()?;
+        let is_known = settings == local.plan.settings && replica.has_settings(&settings);
+        // Tiering cannot be turned off, so such settings are older than those of the replica.
+        let is_outdated = replica.is_tiered() && !settings.is_tiered();
+        if is_known || is_outdated {
+            return None;
+        }
+        let plan = PartitionPlan { settings, ..local.plan.clone() };
+        Some(Self { replica: replica.clone(), plan })
+    }
+
+    /// The part of the change that is safe without a record. A replica must not move records to the store before its
+    /// next start knows of that: it would tell readers that they are gone.
+    fn unrecorded_plan(&self) -> PartitionPlan {
+        let mut plan = self.plan.clone();
+        if !self.replica.is_tiered() {
+            plan.settings.0.remove(LOCAL_RETENTION);
+            plan.settings.0.remove(LOCAL_RETENTION_BYTES);
+        }
+        plan
+    }
+
+    fn into_entry(self) -> Option<RegistryEntry> {
+        let (topic, partition) = self.plan.place.clone()?;
+        let local = LocalReplica { plan: self.plan, slot: ReplicaSlot::Started(self.replica) };
+        Some((topic, partition, Arc::new(local)))
+    }
+}
+
+impl Partitions {
+    /// Records the new settings, and gives them to the replicas. The replicas get them even if the record cannot be
+    /// written: a lower retention may be what frees a full disk, and a higher one must stop the old limit.
+    pub(super) async fn reconfigure(
+        &self,
+        changes: Vec<SettingsChange>,
+    ) -> Result<(), ReconcileError> {
+        if changes.is_empty() {
+            return Ok(());
+        }
+        let put = changes.iter().filter_map(|change| record_of(&change.plan)).collect();
+        let record = ReplicasChange { put, ..ReplicasChange::default() };
+        let mut outcome = self.record(record, Vec::new()).await;
+        let is_recorded = outcome.is_ok();
+        for change in &changes {
+            let plan = if is_recorded { change.plan.clone() } else { change.unrecorded_plan() };
+            if change.replica.has_settings(&plan.settings) {
+                continue;
+            }
+            info!(self.0.logger, "a partition gets new settings"; "partition" => plan.name());
+            let applied = change.replica.reconfigure(&self.0.context, &plan).await;
+            outcome = outcome.and(applied.map_err(ReconcileError::from));
+            // There may be thousands, and the controller runs on this thread too.
+            tokio::task::yield_now().await;
+        }
+        // The registry has the recorded settings, so that the next call tries again after a failure.
+        if is_recorded {
+            self.0
+                .registry
+                .put(changes.into_iter().filter_map(SettingsChange::into_entry).collect());
+        }
+        outcome
+    }
+}
