@@ -17,8 +17,8 @@ pub mod regressions;
 pub mod rights;
 pub mod runner;
 pub mod scenario;
-pub mod stalls;
 pub mod settings_changes;
+pub mod stalls;
 pub mod story;
 pub mod workloads;
 

@@ -22,8 +22,6 @@ use std::time::Duration;
 /// a flood of denials does not load the cluster.
 const COPY_BYTES: usize = 64 << 10;
 const COPY_EVERY: Duration = Duration::from_millis(200);
-/// Replication factor of the topic, reached as soon as there are enough nodes.
-const REPLICATION: u32 = 3;
 /// Pauses between tries.
 const PAUSES: RetryPolicy =
     RetryPolicy::doubling(Duration::from_millis(200), Duration::from_secs(10));
@@ -123,7 +121,7 @@ impl AuditCopy {
         let made = self.control.change(Command::CreateTopic {
             name,
             partitions: 1,
-            replication_factor: REPLICATION,
+            replication_factor: self.control.catalogue().shared_replication_factor(),
             settings: TopicSettings::default(),
         });
         made.await.map(drop).map_err(|error| error.to_string())

@@ -23,9 +23,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Replicas of each partition of a topic that is created on demand, as far as there are nodes.
-const REPLICATION_FACTOR: u32 = 3;
-/// Pause after such a topic could not be created. Clients ask for it all the time.
+/// Pause after a topic that is created on demand could not be created. Clients ask for it all the time.
 const REJECTED_PAUSE: Duration = Duration::from_secs(5);
 /// Pause after a replica has ended. It stays in the node's table for a moment.
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
@@ -202,7 +200,8 @@ impl<S: Service> Hosts<S> {
         let mut names = names.filter_map(|name| TopicName::new(&name).ok());
         let Some(name) = names.find(|name| !catalogue.topics.contains_key(name)) else { return };
         let step = Step::begin("CreateTopic", || format!("CreateTopic({name})"));
-        let created = self.create_topic(name, partitions, REPLICATION_FACTOR, None).await;
+        let created =
+            self.create_topic(name, partitions, catalogue.shared_replication_factor(), None).await;
         step.end(created.is_ok());
         if let Err(error) = created {
             warn!(logger, "{what} cannot be used: their topic was not created"; "error" => with_causes(&error));

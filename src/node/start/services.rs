@@ -92,6 +92,7 @@ impl Base {
         let queues = NodeQueues::new(
             topics.clone(),
             headroom,
+            self.settings.cluster.replication_factor,
             queue_metrics,
             Arc::clone(&self.clock),
             *seed,

@@ -5,7 +5,7 @@ use super::{Issuer, code, raw};
 use crate::frontends::kafka_groups as kafka;
 use duramen::testing::{PATIENCE, TestNode, block_on, until};
 use duramen::wire::client::{
-    Bearer, ClientError, ClientOptions, ClusterClient, ClusterOptions, GroupEvent,
+    Bearer, Client, ClientError, ClientOptions, ClusterClient, ClusterOptions, GroupEvent,
 };
 use duramen::wire::pb::duramen::v1 as pb;
 use kafka_protocol::error::ResponseError;
@@ -56,6 +56,24 @@ fn positions_are_shown_set_and_deleted_only_by_clients_that_may_read_the_topic()
     };
     assert_eq!(code(&delete(&bob)), Some(Code::PermissionDenied));
     delete(&alice).unwrap();
+}
+
+#[test]
+fn only_an_administrator_changes_the_replicas_of_the_topic_of_groups() {
+    let issuer = Issuer::new();
+    let node = TestNode::builder().settings(issuer.trusted()).start();
+    issuer.enforce(node.rpc_addr(), "p, alice, *, *\np, bob, *, alter");
+    commit(&client(&issuer, &node, "alice")).unwrap();
+    let raise = |subject: &str| {
+        let token = Bearer::new(&issuer.token_for(subject, Duration::from_secs(600))).unwrap();
+        let options = ClientOptions { token, ..ClientOptions::default() };
+        let client = block_on(Client::connect(&node.rpc_addr().to_string(), options)).unwrap();
+        let name = "__consumer_offsets".into();
+        let request = pb::AlterTopicRequest { name, replication_factor: 5, ..Default::default() };
+        block_on(client.admin().alter_topic(request))
+    };
+    assert_eq!(code(&raise("bob")), Some(Code::PermissionDenied));
+    assert_eq!(raise("alice").unwrap().replication_factor, 5);
 }
 
 #[test]

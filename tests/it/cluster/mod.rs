@@ -4,6 +4,7 @@ mod addresses;
 mod balance;
 mod deposed;
 mod failover;
+pub mod five_nodes;
 mod formation;
 mod groups;
 mod health;

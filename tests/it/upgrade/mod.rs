@@ -1,6 +1,7 @@
 // Data of earlier releases opens completely, and programs written against them still work. The
 // fixtures hold data directories of those releases, and what their own `consume` read there.
 
+mod growth;
 mod interrupted;
 mod kafka;
 mod library;

@@ -14,7 +14,7 @@ use std::process::Command;
 /// The topics that the backup holds as the directories do.
 const TOPICS: [&str; 4] = ["users", "ticks", "clicks", "payments"];
 
-fn store(fixture: &Path) -> String {
+pub(super) fn store(fixture: &Path) -> String {
     fixture.join("store").display().to_string()
 }
 

@@ -10,6 +10,7 @@ mod command;
 mod compaction;
 mod damage;
 mod hidden_settings;
+mod internal_topics;
 mod placement;
 mod quotas;
 mod record;
@@ -35,6 +36,8 @@ pub use command::{Command, GroupReport, NodeReport, Outcome, Rejection, Rejectio
 pub use compaction::{CompactionSettings, MAY_COMPACT, RECORD_BYTES};
 pub use damage::{DAMAGED_LABEL, damaged_label};
 pub use hidden_settings::{STORE_MARKER_SINCE, is_hidden_setting};
+pub use internal_topics::INTERNAL_REPLICATION_MIN;
+pub(crate) use internal_topics::{GROUPS_SERVICE, QUEUE_SERVICE, TRANSACTIONS_SERVICE};
 pub use placement::{Liveness, controller_group, lost_without, next_step, plan, plan_with};
 pub use quotas::{
     ANONYMOUS_USER, ByteRates, Flow, QUOTAS_MAX, QuotaChange, RateChange, UserQuotas,

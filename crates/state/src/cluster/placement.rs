@@ -178,7 +178,10 @@ impl<'a> Plan<'a> {
     }
 
     pub fn next_step(&self, balance: &Balance) -> Option<Command> {
-        self.take_out().or_else(|| self.mend_all()).or_else(|| self.balance(balance))
+        self.take_out()
+            .or_else(|| self.catalogue.raise_shared_topic())
+            .or_else(|| self.mend_all())
+            .or_else(|| self.balance(balance))
     }
 
     pub fn is_alive(&self, node: NodeId) -> bool {

@@ -14,7 +14,7 @@ use crate::api::queue::{
     Sweep,
 };
 use crate::api::topics::TopicsApi;
-use crate::cluster::{Catalogue, Command, OnBehalf, SHARDS_SINCE, Topic};
+use crate::cluster::{Catalogue, Command, INTERNAL_REPLICATION_MIN, OnBehalf, SHARDS_SINCE, Topic};
 use crate::frontends::route::Route;
 use crate::model::{Clock, TopicId, TopicName};
 use crate::node::metrics::queues::QueueMetrics;
@@ -31,8 +31,6 @@ use tokio::sync::Notify;
 
 /// How often the leader of a draining shard checks whether it is empty.
 const RETIRE_INTERVAL: Duration = Duration::from_millis(500);
-/// Replicas of a namespace, as far as there are nodes.
-const REPLICATION_FACTOR: u32 = 3;
 /// How long a new namespace may take until it can be used.
 const CREATION_MAX: Duration = Duration::from_secs(10);
 
@@ -45,6 +43,8 @@ pub(crate) struct NodeQueues {
     topics: NodeTopics,
     hosts: Arc<Hosts<QueueShard>>,
     headroom: Arc<Headroom>,
+    /// Replicas of a new namespace, as far as there are nodes.
+    replication_factor: u32,
     /// Messages that were read from the log.
     ahead: Arc<Mutex<Recent>>,
     /// A message was finished with a result that is to be appended.
@@ -59,9 +59,11 @@ impl fmt::Debug for NodeQueues {
 }
 
 impl NodeQueues {
+    /// `replication_default` is the setting `cluster.replication_factor`.
     pub fn new(
         topics: NodeTopics,
         headroom: Headroom,
+        replication_default: u32,
         metrics: Arc<QueueMetrics>,
         clock: Arc<dyn Clock>,
         seed: u64,
@@ -78,6 +80,7 @@ impl NodeQueues {
             topics,
             hosts,
             headroom,
+            replication_factor: replication_default.max(INTERNAL_REPLICATION_MIN),
             ahead: Arc::default(),
             results_wanted: Arc::default(),
             metrics,
@@ -181,7 +184,8 @@ impl NodeQueues {
             let advice = NotCreated::TooEarly;
             return Err(QueueError::NotNow(format!("several shards cannot be used yet: {advice}")));
         }
-        let created = self.hosts.create_topic(name.clone(), shards, REPLICATION_FACTOR, by).await;
+        let created =
+            self.hosts.create_topic(name.clone(), shards, self.replication_factor, by).await;
         created.map_err(|error| match error {
             NotCreated::NameTaken => QueueError::NameTaken,
             NotCreated::TooEarly => {

@@ -32,8 +32,8 @@ use std::time::Duration;
 use tokio::sync::{Notify, RwLock};
 use tokio::time::{Instant, sleep, timeout};
 
-/// Marks the internal topic.
-pub(in crate::node) const SERVICE: &str = "transactions";
+pub(in crate::node) use crate::services::transactions::SERVICE;
+
 /// Partitions of the internal topic. They decide which id belongs where, so their number never changes.
 const PARTITIONS: u32 = 8;
 /// How long a request waits for a coordinator that is being created or elected.

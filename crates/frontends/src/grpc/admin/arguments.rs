@@ -40,7 +40,7 @@ pub(super) fn settings(
     values.collect::<Result<_, Refusal>>().map(TopicSettings)
 }
 
-/// Checks that users may change a topic: an internal one belongs to a service of the nodes.
+/// Checks that users may delete a topic: an internal one belongs to a service of the nodes.
 pub(super) fn not_internal(catalogue: &Catalogue, name: &TopicName) -> Result<(), Refusal> {
     match catalogue.topics.get(name).and_then(Topic::internal) {
         Some(service) => Err(Refusal::invalid(format!(
@@ -48,6 +48,27 @@ pub(super) fn not_internal(catalogue: &Catalogue, name: &TopicName) -> Result<()
         ))),
         None => Ok(()),
     }
+}
+
+/// Checks a change of a topic if that is internal: an administrator may choose its replication factor, and nothing else.
+pub(super) fn check_internal_change(
+    auth: &AuthContext,
+    catalogue: &Catalogue,
+    name: &TopicName,
+    request: &pb::AlterTopicRequest,
+) -> Result<(), Refusal> {
+    let Some(topic) = catalogue.topics.get(name) else { return Ok(()) };
+    let Some(service) = topic.internal() else { return Ok(()) };
+    let has_settings = request.settings.as_ref().is_some_and(|it| !it.values.is_empty());
+    if request.replication_factor == 0 || request.partitions != 0 || has_settings {
+        return Err(Refusal::invalid(format!(
+            "{name} is an internal topic, in which the nodes keep the state of their {service}: give only \
+             --replication-factor"
+        )));
+    }
+    auth.check(Action::Admin, ANYONE)?;
+    let checked = catalogue.check_internal_replication(name, topic, request.replication_factor);
+    checked.map_err(|rejection| Refusal::invalid(rejection.message))
 }
 
 pub(super) fn find_topic<'c>(

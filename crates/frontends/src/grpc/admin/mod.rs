@@ -25,8 +25,8 @@ use crate::integrity::IntegrityApi;
 use crate::net::authenticator::AuthContext;
 use crate::refusal::Refusal;
 use arguments::{
-    Requester, check_internal_change, check_not_locked_out, new_policy, not_internal, parts,
-    policy, settings, test_named, topic_name,
+    Requester, check_internal_change, check_not_locked_out, find_topic, new_policy, not_internal,
+    parts, policy, settings, test_named, topic_name,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_state::access::{ANYONE, Action, Effect, Named};
@@ -157,7 +157,7 @@ impl pb::admin_server::Admin for AdminService {
         by.auth.check(Action::Alter, name.as_str()).map_err(Refusal::from)?;
         let given = |asked: u32| (asked != 0).then_some(asked);
         let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
-        not_internal(&catalogue, &name)?;
+        check_internal_change(&by.auth, &catalogue, &name, &asked)?;
         let has = catalogue.topics.get(&name).map(|topic| topic.partitions.len() as u32);
         if let Some(more) =
             has.and_then(|has| asked.partitions.checked_sub(has)).filter(|more| *more > 0)

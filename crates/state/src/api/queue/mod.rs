@@ -20,7 +20,7 @@ use std::time::Duration;
 pub use OfferRequest as Look;
 
 /// Marks the internal topics of namespaces.
-pub const SERVICE: &str = "queue";
+pub const SERVICE: &str = crate::cluster::QUEUE_SERVICE;
 /// Longest name of a queue, longest unique key and fairness key (unit: bytes).
 pub const NAME_BYTES_MAX: usize = 255;
 /// Messages in one request.

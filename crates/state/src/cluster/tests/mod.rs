@@ -4,6 +4,7 @@
 mod balance;
 mod catalogue;
 mod hidden_settings;
+mod internal_topics;
 mod judged;
 mod named;
 mod placement;

@@ -63,7 +63,7 @@ use turn::GroupStep;
 /// Names for the internal topic. Users may own the first one, which Kafka's tools know.
 pub const NAMES: [&str; 2] = ["__consumer_offsets", "__duramen_groups"];
 /// Marks the internal topic as the one of consumer groups.
-pub const SERVICE: &str = "groups";
+pub const SERVICE: &str = crate::cluster::GROUPS_SERVICE;
 /// Partitions of the internal topic. They decide which group belongs where, so their number never changes.
 pub const PARTITIONS: u32 = 8;
 /// Groups whose timers are handled at a time, so that requests in between do not wait for long.

@@ -34,6 +34,9 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// Marks the internal topic.
+pub const SERVICE: &str = crate::cluster::TRANSACTIONS_SERVICE;
+
 /// Replaces [`IDLE_MAX`] while more than half of [`IDS_MAX`] are in use.
 const CROWDED_IDLE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// Time between two searches for expired ids.

@@ -1,0 +1,62 @@
+//! The plan raises the replication factor of the topics that all applications share.
+
+use super::*;
+
+const SHARED: [&str; 3] = ["groups", "transactions", "_audit"];
+
+/// Three nodes, with an internal topic for each service, named after it.
+fn world() -> World {
+    let mut world = World::of(3);
+    for (service, replication_factor) in
+        [("groups", 3), ("transactions", 3), ("queue", 3), ("schemas", 7)]
+    {
+        let settings = TopicSettings([(INTERNAL.into(), service.into())].into());
+        let command = Command::CreateTopic {
+            name: topic(service),
+            partitions: 2,
+            replication_factor,
+            settings,
+        };
+        world.catalogue.apply(&command).unwrap();
+    }
+    world.catalogue.apply(&create("_audit", 1, 3)).unwrap();
+    world.converge();
+    world
+}
+
+fn factors(world: &World) -> [u32; 3] {
+    SHARED.map(|name| world.catalogue.topics[name].replication_factor)
+}
+
+#[test]
+fn shared_topics_follow_the_highest_factor_of_users_and_are_never_lowered() {
+    let mut world = world();
+    world.join(4, None);
+    world.join(5, None);
+    world.converge();
+    assert_eq!(factors(&world), [3; 3], "the seven replicas of the schemas do not count");
+    world.catalogue.apply(&create("orders", 1, 5)).unwrap();
+    world.converge();
+    world.assert_whole();
+    assert_eq!(factors(&world), [5; 3]);
+    assert_eq!(world.catalogue.topics["queue"].replication_factor, 3);
+    world.catalogue.apply(&Command::DeleteTopic { name: topic("orders") }).unwrap();
+    world.converge();
+    assert_eq!(factors(&world), [5; 3]);
+    assert_eq!(world.catalogue.shared_replication_factor(), 3);
+}
+
+#[test]
+fn an_operator_cannot_choose_fewer_replicas_than_the_plan_would_set() {
+    let mut catalogue = world().catalogue;
+    catalogue.apply(&create("orders", 1, 5)).unwrap();
+    let least = |name: &str| {
+        let internal = &catalogue.topics[name];
+        (1..=REPLICATION_MAX)
+            .find(|n| catalogue.check_internal_replication(&topic(name), internal, *n).is_ok())
+    };
+    assert_eq!(
+        ["groups", "transactions", "queue", "schemas"].map(least),
+        [Some(5), Some(5), Some(3), None]
+    );
+}

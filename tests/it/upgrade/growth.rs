@@ -1,0 +1,43 @@
+// A cluster that an earlier release created with three nodes grows to five.
+
+use super::storage::store;
+use super::{fixture, start_cluster_in};
+use crate::cluster::five_nodes::{
+    NAMESPACE, TOPIC, assert_services_work, command, until_five_voters,
+};
+use crate::harness::binary::{Binary, serve};
+use duramen::testing::{Subnet, until_ok};
+use serde_json::Value;
+use std::process::Stdio;
+
+#[test]
+fn a_cluster_of_f550718c_that_grows_to_five_nodes_survives_the_loss_of_two() {
+    let fixture = fixture("f550718c/cluster");
+    let store = store(fixture.path());
+    // With a slow tick, five processes on a loaded machine do not keep electing.
+    let variables = [("DURAMEN_STORE_URL", store.as_str()), ("DURAMEN_CLUSTER_TICK", "300ms")];
+    let mut nodes = start_cluster_in(fixture.path(), &variables);
+    let rpc = nodes[2].rpc.clone();
+    let status: Value =
+        serde_json::from_str(&command(&rpc, "cluster status --json").unwrap()).unwrap();
+    let seed = status["nodes"][0]["gossip_addr"].as_str().unwrap();
+    let network = Subnet::allocate();
+    for number in 3..5 {
+        let name = format!("node-{number}");
+        let gossip = format!("{}:8401", network.host(number));
+        let flags = ["--node-name", &name, "--gossip-addr", &gossip, "--join", seed];
+        let directory = fixture.path().join(format!("n{number}"));
+        let mut program = serve(&directory, &flags);
+        nodes.push(Binary::start_as(&directory, program.envs(variables).stderr(Stdio::null())));
+    }
+    command(&rpc, &format!("queue namespace create {NAMESPACE}")).unwrap();
+    for topic in [TOPIC, NAMESPACE] {
+        until_ok("it is raised", || {
+            command(&rpc, &format!("topic alter {topic} --replication-factor 5"))
+        });
+    }
+    until_five_voters(&rpc);
+    // These were the majority of every internal topic.
+    nodes.drain(..2).for_each(Binary::kill);
+    assert_services_work(&rpc, nodes[0].kafka.parse().unwrap());
+}
