@@ -128,3 +128,32 @@ async fn send_with_key(cluster: &Cluster) -> ClientError {
         .await
         .unwrap_err()
 }
+
+/// librdkafka would remember a missing leader, and fail `query_watermark_offsets` long after the election.
+#[test]
+fn a_consumer_of_librdkafka_is_given_a_replica_while_there_is_no_leader() {
+    simulate(|| {
+        let mut cluster = Cluster::start(3);
+        cluster.until_healthy();
+        cluster.crash(2);
+        cluster.crash(3);
+        let describe = |software: &'static str, is_producer: bool| {
+            let mut client = connect(&cluster);
+            let greeting = kafka_protocol::messages::ApiVersionsRequest::default();
+            block_on(client.ask(3, &greeting.with_client_software_name(software.into())));
+            let request = kafka::metadata("log").with_allow_auto_topic_creation(is_producer);
+            let partition = block_on(client.ask(9, &request)).topics.remove(0).partitions.remove(0);
+            (partition.leader_id.0, partition.leader_epoch, partition.error_code)
+        };
+        let code = KafkaCode::LeaderNotAvailable.code();
+        cluster.until("the survivor misses the others", |cluster| {
+            (2..=3).all(|id| !cluster.node(1).cluster().is_there(duramen::model::NodeId(id)))
+        });
+        cluster.until("there is no leader", |_| {
+            describe("apache-kafka-java", false) == (-1, -1, code)
+        });
+        assert_eq!(describe("librdkafka", true), (-1, -1, code));
+        assert_eq!(describe("librdkafka", false), (1, -1, code));
+        assert_eq!(describe("confluent-kafka-python", false), (1, -1, code));
+    });
+}

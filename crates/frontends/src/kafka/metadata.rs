@@ -4,6 +4,7 @@ use super::brokers::broker_id;
 use super::errors::{Code, OK};
 use super::fields::Unanswerable;
 use super::groups::Connection;
+use super::librdkafka;
 use super::session::Session;
 use crate::cluster::CATALOGUE_BEHIND;
 use crate::net::authenticator::AuthContext;
@@ -76,6 +77,13 @@ pub async fn answer<T: TopicsApi>(
     }
     if described.iter().any(lacks_leader) {
         session.send_elsewhere();
+    }
+    // By default, librdkafka's producers and administrative clients allow the creation of topics, and its consumers do not.
+    if session.is_librdkafka && !session.has_produced && !asked.allow_auto_topic_creation {
+        librdkafka::name_stand_ins(
+            &mut described,
+            &brokers.iter().map(|broker| broker.id).collect(),
+        );
     }
     let brokers = brokers.into_iter().map(|broker| {
         MetadataResponseBroker::default()

@@ -29,6 +29,7 @@ mod frame;
 pub mod fuzz;
 mod groups;
 mod leader;
+mod librdkafka;
 mod memory;
 mod metadata;
 mod offsets;

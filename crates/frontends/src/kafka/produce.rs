@@ -90,6 +90,7 @@ pub fn propose<'s, T: TopicsApi>(
     request: Request,
     api: &'static Api<T>,
 ) -> Beginning<'s> {
+    session.has_produced = true;
     Box::pin(propose_all(session, api.is_flexible(request.version), request))
 }
 

@@ -137,6 +137,10 @@ pub struct Session<T> {
     pub producers: KnownProducers,
     /// When its `ApiVersions` was answered.
     pub greeting: Greeting,
+    /// Whether the client named librdkafka as its software there.
+    pub is_librdkafka: bool,
+    /// Whether it has sent a `Produce` request.
+    pub has_produced: bool,
     /// For a consumer that names its rack.
     pub racks: RackChecks,
     /// Its fetch session, or the partitions of its last fetch.
@@ -163,6 +167,8 @@ impl<T> Session<T> {
             pipelines: Pipelines::default(),
             producers: KnownProducers::default(),
             greeting: Greeting::default(),
+            is_librdkafka: false,
+            has_produced: false,
             racks: RackChecks::default(),
             fetch: KeptFetch::default(),
         }

@@ -5,7 +5,7 @@ use super::fields::Unanswerable;
 use super::frame::{Answer, Request};
 use super::session::Session;
 use super::table::Api;
-use super::{features, share};
+use super::{features, librdkafka, share};
 use bytes::BytesMut;
 use duramen_model::SHARE_GROUPS_SINCE;
 use duramen_state::api::topics::TopicsApi;
@@ -16,7 +16,7 @@ use kafka_protocol::protocol::Encodable;
 /// The first version that lists features.
 const FEATURES_SINCE: i16 = 3;
 
-/// Answers whatever the client sent: its message holds nothing that matters, and may be of a newer version. Then the
+/// Answers whatever the client sent: its message may be malformed, or of a newer version. Then the
 /// answer is of version 0 with an error, and the client asks again.
 pub fn answer<T: TopicsApi>(
     session: &mut Session<T>,
@@ -48,6 +48,7 @@ pub fn answer<T: TopicsApi>(
     response
         .encode(&mut message, version)
         .map_err(|error| Unanswerable::Invalid(error.to_string()))?;
+    session.is_librdkafka = librdkafka::is_sender_of(request);
     session.greeting.answered(session.app.late_ends.clock.monotonic());
     // The header is of the old form in every version, because the client does not know yet what the node speaks.
     Ok(Some(Answer::new(request, false, vec![message.freeze()])))

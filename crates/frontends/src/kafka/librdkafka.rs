@@ -1,0 +1,43 @@
+//! Keeps librdkafka's consumers from remembering that a partition has no leader.
+//!
+//! librdkafka looks up the leader for `query_watermark_offsets` and `offsets_for_times` in its cache of `Metadata`. If
+//! the cached leader is -1, the call fails at once, and nothing renews the entry unless the client also reads that
+//! topic. So one response during an election makes these calls fail for minutes. Kafka seldom causes that, because it
+//! names the old leader until there is a new one. A wrong leader does no harm: its error removes the entry.
+
+use super::frame::Request;
+use kafka_protocol::messages::metadata_response::{
+    MetadataResponsePartition, MetadataResponseTopic,
+};
+use std::collections::BTreeSet;
+
+/// The first version of `ApiVersions` in which a client names its software.
+const SOFTWARE_NAME_SINCE: i16 = 3;
+
+/// Whether an `ApiVersions` request comes from librdkafka or one of its bindings.
+pub fn is_sender_of(request: &Request) -> bool {
+    if request.version < SOFTWARE_NAME_SINCE {
+        return false;
+    }
+    let name = request.message(true).and_then(|mut message| message.text());
+    name.ok()
+        .flatten()
+        .is_some_and(|name| name.contains("rdkafka") || name.starts_with("confluent-kafka"))
+}
+
+/// Names a replica in place of each missing leader, if one is among the `listed` brokers. The partitions keep their
+/// error code, and have no leader epoch. Not for producers: with `acks=0` they would lose what they send there.
+pub fn name_stand_ins(topics: &mut [MetadataResponseTopic], listed: &BTreeSet<i32>) {
+    for partition in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+        if partition.leader_id.0 < 0 {
+            name_stand_in(partition, listed);
+        }
+    }
+}
+
+fn name_stand_in(partition: &mut MetadataResponsePartition, listed: &BTreeSet<i32>) {
+    let candidates = partition.replica_nodes.iter().filter(|node| listed.contains(&node.0));
+    if let Some(node) = candidates.min_by_key(|node| partition.offline_replicas.contains(node)) {
+        partition.leader_id = *node;
+    }
+}
