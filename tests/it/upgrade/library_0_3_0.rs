@@ -1,13 +1,34 @@
-// A program for what 0.3.0 added to the library, which must compile and work with every later release. It names every
+// A program for what 0.3.0 (f550718c) added to the library, which must compile and work with every later release. It names every
 // field and variant of the types that it uses, because a new one would break such programs.
 
 use super::fixture;
 use crate::harness::binary::Binary;
-use duramen::testing::{PATIENCE, block_on};
-use duramen::wire::client::{ClusterClient, ClusterOptions, Condition, Entry, TopicKeys, Written};
+use duramen::guards::RetryPolicy;
+use duramen::node::restore::RestoredAccess;
+use duramen::testing::{PATIENCE, TestNodeBuilder, block_on};
+use duramen::wire::client::{
+    ClusterClient, ClusterOptions, Condition, Entry, Observer, TopicKeys, Written,
+};
 
 #[allow(unused_imports, reason = "these paths only have to exist")]
-use duramen::wire::client::{KEYS_MAX as _, Keys as _};
+use duramen::{
+    guards::tls::FileStamp as _,
+    log::Local as _,
+    node::restore::{Standby as _, TERM_STEP as _},
+    wire::client::{KEYS_MAX as _, Keys as _},
+};
+
+#[allow(dead_code, reason = "these functions and variants only have to exist")]
+fn released_items(access: RestoredAccess) {
+    let _ = (Observer::kafka_faults, Observer::add_kafka_fault, Observer::clear_kafka_faults);
+    let _ = (RetryPolicy::doubling, TestNodeBuilder::log_control);
+    match access {
+        RestoredAccess::Same
+        | RestoredAccess::TurnedOn
+        | RestoredAccess::LacksFiles
+        | RestoredAccess::Doubtful => {}
+    }
+}
 
 fn stored_at(written: Written) -> Option<u64> {
     match written {
