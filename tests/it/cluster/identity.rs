@@ -179,8 +179,10 @@ fn a_node_does_not_start_with_the_files_of_anothers_replica() {
         cluster.restart(3);
         let described = block_on(cluster.client(3).describe(FIRST_TOPIC)).unwrap();
         let wanted = format!(
-            "{} holds the files of another replica: a replica without its vote must not vote; put the \
-         files back, or type `duramen partition repair log/0`",
+            "{} holds the files of another replica (if the file system ignores case, and another \
+             topic's name differs only in case, delete this topic and choose another name): a \
+             replica without its vote must not vote; put the files back, or type `duramen \
+             partition repair log/0`",
             own.display()
         );
         assert_eq!(described.partitions[0].reason, wanted);
