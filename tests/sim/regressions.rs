@@ -130,7 +130,7 @@ pub static ALL: &[Regression] = &[
     },
     Regression {
         name: "retention-after-a-full-disk",
-        nodes: 3,
+        nodes: 5,
         seeds: 1..=2,
         script: |cluster, _| Box::pin(retention_after_a_full_disk(cluster)),
     },
@@ -373,13 +373,16 @@ async fn retention_of_an_uncommitted_entry(cluster: &Cluster) {
 }
 
 /// A refused append must not make a replica forget what is committed, because retention goes on removing that. The
-/// replica then leads, and its only follower needs a snapshot.
+/// replica then leads, and its only follower needs a snapshot. Two further nodes keep the controller's majority, without
+/// which retention waits.
 async fn retention_after_a_full_disk(cluster: &Cluster) {
     cluster.create_topic(TOPIC, 1, &[("segment_age_max", "1s"), ("retention_age", "15s")]).await;
     let status = cluster.until_whole().await;
     let topic = status.topics.iter().find(|topic| topic.name == TOPIC).unwrap();
     let leader = machine_of(&status, topic.partitions[0].leader);
-    let (behind, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let replicas = topic.partitions[0].replicas.iter().map(|it| machine_of(&status, it.node));
+    let followers: Vec<_> = replicas.filter(|node| *node != leader).collect();
+    let [behind, other] = followers[..] else { panic!("the followers are {followers:?}") };
     isolate(cluster, behind, true);
     append(cluster, leader, 0, 10).await;
     let mut client = connect(leader, client_options()).await.unwrap();
