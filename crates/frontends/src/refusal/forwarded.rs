@@ -143,6 +143,7 @@ mod tests {
             QueueError::Full,
             QueueError::DiskFull,
             QueueError::Busy,
+            QueueError::Interrupted,
         ];
         let of_appends = every_produce_error().into_iter().map(Refusal::from);
         let all = of_appends.chain(of_queue.map(Refusal::from));

@@ -460,6 +460,7 @@ impl From<QueueError> for Refusal {
             QueueError::Full => (Code::ResourceExhausted, "TOO_MANY"),
             QueueError::DiskFull => (Code::ResourceExhausted, "DISK_FULL"),
             QueueError::NotNow(_) => (Code::FailedPrecondition, "NOT_NOW"),
+            QueueError::Interrupted => return Self::interrupted(error.to_string()),
             QueueError::Busy | QueueError::ResultsFull | QueueError::NotKnownYet => {
                 return Self::unavailable(error.to_string());
             }

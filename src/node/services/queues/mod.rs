@@ -20,6 +20,7 @@ use crate::model::{Clock, TopicId, TopicName};
 use crate::node::metrics::queues::QueueMetrics;
 use crate::node::partitions::topics::NodeTopics;
 use crate::node::task;
+use crate::services::host::NotServed;
 use crate::services::queue::{Answer, QueueShard, Recent, Request, SweepCursor};
 use crate::supervision::Supervisor;
 use parking_lot::Mutex;
@@ -126,8 +127,11 @@ impl NodeQueues {
 
     async fn ask(&self, at: ShardAt, request: Request) -> Result<Answer, QueueError> {
         let host = self.hosts.get(at.0, at.1).ok_or(QueueError::Busy)?;
-        let answer = host.ask(request).await;
-        answer.map_err(|_| QueueError::Busy)
+        let is_enqueue = matches!(request, Request::Enqueue(..));
+        host.ask(request).await.map_err(|error| match error {
+            NotServed::NotLeader if is_enqueue => QueueError::Interrupted,
+            NotServed::NotLeader | NotServed::Busy => QueueError::Busy,
+        })
     }
 
     /// As [`QueueApi::queues`], for metrics: it does not wake the shard's Raft group.

@@ -424,6 +424,9 @@ pub enum QueueError {
     /// The shard's leader is starting, has changed, or has too much to do.
     #[error("the shard's leader is busy, or another node is about to lead: ask again in a moment")]
     Busy,
+    /// The shard's leader stepped down while it had an enqueue.
+    #[error("the shard's leader has changed, and the messages may have been stored all the same")]
+    Interrupted,
     /// The cluster does not allow it now.
     #[error("{0}")]
     NotNow(String),
