@@ -22,7 +22,7 @@ pub const TOOLS: &[Tool] = &[
     Tool {
         name: "cluster_health",
         description: "Asks all nodes whether the cluster is healthy, and lists its troubles in \
-            sentences: dead nodes, and partitions that lack a leader or replicas or reject writes. \
+            sentences: dead or sick nodes, and partitions that lack a leader or replicas or reject writes. \
             It does not cover consumer groups and queues.",
         effect: Reads,
         parameters: &[SKIP],
