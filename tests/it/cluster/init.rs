@@ -104,7 +104,7 @@ fn three_nodes_from_its_output_form_a_cluster_that_asks_for_passwords_and_can_gr
 #[test]
 fn secrets_are_private_and_only_the_administrator_has_the_key_of_the_ca() {
     let home = tempfile::tempdir().unwrap();
-    run(home.path(), "cluster init a=a.example.net b=fd00::2", "").unwrap();
+    run(home.path(), "cluster init a=fd00::1 b=fd00::2", "").unwrap();
     let dir = home.path().join("duramen-cluster");
     assert_eq!(listing(home.path()), ["duramen-cluster private"]);
     assert_eq!(listing(&dir), ["a private", "admin private", "b private"]);
@@ -125,17 +125,17 @@ fn secrets_are_private_and_only_the_administrator_has_the_key_of_the_ca() {
 fn it_overwrites_nothing_and_a_failure_leaves_nothing() {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
-    run(home, "cluster init n1=a --dir c", "").unwrap();
+    run(home, "cluster init n1=192.0.2.1 --dir c", "").unwrap();
     let key = || fs::read(home.join("c/admin/ca-key.pem")).unwrap();
     let before = key();
-    let (code, error) = run(home, "cluster init n2=b --dir c", "").unwrap_err();
+    let (code, error) = run(home, "cluster init n2=192.0.2.2 --dir c", "").unwrap_err();
     assert!(code == 73 && error.contains("c already exists"), "{code}: {error}");
     assert_eq!((key(), listing(&home.join("c")).len()), (before, 2));
     // This is noticed only after the administrator's files were written.
-    let many: Vec<_> = (0..65).map(|number| format!("n{number}=h{number}")).collect();
+    let many: Vec<_> = (0..65).map(|number| format!("n{number}=192.0.2.{number}")).collect();
     let (_, error) = run(home, &format!("cluster init {}", many.join(" ")), "").unwrap_err();
     assert!(error.contains("at most 64 hosts"), "{error}");
-    assert_eq!(run(home, "cluster init n1=a --dir missing/c", "").unwrap_err().0, 64);
+    assert_eq!(run(home, "cluster init n1=192.0.2.1 --dir missing/c", "").unwrap_err().0, 64);
     assert_eq!(listing(home), ["c private"]);
 }
 
@@ -143,8 +143,8 @@ fn it_overwrites_nothing_and_a_failure_leaves_nothing() {
 fn a_validity_that_apples_clients_reject_gets_a_warning() {
     let home = tempfile::tempdir().unwrap();
     for (line, warns) in [
-        ("cluster init n1=a --dir short --days 824", false),
-        ("cluster init n1=a --dir long --days 825", true),
+        ("cluster init n1=192.0.2.1 --dir short --days 824", false),
+        ("cluster init n1=192.0.2.1 --dir long --days 825", true),
         ("tls init --node-name n1 --days 3000", true),
         ("tls node n2 --days 3000", true),
         ("tls client ada --days 3000", false),
