@@ -74,6 +74,8 @@ pub struct Published {
     flushes: AtomicU64,
     /// Whether the last append used the journal.
     shares_syncs: AtomicBool,
+    /// Whether the group's records may use the disks' reserve.
+    uses_reserve: AtomicBool,
     /// Records below this offset are no longer needed; 0 if that is not known.
     needed_from: AtomicU64,
     /// Records below this offset were deleted by a client.
@@ -106,6 +108,7 @@ impl Default for Published {
             is_quiet: AtomicBool::new(false),
             flushes: AtomicU64::new(0),
             shares_syncs: AtomicBool::new(false),
+            uses_reserve: AtomicBool::new(false),
             needed_from: AtomicU64::new(0),
             deleted_before: AtomicU64::new(0),
             source_end: AtomicU64::new(0),
@@ -205,6 +208,15 @@ impl Published {
     /// Whether the last append used the journal, so that its sync was shared with other partitions.
     pub fn shares_syncs(&self) -> bool {
         self.shares_syncs.load(Ordering::Relaxed)
+    }
+
+    /// Whether the group's records may use the disks' reserve, so that it goes on when others are refused.
+    pub(crate) fn uses_reserve(&self) -> bool {
+        self.uses_reserve.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_uses_reserve(&self, does: bool) {
+        self.uses_reserve.store(does, Ordering::Relaxed);
     }
 
     pub(super) fn set_shares_syncs(&self, does: bool) {

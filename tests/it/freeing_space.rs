@@ -10,6 +10,8 @@ use duramen::model::{Record, Timestamp, TopicName};
 use duramen::ops::settings::{ByteSize, Settings};
 use duramen::testing::{Cluster, TestNode, block_on};
 use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::timeout;
 
 const MIB: u64 = 1 << 20;
 const RESERVE: u64 = MIB;
@@ -157,13 +159,18 @@ fn the_last_cold_file_can_be_removed_from_a_disk_that_another_program_has_filled
     assert!(produce(&node, 1, "60s"));
 }
 
-/// Three nodes whose disks `events` has filled.
-fn full_cluster() -> Cluster {
+fn cluster_on_small_disks() -> Cluster {
     let mut cluster = Cluster::start_with(0, small_reserve);
     for _ in 0..3 {
         cluster.admit(cluster.builder().sim_disk(&small_disk()).start());
     }
     cluster.until_healthy();
+    cluster
+}
+
+/// Three nodes whose disks `events` has filled.
+fn full_cluster() -> Cluster {
+    let cluster = cluster_on_small_disks();
     cluster.create_topic("events", PARTITIONS, 3);
     cluster.until("a majority of the disks is full", |cluster| {
         produce(cluster.node(1), 1_000, "2s");
@@ -200,4 +207,25 @@ fn retention_frees_three_full_disks_after_a_restart_of_all_nodes() {
     });
     done(cluster.node(1), LOWER_RETENTION, "");
     until_all_are_freed(&cluster);
+}
+
+#[test]
+fn a_leader_with_room_rejects_records_when_its_followers_are_full() {
+    let cluster = cluster_on_small_disks();
+    cluster.create_topic("events", 1, 3);
+    let leader = cluster.leader_of("events", 0);
+    for (_, node) in cluster.nodes().filter(|(number, _)| *number != leader) {
+        node.sim_disk().set_capacity(node.sim_disk().used_bytes() + RESERVE * 3 / 4);
+    }
+    let node = cluster.node(leader);
+    let error = node.until_some("the leader rejects a record", |node| {
+        let record = Record::of_value("x", Timestamp(1));
+        let pending = node.partition("events", 0).propose_records(vec![record]).ok()?;
+        // A record that was accepted before the followers reported their disks gets no response.
+        let outcome = block_on(async { timeout(Duration::from_secs(1), pending).await }).ok()?;
+        outcome.err().filter(|error| matches!(error, ProduceError::DiskFull { .. }))
+    });
+    assert!(error.to_string().contains("no majority"), "{error}");
+    cluster.nodes().for_each(|(_, node)| node.sim_disk().set_capacity(2 * CAPACITY));
+    until_it_stores(node, "events");
 }

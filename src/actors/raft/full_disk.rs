@@ -3,7 +3,7 @@
 
 use super::RaftActor;
 use crate::log::batch;
-use crate::model::{PeerEntry, PeerKind, PeerMessage, PeerPayload};
+use crate::model::{PeerEntry, PeerKind, PeerMessage, PeerPayload, ReplicaId};
 use crate::raft::Role;
 use slog::info;
 
@@ -20,6 +20,29 @@ impl RaftActor {
         }
         let leads = self.published_role.role == Some(Role::Leader);
         !self.needs_rebuild && (leads || self.ticks.is_multiple_of(ELECTION_SLOWDOWN))
+    }
+
+    /// As the leader: returns why no record can be committed, if too many followers have a full disk. They drop what
+    /// they cannot store, so producers would only time out.
+    pub(super) fn why_no_majority_has_room(&self) -> Option<String> {
+        let conditions = self.plan.leadership.conditions();
+        if !conditions.is_any_disk_full() || self.plan.published.uses_reserve() {
+            return None;
+        }
+        let raft = self.raft.as_ref().filter(|raft| raft.role() == Role::Leader)?;
+        let members = raft.membership();
+        let has_room =
+            |voter: ReplicaId| voter == self.plan.me || !conditions.of(voter.node()).is_disk_full;
+        if members.has_majority(has_room) {
+            return None;
+        }
+        let full = members.voters.union(&members.outgoing).filter(|voter| !has_room(**voter));
+        let names: Vec<_> = full.map(|voter| self.plan.name_of(voter.node())).collect();
+        Some(format!(
+            "disk full on {}, so no majority of the replicas can store records; free some space \
+             there, no restart is needed",
+            names.join(" and ")
+        ))
     }
 
     /// At each tick: a full leader hands over to a replica that has all entries, and room for more.

@@ -37,8 +37,8 @@ impl actix::Handler<Propose> for RaftActor {
 impl RaftActor {
     /// A proposal was queued.
     pub(super) fn proposed(&mut self, context: &mut actix::Context<Self>) {
-        if let Some(reason) = &self.full {
-            let full = ProduceError::DiskFull { message: reason.clone() };
+        if let Some(message) = self.full.clone().or_else(|| self.why_no_majority_has_room()) {
+            let full = ProduceError::DiskFull { message };
             return self.propose_while_full(&full, context);
         }
         // Nobody knows when files will be closed or removed, so the request is rejected at once instead of waiting.

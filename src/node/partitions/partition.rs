@@ -220,6 +220,7 @@ impl Partition {
         if let Some(tier) = &config.tier {
             published.set_tier(tier);
         }
+        published.set_uses_reserve(wanted.priority() != Priority::Records);
         published.damage().connect(&context.suspects);
         let metrics = Arc::new(LogMetrics::default());
         let plan = Arc::new(LogPlan {

@@ -111,6 +111,8 @@ pub struct NodeConditions {
     own: watch::Sender<Arc<NodeCondition>>,
     /// A copy of a field of `own`, which replicas read for each message.
     is_own_disk_stalled: AtomicBool,
+    /// Whether a node in `unwell` has a full disk. Leaders read it for each proposal.
+    is_any_disk_full: AtomicBool,
     /// The nodes that are not well, this one included.
     unwell: RwLock<BTreeMap<NodeId, Arc<NodeCondition>>>,
     well: Arc<NodeCondition>,
@@ -156,6 +158,13 @@ impl NodeConditions {
         } else {
             unwell.insert(node, Arc::new(condition));
         }
+        let is_any_full = unwell.values().any(|condition| condition.is_disk_full);
+        self.is_any_disk_full.store(is_any_full, Ordering::Relaxed);
+    }
+
+    /// Whether any member has reported a full disk. Takes no lock.
+    pub fn is_any_disk_full(&self) -> bool {
+        self.is_any_disk_full.load(Ordering::Relaxed)
     }
 
     /// Returns the conditions of all nodes that have reported anything.
