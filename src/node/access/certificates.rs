@@ -65,7 +65,18 @@ impl Certificates {
         logger: Logger,
     ) -> Result<Option<Arc<Self>>, NodeError> {
         let own = Self::read(settings, clock, logger)?;
-        Ok(own.inspect(Self::log_status).map(Arc::new))
+        Ok(own.inspect(Self::log_status).inspect(Self::report_lost_lists).map(Arc::new))
+    }
+
+    /// Raises the alert if the start had to take a revocation list from the saved copy.
+    fn report_lost_lists(&self) {
+        if !self.tls.now().served().has_crl() {
+            return;
+        }
+        if let Err(problem) = self.tls.reload_node(true, self.clock.wall(), None) {
+            warn!(self.logger, "a saved revocation list stays in force"; "error" => %problem);
+            *self.problem.lock() = Some(problem.to_string());
+        }
     }
 
     /// Reads the files as [`Certificates::open`] does, but logs only warnings. Returns why others

@@ -86,8 +86,8 @@ impl NodeFiles {
         with_more_lists(files, credentials, second)
     }
 
-    /// A CA without a list counts as having revoked nothing. So if its list was overwritten by that of another CA,
-    /// only the saved copy keeps a restart from undoing its revocations. Removing all lists does undo them.
+    /// If a CA's list was overwritten by an older one, or by that of another CA, only the saved copy keeps a restart
+    /// from undoing its revocations. Removing all lists does undo them.
     fn restore_saved_lists(
         &self,
         files: &TlsFiles,
@@ -96,10 +96,9 @@ impl NodeFiles {
         if !credentials.has_crl() {
             return Ok(credentials);
         }
-        let listed = revocation::issuers(credentials.crls());
-        let mut saved = revocation::read_optional(self.saved_crl.as_deref())?;
-        saved.retain(|crl| !listed.contains(&revocation::issuer(crl)));
-        with_more_lists(files, credentials, saved)
+        let saved = revocation::read_optional(self.saved_crl.as_deref())?;
+        let lost = revocation::not_superseded(&saved, credentials.crls());
+        with_more_lists(files, credentials, lost)
     }
 
     /// Reads the files again, and returns the largest part of them that is safe to apply. `peers` is `None` for a

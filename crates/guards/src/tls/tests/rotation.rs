@@ -97,6 +97,20 @@ fn overwriting_one_list_with_that_of_another_ca_undoes_no_revocation_even_after_
 }
 
 #[test]
+fn a_restart_with_an_older_list_undoes_no_revocation() {
+    let fixture = Fixture::new();
+    let older = fixture.start().now().crl_pem();
+    let ada = fixture.old.issue(&client("ada"), NOW, 30).unwrap();
+    let file = Path::new("any.pem");
+    let revoked = [(file, ada.certificate.as_bytes())];
+    let (newer, _) = fixture.old.revoke(&[(file, older.as_bytes())], &revoked, NOW).unwrap();
+    fixture.write("saved", &newer);
+    let tls = fixture.start();
+    assert!(is_revoked(&tls, &ada));
+    assert!(reload(&tls).unwrap_err().contains("is older"));
+}
+
+#[test]
 fn a_node_keeps_its_certificate_if_others_would_reject_the_new_one() {
     let fixture = Fixture::new();
     let tls = fixture.start();
