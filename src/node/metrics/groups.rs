@@ -1,7 +1,7 @@
 //! Metrics, histories and alerts of the consumer groups that this node coordinates. Coordinators and other nodes have to
 //! be asked for them, so they are gathered now and then, in ways that wake no Raft group.
 
-use super::alerts::stuck_group::StuckAlert;
+use super::alerts::stuck_group::{LastActivity, StuckAlert};
 use crate::api::ends::EndsApi;
 use crate::api::groups::share::{PROTOCOL_TYPE, ShareAnswer, ShareGroup, ShareRequest};
 use crate::api::groups::{DescribedGroup, GroupAnswer, GroupState, GroupsApi, ListedGroup};
@@ -33,6 +33,8 @@ pub(crate) struct GroupMetrics {
 
 #[derive(Debug, Default)]
 struct Gathered {
+    /// The time since the last commit of each group that had an alert at the previous look.
+    commit_ages: BTreeMap<String, Duration>,
     states: [u64; 4],
     members: u64,
     series: Vec<Series>,
@@ -91,6 +93,12 @@ impl GroupMetrics {
             let state = STATES.iter().position(|state| *state == group.state).unwrap_or(0);
             gathered.states[state] += 1;
             gathered.members += group.members as u64;
+            if let Some(commit) = group.last_commit
+                && before.alerts.contains_key(&group.group)
+            {
+                let age_ms = self.clock.wall().0.saturating_sub(commit.0).max(0).unsigned_abs();
+                gathered.commit_ages.insert(group.group.clone(), Duration::from_millis(age_ms));
+            }
         }
         let listed_count = listed.len();
         let chosen = choose(listed, &before);
@@ -269,7 +277,9 @@ impl Gathered {
         findings: Vec<Finding>,
         now: Duration,
     ) {
-        let alert = StuckAlert::next(before.alerts.get(name), name, group.last_exit, findings, now);
+        let activity =
+            LastActivity { exit: group.last_exit, commit_age: self.commit_ages.get(name).copied() };
+        let alert = StuckAlert::next(before.alerts.get(name), name, activity, findings, now);
         self.alerts.extend(alert.map(|alert| (name.to_owned(), alert)));
     }
 

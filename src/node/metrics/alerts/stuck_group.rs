@@ -11,6 +11,14 @@ pub(crate) const ALERT_AFTER: Duration = Duration::from_secs(60);
 /// commit can follow the last poll.
 const TIMING_TOLERANCE: Duration = Duration::from_secs(15);
 
+/// What the members of a group did last.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct LastActivity {
+    pub exit: Option<MemberExit>,
+    /// The time since the last commit.
+    pub commit_age: Option<Duration>,
+}
+
 /// The active alert of a group.
 #[derive(Debug, Clone)]
 pub(crate) struct StuckAlert {
@@ -26,7 +34,7 @@ impl StuckAlert {
     pub fn next(
         before: Option<&Self>,
         name: &str,
-        last_exit: Option<MemberExit>,
+        activity: LastActivity,
         findings: Vec<Finding>,
         now: Duration,
     ) -> Option<Self> {
@@ -37,7 +45,7 @@ impl StuckAlert {
                 }
                 // A client that hangs drops out of its group in the end, and its records still wait.
                 (Kind::NoMembers, Some(before))
-                    if !finding.partitions.is_empty() && !before.was_closed(last_exit, now) =>
+                    if !finding.partitions.is_empty() && !before.was_closed(activity, now) =>
                 {
                     before.stuck_since
                 }
@@ -57,11 +65,14 @@ impl StuckAlert {
     /// Whether the last member of the group, which is empty now, was closed on purpose.
     ///
     /// librdkafka sends the same request when it is closed as when its application hangs. Only the moment differs: in the
-    /// second case it leaves when it has been stuck for its `max.poll.interval.ms`.
-    fn was_closed(&self, last_exit: Option<MemberExit>, now: Duration) -> bool {
-        let Some(MemberExit::Left { poll_interval }) = last_exit else { return false };
-        let stuck_for = now.saturating_sub(self.stuck_since);
-        !self.has_dropped_out && stuck_for.abs_diff(poll_interval) > TIMING_TOLERANCE
+    /// second case it leaves `max.poll.interval.ms` after its last poll. That poll was when records began to wait, or, if
+    /// the record in hand was committed automatically, just before the last commit.
+    fn was_closed(&self, activity: LastActivity, now: Duration) -> bool {
+        let Some(MemberExit::Left { poll_interval }) = activity.exit else { return false };
+        let is_poll_interval = |age: Duration| age.abs_diff(poll_interval) <= TIMING_TOLERANCE;
+        let has_hung = is_poll_interval(now.saturating_sub(self.stuck_since))
+            || activity.commit_age.is_some_and(is_poll_interval);
+        !self.has_dropped_out && !has_hung
     }
 }
 
@@ -85,28 +96,35 @@ mod tests {
     }
 
     /// Whether the alert is active at the first look after the member's exit, and an hour later.
-    fn is_active_after(exit: MemberExit, stuck_seconds: u64) -> [bool; 2] {
+    fn is_active_after(exit: MemberExit, stuck_seconds: u64, commit_seconds: u64) -> [bool; 2] {
         let stuck_for = Duration::from_secs(stuck_seconds);
         let stuck = finding(Kind::Stuck, Some(stuck_for));
-        let mut alert = StuckAlert::next(None, "g", None, stuck, stuck_for);
+        let mut alert = StuckAlert::next(None, "g", LastActivity::default(), stuck, stuck_for);
         assert!(alert.is_some());
         [5, 3_600].map(|seconds| {
             let now = stuck_for + Duration::from_secs(seconds);
             let empty = finding(Kind::NoMembers, None);
-            alert = StuckAlert::next(alert.as_ref(), "g", Some(exit), empty, now);
+            let commit_age = Some(Duration::from_secs(commit_seconds + seconds));
+            let activity = LastActivity { exit: Some(exit), commit_age };
+            alert = StuckAlert::next(alert.as_ref(), "g", activity, empty, now);
             alert.is_some()
         })
     }
 
     #[test]
     fn the_alert_ends_when_the_consumer_is_closed() {
-        assert_eq!(is_active_after(LEFT, 70), [false; 2]);
-        assert_eq!(is_active_after(LEFT, 900), [false; 2]);
+        assert_eq!(is_active_after(LEFT, 70, 100), [false; 2]);
+        assert_eq!(is_active_after(LEFT, 900, 900), [false; 2]);
     }
 
     #[test]
     fn the_alert_stays_when_the_consumer_times_out_or_gives_up_at_its_poll_interval() {
-        assert_eq!(is_active_after(MemberExit::TimedOut, 70), [true; 2]);
-        assert_eq!(is_active_after(LEFT, 295), [true; 2]);
+        assert_eq!(is_active_after(MemberExit::TimedOut, 70, 70), [true; 2]);
+        assert_eq!(is_active_after(LEFT, 295, 900), [true; 2]);
+    }
+
+    #[test]
+    fn the_alert_stays_when_the_consumer_hung_before_the_waiting_record_came() {
+        assert_eq!(is_active_after(LEFT, 195, 292), [true; 2]);
     }
 }
