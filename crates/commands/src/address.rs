@@ -78,7 +78,11 @@ impl NodeAddress {
 
     /// Connects to the first node that responds, in whatever state it is: the command is about that node.
     pub async fn client(&self) -> Result<Client, Failure> {
-        let options = self.options()?;
+        self.client_with(&self.options()?).await
+    }
+
+    /// As [`NodeAddress::client`], with credentials that were read before. A pipe can be read only once.
+    pub async fn client_with(&self, options: &ClientOptions) -> Result<Client, Failure> {
         let mut failed = None;
         let mut addresses = addresses(&self.addr).into_iter().peekable();
         while let Some(address) = addresses.next() {
@@ -105,6 +109,15 @@ impl NodeAddress {
     /// The address that was reached, else the one that is tried first.
     pub fn address(&self) -> String {
         self.reached.get().cloned().unwrap_or_else(|| addresses(&self.addr).swap_remove(0))
+    }
+
+    /// Returns the addresses after the one that was reached, if there are any.
+    pub fn remaining(&self) -> Option<Self> {
+        let reached = self.reached.get()?;
+        let given = addresses(&self.addr).into_iter();
+        let addr: Vec<_> = given.skip_while(|address| address != reached).skip(1).collect();
+        let secure = self.secure.clone();
+        (!addr.is_empty()).then(|| Self { addr, reached: OnceLock::new(), secure })
     }
 
     /// Fails if several addresses are given. For commands that change one node.

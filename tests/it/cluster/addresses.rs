@@ -39,6 +39,13 @@ fn commands_pass_over_a_node_that_hangs_is_cut_off_or_was_removed() {
     assert_eq!(succeed("cluster status", &removed_first)["node"], 1);
 }
 
+#[test]
+fn alerts_come_from_the_next_address_if_the_first_returns_an_error() {
+    let node = TestNode::builder().start();
+    let addresses = format!("{},{}", node.http_addr(), node.rpc_addr());
+    assert_eq!(succeed("alerts", &addresses)["node"]["id"], 1);
+}
+
 /// Returns the address of a proxy that breaks a connection in place of the response to a request with `marker`.
 fn proxy_that_loses_responses(node: SocketAddr, marker: &'static [u8]) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

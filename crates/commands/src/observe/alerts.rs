@@ -3,8 +3,8 @@
 use super::{Common, Failure, NodeAddress, asked, block_on};
 use crate::members::{Member, MemberReply, Members};
 use clap::Args;
-use duramen_client::Client;
 use duramen_client::wire::pb::duramen::v1::{Alert, AlertsResponse};
+use duramen_client::{Client, ClientOptions};
 use duramen_model::escape::one_line;
 use duramen_model::{NodeId, Timestamp};
 use serde::Serialize;
@@ -64,12 +64,29 @@ pub fn run(AlertsArgs { all, common: Common { shape, node } }: AlertsArgs) -> Re
     shape.print(&cluster, ClusterAlerts::as_text)
 }
 
-/// Fails only if the first node does not give its own alerts.
+/// Uses the first node that gives its own alerts. If none does, returns the first failure.
 async fn gather(node: &NodeAddress) -> Result<ClusterAlerts, Failure> {
-    let entry = node.client().await?;
+    let options = node.options()?;
+    let first_failure = match gather_at(node, &options).await {
+        Ok(cluster) => return Ok(cluster),
+        Err(failure) => failure,
+    };
+    let mut remaining = node.remaining();
+    while let Some(next) = remaining {
+        if let Ok(cluster) = gather_at(&next, &options).await {
+            return Ok(cluster);
+        }
+        remaining = next.remaining();
+    }
+    Err(first_failure)
+}
+
+/// Fails only if the node that responds does not give its own alerts.
+async fn gather_at(node: &NodeAddress, options: &ClientOptions) -> Result<ClusterAlerts, Failure> {
+    let entry = node.client_with(options).await?;
     let own = asked(node, entry.observer().alerts()).await?;
     let mut cluster = ClusterAlerts { alerts: own.alerts, ..ClusterAlerts::default() };
-    match asked(node, Members::list(entry, node.options()?)).await {
+    match asked(node, Members::list(entry, options.clone())).await {
         Ok(members) => {
             let replies =
                 members.ask(async |client: Client| client.observer().alerts().await).await;
