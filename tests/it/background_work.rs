@@ -127,7 +127,8 @@ fn a_panic_in_one_namespace_restarts_only_that_one_and_its_report_names_the_requ
     let actors = ["node/services/mail-0", "node/services/other-0", "node/queues"];
     let before = actors.map(|actor| node.generation(actor));
     node.on_message(actors[0], "Enqueue", 1, MessageFault::Panic("injected".into()));
-    // The client tries again.
+    let error = enqueue("mail").unwrap_err();
+    assert!(error.contains("may have been stored"), "the command must not repeat it: {error}");
     enqueue("mail").unwrap();
     assert_eq!(actors.map(|actor| node.generation(actor)), [before[0] + 1, before[1], before[2]]);
     let show = ["crash", "show", "--data-dir", node.data_dir().to_str().unwrap()];
