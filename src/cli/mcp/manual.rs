@@ -45,6 +45,7 @@ static PAGES: &[(&str, &str)] = pages![
     "python",
     "queue",
     "reliability",
+    "rotate-ca",
     "runbooks",
     "schemas",
     "security",
