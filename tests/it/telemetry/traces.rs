@@ -142,7 +142,8 @@ fn the_caller_decides_whether_a_call_is_traced() {
     assert_eq!((named(&spans, "flush").len(), spans.len()), (2, 10));
     // This node has no peers, groups, queues, plugins or certificate, and is no mirror.
     let shown = CATALOGUE.iter().filter(|family| {
-        (!family.labels.contains(&"node") || family.name == "duramen_node_info")
+        (!family.labels.contains(&"node") || family.name.starts_with("duramen_node_"))
+            && !family.name.starts_with("duramen_topic_")
             && !family.labels.contains(&"group")
             && !family.labels.contains(&"plugin")
             && !family.labels.contains(&"namespace")
@@ -158,6 +159,9 @@ fn the_caller_decides_whether_a_call_is_traced() {
     let mut collected = collector.metrics();
     // The disk is measured only after some seconds.
     collected.remove("duramen_disk_free_bytes");
+    // The topic may have no leader while the node starts or stops.
+    collected.remove("duramen_topic_leaderless_partitions");
+    collected.remove("duramen_topic_under_replicated_partitions");
     assert_eq!(collected, catalogue, "the collector gets all metrics, too");
 }
 
