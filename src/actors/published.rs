@@ -8,8 +8,8 @@ use super::table::Table;
 use super::tier::{Tier, TierConfig};
 use crate::api::partition::{ReplicaProgress, ReplicaRole};
 use crate::api::readers::{Gone, Readers};
-use crate::log::LogView;
 use crate::log::scrub::DamageSink;
+use crate::log::{LogView, SpaceWait};
 use crate::model::{Offset, RaftIndex, ReplicaId, Term};
 use crate::observe::WaitCell;
 use crate::raft::Membership;
@@ -91,6 +91,7 @@ pub struct Published {
     table: OnceLock<Arc<Table>>,
     is_table: AtomicBool,
     entry_limits: ArcSwapOption<EntryLimits>,
+    space_wait: ArcSwapOption<SpaceWait>,
     damage: DamageSink,
     transactions: PublishedTransactions,
 }
@@ -120,6 +121,7 @@ impl Default for Published {
             table: OnceLock::new(),
             is_table: AtomicBool::new(false),
             entry_limits: ArcSwapOption::empty(),
+            space_wait: ArcSwapOption::empty(),
             damage: DamageSink::default(),
             transactions: PublishedTransactions::default(),
         }
@@ -286,6 +288,15 @@ impl Published {
 
     pub(crate) fn set_entry_limits(&self, limits: EntryLimits) {
         self.entry_limits.store(Some(Arc::new(limits)));
+    }
+
+    pub(crate) fn set_space_wait(&self, wait: Option<SpaceWait>) {
+        self.space_wait.store(wait.map(Arc::new));
+    }
+
+    /// Whether the space that a full log waits for is known to be free.
+    pub(crate) fn has_awaited_space(&self) -> bool {
+        self.space_wait.load().as_ref().is_some_and(|wait| wait.is_over())
     }
 
     /// No pass of compaction may go beyond this offset.

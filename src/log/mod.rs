@@ -92,6 +92,7 @@ pub(crate) use local::LocalReader;
 pub use options::LogOptions;
 pub(crate) use space::RESUME_BYTES;
 #[doc(hidden)]
+pub(crate) use space::SpaceWait;
 pub use space::{Priority, SpaceAccount, SpaceClaim};
 pub use view::LogView;
 

@@ -259,7 +259,7 @@ impl Log {
         self.disk
             .sync_dir(&self.directory)
             .map_err(|source| sync_failed(&self.directory, source))?;
-        self.space.forget();
+        self.space.note_removal();
         Ok(removed)
     }
 

@@ -18,7 +18,7 @@ use super::saved::{find_producers, read_hard_state};
 use super::worker::{Stop, Worker};
 use crate::actors::published::Phase;
 use crate::actors::raft::{LogReady, WaitOver};
-use crate::log::{Log, Priority, RESUME_BYTES, Recovered};
+use crate::log::{Log, Priority, RESUME_BYTES, Recovered, SpaceWait};
 use crate::model::LogThrottle;
 use crate::observe::Wait;
 use crate::raft::TermRuns;
@@ -233,6 +233,8 @@ impl OpenLog {
                     _ => self.plan.options.reserve_free_bytes + needed_bytes.max(RESUME_BYTES),
                 };
                 self.awaiting_space = Some((free_bytes, self.plan.clock.monotonic()));
+                let wait = SpaceWait::new(self.log.space(), free_bytes);
+                self.plan.published.set_space_wait(wait);
             }
             Job::Configure(config) => self.configure(config)?,
             Job::RunRetention(producers, plan) => self.run_retention(producers, &plan)?,

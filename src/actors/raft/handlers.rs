@@ -37,6 +37,10 @@ impl actix::Handler<Propose> for RaftActor {
 impl RaftActor {
     /// A proposal was queued.
     pub(super) fn proposed(&mut self, context: &mut actix::Context<Self>) {
+        // The log checks for room only a few times a second, and a client may already have seen the space come free.
+        if self.full.is_some() && self.plan.published.has_awaited_space() {
+            self.resume_after_full_disk(context);
+        }
         if let Some(message) = self.full.clone().or_else(|| self.why_no_majority_has_room()) {
             let full = ProduceError::DiskFull { message };
             return self.propose_while_full(&full, context);
@@ -169,7 +173,14 @@ impl actix::Handler<SpaceReturned> for RaftActor {
     type Result = ();
 
     fn handle(&mut self, _: SpaceReturned, context: &mut Self::Context) {
+        self.resume_after_full_disk(context);
+    }
+}
+
+impl RaftActor {
+    fn resume_after_full_disk(&mut self, context: &mut actix::Context<Self>) {
         let Some(reason) = self.full.take() else { return };
+        self.plan.published.set_space_wait(None);
         info!(self.env.logger(), "the disk has room again"; "was" => reason);
         // Makes `publish_role` publish everything again, also that the partition serves.
         self.published_role = PublishedRole::default();

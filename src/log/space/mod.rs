@@ -86,6 +86,27 @@ pub struct SpaceClaim {
     bytes: u64,
 }
 
+/// An amount of free space that a full replica waits for.
+#[derive(Debug)]
+pub(crate) struct SpaceWait {
+    account: Arc<SpaceAccount>,
+    free_bytes: u64,
+}
+
+impl SpaceWait {
+    /// Returns `None` if the account does not show the shortage, so that it cannot show its end either.
+    pub fn new(account: &Arc<SpaceAccount>, free_bytes: u64) -> Option<Self> {
+        let wait = Self { account: Arc::clone(account), free_bytes };
+        (!wait.is_over()).then_some(wait)
+    }
+
+    /// Whether the space was free at the last measurement. Does not block.
+    pub fn is_over(&self) -> bool {
+        let measurement = self.account.ledger.lock().measurement;
+        measurement.is_none_or(|last| last.free_bytes >= self.free_bytes)
+    }
+}
+
 impl Drop for SpaceClaim {
     fn drop(&mut self) {
         self.account.ledger.lock().settled_bytes += self.bytes;
@@ -218,6 +239,14 @@ impl SpaceAccount {
     /// Makes the next claim ask the file system, because files were removed or a write found no room.
     pub fn forget(&self) {
         self.ledger.lock().is_stale = true;
+    }
+
+    /// As [`SpaceAccount::forget`], after files were removed. A full disk is measured at once, so that every
+    /// [`SpaceWait`] learns of the room. Blocks.
+    pub(super) fn note_removal(&self) {
+        if !self.is_full() || self.measure().is_err() {
+            self.forget();
+        }
     }
 
     /// The bytes that a write of this priority must leave free.

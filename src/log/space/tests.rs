@@ -69,6 +69,20 @@ fn the_disk_counts_as_full_from_a_refusal_until_appends_resume() {
 }
 
 #[test]
+fn a_removal_ends_the_wait_for_space_at_once() {
+    let disk = disk_with(RESERVE + MIB);
+    let account = open(&disk, 0);
+    assert!(account.claim(2 * MIB, Priority::Records).is_err());
+    assert!(SpaceWait::new(&account, RESERVE).is_none());
+    let wait = SpaceWait::new(&account, RESERVE + RESUME_BYTES).unwrap();
+    account.note_removal();
+    assert!(!wait.is_over());
+    disk.set_capacity(RESERVE + RESUME_BYTES);
+    account.note_removal();
+    assert!(wait.is_over());
+}
+
+#[test]
 fn the_ballast_goes_in_steps_to_writes_that_free_space_and_comes_back() {
     let disk = disk_with(64 * MIB);
     open(&disk, 5 * MIB).maintain().unwrap();
