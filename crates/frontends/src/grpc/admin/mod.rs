@@ -25,8 +25,8 @@ use crate::integrity::IntegrityApi;
 use crate::net::authenticator::AuthContext;
 use crate::refusal::Refusal;
 use arguments::{
-    Requester, check_internal_change, check_not_locked_out, find_topic, new_policy, not_internal,
-    parts, policy, settings, test_named, topic_name,
+    Requester, check_internal_change, check_not_locked_out, new_policy, not_internal, parts,
+    policy, settings, test_named, topic_name,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_state::access::{ANYONE, Action, Effect, Named};
