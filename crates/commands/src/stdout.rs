@@ -22,7 +22,7 @@ pub fn write(bytes: &[u8]) -> Result<(), Failure> {
     settle(output.write_all(bytes).and_then(|()| output.flush())).map(|_| ())
 }
 
-/// As [`write`], for a command that must handle signals while nobody reads its output.
+/// As [`write()`], for a command that must handle signals while nobody reads its output.
 pub async fn write_in_background(text: String) -> Result<(), Failure> {
     let outcome = duramen_ops::output::in_background(move || write(text.as_bytes())).await;
     outcome.map_err(|error| Failure::io("cannot write to standard output", &error))?
