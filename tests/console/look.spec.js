@@ -70,6 +70,8 @@ test("every page is accessible", async ({ page, nodes }) => {
   await look(page, "requests");
   await expect.poll(() => JSON.parse(nodes.run("ps --json")).taps).toBe(0);
 
+  // With access control, the node rejects the request that the route extends.
+  await page.unrouteAll({ behavior: "wait" });
   nodes.env.DURAMEN_TOKEN = nodes.token("root");
   nodes.protect();
   await page.reload();
