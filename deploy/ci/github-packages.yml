@@ -81,13 +81,13 @@ jobs:
       - uses: actions/setup-node@v5
         with: { node-version: "22" }
       - name: Python
-        working-directory: tests/packages/python
+        working-directory: tests/external/packages/python
         run: |
           pip install -r requirements.txt
           pip install --no-index --find-links "$GITHUB_WORKSPACE/target/packages" duramen-bin
           pytest test_cluster.py test_runner.py
       - name: JavaScript
-        working-directory: tests/packages/javascript
+        working-directory: tests/external/packages/javascript
         run: |
           npm ci
           npm install --no-save "$GITHUB_WORKSPACE"/target/packages/duramen-[0-9]*.tgz

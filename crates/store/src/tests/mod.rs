@@ -78,7 +78,7 @@ async fn memory_and_directories_keep_the_contract() {
 }
 
 #[tokio::test]
-#[ignore = "needs a server: .ci/nightly runs it under tests/store/seaweed.py"]
+#[ignore = "needs a server: .ci/nightly runs it under tests/external/store/seaweed.py"]
 async fn a_bucket_keeps_the_contract() {
     let options = StoreOptions::from_environment();
     assert!(options.endpoint.as_ref().unwrap().0.starts_with("http://127.0.0.1:"));

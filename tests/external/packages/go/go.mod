@@ -1,0 +1,16 @@
+module duramen.test/packages
+
+go 1.26.0
+
+require (
+	duramen/duramentest v0.0.0
+	github.com/twmb/franz-go v1.22.4
+	github.com/twmb/franz-go/pkg/kmsg v1.15.2
+)
+
+require (
+	github.com/klauspost/compress v1.20.5 // indirect
+	github.com/pierrec/lz4/v4 v4.1.34 // indirect
+)
+
+replace duramen/duramentest => ../../../../clients/go
