@@ -20,11 +20,11 @@ test:
 
 # The share of each crate's lines that the tests execute.
 coverage *ARGS:
-    bash .ci/coverage {{ARGS}}
+    .ci/check coverage {{ARGS}}
 
 # Checks that the protos compile with protoc. The build compiles them by itself.
 compile-proto:
-    bash .ci/protos
+    .ci/check protos
 
 # A static program, an archive and a Debian package, in target/dist.
 release:
@@ -39,18 +39,21 @@ bench-cores:
     cargo bench
 
 # A fuzz target (CONTRIBUTING.md) for so many seconds; without a name the list of them.
-fuzz TARGET="" SECONDS="60":
-    bash .ci/fuzz {{TARGET}} {{SECONDS}}
+fuzz TARGET="--list" SECONDS="60":
+    .ci/check fuzz {{TARGET}} {{SECONDS}}
 
 # Checks the links and commands of the manual.
 readme:
-    cargo build --release --locked
-    bash .ci/readme target/release/duramen
+    .ci/check readme
+
+# One check; `--list` names them.
+check *ARGS:
+    .ci/check {{ARGS}}
 
 # The long checks, or the named ones; `--list` names them.
 nightly *PARTS:
-    bash .ci/nightly {{PARTS}}
+    .ci/nightly {{PARTS}}
 
 # All that CI does, from a clean clone.
 ci:
-    bash .ci/run
+    .ci/run

@@ -24,9 +24,9 @@ impl Needs {
         match self {
             Self::Nothing => None,
             Self::Namespaces => namespaces_missing(),
-            Self::Released => released()
-                .is_none()
-                .then(|| format!("{RELEASED} does not name a released program; .ci/upgrade does")),
+            Self::Released => released().is_none().then(|| {
+                format!("{RELEASED} does not name a released program; .ci/check upgrade does")
+            }),
         }
     }
 }

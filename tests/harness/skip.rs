@@ -1,9 +1,9 @@
-//! Tests that the machine does not allow. `.ci/run` and `.ci/nightly` set `SKIPS_FAIL`, so that none goes unnoticed.
+//! Tests that the machine does not allow. `.ci/check` sets `SKIPS_FAIL`, so that none goes unnoticed.
 
 /// The tests that may be skipped even then, each with its reason.
 const PERMITTED: [(&str, &str); 1] = [(
     "C16",
-    "it needs the program of a release, which `.ci/upgrade` builds before it runs this test",
+    "it needs the program of a release, which `.ci/check upgrade` builds before it runs this test",
 )];
 
 /// Reports that a test does not run, because of what is `missing`.

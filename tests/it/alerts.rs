@@ -1,4 +1,4 @@
-// Faults raise alerts, and reactions last as long as their alert. `.ci/alerts` does so with the default interval.
+// Faults raise alerts, and reactions last as long as their alert. `.ci/check alerts` does so with the default interval.
 
 use crate::harness::binary::{http, run};
 use duramen::log::disk::SimDisk;

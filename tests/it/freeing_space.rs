@@ -1,4 +1,4 @@
-//! A full disk can be freed, whoever has filled it, and the node then accepts records again. `.ci/full-disk` shows the
+//! A full disk can be freed, whoever has filled it, and the node then accepts records again. `.ci/check full-disk` shows the
 //! same with 1,000 partitions on a real file system.
 
 use crate::harness::binary::run;

@@ -1,4 +1,4 @@
-//! `duramen mcp` over standard input and output. `.ci/mcp` calls every tool with the protocol's official client.
+//! `duramen mcp` over standard input and output. `.ci/check mcp` calls every tool with the protocol's official client.
 
 use crate::harness::binary::{Binary, EXE, run};
 use crate::harness::process::Process;

@@ -1,4 +1,4 @@
-// Plugins see records before they are stored, and are supervised. `.ci/plugins` runs the samples with real clients.
+// Plugins see records before they are stored, and are supervised. `.ci/check plugins` runs the samples with real clients.
 
 use crate::harness::binary::{Binary, run, signal_to};
 use crate::harness::one_record;

@@ -37,11 +37,8 @@ fn a_listed_test_may_be_skipped_in_ci() {
 }
 
 #[test]
-fn the_scripts_of_ci_make_skips_fail() {
-    for name in [".ci/run", ".ci/nightly"] {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(name);
-        let script = std::fs::read_to_string(path).unwrap();
-        let mut exports = script.lines().filter(|line| line.starts_with("export "));
-        assert!(exports.any(|line| line.contains(" SKIPS_FAIL=1")), "{name} lets skips pass");
-    }
+fn the_checks_of_ci_make_skips_fail() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(".ci/check");
+    let script = std::fs::read_to_string(path).unwrap();
+    assert!(script.lines().any(|line| line == "export SKIPS_FAIL=1"), ".ci/check lets skips pass");
 }

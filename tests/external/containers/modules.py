@@ -22,8 +22,8 @@ MODULES = {
     "java": (f"{JAVA} {IMAGE} apache", [9093, 19092]),
     "java-confluent": (f"{JAVA} {IMAGE} confluent", [9093]),
     "go": (f"{TOOLS}/go/start {IMAGE}", [9092]),
-    "python": (f"{TOOLS}/python/bin/python {HERE}/start.py {IMAGE} zookeeper", [9092]),
-    "python-kraft": (f"{TOOLS}/python/bin/python {HERE}/start.py {IMAGE} kraft", [9092]),
+    "python": (f"{sys.executable} {HERE}/start.py {IMAGE} zookeeper", [9092]),
+    "python-kraft": (f"{sys.executable} {HERE}/start.py {IMAGE} kraft", [9092]),
     "node": (f"node {TOOLS}/js/start.js {IMAGE}", [9092]),
 }
 REJECTED = [

@@ -54,7 +54,7 @@ def replace_file(path: str, text: str) -> None:
 @contextmanager
 def network() -> Iterator[None]:
     """Makes the bridge and enters an empty directory. After a failure it shows the ends of all logs."""
-    assert os.getpid() == 1, "run this by its script in .ci, which gives it namespaces of its own"
+    assert os.getpid() == 1, "run this with .ci/check, which gives it namespaces of its own"
     for name in [name for name in os.environ if name.upper().endswith("_PROXY") or name.startswith("DURAMEN_")]:
         del os.environ[name]
     run("ip", "link", "add", "name", "bridge0", "address", "02:00:00:00:00:01", "type", "bridge", "mcast_snooping", "0")

@@ -1,4 +1,4 @@
-# Tests of the Prometheus rules on made-up samples. Run by .ci/deploy: promtool test rules FILE
+# Tests of the Prometheus rules on made-up samples. Run by .ci/check deploy: promtool test rules FILE
 rule_files: [../../../deploy/prometheus/rules.yaml]
 evaluation_interval: 4m
 tests:

@@ -2,7 +2,7 @@
 
 usage: matrix.py DURAMEN INSTALLED [TRIAL…] [CLIENT…] [1|3]
 
-INSTALLED is where .ci/kafka-clients keeps the clients. Further words choose trials, clients and numbers of nodes;
+INSTALLED is where .ci/check kafka-clients keeps the clients. Further words choose trials, clients and numbers of nodes;
 by default all run. The trials are `records` (trial.py), `holes`, `transactions` and, with one node, `passwords`.
 """
 
@@ -25,7 +25,7 @@ from programs import Client, clients
 from trial import Trial
 
 HERE = Path(__file__).parent
-PINNED = ("python/requirements.txt", "go/go.mod", "js/package.json", "java/pom.xml")
+PINNED = ("../requirements.txt", "go/go.mod", "js/package.json", "java/pom.xml")
 TRIALS = ("records", "holes", "transactions", "passwords")
 COUNTS = ("1", "3")
 

@@ -7,6 +7,7 @@ signs in as SASL_USER with SASL_PASSWORD, over TLS with the CA in the file SASL_
 import os
 import signal
 import subprocess
+import sys
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -50,12 +51,12 @@ def program(name: str, command: str, idempotent: str = "") -> Client:
 
 def old_kafka_python(installed: Path) -> Client:
     """kafka-python 2.0.2. Of its program only `produce` and `consume` work."""
-    python = f"env PYTHONPATH={installed}/old-python {installed}/python/bin/python"
+    python = f"env PYTHONPATH={installed}/old-python {sys.executable}"
     return program("kafka-python", f"{python} {HERE}/python/kafka_python.py")
 
 
 def clients(installed: Path) -> list[Client]:
-    python, java = f"{installed}/python/bin/python {HERE}/python", java_tools.command(installed)
+    python, java = f"{sys.executable} {HERE}/python", java_tools.command(installed)
     to = " --bootstrap-server {nodes} --topic {topic} "
     return [
         Client(

@@ -29,7 +29,7 @@ def commands(tools: str) -> dict[str, str]:
         "franz-go": f"{go} -shape steady -rate 500",
         "franz-go, transactions": f"{go} -shape transactions",
         "Java, in a group": f"{java} {{nodes}} {SECONDS}",
-        "librdkafka, in a group": f"{tools}/python/bin/python {HERE}/python/steady.py {{nodes}} {SECONDS}",
+        "librdkafka, in a group": f"{sys.executable} {HERE}/python/steady.py {{nodes}} {SECONDS}",
     }
 
 

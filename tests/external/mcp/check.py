@@ -1,4 +1,4 @@
-"""Checks `duramen mcp` on three nodes with the protocol's official client; run by .ci/mcp.
+"""Checks `duramen mcp` on three nodes with the protocol's official client; run by .ci/check mcp.
 
 usage: check.py PATH/TO/duramen DIRECTORY. The third node's data goes to DIRECTORY/small.
 """

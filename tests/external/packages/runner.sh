@@ -1,7 +1,6 @@
-# What .ci/maven and .ci/go share. They set $root, the checkout, and $work, a temporary directory.
-# shellcheck shell=bash disable=SC2154
-
-fail() { echo "${0##*/}: $*" >&2; exit 1; }
+# shellcheck shell=bash
+# The functions that maven.sh and go.sh share. It also makes their temporary directory, $work.
+source tests/external/lib.sh
 
 manual() { # HEADING KIND: prints the blocks of that kind in that section of docs/packages.md
   awk -v heading="## $1" -v fence="\`\`\`$2" '
@@ -48,7 +47,9 @@ leaves_nothing() { # process|group COMMAND…
   echo "nothing remains after kill -9 of the test's $1"
 }
 
-clean_up() {
+kill_leftovers() {
   processes | xargs -r kill -9 2>/dev/null || true
-  rm -rf "$work"
 }
+
+make_work_directory
+trap 'kill_leftovers; clean_up' EXIT

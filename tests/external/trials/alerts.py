@@ -1,4 +1,5 @@
-"""Three nodes under a light load, with the default thresholds: a quiet time, then three faults. Run by .ci/alerts."""
+"""Three nodes under a light load, with the default thresholds: a quiet time, then three faults.
+Run by .ci/check alerts."""
 
 import os
 import random

@@ -1,5 +1,5 @@
 """Backups of three nodes under load while the commands are killed, and then the size, memory and speed of backups.
-Run by .ci/backup-trial."""
+Run by .ci/check backup-trial."""
 
 import json
 import os

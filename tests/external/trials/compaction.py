@@ -1,5 +1,5 @@
 """A compacted topic while its node is killed: no record is lost, no deleted key returns, and disk and memory stay
-small. Run by .ci/compaction."""
+small. Run by .ci/check compaction."""
 
 import random
 import signal

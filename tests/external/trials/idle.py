@@ -1,152 +1,111 @@
-#!/usr/bin/env python3
 """Three nodes on loopback with many idle partitions: what they cost, and how fast they fail over.
 
-    tests/external/trials/idle.py target/release/duramen --partitions 1000 --dir /tmp/idle --port 9700
-
-Prints a table a node: resident memory, CPU, threads and open files, of the empty cluster and of the
-full one; how long it took to create the topic, and until each partition had a leader again after one node was
-killed.
+Prints each node's resident memory, CPU, threads and open files, in the empty cluster and in the full one. Also prints
+how long it takes to create the topic, and until each partition has a leader again after a node is killed.
+Run by .ci/check idle.
 """
-import argparse, json, os, shutil, signal, subprocess, sys, time
+
+import argparse
+import json
+import os
+import subprocess
+import tempfile
+import time
+from collections import Counter
+from pathlib import Path
+from typing import Any
+
+from nodes import Cluster, Node, wait
 
 CLOCK_HZ = os.sysconf("SC_CLK_TCK")
+TOPIC = "many"
 
 
-class Node:
-    def __init__(self, args, number, join):
-        base = args.port
-        self.number, self.rpc = number, f"127.0.0.1:{base + number}"
-        log = open(f"{args.dir}/n{number}.log", "ab")
-        command = [args.duramen, "serve", "--data-dir", f"{args.dir}/n{number}", "--node-name", f"n{number}",
-                   "--rpc-addr", self.rpc, "--http-addr", f"127.0.0.1:{base + 80 + number}",
-                   "--gossip-addr", f"127.0.0.1:{base + 90 + number}"]
-        if join:
-            command += ["--join", f"127.0.0.1:{base + 91}"]
-        self.process = subprocess.Popen(command, stdout=log, stderr=log)
-
-    def read(self):
-        pid = self.process.pid
-        status = dict(line.split(":", 1) for line in open(f"/proc/{pid}/status"))
-        stat = open(f"/proc/{pid}/stat").read().rsplit(")", 1)[1].split()
-        kib = lambda key: int(status[key].split()[0])
-        return {"rss_kib": kib("VmRSS"), "anon_kib": kib("RssAnon"), "file_kib": kib("RssFile"),
-                "threads": int(status["Threads"]), "fds": len(os.listdir(f"/proc/{pid}/fd")),
-                "cpu_s": (int(stat[11]) + int(stat[12])) / CLOCK_HZ}
+def cpu_seconds(node: Node) -> float:
+    fields = Path(f"/proc/{node.process.pid}/stat").read_text().rsplit(")", 1)[1].split()
+    return (int(fields[11]) + int(fields[12])) / CLOCK_HZ
 
 
-def ask(args, *words, addr=None, check=True):
-    command = [args.duramen, *words, "--json", "--addr", addr or f"127.0.0.1:{args.port + 1}"]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=60)
-    if check and done.returncode != 0:
-        raise RuntimeError(f"{' '.join(command)}: {done.stderr}")
-    return done
+def describe_process(node: Node) -> str:
+    process = Path(f"/proc/{node.process.pid}")
+    status = dict(line.split(":", 1) for line in (process / "status").read_text().splitlines())
+    resident, anonymous, file = (int(status[key].split()[0]) / 1024 for key in ("VmRSS", "RssAnon", "RssFile"))
+    memory = f"rss {resident:7.1f} MiB (anonymous {anonymous:7.1f}, file {file:5.1f})"
+    return f"{memory}, threads {int(status['Threads'])}, open files {len(os.listdir(process / 'fd'))}"
 
 
-def until(what, seconds, condition, every=0.1):
-    begun = time.monotonic()
-    while True:
-        if condition():
-            return time.monotonic() - begun
-        if time.monotonic() - begun > seconds:
-            sys.exit(f"not within {seconds} s: {what}")
-        time.sleep(every)
-
-
-def partitions(args, addr, topic):
-    done = ask(args, "topic", "describe", topic, addr=addr, check=False)
-    if done.returncode != 0:
-        return []
-    return json.loads(done.stdout)["partitions"]
-
-
-def measure(name, nodes, seconds):
-    first = [node.read() for node in nodes]
+def measure(label: str, nodes: list[Node], settle_seconds: float, seconds: float) -> None:
+    time.sleep(settle_seconds)
+    cpu_before = [cpu_seconds(node) for node in nodes]
     time.sleep(seconds)
-    rows = []
-    for node, before in zip(nodes, first):
-        now = node.read()
-        now["cpu_percent"] = 100 * (now.pop("cpu_s") - before["cpu_s"]) / seconds
-        rows.append(now)
-        print(f"{name:6} node {node.number}: rss {now['rss_kib'] / 1024:7.1f} MiB (anonymous {now['anon_kib'] / 1024:7.1f}, "
-              f"file {now['file_kib'] / 1024:5.1f}), cpu {now['cpu_percent']:5.2f} %, threads {now['threads']}, "
-              f"open files {now['fds']}", flush=True)
-    return rows
+    for node, before in zip(nodes, cpu_before, strict=True):
+        cpu_percent = 100 * (cpu_seconds(node) - before) / seconds
+        print(f"{label:6} {node.name}: cpu {cpu_percent:5.2f} %, {describe_process(node)}")
 
 
-def main():
+def topic_command(cluster: Cluster, verb: str, *flags: str) -> subprocess.CompletedProcess[str]:
+    command = [cluster.duramen, "topic", verb, TOPIC, *flags, "--json", f"--addr={cluster.nodes[0].addresses['rpc']}"]
+    return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+
+
+def led_partitions(cluster: Cluster) -> list[dict[str, Any]]:
+    """Returns the topic's partitions that have a leader, or none if the node does not respond."""
+    described = topic_command(cluster, "describe")
+    if described.returncode != 0:
+        return []
+    return [partition for partition in json.loads(described.stdout)["partitions"] if partition.get("leader")]
+
+
+def create_topic(cluster: Cluster, partition_count: int) -> None:
+    def is_replicated() -> bool:
+        time.sleep(1)  # Describing a large topic more often would slow its creation.
+        voters = [sum(replica["state"] == "member" for replica in one["replicas"]) for one in led_partitions(cluster)]
+        return voters.count(3) == partition_count
+
+    began = time.monotonic()
+    created = topic_command(cluster, "create", f"--partitions={partition_count}")
+    assert created.returncode == 0, created.stderr
+    wait("each partition has a leader and 3 voters", 600, is_replicated)
+    print(f"created: {time.monotonic() - began:.1f} s until each partition had a leader and 3 voters")
+
+
+def fail_over(cluster: Cluster, victim: Node, partition_count: int) -> None:
+    victim_id = next(node["id"] for node in cluster.status()["nodes"] if node["name"] == victim.name)
+    print(f"leaders: {dict(Counter(partition['leader'] for partition in led_partitions(cluster)))}")
+
+    def has_failed_over() -> bool:
+        return sum(partition["leader"] != victim_id for partition in led_partitions(cluster)) == partition_count
+
+    victim.kill()
+    began = time.monotonic()
+    wait("each partition has a living leader", 120, has_failed_over)
+    print(f"failed over: {time.monotonic() - began:.2f} s until each partition had a living leader")
+
+
+def stop(nodes: list[Node]) -> None:
+    for node in nodes:
+        node.process.terminate()
+    began = time.monotonic()
+    for node in nodes:
+        node.process.wait(120)
+    print(f"stopped: {time.monotonic() - began:.2f} s")
+
+
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("duramen")
     parser.add_argument("--partitions", type=int, default=1000)
-    parser.add_argument("--dir", default="/tmp/idle")
-    parser.add_argument("--port", type=int, default=9700)
-    parser.add_argument("--seconds", type=float, default=30)
-    parser.add_argument("--settle", type=float, default=20)
-    parser.add_argument("--keep", action="store_true", help="leave the nodes running")
+    parser.add_argument("--seconds", type=float, default=30, help="the length of each measurement")
+    parser.add_argument("--settle", type=float, default=20, help="the seconds to wait before each measurement")
     args = parser.parse_args()
-    shutil.rmtree(args.dir, ignore_errors=True)
-    os.makedirs(args.dir)
-    nodes = [Node(args, 1, False)]
-    try:
-        until("the first node answers", 30,
-              lambda: ask(args, "cluster", "status", check=False).returncode == 0)
-        nodes += [Node(args, 2, True), Node(args, 3, True)]
-        until("three nodes", 60, lambda: len(
-            json.loads(ask(args, "cluster", "status", check=False).stdout or "{}").get("nodes", [])) == 3)
-        time.sleep(args.settle)
-        measure("empty", nodes, args.seconds)
-
-        begun = time.monotonic()
-        ask(args, "topic", "create", "many", "--partitions", str(args.partitions))
-
-        def is_whole():
-            rows = partitions(args, nodes[0].rpc, "many")
-            whole = sum(1 for p in rows if has_leader(p) and voters(p) == 3)
-            print(f"  {time.monotonic() - begun:6.1f} s: {whole} of {len(rows)} whole", flush=True)
-            return whole == args.partitions
-        until("all partitions whole", 600, is_whole, every=1)
-        print(f"created: {time.monotonic() - begun:.1f} s until each had a leader and 3 voters", flush=True)
-        time.sleep(args.settle)
-        measure("full", nodes, args.seconds)
-
-        def led_by_others(addr, dead):
-            rows = partitions(args, addr, "many")
-            led = [p for p in rows if has_leader(p) and p["leader"] != dead]
-            return len(led) == args.partitions
-        leads = {}
-        for p in partitions(args, nodes[0].rpc, "many"):
-            leads[p.get("leader")] = leads.get(p.get("leader"), 0) + 1
-        print(f"leaders: {leads}")
-        victim = nodes[2]
-        members = json.loads(ask(args, "cluster", "status").stdout)["nodes"]
-        number = next(node["id"] for node in members if node["name"] == f"n{victim.number}")
-        victim.process.send_signal(signal.SIGKILL)
-        victim.process.wait()
-        took = until("all fail over", 120, lambda: led_by_others(nodes[0].rpc, number), every=0.1)
-        print(f"failed over: {took:.2f} s until each partition had a living leader", flush=True)
-        time.sleep(args.settle)
-        measure("two", nodes[:2], args.seconds)
-        if args.keep:
-            print("pids:", [node.process.pid for node in nodes])
-            return
-        for node in nodes[:2]:
-            node.process.send_signal(signal.SIGTERM)
-        begun = time.monotonic()
-        for node in nodes[:2]:
-            node.process.wait(120)
-        print(f"stopped: {time.monotonic() - begun:.2f} s")
-    finally:
-        if not args.keep:
-            for node in nodes:
-                if node.process.poll() is None:
-                    node.process.kill()
-
-
-def has_leader(partition):
-    return partition.get("leader") not in (None, 0, "")
-
-
-def voters(partition):
-    return sum(1 for replica in partition["replicas"] if replica["state"] == "member")
+    with tempfile.TemporaryDirectory() as directory, Cluster(args.duramen, Path(directory), 3) as cluster:
+        *survivors, victim = cluster.nodes
+        measure("empty", cluster.nodes, args.settle, args.seconds)
+        create_topic(cluster, args.partitions)
+        measure("full", cluster.nodes, args.settle, args.seconds)
+        fail_over(cluster, victim, args.partitions)
+        measure("two", survivors, args.settle, args.seconds)
+        stop(survivors)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""examples/models with the real model, while its classifier is killed. Run by .ci/models."""
+"""examples/models with the real model, while its classifier is killed. Run by .ci/check models."""
 
 import json
 import os

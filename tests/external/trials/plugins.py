@@ -1,4 +1,4 @@
-"""The sample plugins behind every front end, also while they are killed. Run by .ci/plugins."""
+"""The sample plugins behind every front end, also while they are killed. Run by .ci/check plugins."""
 
 import fcntl
 import json

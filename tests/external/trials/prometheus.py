@@ -1,4 +1,4 @@
-"""A real Prometheus with the shipped rules watches three nodes through faults. Run by .ci/prometheus."""
+"""A real Prometheus with the shipped rules watches three nodes through faults. Run by .ci/check prometheus."""
 
 import json
 import subprocess

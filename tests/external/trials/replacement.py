@@ -1,5 +1,6 @@
 """All three machines of a cluster from `duramen cluster init` are lost and replaced, one after another, with no
-command that changes the cluster. One producer goes on, and every record that it sent is read. Run by .ci/replacement.
+command that changes the cluster. One producer goes on, and every record that it sent is read.
+Run by .ci/check replacement.
 """
 
 import json

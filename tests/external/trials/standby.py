@@ -1,5 +1,5 @@
 """What frequent backups cost a producer and transactions on three nodes, and how soon a standby serves.
-Run by .ci/standby."""
+Run by .ci/check standby."""
 
 import json
 import subprocess

@@ -1,4 +1,4 @@
-"""How many threads a node has with many busy partitions, and how its shards share a load. Run by .ci/threads."""
+"""How many threads a node has with many busy partitions, and how its shards share a load. Run by .ci/check threads."""
 
 import gzip
 import json

@@ -1,5 +1,5 @@
 """A topic with a tenth of it local is read whole by kcat and by duramen, through a failover and an outage of the store.
-A replacement node takes only the local part from the others. Run by .ci/tiering."""
+A replacement node takes only the local part from the others. Run by .ci/check tiering."""
 
 import os
 import signal

@@ -1,6 +1,6 @@
 """What a node keeps of transactions that are over: each id aborts one transaction, then eight days pass. The ids'
 memory must be returned, and a restart after 100,000 cost at most 20 % more than after 10,000.
-Run by .ci/transaction-growth.
+Run by .ci/check transaction-growth.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-//! Fields of Kafka's answers that tools and producers rely on. `.ci/kafka-answers` compares all with Apache Kafka's.
+//! Fields of Kafka's answers that tools and producers rely on. `.ci/check kafka-answers` compares all with Apache Kafka's.
 
 use super::kafka::{Client, range, versions};
 use super::kafka_groups::{group, member, metadata, topic};

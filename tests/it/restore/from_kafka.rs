@@ -1,4 +1,4 @@
-//! `duramen backup create --from-kafka`, with duramen's Kafka port as the source. `.ci/kafka-apps` has Apache Kafka.
+//! `duramen backup create --from-kafka`, with duramen's Kafka port as the source. `.ci/check kafka-apps` has Apache Kafka.
 
 use super::{ask, cluster_from, ends, fill, records, typed};
 use crate::access::Issuer;

@@ -1,5 +1,5 @@
 //! Random Avro schemas, changes of them, and data. Whenever a pair counts as compatible, the resolution of
-//! `apache-avro`, which the comparison does not use, must read the data. `.ci/schema-clients` does the same with fastavro.
+//! `apache-avro`, which the comparison does not use, must read the data. `.ci/check schema-clients` does the same with fastavro.
 
 use super::obstacles;
 use crate::{Format, Schema};

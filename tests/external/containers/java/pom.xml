@@ -1,4 +1,4 @@
-<!-- The Kafka module of Testcontainers. .ci/testcontainers copies it and what it needs. -->
+<!-- The Kafka module of Testcontainers. .ci/check testcontainers copies it and what it needs. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>duramen.test</groupId>

@@ -1,1 +1,1 @@
-"""Applications that are built on Kafka, each with a trial against duramen. .ci/kafka-apps runs them."""
+"""Applications that are built on Kafka, each with a trial against duramen. .ci/check kafka-apps runs them."""

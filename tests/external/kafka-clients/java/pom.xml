@@ -1,4 +1,4 @@
-<!-- Kafka's own tools and Kafka Streams, with the Java client. .ci/kafka-clients copies them and what they need. -->
+<!-- Kafka's own tools and Kafka Streams, with the Java client. .ci/check kafka-clients copies them and what they need. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>duramen.test</groupId>

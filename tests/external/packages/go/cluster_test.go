@@ -1,4 +1,4 @@
-// The module duramentest as a project uses it. .ci/go runs these tests.
+// The module duramentest as a project uses it. .ci/check go runs these tests.
 package shop
 
 import (
@@ -190,7 +190,7 @@ func TestTheEndOfATestRemovesNodeAndDirectory(t *testing.T) {
 func TestHoldsNodesUntilKilled(t *testing.T) {
 	file := os.Getenv("HOLDING")
 	if file == "" {
-		t.Skip(".ci/go runs it by itself, and kills it")
+		t.Skip(".ci/check go runs it by itself, and kills it")
 	}
 	duramentest.Start(t, duramentest.Options{Nodes: 3})
 	if err := os.WriteFile(file, []byte(strconv.Itoa(os.Getpid())), 0o600); err != nil {

@@ -1,4 +1,4 @@
-<!-- A project that uses duramen-junit. .ci/maven adds the dependencies and the test of the manual. -->
+<!-- A project that uses duramen-junit. .ci/check maven adds the dependencies and the test of the manual. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <parent>

@@ -1,4 +1,4 @@
-// The packages as files, with mere headers as programs. `.ci/npm` names the script that builds them.
+// The packages as files, with mere headers as programs. `.ci/check npm` names the script that builds them.
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { directory, output } from "./support.js";

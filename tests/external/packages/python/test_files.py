@@ -1,4 +1,4 @@
-"""The wheels as files: their tags, and the ways to install them. `.ci/wheel` names the scripts and tools."""
+"""The wheels as files: their tags, and the ways to install them. `.ci/check wheel` names the scripts and tools."""
 
 import os
 import struct

@@ -1,5 +1,5 @@
 """Three nodes of a released version go to the new one by the manual's steps, and two go back for a while. Backups are
-taken on the way, and restored. Run by .ci/upgrade. usage: python -m upgrade RELEASED NEW
+taken on the way, and restored. Run by .ci/check upgrade. usage: python -m upgrade RELEASED NEW
 """
 
 import subprocess

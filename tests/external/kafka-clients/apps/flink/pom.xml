@@ -1,4 +1,4 @@
-<!-- Flink with its connector for Kafka. .ci/kafka-apps copies these and what they need. -->
+<!-- Flink with its connector for Kafka. .ci/check kafka-apps copies these and what they need. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>duramen.test</groupId>

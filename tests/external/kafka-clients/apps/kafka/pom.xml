@@ -1,4 +1,4 @@
-<!-- Apache Kafka with its tools, Streams, Connect and MirrorMaker. .ci/kafka-apps copies these and what they need. -->
+<!-- Apache Kafka with its tools, Streams, Connect and MirrorMaker. .ci/check kafka-apps copies these and what they need. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>duramen.test</groupId>

@@ -5,7 +5,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import org.junit.jupiter.api.Test;
 
-/** .ci/maven runs it by itself, and kills it. */
+/** .ci/check maven runs it by itself, and kills it. */
 @EmbeddedDuramen(nodes = 3)
 class HoldsNodesUntilKilled {
     @Test

@@ -1,0 +1,75 @@
+# shellcheck shell=bash
+# Checks the recipes in deploy/ without a cluster, a cloud or a build: the Helm chart, the rules for Prometheus,
+# the compose files and Terraform.
+source tests/external/lib.sh
+recipe_tools
+make_work_directory
+chart=deploy/helm/duramen
+
+for version in 1.30 1.32 1.34 1.36; do
+  for values in $chart/values.yaml tests/external/deploy/{everything,buckets}.yaml; do
+    helm lint --quiet --strict $chart --kube-version $version -f "$values"
+    helm template log $chart --kube-version $version -f "$values" >>"$work/$version.yaml"
+  done
+  helm template log $chart --kube-version $version --set backup.schedule=@daily,backup.existingClaim=c >>"$work/$version.yaml"
+  kubernetes-validate --strict --quiet --no-warn -k $version "$work/$version.yaml" deploy/helm/restore.yaml
+done
+helm template log $chart -s templates/disruptionbudget.yaml | sed s/maxUnavailable/maxAbsent/ >"$work/wrong.yaml"
+! kubernetes-validate --strict -k 1.34 "$work/wrong.yaml" >/dev/null || fail "a wrong manifest passes"
+for wrong in replicas=0 replica=3 external.enabled=true,external.domain=a external.enabled=true,tls.enabled=true \
+  'access.policy[0]=x' tls.issuerRef.name=ca backup.schedule=@daily backup.existingClaim=c store.region=r \
+  store.url=s3://b,store.caConfigMap=c store.url=s3://b,store.existingSecret=s; do
+  ! helm template log $chart --set "$wrong" >/dev/null 2>&1 || fail "the chart accepts $wrong"
+done
+renders() { grep -q -- "$1" <<<"$(helm template log $chart --kube-version 1.30 "${@:2}")"; } # TEXT [FLAGS…]
+renders 'successThreshold: 6$' || fail "a rolling restart does not pause"
+renders 'name: log-duramen-health' --is-upgrade --set leaveBeforeScaleIn=false,healthyBeforeUpgrade=null ||
+  fail "an upgrade does not wait for a healthy cluster"
+! renders 'name: log-duramen-health' --is-upgrade --set healthyBeforeUpgrade=false || fail "the wait cannot be skipped"
+renders 'hook-weight: "1"' --is-upgrade || fail "a dead node could not leave before the wait for a healthy cluster"
+! renders pre-upgrade --set leaveBeforeScaleIn=false || fail "Argo CD would run a job before the first node exists"
+! renders CronJob --set backup=null,store=null || fail "backups are scheduled by default"
+for text in 'concurrencyPolicy: Forbid' '--keep=14$' 'absent(duramen_backup_age_seconds' 'DURAMEN_ALERTS_BACKUP_AGE_MAX.*26h' 'service=.*-nodes.*no_majority' 'DURAMEN_STORE_URL'; do
+  renders "$text" -f tests/external/deploy/buckets.yaml || fail "with buckets, the chart lacks $text"
+done
+outside=(--set 'external.enabled=true,external.domain=log.example,tls.enabled=true')
+for wrong in external.kafkaPort={443,8400,65536} 'external.kafkaPort=9094,settings.kafka.listeners[0]=a=0.0.0.0:9095'; do
+  ! helm template log $chart "${outside[@]}" --set "$wrong" >/dev/null 2>&1 || fail "the chart accepts $wrong"
+done
+# null is what --reuse-values gives a release that has never had the value.
+for port in 9092 null; do
+  renders 'POD).log.example:9092$' "${outside[@]}" --set external.kafkaPort=$port || fail "9092 lacks the names outside"
+  ! renders KAFKA_LISTENERS "${outside[@]}" --set external.kafkaPort=$port || fail "two listeners share the port 9092"
+done
+! renders 9094 --set external.kafkaPort=9094 || fail "a listener for outside is open without external.enabled"
+for text in 'POD).log-duramen-nodes.default.svc.cluster.local:9092$' 'outside=0.0.0.0:9094@.(POD).log.example:9094$' \
+  'containerPort: 9094}'; do
+  renders "$text" "${outside[@]}" --set external.kafkaPort=9094 || fail "with two listeners, the chart lacks $text"
+done
+ports=$(helm template log $chart "${outside[@]}" --set external.kafkaPort=9094 -s templates/services.yaml |
+  sed -n 's/.*name: kafka, port: \(.*\)}/\1/p' | xargs)
+[ "$ports" = "9092 9092 9094 9094 9094" ] || fail "two services inside and three outside have Kafka's ports $ports"
+
+prometheus_tools
+promtool check rules --lint-fatal deploy/prometheus/rules.yaml >/dev/null
+promtool test rules tests/external/deploy/rules-test.yaml
+# Helm reads only files in the chart, and reports a symbolic link at every command.
+cmp deploy/prometheus/rules.yaml $chart/rules.yaml || fail "copy deploy/prometheus/rules.yaml into $chart"
+helm template log $chart --set serviceMonitor.enabled=true -s templates/servicemonitor.yaml |
+  sed -n '/^  groups:/,/^---/s/^  //p' >"$work/rules.yaml"
+promtool check rules "$work/rules.yaml" >"$work/checked"
+grep -q "$(grep -cE -- '- (alert|record):' deploy/prometheus/rules.yaml) rules found" "$work/checked" ||
+  fail "the chart lacks rules"
+
+compose_tool
+for file in deploy/container/compose*.yaml; do docker-compose -f "$file" config --quiet; done
+sed s/ports:/port:/ deploy/container/compose-cluster.yaml >"$work/wrong.yaml"
+! docker-compose -f "$work/wrong.yaml" config --quiet 2>/dev/null || fail "a wrong compose file passes"
+! grep -r 'podman build' deploy docs | grep -v -- '--format docker' || fail "this image would lack its health check"
+
+cp -r deploy "$work"
+terraform() { isolated terraform -chdir="$work/deploy/terraform/aws" "$@" -no-color; }
+terraform fmt -check -diff -recursive
+terraform init -plugin-dir="$TERRAFORM_PLUGINS" >/dev/null
+terraform validate
+echo "deploy: ok"

@@ -1,0 +1,82 @@
+# shellcheck shell=bash
+# Runs the programs of this folder. The first argument names the function. The checks install the clients and Apache Kafka
+# below target/tools, and need Go, Node.js, and Java with Maven.
+source tests/external/lib.sh
+here=$root/tests/external/kafka-clients
+installed=$tools/kafka-clients
+
+# Sends the same requests to duramen and to Apache Kafka, and compares the responses field by field. Fails for a
+# difference that docs/kafka.md does not list.
+check_answers() {
+  cd "$here"
+  python3 -m answers "$duramen" "$tools/kafka-apps"
+}
+
+# Applications that are built on Kafka, run against duramen.
+check_apps() { # [streams|flink|connect|spring|migrate|same-offsets]…
+  python_tools
+  cd "$here"
+  python -m apps "$duramen" "$tools/kafka-apps" "$@"
+}
+
+# Kafka's clients as their users run them, against one node and against three whose leader dies. Prints a line for each
+# client and version. matrix.py names the trials.
+check_clients() { # [TRIAL…] [CLIENT…] [1|3]
+  need_program kcat
+  python_tools
+  # The release that distributions ship. As they do, replace its copy of six, which fails from Python 3.12 on.
+  pip install --quiet --upgrade --target "$installed/old-python" kafka-python==2.0.2 six==1.17.0
+  cp "$installed/old-python/six.py" "$installed/old-python/kafka/vendor/six.py"
+  (cd "$here/go" && go vet ./... && go build -o "$installed/go/" ./...)
+  install_javascript "$here/js" "$installed/js"
+  copy_jars "$here/java" "$installed/java"
+  python "$here/matrix.py" "$duramen" "$installed" "$@"
+}
+
+# Speed beside Apache Kafka, with and without its sync. Run it on a quiet machine; a round takes about fifteen minutes.
+check_compare() { # [ROUNDS [WORD…]]
+  copy_jars "$here/java" "$installed/java"
+  (cd "$here/go" && gofmt -d load && go vet ./load && go build -o "$installed/go/" ./load)
+  cd target
+  python3 "$here/compare.py" "$duramen" "$installed/go/load" "$installed/java" "$@"
+}
+
+# franz-go's own tests of its client, with a fresh node of duramen in place of Kafka.
+check_franz_go() { # [ARGUMENT-OF-GO-TEST…], such as -run TestGroupETL -v
+  make_work_directory
+  start_node "$work/data"
+  # By default the tests write 500,000 records three times over, to a cluster of three.
+  export KGO_SEEDS=$kafka KGO_TEST_RECORDS=${KGO_TEST_RECORDS:-50000} KGO_TEST_RF=1 KGO_LOG_LEVEL=none
+  cd "$here/go"
+  go test -count=1 -timeout=15m "$@" github.com/twmb/franz-go/pkg/kgo
+}
+
+# A consumer group of 20 members on three nodes while members, leaders and the coordinator are killed: with the classic
+# protocol, then with group.protocol=consumer.
+check_groups() { # [SECONDS]
+  python_tools
+  copy_jars "$here/java" "$installed/java"
+  python "$here/groups.py" "$duramen" "$@"
+  python "$here/consumer_groups.py" "$duramen" "$installed/java" "$@"
+}
+
+# How long records wait during a rolling restart, with three of Kafka's clients. Run it on a quiet machine.
+check_restarts() { # [WORD…]
+  python_tools
+  copy_jars "$here/java" "$installed/java"
+  (cd "$here/go" && go build -o "$installed/go/" ./load)
+  cd target
+  python "$here/restarts.py" "$duramen" "$installed" "$@"
+}
+
+# Share groups: workers in Java, Spring, Go and Python must do the same on three nodes with TLS and passwords as on Apache
+# Kafka. Also runs the manual's worker. `speed` compares the rates.
+check_shares() { # [WORKER|manual|speed]…
+  python_tools
+  cd "$here"
+  (cd go && go vet ./share && go build -o "$installed/go/" ./share)
+  python -m shares "$duramen" "$tools" "$@"
+}
+
+find_program
+"$@"

@@ -1,0 +1,17 @@
+# shellcheck shell=bash
+# Builds the wheel of clients/python, and runs the package's tests against that wheel, outside the checkout. They include
+# the programs of docs/python.md. usage: .ci/check python [ARGUMENTS OF pytest]    PYTHON names another Python.
+source tests/external/lib.sh
+find_program
+make_work_directory
+# The package has no dependencies, so its tests get an environment with nothing but pytest.
+python_environment "$work/env" -c tests/external/packages/python/requirements.txt pytest
+python_tools
+
+pip wheel --quiet --no-index --no-build-isolation --wheel-dir "$work" ./clients/python
+pip install --quiet --no-index --target "$work/installed" "$work"/duramen-*-py3-none-any.whl
+cp -r clients/python/{tests,pyproject.toml} "$work"
+cd "$work"
+export PATH=$work/env/bin:$PATH PYTHONPATH=$work/installed
+pytest -q tests --basetemp="$work/tmp" --duramen="$duramen" --manual="$root/docs/python.md" "$@"
+echo "python: ok"

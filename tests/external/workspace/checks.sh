@@ -1,0 +1,76 @@
+# shellcheck shell=bash
+# The short checks of the Cargo workspace. The first argument names the function.
+source tests/external/lib.sh
+
+check_toolchain() {
+  # rust-toolchain.toml names the version and its components; this installs what is missing.
+  rustup show active-toolchain || rustup toolchain install
+  cargo fmt --version
+  cargo clippy --version
+  cargo fetch --locked --quiet
+}
+
+# Every proto file compiles with protoc, as users of other languages compile it, and names a Go package.
+# The build itself uses protox, which lets more pass.
+check_protos() {
+  local file count=0
+  need_program protoc protobuf-compiler
+  make_work_directory
+  while IFS= read -r file; do
+    # One by one, since users take only the file that they need.
+    protoc -I proto --python_out="$work" "$file"
+    grep -q '^option go_package = ' "$file" || fail "$file has no go_package, so protoc-gen-go refuses it"
+    count=$((count + 1))
+  done < <(find proto -name '*.proto' | sort)
+  [ "$count" -gt 0 ] || fail "there are no proto files below proto/"
+  echo "$count proto files compile with $(protoc --version)"
+}
+
+check_dependencies() {
+  PATH=$tools/deny/bin:$PATH
+  type -P cargo-deny >/dev/null ||
+    micromamba create -q -y -p "$tools/deny" -c conda-forge cargo-deny=0.19.0 ||
+    cargo install cargo-deny --debug --locked --version 0.20.2 --root "$tools/deny"
+  # cargo-deny also reads the crates that only other platforms build with.
+  cargo fetch --locked --quiet
+  cargo deny --offline check bans licenses sources
+}
+
+check_documentation() {
+  # With an example, dependencies have the same features as for clippy, and are not checked again.
+  RUSTDOCFLAGS="-D warnings" cargo doc --lib --example select --no-deps --locked
+}
+
+# The tests use openssl, kill, curl and strace, and cut links between nodes in network namespaces.
+test_programs() {
+  type -P openssl kill curl strace ip iptables mkfs.btrfs >/dev/null ||
+    apt_install openssl procps curl strace iproute2 iptables btrfs-progs
+}
+
+check_tests() { # [ARGUMENT-OF-CARGO-TEST…]
+  local log=target/checks/tests.log
+  test_programs
+  mkdir -p target/checks
+  # A failed test prints hundreds of its nodes' messages, so its reason is repeated at the end.
+  cargo test --locked --no-fail-fast "$@" 2>&1 | tee $log || {
+    grep -a -A5 'panicked at' $log | cut -c1-500 | tail -n 40
+    exit 101
+  }
+}
+
+check_faults_gate() {
+  test_programs
+  cargo test --locked --test faults -- --gate
+}
+
+check_bucket() {
+  cargo test --locked -p duramen-store --no-run
+  tests/external/store/seaweed.py cargo test --locked -p duramen-store -- --ignored
+}
+
+check_stalled_disks() {
+  cargo test --locked --release --test sim -- --regression one-disk-stalls --seeds 1-20
+  cargo test --locked --release --test sim -- --regression all-disks-stall --seeds 2-6
+}
+
+"$@"
