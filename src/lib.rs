@@ -16,11 +16,12 @@ pub mod log;
 pub mod node;
 pub mod testing;
 
+pub use duramen_api as api;
 pub use duramen_guards as guards;
+pub use duramen_metadata::cluster;
 pub use duramen_model as model;
 pub use duramen_observe as observe;
 pub use duramen_ops as ops;
-pub use duramen_state::{api, cluster};
 pub use duramen_supervision as supervision;
 
 /// The client, and the protocol that it speaks.
@@ -41,4 +42,6 @@ pub mod raft;
 #[doc(hidden)]
 pub use duramen_frontends::{self as frontends, edge, net};
 #[doc(hidden)]
-pub use duramen_state::{access, services};
+pub use duramen_metadata::access;
+#[doc(hidden)]
+pub use duramen_services as services;

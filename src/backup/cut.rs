@@ -15,7 +15,7 @@ use crate::model::{Offset, TopicId};
 use crate::services::groups::SERVICE as GROUPS;
 use crate::wire::pb::duramen::v1 as pb;
 use bytes::Bytes;
-use duramen_state::injected::{InjectedBug, is_injected};
+use duramen_metadata::injected::{InjectedBug, is_injected};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

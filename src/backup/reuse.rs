@@ -2,7 +2,7 @@
 
 use super::{Partition, StoredFile};
 use crate::wire::pb::duramen::v1 as pb;
-use duramen_state::injected::{InjectedBug, is_injected};
+use duramen_metadata::injected::{InjectedBug, is_injected};
 
 /// A file is closed once it has this size. It is built in memory, because its header depends on all its bytes.
 pub(super) const FILE_BYTES: u64 = 16 << 20;

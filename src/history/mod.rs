@@ -23,7 +23,7 @@ pub use tier::{Note, StoreAnswer, StoreRequest, TierSettings, TierState};
 use crate::api::compaction::{CompactionState, CompactionStatus};
 use crate::log::cold::ColdList;
 use copies::Wanted;
-use duramen_state::injected;
+use duramen_metadata::injected;
 use passes::{Measuring, PassState, Request};
 use std::time::Duration;
 

@@ -36,7 +36,7 @@ pub(crate) use injected::{is_injected, with_injected};
 /// Whether the simulation has injected `bug` into whole nodes.
 #[cfg(not(test))]
 pub(super) fn is_injected(bug: InjectedBug) -> bool {
-    use duramen_state::injected::{InjectedBug as OfNodes, is_injected};
+    use duramen_metadata::injected::{InjectedBug as OfNodes, is_injected};
     match bug {
         InjectedBug::JournalNotSynced => is_injected(OfNodes::JournalNotSynced),
         InjectedBug::ReuseNeededFiles => is_injected(OfNodes::ReuseNeededFiles),

@@ -13,7 +13,7 @@ use super::roll::{self, BLOCK_BYTES, Start};
 use super::segment::{Part, Segment};
 use super::survey::{Facts, Survey, Surveyor};
 use crate::model::{Clock, Offset, RaftIndex, Term};
-use duramen_state::injected::{InjectedBug, is_injected};
+use duramen_metadata::injected::{InjectedBug, is_injected};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;

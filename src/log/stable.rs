@@ -6,7 +6,7 @@
 
 use super::disk::Disk;
 use super::error::{LogError, is_full};
-use duramen_state::injected::{InjectedBug, is_injected};
+use duramen_metadata::injected::{InjectedBug, is_injected};
 use std::io;
 use std::path::{Path, PathBuf};
 

@@ -12,7 +12,7 @@ mod messages;
 mod outbox;
 mod partition;
 mod queries;
-mod reconcile;
+pub(crate) mod reconcile;
 mod starvation;
 mod step;
 mod storage;

@@ -1,6 +1,6 @@
 //! The injected bugs that the swarm is known to find.
 
-use duramen_state::injected::InjectedBug::{self, *};
+use duramen_metadata::injected::InjectedBug::{self, *};
 
 /// Each with the workloads that show it within 200 seeds.
 pub const FOUND_WITH: &[(InjectedBug, &str)] = &[

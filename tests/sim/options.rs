@@ -1,8 +1,8 @@
 //! The command line. The process of a seed gets the options that shape its run.
 
 use crate::workloads;
+use duramen_metadata::injected::InjectedBug;
 use duramen_sim::parse_seeds;
-use duramen_state::injected::InjectedBug;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 

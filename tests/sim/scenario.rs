@@ -22,7 +22,7 @@ const START_GAP_MAX: Duration = Duration::from_millis(600);
 /// Returns whether all rules held.
 pub fn play(seed: u64, options: &Options) -> bool {
     std::panic::set_hook(Box::new(|panic| story::broken("nothing panics", panic)));
-    options.bug.into_iter().for_each(duramen_state::injected::inject);
+    options.bug.into_iter().for_each(duramen_metadata::injected::inject);
     let regression =
         regressions::ALL.iter().find(|it| options.regression.as_deref() == Some(it.name));
     let plan = Plan::draw(seed, options);

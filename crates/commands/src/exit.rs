@@ -366,7 +366,7 @@ mod tests {
 
     #[test]
     fn rules_are_advised_only_where_a_rule_would_help() {
-        use duramen_state::access::{Action, Denied};
+        use duramen_metadata::access::{Action, Denied};
         let advice = |reason: Option<&str>| {
             let denied = Denied::Forbidden {
                 subject: "ada".into(),
@@ -385,7 +385,7 @@ mod tests {
 
     #[test]
     fn a_client_that_sent_a_token_is_not_advised_to_send_one() {
-        use duramen_state::access::TokenError;
+        use duramen_metadata::access::TokenError;
         let advice = |message: String| {
             let (code, retry_after, definite, leader) = (Code::Unauthenticated, None, true, None);
             let refused = Refusal { code, message, retry_after, definite, leader };
@@ -420,7 +420,7 @@ mod tests {
             let refused = Refusal { code, message, retry_after, definite, leader };
             Failure::from(ClientError::Refused(refused)).advice.unwrap()
         };
-        use duramen_state::api::topics::TopicError;
+        use duramen_api::topics::TopicError;
         let topic = TopicError::unknown_topic("orders", std::iter::once("log")).to_string();
         assert!(of(&topic).contains("duramen topic create"), "{topic}");
         let partition =

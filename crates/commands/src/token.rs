@@ -3,9 +3,9 @@
 use super::path::path;
 use super::{Class, Failure, stdout};
 use clap::{Args, Subcommand, ValueEnum};
+use duramen_metadata::access::{KeyKind, Secret, TokenTerms, new_token};
 use duramen_model::{Clock, SystemClock, text_of};
 use duramen_ops::settings::parse_duration;
-use duramen_state::access::{KeyKind, Secret, TokenTerms, new_token};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;

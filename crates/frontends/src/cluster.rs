@@ -1,20 +1,20 @@
 //! Describes the cluster (topics, nodes and problems), and changes its catalogue on behalf of a client.
 
 use crate::net::authenticator::AuthContext;
+use duramen_api::confirm::is_confirmed;
+use duramen_api::control::{ControlApi, ControlError};
+use duramen_api::leadership::Leadership;
+use duramen_api::presence::{Connections, PresenceBoard, Seen};
+use duramen_api::topics::CATALOGUE_RETRY_AFTER;
+use duramen_api::topics::LocalReplicas;
 use duramen_client::wire::notes::add_notes;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_model::{GroupId, NodeId, TopicName};
-use duramen_state::access::Gate;
-use duramen_state::api::confirm::is_confirmed;
-use duramen_state::api::control::{ControlApi, ControlError};
-use duramen_state::api::leadership::Leadership;
-use duramen_state::api::presence::{Connections, PresenceBoard, Seen};
-use duramen_state::api::topics::CATALOGUE_RETRY_AFTER;
-use duramen_state::api::topics::LocalReplicas;
-use duramen_state::cluster::{
+use duramen_metadata::access::Gate;
+use duramen_metadata::cluster::{
     Catalogue, Command, Node, NodeState, Outcome, RejectionKind, Replica, ReplicaState, Topic,
     being_restored, controller_group, is_hidden_setting, renamed,
 };
+use duramen_model::{GroupId, NodeId, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::Arc;
@@ -58,7 +58,7 @@ pub(crate) async fn change<E: From<ControlError> + Display>(
 pub(crate) async fn audited<E: From<ControlError> + Display>(
     auth: &AuthContext,
     what: String,
-    answer: duramen_state::api::control::Answering<Outcome>,
+    answer: duramen_api::control::Answering<Outcome>,
     time: Duration,
     late: fn() -> E,
 ) -> Result<Outcome, E> {

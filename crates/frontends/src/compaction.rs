@@ -1,10 +1,10 @@
 //! What the gRPC port asks of a node about compaction and cold files.
 
 use bytes::Bytes;
+use duramen_api::compaction::CompactionStatus;
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_metadata::cluster::Topic;
 use duramen_model::{GroupId, TopicId, TopicName};
-use duramen_state::api::compaction::CompactionStatus;
-use duramen_state::cluster::Topic;
 use futures_util::future::BoxFuture;
 use std::fmt;
 

@@ -1,8 +1,8 @@
 //! Registers, lists and deregisters services of users, for gRPC and HTTP. The callers check permissions.
 
 use crate::refusal::Refusal;
+use duramen_api::directory::{DirectoryApi, DirectoryError, DirectoryRequest, Registration};
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_state::api::directory::{DirectoryApi, DirectoryError, DirectoryRequest, Registration};
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;

@@ -4,10 +4,10 @@
 use super::links::{CONNECT_MAX, NodeLinks};
 use super::refusal::produce_error;
 use crate::net::per_thread::PerThread;
+use duramen_api::partition::{Ack, AckSender, LeaderHint, PendingAck, ProduceError};
 use duramen_client::wire::convert::durability_from_wire;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{NodeId, Offset, Timestamp};
-use duramen_state::api::partition::{Ack, AckSender, LeaderHint, PendingAck, ProduceError};
 use parking_lot::Mutex;
 use pb::log_client::LogClient;
 use std::collections::{BTreeMap, VecDeque};

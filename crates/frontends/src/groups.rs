@@ -1,14 +1,14 @@
 //! The permissions of a client, as the coordinator of a consumer group asks for them. For gRPC and the Kafka port.
 
 use crate::net::authenticator::AuthContext;
-use duramen_model::TopicName;
-use duramen_state::access::{Action, Denied, Named};
-use duramen_state::api::groups::assigned::{
+use duramen_api::groups::assigned::{
     ConsumerAnswer, ConsumerError, ConsumerGroup, ConsumerRequest, GroupType,
 };
-use duramen_state::api::groups::{
+use duramen_api::groups::{
     CallerPermissions, DescribedGroup, GroupError, GroupsApi, ListedGroup, Permissions,
 };
+use duramen_metadata::access::{Action, Denied, Named};
+use duramen_model::TopicName;
 use std::sync::Arc;
 
 /// What goes to the coordinator with each request of this client.

@@ -2,7 +2,7 @@
 
 use crate::cluster::ClusterView;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_state::cluster::NodeState;
+use duramen_metadata::cluster::NodeState;
 use std::fmt;
 use std::time::Duration;
 

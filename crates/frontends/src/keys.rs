@@ -6,17 +6,15 @@ use crate::net::authenticator::AuthContext;
 use crate::refusal::Refusal;
 use crate::route::Route;
 use bytes::Bytes;
+use duramen_api::current_topic::{CurrentTopic, ResolveError, TopicToRead, partition_by_id};
+use duramen_api::keys::{ANSWER_BYTES_MAX, Condition, KeyError, KeyWrite, KeyedTopic, Written};
+use duramen_api::partition::{PartitionApi, ProduceError};
+use duramen_api::topics::{Found, TopicsApi};
 use duramen_client::KEYS_MAX;
 use duramen_client::wire::convert::{record_from_duramen, record_to_duramen};
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_metadata::access::Action;
 use duramen_model::{Clock, Offset, Record, partition_of_key};
-use duramen_state::access::Action;
-use duramen_state::api::current_topic::{CurrentTopic, ResolveError, TopicToRead, partition_by_id};
-use duramen_state::api::keys::{
-    ANSWER_BYTES_MAX, Condition, KeyError, KeyWrite, KeyedTopic, Written,
-};
-use duramen_state::api::partition::{PartitionApi, ProduceError};
-use duramen_state::api::topics::{Found, TopicsApi};
 use futures_util::{StreamExt, stream};
 use pb::keys_client::KeysClient;
 use pb::put_key_request::Condition::{IfAbsent, IfVersion};

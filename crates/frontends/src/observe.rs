@@ -1,17 +1,17 @@
 //! Converts what is observed inside a node to protobuf messages. gRPC sends them, HTTP shows them as JSON.
 
 use crate::dns::{DELAY_MAX, DnsFaults, Fault, FaultKind};
+use duramen_api::observe::{
+    Acted, Explanation, LogLevels, ObserveApi, PartReport, ShardReport, ShardsReport, Subject,
+    TreeReport,
+};
+use duramen_api::plugins::PluginStatus;
+use duramen_api::readiness::NodeInfo;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::Clock;
 use duramen_observe::TappedMessage;
 use duramen_observe::alerts::kinds::{Kind, Severity};
 use duramen_observe::alerts::{Alert, Condition, ServiceAlert};
-use duramen_state::api::observe::{
-    Acted, Explanation, LogLevels, ObserveApi, PartReport, ShardReport, ShardsReport, Subject,
-    TreeReport,
-};
-use duramen_state::api::plugins::PluginStatus;
-use duramen_state::api::readiness::NodeInfo;
 use hickory_proto::rr::Name;
 use std::time::Duration;
 

@@ -5,14 +5,14 @@ use crate::net::authenticator::AuthContext;
 use crate::net::quota::{OverQuota, Quotas};
 use crate::refusal::Refusal;
 use bytes::Bytes;
+use duramen_api::current_topic::{CurrentTopic, partition_by_id};
+use duramen_api::partition::{
+    LeaderHint, PartitionApi, PendingAck, ProduceError, ReadError, until_stable,
+};
+use duramen_api::topics::{Found, TopicError, TopicsApi};
 use duramen_client::wire::convert::record_to_duramen;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Offset, Record};
-use duramen_state::api::current_topic::{CurrentTopic, partition_by_id};
-use duramen_state::api::partition::{
-    LeaderHint, PartitionApi, PendingAck, ProduceError, ReadError, until_stable,
-};
-use duramen_state::api::topics::{Found, TopicError, TopicsApi};
 use std::time::Duration;
 
 /// When to retry a read from a replica that is not ready for it.

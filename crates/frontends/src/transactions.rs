@@ -2,12 +2,12 @@
 
 use crate::net::authenticator::AuthContext;
 use crate::refusal::Refusal;
-use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_model::{Timestamp, TopicId};
-use duramen_state::api::transactions::{
+use duramen_api::transactions::{
     Described, ID_BYTES_MAX, Participant, Phase, Producer, TransactionError as Error,
 };
-use duramen_state::cluster::Catalogue;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_metadata::cluster::Catalogue;
+use duramen_model::{Timestamp, TopicId};
 use std::time::Duration;
 
 /// The errors that `Peer.Enlist` names, from 1 on. Others are sent as the first.

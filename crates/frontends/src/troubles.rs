@@ -1,14 +1,14 @@
 //! What is wrong with the cluster, as one node sees it. `cluster health` lists it, and alerts are raised from it.
 
 use crate::cluster::{ClusterView, seen_name};
+use duramen_api::presence::Seen;
 use duramen_client::wire::notes::NOT_THERE;
+use duramen_metadata::cluster::{Catalogue, Node, NodeState, Placement, Replica, ReplicaState};
 use duramen_model::{GroupId, NodeId};
 use duramen_observe::alerts::kinds::{
     Kind, NO_LEADER, NO_MAJORITY, NODE_LOST, NOT_READY, TOO_FEW_REPLICAS,
 };
 use duramen_observe::alerts::{Part, Symptom};
-use duramen_state::api::presence::Seen;
-use duramen_state::cluster::{Catalogue, Node, NodeState, Placement, Replica, ReplicaState};
 use std::collections::BTreeSet;
 
 fn not_ready(sentence: &str) -> Symptom {

@@ -2,8 +2,8 @@
 
 use crate::cluster::audited;
 use crate::net::authenticator::AuthContext;
-use duramen_state::api::control::{Answering, ControlApi, ControlError};
-use duramen_state::cluster::{Outcome, QuotaChange, UserChange, Users};
+use duramen_api::control::{Answering, ControlApi, ControlError};
+use duramen_metadata::cluster::{Outcome, QuotaChange, UserChange, Users};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;

@@ -16,7 +16,7 @@ mod quotas;
 mod retention;
 mod rules;
 mod shards;
-mod symptoms;
+pub(crate) mod symptoms;
 mod table;
 #[cfg(test)]
 mod tests;

@@ -14,7 +14,7 @@ use crate::log::{Appended, Entry, LogError, Synced, Written, producers};
 use crate::model::{Disposition, Durability, RaftIndex, with_causes};
 use crate::observe::Wait;
 use crate::raft::HardState;
-use duramen_state::injected::{InjectedBug, is_injected};
+use duramen_metadata::injected::{InjectedBug, is_injected};
 use slog::{info, warn};
 use std::time::Duration;
 

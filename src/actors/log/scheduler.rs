@@ -5,7 +5,7 @@
 //! says so, and another one takes over. So does one when a task has waited [`WAIT_MAX`]: a log that hangs holds up only
 //! itself.
 
-use duramen_state::injected;
+use duramen_metadata::injected;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 

@@ -4,7 +4,7 @@ use super::reads::ReadAnswer;
 use super::{RaftActor, ReadIndex};
 use crate::api::partition::ProduceError;
 use actix::prelude::*;
-use duramen_state::injected::{InjectedBug, is_injected};
+use duramen_metadata::injected::{InjectedBug, is_injected};
 use tokio::sync::oneshot;
 
 /// After how many election timeouts a confirmation is given up.

@@ -3,7 +3,7 @@
 use super::RaftActor;
 use super::messages::{IndexChanged, ProposeIf};
 use crate::supervision::receives;
-use duramen_state::injected::{InjectedBug, is_injected};
+use duramen_metadata::injected::{InjectedBug, is_injected};
 
 receives!(RaftActor: ProposeIf, IndexChanged);
 

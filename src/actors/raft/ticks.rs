@@ -5,7 +5,7 @@ use crate::api::conditions::Handicap;
 use crate::model::{PeerKind, PeerMessage, RaftIndex, ReplicaId, Term};
 use crate::raft::{PartitionRaft, Role};
 use actix::prelude::*;
-use duramen_state::injected::{InjectedBug, is_injected};
+use duramen_metadata::injected::{InjectedBug, is_injected};
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -4,7 +4,7 @@ use crate::actors::log::Install;
 use crate::log::Entry;
 use crate::model::RaftIndex;
 use crate::raft::HardState;
-use duramen_state::injected::{InjectedBug, is_injected};
+use duramen_metadata::injected::{InjectedBug, is_injected};
 
 #[derive(Debug, Default)]
 pub struct Writes {

@@ -1,7 +1,7 @@
 //! A table's replica: its index of keys, which any thread can read, and the task that keeps the index current. Nothing
 //! of it is stored. The raft actor judges conditions by it, and no pass of compaction overtakes it.
 
-mod follow;
+pub(crate) mod follow;
 mod index;
 mod memory;
 

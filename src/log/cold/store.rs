@@ -213,7 +213,7 @@ impl ColdStore {
         let (files, generation) =
             (list.files.iter().map(listed).collect(), self.view().generation + 1);
         let view = Arc::new(ColdView { disk: self.disk.clone(), list, files, generation });
-        duramen_state::injected::check_invariants(|| {
+        duramen_metadata::injected::check_invariants(|| {
             [(view.list.is_ordered(), "the offsets of a list of cold files are in order")]
         });
         self.view.store(view.clone());

@@ -2,7 +2,7 @@
 
 use super::LogKey;
 use crate::model::RaftIndex;
-use duramen_state::injected;
+use duramen_metadata::injected;
 use std::collections::{BTreeSet, HashMap};
 
 /// A log is due when the journal has taken between these shares of its size since the log's first copy, in percent.

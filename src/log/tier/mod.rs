@@ -1,7 +1,7 @@
 //! Tiering without the store itself: what a listing of a partition's objects means, and how the next object is made
 //! from local records. `docs/formats/tiered.md` has the layout.
 
-mod floor;
+pub(crate) mod floor;
 mod listing;
 mod object;
 mod source;

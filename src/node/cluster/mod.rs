@@ -33,7 +33,7 @@ use crate::ops::settings::Settings;
 use crate::supervision::{Exhausted, Strategy, Supervisor};
 use crate::wire::peer::PeerProof;
 use calls::Calls;
-use duramen_state::injected::{InjectedBug, is_injected};
+use duramen_metadata::injected::{InjectedBug, is_injected};
 use parking_lot::Mutex;
 use peers::{KnownMembers, TellReplicas, follow_members, spawn_replicators};
 use slog::{o, warn};

@@ -60,7 +60,7 @@ use crate::ops::settings::Settings;
 use crate::ops::telemetry::Telemetry;
 use crate::supervision::{Environment, Exhausted, Strategy, Supervisor, TreeHandle};
 use arc_swap::ArcSwapOption;
-use duramen_state::injected::{InjectedBug, is_injected};
+use duramen_metadata::injected::{InjectedBug, is_injected};
 use slog::{Logger, info, o};
 use std::net::SocketAddr;
 use std::path::Path;

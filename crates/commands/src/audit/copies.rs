@@ -5,10 +5,10 @@ use super::CUT_OFF;
 use crate::names::Names;
 use crate::{Class, ClusterAddress, Failure};
 use duramen_client::{Chunk, Consistency, FetchOptions, Position, Target};
+use duramen_metadata::access::{AUDIT_TOPIC, AuditEntry, verify_line};
 use duramen_model::TERM_STEP;
 use duramen_model::batch::{BatchLimits, batches, records, verify_crc};
 use duramen_model::{Offset, Payload, escape};
-use duramen_state::access::{AUDIT_TOPIC, AuditEntry, verify_line};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
@@ -304,7 +304,7 @@ impl Copies {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use duramen_state::access::Chain;
+    use duramen_metadata::access::Chain;
 
     fn entry(what: &str) -> AuditEntry {
         AuditEntry {

@@ -6,9 +6,9 @@ use duramen_client::wire::pb::duramen::v1::change_access_request::Change;
 use duramen_client::wire::pb::duramen::v1::{
     AccessState, ChangeAccessRequest, GetAccessRequest, TestAccessRequest, TestAccessResponse,
 };
+use duramen_metadata::access::{Effect, Membership, OPEN_TO_ALL, Policy, ROLE_PREFIX, Rule};
+use duramen_metadata::cluster::NOT_HELD;
 use duramen_model::escape::one_line;
-use duramen_state::access::{Effect, Membership, OPEN_TO_ALL, Policy, ROLE_PREFIX, Rule};
-use duramen_state::cluster::NOT_HELD;
 use futures_util::future::join_all;
 use std::fmt::Write;
 use std::path::PathBuf;

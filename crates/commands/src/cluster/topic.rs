@@ -9,7 +9,7 @@ use duramen_client::wire::pb::duramen::v1::{
     DescribeTopicRequest, ListTopicsRequest, ListTopicsResponse, PartitionPlacement,
     TopicCompaction, TopicDescription, TopicSettings, TransferLeaderRequest,
 };
-use duramen_state::cluster;
+use duramen_metadata::cluster;
 use std::fmt::Write;
 use std::time::Duration;
 

@@ -3,12 +3,12 @@
 use super::{About, Class, Failure, align, block_on, dash};
 use crate::table::time_ms;
 use clap::{Args, Subcommand};
+use duramen_api::transactions::Phase;
 use duramen_client::Client;
 use duramen_client::wire::pb::duramen::v1::{
     AbortTransactionRequest, ListTransactionsRequest, Transaction, TransactionList,
 };
 use duramen_model::escape::one_line;
-use duramen_state::api::transactions::Phase;
 use std::time::Duration;
 
 /// How long to wait for coordinators that are being elected.

@@ -296,7 +296,7 @@ mod tests {
     fn a_backtrace_without_line_numbers_keeps_the_frames_of_all_our_crates() {
         let functions = [
             "core::panicking::panic",
-            "duramen_state::services::host::run",
+            "duramen_services::host::run",
             "duramen_supervision::exit::contained",
             "<duramen_supervision::instance::Instance<A> as Future>::poll",
         ];

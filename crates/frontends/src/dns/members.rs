@@ -2,9 +2,9 @@
 //! nodes that answer are named.
 
 use crate::kafka::KAFKA_LABEL;
-use duramen_state::api::control::ControlApi;
-use duramen_state::api::directory::DirectoryApi;
-use duramen_state::api::topics::{NodeAt, TopicsApi};
+use duramen_api::control::ControlApi;
+use duramen_api::directory::DirectoryApi;
+use duramen_api::topics::{NodeAt, TopicsApi};
 use hickory_proto::rr::rdata::{CNAME, SOA, SRV};
 use hickory_proto::rr::{Name, RData, Record};
 use std::collections::BTreeSet;

@@ -4,11 +4,11 @@ use crate::net::authenticator::StreamPass;
 use crate::net::drain::Drain;
 use crate::net::quota::Quotas;
 use crate::refusal::Refusal;
+use duramen_api::partition::{Isolation, PartitionApi, until_stable};
+use duramen_api::readers::{Gone, Reader, ReaderWait};
+use duramen_metadata::access::{Action, Denied};
+use duramen_metadata::cluster::Flow;
 use duramen_model::Offset;
-use duramen_state::access::{Action, Denied};
-use duramen_state::api::partition::{Isolation, PartitionApi, until_stable};
-use duramen_state::api::readers::{Gone, Reader, ReaderWait};
-use duramen_state::cluster::Flow;
 use std::net::SocketAddr;
 use tokio::sync::watch;
 

@@ -1,9 +1,9 @@
 //! Removes deleted records from stored batches. A client that reads from "the start" does not know its offset, so it
 //! could not leave them out itself.
 
+use duramen_api::partition::{Chunk, ReadError};
 use duramen_model::Offset;
 use duramen_model::batch::{self, BatchError, Unpacked};
-use duramen_state::api::partition::{Chunk, ReadError};
 
 /// The chunk without its records before `start`. A batch that has both kinds is built anew.
 pub fn without_deleted(chunk: Chunk, start: Offset) -> Result<Chunk, ReadError> {

@@ -2,7 +2,7 @@
 
 use super::{Answer, Answers};
 use crate::net::drain::Drain;
-use duramen_state::api::readiness::Readiness;
+use duramen_api::readiness::Readiness;
 use std::pin::pin;
 use std::time::Duration;
 use tokio_stream::StreamExt;

@@ -1,8 +1,8 @@
 //! What holes in a partition's offsets mean for a fetch: for clients that expect none, and for counting back.
 
 use crate::refusal::Refusal;
+use duramen_api::partition::{Chunk, PartitionApi};
 use duramen_model::{Offset, batch};
-use duramen_state::api::partition::{Chunk, PartitionApi};
 use std::ops::Range;
 
 /// Up to so many records are counted back from the end by reading them …

@@ -2,10 +2,10 @@
 
 use crate::refusal::Refusal;
 use bytes::Bytes;
+use duramen_api::partition::{Chunk, ReadError};
 use duramen_client::KEYS_MAX;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::batch::{self, BatchError, Unpacked};
-use duramen_state::api::partition::{Chunk, ReadError};
 use std::collections::HashSet;
 
 pub struct KeyFilter {

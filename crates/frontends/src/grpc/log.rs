@@ -13,18 +13,18 @@ use crate::net::authenticator::{AuthContext, StreamPass};
 use crate::net::drain::Drain;
 use crate::refusal::{self, Refusal};
 use crate::route::{Route, ToAppend};
-use duramen_client::wire::convert::{AUDIT_KEY, record_from_duramen};
-use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_model::Clock;
-use duramen_state::access::{Action, Denied};
-use duramen_state::api::confirm::learn_of;
-use duramen_state::api::current_topic::partition_by_id;
-use duramen_state::api::partition::{
+use duramen_api::confirm::learn_of;
+use duramen_api::current_topic::partition_by_id;
+use duramen_api::partition::{
     Ack, PartitionApi, PartitionStatus, PendingAck, ProduceError, ReplicaProgress,
 };
-use duramen_state::api::readiness::NodeInfo;
-use duramen_state::api::tiering::TieringStatus;
-use duramen_state::api::topics::{ClusterView, TopicsApi};
+use duramen_api::readiness::NodeInfo;
+use duramen_api::tiering::TieringStatus;
+use duramen_api::topics::{ClusterView, TopicsApi};
+use duramen_client::wire::convert::{AUDIT_KEY, record_from_duramen};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_metadata::access::{Action, Denied};
+use duramen_model::Clock;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response, Status, Streaming};
@@ -151,7 +151,7 @@ impl<T: TopicsApi> pb::log_server::Log for DuramenLog<T> {
             let compaction = topics.compaction(&topic, id).map(crate::compaction::to_pb);
             let described = pb::Partition { compaction, ..partition(id, status, leader) };
             match topics.partition(&topic, id) {
-                Ok(duramen_state::api::topics::Found::Here(here)) => {
+                Ok(duramen_api::topics::Found::Here(here)) => {
                     let tiering = here.tiering().map(tiering);
                     pb::Partition { tiering, ..with_transactions(described, &here) }
                 }

@@ -2,8 +2,8 @@
 //! no method is missing from the latter table, as any authenticated client could call it.
 
 use crate::net::authenticator::Needed;
+use duramen_metadata::access::Action;
 use duramen_observe::metrics::Protocol;
-use duramen_state::access::Action;
 
 use Action::{Admin, Alter, Consume, Create, Delete, Describe, Observe, Produce};
 use Needed::{Known, Node, Nothing, Topic, Whole};

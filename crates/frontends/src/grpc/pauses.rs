@@ -91,7 +91,7 @@ impl Pauses {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use duramen_state::api::partition::ProduceError;
+    use duramen_api::partition::ProduceError;
     use std::time::Duration;
 
     fn for_now() -> Refusal {

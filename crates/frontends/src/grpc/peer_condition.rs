@@ -1,9 +1,9 @@
 //! Reads the condition that a peer reports about itself.
 
+use duramen_api::conditions::NodeCondition;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::CONDITION_REPLICAS_MAX;
 use duramen_model::GroupId;
-use duramen_state::api::conditions::NodeCondition;
 
 /// Ports that are taken from one report.
 const PORTS_MAX: usize = 16;

@@ -124,8 +124,8 @@ impl Body for ReplyBody {
 mod tests {
     use super::*;
     use crate::refusal::Refusal;
+    use duramen_api::partition::ReadError;
     use duramen_model::Offset;
-    use duramen_state::api::partition::ReadError;
 
     #[test]
     fn an_offset_that_is_not_there_is_counted_alike_in_both_interfaces() {

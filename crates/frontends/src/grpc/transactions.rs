@@ -5,14 +5,14 @@ use super::{AdminService, Answer, PeerParts, deadline};
 use crate::net::authenticator::{AuthContext, Needed};
 use crate::refusal::Refusal;
 use crate::transactions::{described_to_pb, enlisted_to_pb, participant_from_pb, phase_named};
-use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_model::batch::Marker;
-use duramen_state::access::{ANYONE, Action};
-use duramen_state::api::control::ControlApi;
-use duramen_state::api::transactions::{
+use duramen_api::control::ControlApi;
+use duramen_api::transactions::{
     Enlist, Filter, Producer, Requester, Scope, TransactionError, TransactionRequest,
     TransactionsApi,
 };
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_metadata::access::{ANYONE, Action};
+use duramen_model::batch::Marker;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response, Status};

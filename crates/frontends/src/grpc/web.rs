@@ -5,7 +5,7 @@ use super::dispatch::{Client, Dispatch};
 use super::log::DuramenLog;
 use super::log_v1::LogV1;
 use bytes::Bytes;
-use duramen_state::api::topics::TopicsApi;
+use duramen_api::topics::TopicsApi;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method, Request, Response};
 use http_body::Frame;

@@ -9,7 +9,7 @@ use crate::net::authenticator::{Authenticator, Credentials, Needed};
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use duramen_state::access::Action;
+use duramen_metadata::access::Action;
 use std::sync::Arc;
 
 const METRICS: &str = "/metrics";

@@ -5,8 +5,8 @@ use crate::calls::{CallHead, Calls};
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use duramen_api::topics::TopicsApi;
 use duramen_observe::metrics::{Outcome, Protocol, TEXT_CONTENT_TYPE};
-use duramen_state::api::topics::TopicsApi;
 use http::{Method, StatusCode, header};
 use std::sync::Arc;
 

@@ -4,7 +4,7 @@ use super::error::{HttpError, Noted, no_such_path};
 use super::serve::App;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
-use duramen_state::api::topics::TopicsApi;
+use duramen_api::topics::TopicsApi;
 use http::{StatusCode, Uri, header};
 use std::io;
 use std::sync::Arc;

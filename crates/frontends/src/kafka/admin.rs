@@ -3,11 +3,11 @@
 use super::errors::{Code, OK, of_control, of_denied};
 use super::session::Session;
 use crate::cluster::wait_until;
+use duramen_api::control::ControlError;
+use duramen_api::topics::TopicsApi;
+use duramen_metadata::access::Action;
+use duramen_metadata::cluster::Command;
 use duramen_model::TopicName;
-use duramen_state::access::Action;
-use duramen_state::api::control::ControlError;
-use duramen_state::api::topics::TopicsApi;
-use duramen_state::cluster::Command;
 use futures_util::future::join_all;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
@@ -67,7 +67,7 @@ impl<T: TopicsApi> Session<T> {
             return Err((Code::ClusterAuthorizationFailed, message.into()));
         }
         let denied =
-            |denied: duramen_state::access::Denied| (of_denied(&denied), denied.to_string());
+            |denied: duramen_metadata::access::Denied| (of_denied(&denied), denied.to_string());
         self.auth.check(action, topic).map_err(denied)?;
         if self.app.is_internal(topic) {
             let message = "the nodes keep the state of consumer groups in this topic";

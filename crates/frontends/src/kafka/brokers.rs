@@ -2,8 +2,8 @@
 
 use super::session::{App, Session};
 use crate::net::bound_socket::BoundSocket;
+use duramen_api::topics::{NodeAt, TopicsApi};
 use duramen_model::NodeId;
-use duramen_state::api::topics::{NodeAt, TopicsApi};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,11 +4,13 @@ use super::admin::{Deadline, KafkaError, NAMED_TWICE, code_and_text, refused, to
 use super::configs::{Edit, TopicConfigs};
 use super::errors::Code;
 use super::session::Session;
+use duramen_api::control::ControlError;
+use duramen_api::topics::TopicsApi;
+use duramen_metadata::access::Action;
+use duramen_metadata::cluster::{
+    Catalogue, Command, RejectionKind, TopicSettings, check_replication,
+};
 use duramen_model::NodeId;
-use duramen_state::access::Action;
-use duramen_state::api::control::ControlError;
-use duramen_state::api::topics::TopicsApi;
-use duramen_state::cluster::{Catalogue, Command, RejectionKind, TopicSettings, check_replication};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;

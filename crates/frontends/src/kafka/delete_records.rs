@@ -4,11 +4,11 @@ use super::admin::KafkaError;
 use super::errors::{Code, OK, of_control, of_read, of_topic};
 use super::session::Session;
 use crate::cluster::wait_until;
+use duramen_api::partition::PartitionApi;
+use duramen_api::topics::{Found, TopicsApi};
+use duramen_metadata::access::Action;
+use duramen_metadata::cluster::Command;
 use duramen_model::{Offset, TopicName};
-use duramen_state::access::Action;
-use duramen_state::api::partition::PartitionApi;
-use duramen_state::api::topics::{Found, TopicsApi};
-use duramen_state::cluster::Command;
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };

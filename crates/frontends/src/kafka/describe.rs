@@ -4,10 +4,10 @@ use super::admin::{KafkaError, code_and_text};
 use super::configs::{Config, Edit, Edits, TopicConfigs};
 use super::errors::{Code, of_control, of_denied};
 use super::session::Session;
+use duramen_api::topics::TopicsApi;
+use duramen_metadata::access::{ANYONE, Action, Denied};
+use duramen_metadata::cluster::Command;
 use duramen_model::TopicName;
-use duramen_state::access::{ANYONE, Action, Denied};
-use duramen_state::api::topics::TopicsApi;
-use duramen_state::cluster::Command;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,

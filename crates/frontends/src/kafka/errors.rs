@@ -1,13 +1,13 @@
 //! Our typed errors as Kafka's codes. What a client does depends on the code alone: whether it asks for the leader
 //! again, sends the same batch again, or gives up. `docs/kafka.md` has the table.
 
+use duramen_api::control::ControlError;
+use duramen_api::partition::{ProduceError, ReadError, SequenceFault};
+use duramen_api::producers::TransactionFault;
+use duramen_api::topics::TopicError;
+use duramen_metadata::access::Denied;
+use duramen_metadata::cluster::RejectionKind;
 use duramen_observe::metrics::Outcome;
-use duramen_state::access::Denied;
-use duramen_state::api::control::ControlError;
-use duramen_state::api::partition::{ProduceError, ReadError, SequenceFault};
-use duramen_state::api::producers::TransactionFault;
-use duramen_state::api::topics::TopicError;
-use duramen_state::cluster::RejectionKind;
 pub use kafka_protocol::error::ResponseError as Code;
 
 /// The code of success.

@@ -3,8 +3,8 @@
 use super::admin::code_and_text;
 use super::errors::Code;
 use super::session::Session;
+use duramen_api::topics::TopicsApi;
 use duramen_model::{PROTOCOL_MIN, SHARE_GROUPS_SINCE, TRANSACTIONS_SINCE, USERS_SINCE};
-use duramen_state::api::topics::TopicsApi;
 use kafka_protocol::messages::api_versions_response::{FinalizedFeatureKey, SupportedFeatureKey};
 use kafka_protocol::messages::{
     ApiVersionsResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,

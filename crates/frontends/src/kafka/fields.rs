@@ -4,7 +4,7 @@
 //! From some version on, a message is *flexible*: lengths are varints, and each struct ends with tagged fields.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use duramen_state::access::Denied;
+use duramen_metadata::access::Denied;
 use kafka_protocol::protocol::StrBytes;
 
 /// Items in all lists of one request: more than a cluster has partitions.

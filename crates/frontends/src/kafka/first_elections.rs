@@ -2,7 +2,7 @@
 //! clients do not expect `LEADER_NOT_AVAILABLE` from a topic that another client has just created.
 
 use super::session::Session;
-use duramen_state::api::topics::{TopicView, TopicsApi};
+use duramen_api::topics::{TopicView, TopicsApi};
 use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

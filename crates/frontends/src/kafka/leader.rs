@@ -3,11 +3,11 @@
 use super::errors::{Code, of_denied, of_read, of_topic};
 use super::metadata::epoch;
 use super::session::Session;
+use duramen_api::confirm::{Unconfirmed, confirm_leadership};
+use duramen_api::partition::PartitionApi;
+use duramen_api::topics::{Found, TopicsApi};
+use duramen_metadata::access::Action;
 use duramen_model::Offset;
-use duramen_state::access::Action;
-use duramen_state::api::confirm::{Unconfirmed, confirm_leadership};
-use duramen_state::api::partition::PartitionApi;
-use duramen_state::api::topics::{Found, TopicsApi};
 use std::cmp::Ordering;
 use std::time::Duration;
 

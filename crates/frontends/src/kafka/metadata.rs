@@ -8,11 +8,11 @@ use super::librdkafka;
 use super::session::Session;
 use crate::cluster::CATALOGUE_BEHIND;
 use crate::net::authenticator::AuthContext;
+use duramen_api::queue;
+use duramen_api::topics::{PartitionView, TopicView, TopicsApi};
+use duramen_metadata::access::{Action, Denied};
+use duramen_metadata::cluster::Catalogue;
 use duramen_model::{GroupId, NodeId, Term};
-use duramen_state::access::{Action, Denied};
-use duramen_state::api::queue;
-use duramen_state::api::topics::{PartitionView, TopicView, TopicsApi};
-use duramen_state::cluster::Catalogue;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,

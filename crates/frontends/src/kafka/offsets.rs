@@ -6,11 +6,11 @@ use super::fetch::isolation_of;
 use super::leader::confirmed_end;
 use super::metadata::epoch;
 use super::session::Session;
+use duramen_api::confirm::Unconfirmed;
+use duramen_api::partition::{Isolation, PartitionApi, ReadError};
+use duramen_api::topics::TopicsApi;
 use duramen_model::batch::{self, BatchLimits};
 use duramen_model::{Offset, Timestamp};
-use duramen_state::api::confirm::Unconfirmed;
-use duramen_state::api::partition::{Isolation, PartitionApi, ReadError};
-use duramen_state::api::topics::TopicsApi;
 use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };

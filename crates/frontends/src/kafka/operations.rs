@@ -2,9 +2,9 @@
 //! permission is not audited here: the client has tried nothing.
 
 use super::session::Session;
+use duramen_api::topics::TopicsApi;
+use duramen_metadata::access::{ANYONE, Action, Named, Operation};
 use duramen_model::Proof;
-use duramen_state::access::{ANYONE, Action, Named, Operation};
-use duramen_state::api::topics::TopicsApi;
 
 /// The bit of an operation that Kafka's brokers need among each other. No rule can name it.
 const CLUSTER_ACTION: i32 = 1 << 9;

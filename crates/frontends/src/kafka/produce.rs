@@ -19,12 +19,12 @@ use super::table::{Answering, Api, Beginning};
 use super::topics::Topic;
 use super::transactions::transactional_producer;
 use bytes::Bytes;
+use duramen_api::partition::{Ack, PartitionApi, PendingAck, ProduceError};
+use duramen_api::topics::{Found, TopicsApi};
+use duramen_api::transactions::{Enlist, TransactionError};
+use duramen_metadata::access::Action;
+use duramen_metadata::cluster::Flow;
 use duramen_observe::metrics::Outcome;
-use duramen_state::access::Action;
-use duramen_state::api::partition::{Ack, PartitionApi, PendingAck, ProduceError};
-use duramen_state::api::topics::{Found, TopicsApi};
-use duramen_state::api::transactions::{Enlist, TransactionError};
-use duramen_state::cluster::Flow;
 use kafka_protocol::protocol::StrBytes;
 use std::collections::HashMap;
 use std::future::{poll_fn, ready};
@@ -345,7 +345,7 @@ impl<T: TopicsApi> Session<T> {
 
     /// librdkafka shows only the error's code, so the node tells the operator which setting is missing.
     fn report_misplaced(&self, topic: &str, refusal: &NotStored) {
-        let kind = duramen_state::api::partition::FaultKind::Misplaced;
+        let kind = duramen_api::partition::FaultKind::Misplaced;
         if let Some(log) = &self.app.invalid_requests
             && refusal.faults.iter().any(|fault| fault.kind == kind)
         {

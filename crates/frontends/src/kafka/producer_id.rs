@@ -2,7 +2,7 @@
 
 use super::session::Session;
 use super::transactions;
-use duramen_state::api::topics::TopicsApi;
+use duramen_api::topics::TopicsApi;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 
 /// Draws an id. 63 random bits: no two producers ever get the same, and nothing has to be stored.

@@ -3,9 +3,9 @@
 use super::errors::{Code, of_read};
 use super::leader::{NO_EPOCH, confirmed_end};
 use super::session::Session;
-use duramen_state::api::partition::PartitionApi;
-use duramen_state::api::producers::ProducerState;
-use duramen_state::api::topics::TopicsApi;
+use duramen_api::partition::PartitionApi;
+use duramen_api::producers::ProducerState;
+use duramen_api::topics::TopicsApi;
 use kafka_protocol::messages::describe_producers_response::{
     self as response, PartitionResponse, TopicResponse,
 };

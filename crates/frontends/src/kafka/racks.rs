@@ -4,10 +4,10 @@
 use super::brokers::{RACK_LABEL, broker_id};
 use super::errors::{Code, of_read};
 use super::session::Session;
+use duramen_api::conditions::Handicap;
+use duramen_api::partition::{PartitionApi, ReplicaProgress};
+use duramen_api::topics::TopicsApi;
 use duramen_model::USERS_SINCE;
-use duramen_state::api::conditions::Handicap;
-use duramen_state::api::partition::{PartitionApi, ReplicaProgress};
-use duramen_state::api::topics::TopicsApi;
 use std::collections::HashMap;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};

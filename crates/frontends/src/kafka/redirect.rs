@@ -6,8 +6,8 @@
 use super::brokers::{Broker, ClientRoute, broker_id};
 use super::fields::Writer;
 use super::metadata::epoch;
-use duramen_state::api::leadership::ELECTION_WAIT_MAX;
-use duramen_state::api::topics::TopicsApi;
+use duramen_api::leadership::ELECTION_WAIT_MAX;
+use duramen_api::topics::TopicsApi;
 use tokio::time::{Instant, timeout_at};
 
 /// A partition's leader, as clients know it.

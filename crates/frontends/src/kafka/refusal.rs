@@ -2,9 +2,9 @@
 
 use super::errors::{Code, of_produce, outcome_of};
 use bytes::Bytes;
+use duramen_api::partition::{FaultKind, PartitionApi, ProduceError, RecordFault};
 use duramen_model::batch::{self, BatchError};
 use duramen_observe::metrics::Outcome;
-use duramen_state::api::partition::{FaultKind, PartitionApi, ProduceError, RecordFault};
 use std::time::Duration;
 
 /// Why nothing was stored.

@@ -10,10 +10,10 @@ use super::frame::Answer;
 use super::session::Session;
 use crate::cluster::wait_until;
 use crate::net::authenticator::{AuthContext, PendingScram};
+use duramen_api::topics::TopicsApi;
+use duramen_metadata::access::scram::{Scram, ScramError};
+use duramen_metadata::access::{Denied, is_token};
 use duramen_model::Proof;
-use duramen_state::access::scram::{Scram, ScramError};
-use duramen_state::access::{Denied, is_token};
-use duramen_state::api::topics::TopicsApi;
 use kafka_protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };

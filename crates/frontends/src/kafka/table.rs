@@ -9,9 +9,9 @@ use super::{
 };
 use crate::net::authenticator::Needed;
 use bytes::BytesMut;
+use duramen_api::topics::TopicsApi;
+use duramen_metadata::access::Action;
 use duramen_observe::metrics::Protocol;
-use duramen_state::access::Action;
-use duramen_state::api::topics::TopicsApi;
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::{Decodable, Encodable};
 use std::future::ready;

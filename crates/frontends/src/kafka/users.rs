@@ -5,12 +5,12 @@ use super::errors::{Code, of_control};
 use super::session::Session;
 use crate::net::authenticator::alter_user;
 use crate::users;
+use duramen_api::control::ControlError;
+use duramen_api::topics::TopicsApi;
+use duramen_metadata::access::scram::{SaltedKeys, Scram};
+use duramen_metadata::access::{ANYONE, Action, Denied};
+use duramen_metadata::cluster::{RejectionKind, USERS_MAX, UserChange, Users, check_user_name};
 use duramen_model::Proof;
-use duramen_state::access::scram::{SaltedKeys, Scram};
-use duramen_state::access::{ANYONE, Action, Denied};
-use duramen_state::api::control::ControlError;
-use duramen_state::api::topics::TopicsApi;
-use duramen_state::cluster::{RejectionKind, USERS_MAX, UserChange, Users, check_user_name};
 use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use kafka_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use kafka_protocol::messages::describe_user_scram_credentials_response::{

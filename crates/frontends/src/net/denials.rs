@@ -1,8 +1,8 @@
 //! Counts rejected requests, by protocol and reason, and by the permission that was missing.
 
+use duramen_metadata::access::{Action, Denied};
 use duramen_observe::metrics::catalogue as of;
 use duramen_observe::metrics::{Counter, Protocol, Snapshot, Tally};
-use duramen_state::access::{Action, Denied};
 
 const REASONS: [&str; 6] =
     ["unauthenticated", "forbidden", "only_node", "not_node", "too_often", "not_known_yet"];

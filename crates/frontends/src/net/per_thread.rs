@@ -1,7 +1,7 @@
 //! State of which each thread has its own. Tasks and connections to other nodes run on the thread that started them.
 //! If threads shared them, one that hangs would stop all others, and also the thread that replaces it.
 
-use duramen_state::injected::{InjectedBug, is_injected};
+use duramen_metadata::injected::{InjectedBug, is_injected};
 use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
 

@@ -2,10 +2,10 @@
 
 use super::{CALL_MAX, OtherNode};
 use crate::links::OWN;
+use duramen_api::groups::GroupsApi;
+use duramen_api::groups::share::{RelayError, Relayed, RelayedAnswer};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::FRAME_BYTES_MAX;
-use duramen_state::api::groups::GroupsApi;
-use duramen_state::api::groups::share::{RelayError, Relayed, RelayedAnswer};
 use pb::peer_client::PeerClient;
 use tonic::Status;
 

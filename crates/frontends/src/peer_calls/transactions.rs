@@ -3,12 +3,12 @@
 use super::{CALL_MAX, OtherNode};
 use crate::links::{CallError, OWN};
 use crate::transactions::{described_from_pb, enlisted_from_pb, participant_to_pb};
+use duramen_api::transactions::{
+    Described, Enlist, Filter, Participant, Requester, TransactionError,
+};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::FRAME_BYTES_MAX;
 use duramen_model::batch::Marker;
-use duramen_state::api::transactions::{
-    Described, Enlist, Filter, Participant, Requester, TransactionError,
-};
 use pb::peer_client::PeerClient;
 use pb::transactions_client::TransactionsClient;
 use tonic::Code;

@@ -1,12 +1,12 @@
-//! Checks the values in requests, and converts between protobuf and the types of [`duramen_state::api::queue`].
+//! Checks the values in requests, and converts between protobuf and the types of [`duramen_api::queue`].
 
 use crate::refusal::Refusal;
-use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_model::Payload;
-use duramen_state::api::queue::{
+use duramen_api::queue::{
     Delivery, Failure, MESSAGES_MAX, MessageId, MessageStatus, NAME_BYTES_MAX, Namespace,
     NewMessage, QueueStatus, REQUEST_BYTES_MAX, SHARDS_MAX, Settle, TIME_MAX, Verdict,
 };
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::Payload;
 use pb::settled_message::Verdict as PbVerdict;
 use std::time::Duration;
 

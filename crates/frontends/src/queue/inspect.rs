@@ -4,9 +4,9 @@ use super::convert::{delivered, limit, message_id};
 use super::shard::Scope;
 use super::{QueueClient, QueueRoute};
 use crate::refusal::Refusal;
+use duramen_api::queue::{ListCursor, ListRequest, MessageRef, QueueError, Sweep};
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_state::access::Action;
-use duramen_state::api::queue::{ListCursor, ListRequest, MessageRef, QueueError, Sweep};
+use duramen_metadata::access::Action;
 
 /// Steps without a message that one request for a list makes. The client then continues by itself.
 const LIST_STEPS_MAX: usize = 32;

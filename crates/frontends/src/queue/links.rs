@@ -2,9 +2,9 @@
 
 use crate::links::{NodeLinks, with_topic_id};
 use crate::refusal::Refusal;
+use duramen_api::partition::LeaderHint;
+use duramen_api::queue::QueueApi;
 use duramen_client::wire::pb::duramen::v1::queue_client::QueueClient;
-use duramen_state::api::partition::LeaderHint;
-use duramen_state::api::queue::QueueApi;
 use std::time::Duration;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;

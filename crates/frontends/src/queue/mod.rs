@@ -23,16 +23,16 @@ use crate::net::per_thread::PerThread;
 use crate::net::quota::Quotas;
 use bytes::Bytes;
 use convert::{checked, shard_count, size, time, too_many, verdict, warnings, wire_namespace};
-use duramen_client::partition_of_key;
-use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_model::{Clock, Payload, TopicName};
-use duramen_observe::{TraceContext, Tracer};
-use duramen_state::access::Action;
-use duramen_state::api::current_topic::ResolveError;
-use duramen_state::api::queue::{
+use duramen_api::current_topic::ResolveError;
+use duramen_api::queue::{
     MESSAGES_MAX, Namespace, QueueApi, QueueError, REQUEST_BYTES_MAX, Settle, Sweep, ToProduce,
 };
-use duramen_state::injected::{InjectedBug, is_injected};
+use duramen_client::partition_of_key;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_metadata::access::Action;
+use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_model::{Clock, Payload, TopicName};
+use duramen_observe::{TraceContext, Tracer};
 use futures_util::future::join_all;
 use shard::Scope;
 use std::collections::BTreeMap;

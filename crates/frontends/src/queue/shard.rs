@@ -4,11 +4,11 @@ use super::QueueRoute;
 use super::convert::{delivered, limit, new_message, wire_status};
 use super::links::ShardLink;
 use crate::refusal::Refusal;
-use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_observe::{Attribute, TraceContext};
-use duramen_state::api::queue::{
+use duramen_api::queue::{
     Delivery, Dequeue, LEASE_DEFAULT, Namespace, Offer, OfferRequest, Settle, Sweep,
 };
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_observe::{Attribute, TraceContext};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;

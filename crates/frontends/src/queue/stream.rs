@@ -3,7 +3,7 @@
 use super::{QueueClient, QueueRoute};
 use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_state::access::Action;
+use duramen_metadata::access::Action;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::mpsc;

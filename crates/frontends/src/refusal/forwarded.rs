@@ -2,10 +2,10 @@
 
 use super::{DENIED, NOT_LEADER, Refusal, outcome_of};
 use crate::forward::RETRY_AFTER;
+use duramen_api::partition::{LeaderHint, ProduceError, SequenceFault};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{NodeId, Term};
 use duramen_observe::metrics::Outcome;
-use duramen_state::api::partition::{LeaderHint, ProduceError, SequenceFault};
 use std::time::Duration;
 use tonic::{Code, Status};
 use tonic_types::StatusExt;
@@ -93,7 +93,7 @@ pub(crate) fn produce_error(error: pb::Error) -> ProduceError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use duramen_state::api::queue::QueueError;
+    use duramen_api::queue::QueueError;
 
     fn every_produce_error() -> Vec<ProduceError> {
         let (message, retry_after) = (|| "because".to_owned(), Duration::from_millis(7));

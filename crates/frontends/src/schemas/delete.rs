@@ -4,8 +4,8 @@
 use super::error::ApiError;
 use super::request::{Subject, Which};
 use super::work::{Answer, Outcome, Work};
-use duramen_state::access::Action;
-use duramen_state::api::schemas::{Edit, Version};
+use duramen_api::schemas::{Edit, Version};
+use duramen_metadata::access::Action;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

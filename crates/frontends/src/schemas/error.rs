@@ -3,7 +3,7 @@
 use crate::refusal::Refusal;
 use bytes::Bytes;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_state::access::Denied;
+use duramen_metadata::access::Denied;
 use serde_json::json;
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -6,8 +6,8 @@
 //! giving it to the other spelling.
 
 use super::work::{Answer, Work};
+use duramen_api::schemas::Stored;
 use duramen_schemas::{Budget, Schema};
-use duramen_state::api::schemas::Stored;
 use std::sync::Arc;
 
 /// Base64 has no colon, so no digest of an earlier release ends like this.

@@ -8,8 +8,8 @@ use super::indexes;
 use super::register::Candidate;
 use super::request::Operation;
 use super::work::{Answer, Work};
+use duramen_api::schemas::{Stored, Version};
 use duramen_schemas::{Budget, Definition, Format, Schema};
-use duramen_state::api::schemas::{Stored, Version};
 use std::collections::BTreeSet;
 
 /// The result of searching a subject for a schema.

@@ -4,8 +4,8 @@ use super::error::ApiError;
 use super::request::{Operation, Setting};
 use super::work::Work;
 use crate::net::authenticator::AuthContext;
-use duramen_state::access::{ANYONE, Action, Denied};
-use duramen_state::api::schemas::GLOBAL;
+use duramen_api::schemas::GLOBAL;
+use duramen_metadata::access::{ANYONE, Action, Denied};
 use std::collections::BTreeSet;
 
 /// The object of rules for a subject: the topic of `TOPIC-key` and `TOPIC-value`, else the name itself. `_` stands for

@@ -4,8 +4,8 @@ use super::ANSWER_BYTES_MAX;
 use super::indexes::is_ambiguous;
 use super::request::{Subject, Which};
 use super::work::{Answer, Work, too_much};
+use duramen_api::schemas::Version;
 use duramen_schemas::{Budget, Format};
-use duramen_state::api::schemas::Version;
 use serde_json::{Value, json};
 
 /// Schemas in one answer, as in Confluent's registry.

@@ -2,8 +2,8 @@
 
 use super::error::ApiError;
 use bytes::Bytes;
+use duramen_api::schemas::GLOBAL;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_state::api::schemas::GLOBAL;
 use percent_encoding::percent_decode_str;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;

@@ -8,12 +8,12 @@ use super::import::stored_verbatim;
 use super::indexes::{AMBIGUITY_CONFLICT, with_mark_of, would_lose_ambiguity};
 use super::request::{Subject, named_subject};
 use super::work::{Answer, Outcome, VERSIONS_MAX, Work};
-use duramen_schemas::{Definition, Error, Import, Reference, Schema};
-use duramen_state::access::Action;
-use duramen_state::api::schemas::{
+use duramen_api::schemas::{
     BackupVersion, Config, Counter, Edit, GLOBAL, Registry, RestoreRequest, RestoreResponse,
     Stored, Version,
 };
+use duramen_metadata::access::Action;
+use duramen_schemas::{Definition, Error, Import, Reference, Schema};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;

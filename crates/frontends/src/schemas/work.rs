@@ -4,8 +4,8 @@ use super::ANSWER_BYTES_MAX;
 use super::error::ApiError;
 use super::request::{Operation, Request, Which};
 use crate::net::authenticator::AuthContext;
+use duramen_api::schemas::{Edit, Mode, Registry, Stored, Version};
 use duramen_schemas::{Budget, Definition, Format, Reference, Schema};
-use duramen_state::api::schemas::{Edit, Mode, Registry, Stored, Version};
 use serde_json::{Value, json};
 
 /// Versions and configurations in all, versions of one subject, and bytes of schemas. Each node keeps them in memory.
@@ -19,7 +19,7 @@ pub struct Work<'w> {
     pub registry: &'w Registry,
     pub auth: &'w AuthContext,
     pub request: &'w Request,
-    /// See [`duramen_state::api::schemas::SchemasApi::restores`].
+    /// See [`duramen_api::schemas::SchemasApi::restores`].
     pub restores: u64,
     /// Whether the client has stopped waiting.
     pub is_abandoned: &'w dyn Fn() -> bool,

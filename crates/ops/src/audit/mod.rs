@@ -17,9 +17,9 @@ pub use copied::{copied, set_copied};
 pub use read::{AuditTail, end, files, read};
 
 use crate::data_dir::sync_directory;
+use duramen_metadata::access::{AuditCounts, AuditEntry, AuditNote, AuditSink, Chain, verify_line};
 use duramen_model::Clock;
 use duramen_observe::metrics::Counter;
-use duramen_state::access::{AuditCounts, AuditEntry, AuditNote, AuditSink, Chain, verify_line};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use read::{closed_name, last_line};
 use slog::{Logger, error};

@@ -2,7 +2,7 @@
 //! follows the one before, or continuously while lines are written.
 
 use super::{CURRENT, FILE_BYTES_MAX, FILES_MAX};
-use duramen_state::access::{AuditEntry, Chain, verify_line};
+use duramen_metadata::access::{AuditEntry, Chain, verify_line};
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};

@@ -28,8 +28,8 @@ pub use cluster::{Cluster, MirrorOf, remove_empty};
 pub use error::DataDirError;
 pub use replicas::{ReplicaRecord, Replicas, ReplicasChange};
 
+use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::offers_no_directory_sync;
-use duramen_state::injected::{InjectedBug, is_injected};
 use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, flock};
 use serde::Serialize;

@@ -2,7 +2,7 @@
 
 use super::fields::{FIELDS, addresses};
 use super::{ByteSize, ClientCertificates, KafkaAddr, Settings};
-use duramen_state::access::is_subject;
+use duramen_metadata::access::is_subject;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 

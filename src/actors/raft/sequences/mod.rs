@@ -12,7 +12,7 @@ use crate::log::batch::{BatchFacts, BatchKind, ProducerBatch, sequence_after};
 use crate::log::producers::{ProducerTable, TransactionState, TransactionView, Verdict};
 use crate::log::{EntryPayload, Placed};
 use crate::model::{Offset, RaftIndex, Timestamp};
-use duramen_state::injected::{InjectedBug, is_injected};
+use duramen_metadata::injected::{InjectedBug, is_injected};
 use std::collections::{BTreeMap, VecDeque};
 
 /// An empty table is saved only after this many entries. So a start has few entries

@@ -4,7 +4,7 @@ use crate::api::partition::ProduceError;
 use crate::api::producers::TransactionFault;
 use crate::log::batch::{BatchFacts, BatchKind, ProducerBatch};
 use crate::log::producers::TransactionState;
-use duramen_state::injected::{InjectedBug, is_injected};
+use duramen_metadata::injected::{InjectedBug, is_injected};
 use std::time::Duration;
 
 /// With this many open transactions in a partition, no other opens.

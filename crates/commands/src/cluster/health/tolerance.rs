@@ -2,7 +2,7 @@
 
 use duramen_client::wire::notes::{CONTROLLER_REPLICA, is_internal};
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_state::access::AUDIT_TOPIC;
+use duramen_metadata::access::AUDIT_TOPIC;
 use std::collections::BTreeSet;
 use std::fmt;
 

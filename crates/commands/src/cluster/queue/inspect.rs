@@ -4,9 +4,9 @@ use super::printed::{self, print_with_details};
 use super::{QueuePath, ask, change, counted, queue_path};
 use crate::cluster::{About, Class, Consent, Failure};
 use clap::Args;
+use duramen_api::queue::{DEAD_SUFFIX, MessageId};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::escape::one_line;
-use duramen_state::api::queue::{DEAD_SUFFIX, MessageId};
 use std::collections::HashSet;
 
 /// Delayed or leased messages that one request asks for.

@@ -4,10 +4,10 @@
 use super::{About, Class, Failure, block_on, change_in, counted, warn};
 use crate::produce::LineSplitter;
 use bytes::Bytes;
+use duramen_api::queue::REQUEST_BYTES_MAX;
 use duramen_client::ClusterClient;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_ops::signals::StopSignal;
-use duramen_state::api::queue::REQUEST_BYTES_MAX;
 use std::fs::File;
 use std::io::{self, Read, Seek};
 use std::os::fd::AsFd;

@@ -2,8 +2,8 @@
 
 use super::{QueuePath, ask};
 use crate::cluster::{About, Class, Failure, align, dash};
+use duramen_api::queue::DEAD_SUFFIX;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_state::api::queue::DEAD_SUFFIX;
 use std::time::Duration;
 
 pub(super) fn as_tables(stats: &pb::DescribeQueuesResponse) -> String {

@@ -5,9 +5,9 @@ use crate::grpc::observe::checked;
 use crate::net::authenticator::AuthContext;
 use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_metadata::access::{ANYONE, Action, Denied, Evaluator, Named, Policy, PolicyError};
+use duramen_metadata::cluster::{Catalogue, INTERNAL, Topic, TopicSettings, is_hidden_setting};
 use duramen_model::TopicName;
-use duramen_state::access::{ANYONE, Action, Denied, Evaluator, Named, Policy, PolicyError};
-use duramen_state::cluster::{Catalogue, INTERNAL, Topic, TopicSettings, is_hidden_setting};
 use tonic::Request;
 use tonic::metadata::MetadataMap;
 

@@ -4,8 +4,8 @@ use super::AdminService;
 use super::arguments::find_topic;
 use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_metadata::cluster::Topic;
 use duramen_model::{COLD_FILES_SINCE, TopicName};
-use duramen_state::cluster::Topic;
 
 impl AdminService {
     /// The compaction of all replicas of a topic. With `start`, a pass is requested on each first.

@@ -5,8 +5,8 @@ use super::arguments::{Requester, find_topic, topic_name};
 use crate::grpc::deadline;
 use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_metadata::cluster::{Catalogue, Command, Placement, ReplicaState};
 use duramen_model::{GroupId, NodeId, ReplicaId};
-use duramen_state::cluster::{Catalogue, Command, Placement, ReplicaState};
 use std::time::Duration;
 
 /// The longest wait for the new leader. The command gives up on a response after 30 s.

@@ -28,13 +28,13 @@ use arguments::{
     Requester, check_internal_change, check_not_locked_out, new_policy, not_internal, parts,
     policy, settings, test_named, topic_name,
 };
+use duramen_api::control::ControlError;
+use duramen_api::directory::DirectoryApi;
+use duramen_api::replicas::ReplicaControl;
+use duramen_api::transactions::TransactionsApi;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_state::access::{ANYONE, Action, Effect, Named};
-use duramen_state::api::control::ControlError;
-use duramen_state::api::directory::DirectoryApi;
-use duramen_state::api::replicas::ReplicaControl;
-use duramen_state::api::transactions::TransactionsApi;
-use duramen_state::cluster::{AccessChange, Command, Outcome};
+use duramen_metadata::access::{ANYONE, Action, Effect, Named};
+use duramen_metadata::cluster::{AccessChange, Command, Outcome};
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response, Streaming};
@@ -425,7 +425,7 @@ impl pb::admin_server::Admin for AdminService {
         let speaking = catalogue.access.policy.speaking(&subject, action, &object);
         let is_taken = speaking.iter().any(|rule| rule.effect == Effect::Deny);
         let judged = match by.auth.would(&subject, action, &object) {
-            Err(denied @ duramen_state::access::Denied::NotKnownYet { .. }) => {
+            Err(denied @ duramen_metadata::access::Denied::NotKnownYet { .. }) => {
                 return Err(Refusal::from(denied).into());
             }
             judged => judged,

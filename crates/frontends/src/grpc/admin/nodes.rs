@@ -5,8 +5,10 @@ use super::arguments::Requester;
 use crate::cluster::named;
 use crate::grpc::observe::checked;
 use crate::refusal::Refusal;
+use duramen_metadata::cluster::{
+    Catalogue, Command, NodeState, PROTOCOL, ReplicaState, lost_without,
+};
 use duramen_model::{GroupId, NodeId, NodeNotFound, ReplicaId};
-use duramen_state::cluster::{Catalogue, Command, NodeState, PROTOCOL, ReplicaState, lost_without};
 
 impl AdminService {
     /// Finds the node that a client names; `empty` is the one to take if the client names none. Also returns its name

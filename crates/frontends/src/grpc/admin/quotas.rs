@@ -6,7 +6,7 @@ use crate::grpc::{Answer, deadline};
 use crate::refusal::Refusal;
 use crate::users;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_state::cluster::{ByteRates, QuotaChange, RateChange};
+use duramen_metadata::cluster::{ByteRates, QuotaChange, RateChange};
 use tonic::{Request, Response};
 
 pub(super) async fn set(

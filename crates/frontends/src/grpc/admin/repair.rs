@@ -8,8 +8,8 @@ use super::AdminService;
 use crate::grpc::deadline;
 use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_metadata::cluster::{Catalogue, Command};
 use duramen_model::{GroupId, NodeId, ReplicaId};
-use duramen_state::cluster::{Catalogue, Command};
 use std::time::Duration;
 use tonic::Request;
 

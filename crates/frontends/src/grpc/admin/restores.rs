@@ -5,15 +5,15 @@ use super::arguments::topic_name;
 use crate::cluster::CATALOGUE_BEHIND;
 use crate::grpc::{Answer, deadline};
 use crate::refusal::Refusal;
+use duramen_api::confirm::is_confirmed;
+use duramen_api::groups::share::ShareSettings;
+use duramen_api::groups::{GroupError, GroupsApi, Position, RestoredPositions};
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_model::{NodeId, Offset, Term, TopicId, TopicName};
-use duramen_state::api::confirm::is_confirmed;
-use duramen_state::api::groups::share::ShareSettings;
-use duramen_state::api::groups::{GroupError, GroupsApi, Position, RestoredPositions};
-use duramen_state::cluster::{
+use duramen_metadata::cluster::{
     Catalogue, Command, LOCAL_RETENTION, PARTITIONS_MAX, Placement, RestoreStep, Topic,
     TopicSettings,
 };
+use duramen_model::{NodeId, Offset, Term, TopicId, TopicName};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tonic::{Request, Response};

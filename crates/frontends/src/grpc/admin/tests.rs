@@ -4,17 +4,17 @@ use super::*;
 use crate::grpc::dispatch::Client;
 use crate::net::connections::ConnectionSlot;
 use bytes::Bytes;
-use duramen_client::wire::pb::duramen::v1::admin_server::Admin;
-use duramen_model::{Caller, GroupId, ManualClock, NodeId, ReplicaId, Term};
-use duramen_observe::InvalidRequestLog;
-use duramen_state::api::conditions::NodeCondition;
-use duramen_state::api::control::{
+use duramen_api::conditions::NodeCondition;
+use duramen_api::control::{
     Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest,
 };
-use duramen_state::api::leadership::Leadership;
-use duramen_state::api::presence::{Connections, Presence, PresenceBoard, Present, Seen};
-use duramen_state::cluster::PROTOCOL;
-use duramen_state::cluster::{Catalogue, NodeReport, NodeState, OnBehalf};
+use duramen_api::leadership::Leadership;
+use duramen_api::presence::{Connections, Presence, PresenceBoard, Present, Seen};
+use duramen_client::wire::pb::duramen::v1::admin_server::Admin;
+use duramen_metadata::cluster::PROTOCOL;
+use duramen_metadata::cluster::{Catalogue, NodeReport, NodeState, OnBehalf};
+use duramen_model::{Caller, GroupId, ManualClock, NodeId, ReplicaId, Term};
+use duramen_observe::InvalidRequestLog;
 use parking_lot::Mutex;
 use slog::{Logger, o};
 use std::collections::{BTreeMap, BTreeSet};
@@ -165,7 +165,7 @@ impl Cluster {
         leadership.learn(GroupId::LOG, Term(1), Some(ReplicaId::FIRST));
         leadership.learn(GroupId::CONTROLLER, Term(1), Some(ReplicaId::FIRST));
         let acts = Arc::new(Recorded::default());
-        let gate = duramen_state::access::Gate::default();
+        let gate = duramen_metadata::access::Gate::default();
         let missed = Arc::new(Missed::default());
         let peers = missed.clone() as _;
         let view = ClusterView { control: control.clone() as _, leadership, presence, peers, gate };

@@ -5,8 +5,8 @@ use super::arguments::{Requester, find_topic};
 use crate::grpc::deadline;
 use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_metadata::access::Action;
 use duramen_model::TopicName;
-use duramen_state::access::Action;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 

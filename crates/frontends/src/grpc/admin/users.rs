@@ -5,11 +5,11 @@ use crate::grpc::{Answer, deadline};
 use crate::net::authenticator::alter_user;
 use crate::refusal::Refusal;
 use crate::users;
+use duramen_api::control::ControlError;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_state::access::is_token;
-use duramen_state::access::scram::PASSWORD_BYTES_MAX;
-use duramen_state::api::control::ControlError;
-use duramen_state::cluster::{UserChange, check_user_name};
+use duramen_metadata::access::is_token;
+use duramen_metadata::access::scram::PASSWORD_BYTES_MAX;
+use duramen_metadata::cluster::{UserChange, check_user_name};
 use tonic::{Request, Response};
 
 pub(super) async fn set(

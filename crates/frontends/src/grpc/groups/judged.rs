@@ -1,9 +1,9 @@
 //! How far a group is behind and why, as protobuf messages.
 
+use duramen_api::groups::DescribedGroup;
+use duramen_api::lag::{self, Finding, HistoryApi, Progress};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::Timestamp;
-use duramen_state::api::groups::DescribedGroup;
-use duramen_state::api::lag::{self, Finding, HistoryApi, Progress};
 use std::time::Duration;
 
 /// What descriptions and lists say of a group's progress.

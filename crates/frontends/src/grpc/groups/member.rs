@@ -6,15 +6,15 @@ use crate::cluster::named;
 use crate::groups::asker;
 use crate::net::authenticator::StreamPass;
 use crate::refusal::Refusal;
-use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_model::TopicName;
-use duramen_state::access::{Action, Denied};
-use duramen_state::api::confirm::learn_of;
-use duramen_state::api::groups::{
+use duramen_api::confirm::learn_of;
+use duramen_api::groups::{
     CommitPositions, GroupAnswer, GroupError, GroupRequest, JoinGroup, Joined, LeavingMember,
     Membership, Protocol, SyncGroup, TopicPartition, consumer,
 };
-use duramen_state::api::topics::{TopicError, TopicsApi};
+use duramen_api::topics::{TopicError, TopicsApi};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_metadata::access::{Action, Denied};
+use duramen_model::TopicName;
 use pb::member_event::{Assigned, Committed, Event, Revoked};
 use pb::member_request::{JoinAs, Request};
 use std::convert::Infallible;

@@ -14,19 +14,19 @@ use crate::groups::{asker, describe, visible};
 use crate::net::authenticator::AuthContext;
 use crate::net::drain::Drain;
 use crate::refusal::Refusal;
-use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_model::{NodeId, Term, TopicName};
-use duramen_state::access::Action;
-use duramen_state::api::confirm::learn_of;
-use duramen_state::api::ends::EndsApi;
-use duramen_state::api::groups::assigned::GroupType;
-use duramen_state::api::groups::{
+use duramen_api::confirm::learn_of;
+use duramen_api::ends::EndsApi;
+use duramen_api::groups::assigned::GroupType;
+use duramen_api::groups::{
     CommitPositions, DescribedGroup, DescribedMember, GroupAnswer, GroupError, GroupRequest,
     GroupsApi, ListedGroup, Position, TopicPartition,
 };
-use duramen_state::api::lag::{self, HistoryApi, Progress, Times};
-use duramen_state::api::partition::LeaderHint;
-use duramen_state::api::topics::TopicsApi;
+use duramen_api::lag::{self, HistoryApi, Progress, Times};
+use duramen_api::partition::LeaderHint;
+use duramen_api::topics::TopicsApi;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_metadata::access::Action;
+use duramen_model::{NodeId, Term, TopicName};
 use judged::{Judged, millis};
 use member::Member;
 use std::collections::BTreeMap;

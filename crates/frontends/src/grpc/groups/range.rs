@@ -1,9 +1,9 @@
 //! The assignor `range`, as Kafka's consumers have it. So a member of this port can lead a group of Kafka's clients,
 //! and the other way round.
 
+use duramen_api::groups::JoinedMember;
+use duramen_api::groups::consumer::{assignment, topics};
 use duramen_model::{Payload, TopicName};
-use duramen_state::api::groups::JoinedMember;
-use duramen_state::api::groups::consumer::{assignment, topics};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -58,7 +58,7 @@ pub fn all_topics(members: &[JoinedMember]) -> Vec<TopicName> {
 mod tests {
     use super::*;
     use bytes::{Buf, Bytes};
-    use duramen_state::api::groups::consumer::{partitions, subscription};
+    use duramen_api::groups::consumer::{partitions, subscription};
     use kafka_protocol::messages::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
     use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
     use proptest::prelude::*;

@@ -5,16 +5,16 @@ use super::{GroupsService, member};
 use crate::groups::asker;
 use crate::net::authenticator::AuthContext;
 use crate::refusal::Refusal;
-use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_model::{NodeId, Timestamp};
-use duramen_state::access::Action;
-use duramen_state::api::groups::assigned::GroupType;
-use duramen_state::api::groups::share::{
+use duramen_api::groups::assigned::GroupType;
+use duramen_api::groups::share::{
     ShareAnswer, ShareError, ShareGroup, SharePartition, ShareRequest, Terms,
 };
-use duramen_state::api::groups::{GroupError, Position, TopicPartition};
-use duramen_state::api::lag::{self, Progress, Times, share};
-use duramen_state::api::topics::TopicsApi;
+use duramen_api::groups::{GroupError, Position, TopicPartition};
+use duramen_api::lag::{self, Progress, Times, share};
+use duramen_api::topics::TopicsApi;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_metadata::access::Action;
+use duramen_model::{NodeId, Timestamp};
 use std::ops::Range;
 
 /// Ranges of unsettled records that the description of a partition lists.

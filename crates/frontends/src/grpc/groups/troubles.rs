@@ -2,9 +2,9 @@
 //! its history, are made in `api::lag`.
 
 use crate::cluster::named;
+use duramen_api::groups::{DescribedGroup, GroupState};
+use duramen_api::lag::start_consumers;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_state::api::groups::{DescribedGroup, GroupState};
-use duramen_state::api::lag::start_consumers;
 use std::time::Duration;
 
 /// A member that was not heard of for so long may be gone: Kafka's clients send a heartbeat every three seconds.
@@ -68,8 +68,8 @@ fn place(at: &pb::GroupPartition) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use duramen_api::groups::DescribedMember;
     use duramen_model::Payload;
-    use duramen_state::api::groups::DescribedMember;
 
     fn group(state: GroupState, members: Vec<DescribedMember>) -> DescribedGroup {
         DescribedGroup {

@@ -1,9 +1,9 @@
 //! A message as clients get it.
 
 use crate::http::json::Text;
+use duramen_api::queue::MessageId;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::Payload;
-use duramen_state::api::queue::MessageId;
 use serde::Serialize;
 
 /// The fields of a [`Delivery`]. Workers may send one back as it is, to acknowledge it or to extend its lease.

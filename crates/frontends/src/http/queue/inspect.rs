@@ -8,8 +8,8 @@ use super::namespaces::WhichNamespace;
 use crate::http::error::HttpError;
 use axum::Json;
 use axum::response::{IntoResponse, Response};
+use duramen_api::queue::Sweep;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_state::api::queue::Sweep;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

@@ -4,8 +4,8 @@ use super::call::{self, Answer, Ignored, LIMIT_DEFAULT, NamespaceKey, QueueCall,
 use super::delivery::{self, Deliveries};
 use crate::http::error::HttpError;
 use crate::http::json::Text;
+use duramen_api::queue::LEASE_DEFAULT;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_state::api::queue::LEASE_DEFAULT;
 use http::StatusCode;
 use pb::settled_message::Verdict;
 use serde::{Deserialize, Serialize};

@@ -3,7 +3,7 @@
 use super::{
     CLEANUP_POLICY, DURABILITY, Edit, SOURCE_TOPIC, TopicConfigs, TopicDefaults, names, tiering,
 };
-use duramen_state::cluster::{PROTOCOL, TopicSettings, has_no_effect, kafka_settings};
+use duramen_metadata::cluster::{PROTOCOL, TopicSettings, has_no_effect, kafka_settings};
 
 /// They describe Kafka's own replicas and files.
 const OF_BROKERS: [&str; 6] = [

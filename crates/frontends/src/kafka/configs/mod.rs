@@ -13,7 +13,7 @@ pub use types::ConfigType;
 
 use super::admin::KafkaError;
 use super::errors::Code;
-use duramen_state::cluster::{
+use duramen_metadata::cluster::{
     CLEANUP, CLEANUP_KEEP, CLEANUP_NONE, CLEANUP_SINCE, MESSAGE_BYTES_MAX, RENAMED, RecordRules,
     TopicSettings, UNLIMITED, check_settings, has_no_effect, is_topic_only, kafka_settings,
     renamed,

@@ -1,7 +1,7 @@
 //! Kafka's numbers for retention and segments, and the values with units that have the effect here.
 
 use super::{TopicDefaults, key_of};
-use duramen_state::cluster::{TopicSettings, UNLIMITED};
+use duramen_metadata::cluster::{TopicSettings, UNLIMITED};
 use std::time::Duration;
 
 /// Units, the largest first, and how many milliseconds or bytes each has.

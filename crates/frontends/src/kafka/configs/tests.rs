@@ -1,8 +1,8 @@
 //! Tests of how Kafka's settings map to those of a topic.
 
 use super::*;
+use duramen_metadata::cluster::{Catalogue, Command, NodeReport, PROTOCOL_MIN};
 use duramen_model::{Chance, TopicName};
-use duramen_state::cluster::{Catalogue, Command, NodeReport, PROTOCOL_MIN};
 
 const LONG_MAX: &str = "9223372036854775807";
 const OLD: u32 = CLEANUP_SINCE - 1;

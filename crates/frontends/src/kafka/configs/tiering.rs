@@ -2,7 +2,7 @@
 
 use super::numbers::{effect, shown};
 use super::{KafkaError, TopicConfigs, TopicDefaults, Values, invalid};
-use duramen_state::cluster::{
+use duramen_metadata::cluster::{
     LOCAL_RENAMED, LOCAL_RETENTION, NO_STORE, REMOTE_STORAGE, TopicSettings, UNLIMITED,
 };
 

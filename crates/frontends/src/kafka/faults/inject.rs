@@ -5,7 +5,7 @@ use crate::kafka::errors::Code;
 use crate::kafka::fields::Unanswerable;
 use crate::kafka::session::Session;
 use crate::kafka::{groups, transactions};
-use duramen_state::api::topics::TopicsApi;
+use duramen_api::topics::TopicsApi;
 use kafka_protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };

@@ -4,8 +4,8 @@ use super::isolation_of;
 use crate::kafka::fields::{Reader, Unanswerable};
 use crate::kafka::leader::NO_EPOCH;
 use crate::kafka::topics::TopicUuid;
+use duramen_api::partition::Isolation;
 use duramen_model::Offset;
-use duramen_state::api::partition::Isolation;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -7,8 +7,8 @@ use crate::kafka::errors::{Code, OK, outcome_of};
 use crate::kafka::fields::Writer;
 use crate::kafka::frame::{Answer, Request};
 use crate::kafka::redirect::{CurrentLeader, Redirects};
+use duramen_api::partition::Isolation;
 use duramen_observe::metrics::Outcome;
-use duramen_state::api::partition::Isolation;
 
 /// From this version on, an answer can name the leader, with its address.
 const NAMES_LEADER: i16 = 16;

@@ -2,11 +2,11 @@
 
 use super::{Connection, OK, client_host, code, done};
 use crate::groups::{describe, visible};
-use duramen_model::{Payload, TopicName};
-use duramen_state::api::groups::assigned::GroupType;
-use duramen_state::api::groups::{
+use duramen_api::groups::assigned::GroupType;
+use duramen_api::groups::{
     DescribedGroup, DescribedMember, GroupError, GroupRequest, ListedGroup, consumer,
 };
+use duramen_model::{Payload, TopicName};
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::describe_groups_response::{

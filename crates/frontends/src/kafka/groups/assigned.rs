@@ -2,13 +2,13 @@
 
 use super::{Connection, OK, client_host, code, text};
 use crate::kafka::session::{App, Session};
-use duramen_model::{TopicId, TopicName};
-use duramen_state::api::groups::assigned::{
+use duramen_api::groups::assigned::{
     Assigned, ConsumerAnswer, ConsumerError, ConsumerGroup, ConsumerMember, ConsumerRequest,
     GroupType, Heartbeat, Partitions, TopicPartitions,
 };
-use duramen_state::api::groups::{DescribedGroup, DescribedMember, GroupError, Membership};
-use duramen_state::api::topics::TopicsApi;
+use duramen_api::groups::{DescribedGroup, DescribedMember, GroupError, Membership};
+use duramen_api::topics::TopicsApi;
+use duramen_model::{TopicId, TopicName};
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,

@@ -11,11 +11,11 @@ pub use assigned::{consumer_describe, consumer_heartbeat};
 pub use positions::{commit, delete_positions, fetch, position};
 
 use bytes::Bytes;
-use duramen_model::{NodeId, Payload};
-use duramen_state::api::groups::{
+use duramen_api::groups::{
     Answering, CallerPermissions, GroupAnswer, GroupError, GroupRequest, GroupsApi, JoinGroup,
     Joined, LeavingMember, Membership, Protocol, SyncGroup,
 };
+use duramen_model::{NodeId, Payload};
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;

@@ -2,13 +2,13 @@
 
 use super::assigned::check_epoch;
 use super::{Connection, OK, done, membership, refused};
-use duramen_model::TopicName;
-use duramen_state::api::groups::{
+use duramen_api::groups::{
     CommitPositions, GroupAnswer, GroupError, GroupRequest, POSITION_TEXT_BYTES_MAX, Position,
     TopicPartition,
 };
-use duramen_state::api::transactions::PositionsRequest;
-use duramen_state::injected::{InjectedBug, is_injected};
+use duramen_api::transactions::PositionsRequest;
+use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_model::TopicName;
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
 use kafka_protocol::messages::offset_commit_response::{

@@ -1,11 +1,11 @@
 //! Tests of the requests about consumer groups, in all their versions.
 
 use super::*;
-use duramen_model::TopicName;
-use duramen_state::api::groups::{
+use duramen_api::groups::{
     CommitPositions, DescribedGroup, DescribedMember, GroupState, JoinedMember, ListedGroup,
     Position, Synced, TopicPartition,
 };
+use duramen_model::TopicName;
 use kafka_protocol::messages::{
     DeleteGroupsRequest, DescribeGroupsRequest, ListGroupsRequest, OffsetCommitRequest,
     OffsetDeleteRequest, OffsetFetchRequest, delete_groups_response, join_group_request,

@@ -5,9 +5,9 @@
 
 use crate::kafka::errors::{Code, OK};
 use crate::kafka::session::Session;
+use duramen_api::topics::TopicsApi;
+use duramen_metadata::cluster::Catalogue;
 use duramen_model::{GroupId, ReplicaId};
-use duramen_state::api::topics::TopicsApi;
-use duramen_state::cluster::Catalogue;
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};

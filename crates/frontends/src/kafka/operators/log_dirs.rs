@@ -2,7 +2,7 @@
 
 use crate::kafka::errors::OK;
 use crate::kafka::session::Session;
-use duramen_state::api::topics::TopicsApi;
+use duramen_api::topics::TopicsApi;
 use kafka_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };

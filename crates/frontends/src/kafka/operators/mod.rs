@@ -18,9 +18,9 @@ pub use reassignments::{alter_reassignments, list_reassignments};
 use super::admin::KafkaError;
 use super::errors::{Code, of_control};
 use super::session::Session;
-use duramen_state::access::{ANYONE, Action, Denied};
-use duramen_state::api::control::ControlError;
-use duramen_state::api::topics::TopicsApi;
+use duramen_api::control::ControlError;
+use duramen_api::topics::TopicsApi;
+use duramen_metadata::access::{ANYONE, Action, Denied};
 
 /// Why the cluster was not changed.
 pub fn refused(error: &ControlError) -> KafkaError {

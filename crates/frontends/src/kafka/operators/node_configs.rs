@@ -7,13 +7,13 @@ use crate::kafka::configs::{Config, TopicConfigs};
 use crate::kafka::errors::Code;
 use crate::kafka::sasl::mechanisms;
 use crate::kafka::session::Session;
-use duramen_state::api::groups::{
+use duramen_api::groups::{
     MEMBERS_MAX, POSITION_TEXT_BYTES_MAX, POSITIONS_RETENTION, SESSION_TIMEOUT_MAX,
     SESSION_TIMEOUT_MIN,
 };
-use duramen_state::api::topics::TopicsApi;
-use duramen_state::api::transactions::{IDLE_MAX, TIMEOUT_MAX};
-use duramen_state::cluster::TopicSettings;
+use duramen_api::topics::TopicsApi;
+use duramen_api::transactions::{IDLE_MAX, TIMEOUT_MAX};
+use duramen_metadata::cluster::TopicSettings;
 use std::time::Duration;
 
 /// Name, type and value.

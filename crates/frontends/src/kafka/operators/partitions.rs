@@ -3,7 +3,7 @@
 use crate::kafka::fields::Unanswerable;
 use crate::kafka::metadata;
 use crate::kafka::session::Session;
-use duramen_state::api::topics::TopicsApi;
+use duramen_api::topics::TopicsApi;
 use kafka_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition as Partition,
     DescribeTopicPartitionsResponseTopic as Topic,

@@ -5,9 +5,9 @@ use crate::kafka::brokers::{broker_id, split};
 use crate::kafka::errors::Code;
 use crate::kafka::metadata::epoch;
 use crate::kafka::session::Session;
+use duramen_api::partition::PartitionStatus;
+use duramen_api::topics::{NodeAt, TopicsApi};
 use duramen_model::{Clock, ReplicaId, SystemClock};
-use duramen_state::api::partition::PartitionStatus;
-use duramen_state::api::topics::{NodeAt, TopicsApi};
 use kafka_protocol::messages::describe_quorum_response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
 };

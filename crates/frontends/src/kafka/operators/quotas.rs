@@ -6,9 +6,9 @@ use crate::kafka::admin::{KafkaError, code_and_text};
 use crate::kafka::errors::Code;
 use crate::kafka::session::Session;
 use crate::users;
-use duramen_state::api::control::ControlError;
-use duramen_state::api::topics::TopicsApi;
-use duramen_state::cluster::{ByteRates, QUOTAS_MAX, QuotaChange, RateChange, UserQuotas};
+use duramen_api::control::ControlError;
+use duramen_api::topics::TopicsApi;
+use duramen_metadata::cluster::{ByteRates, QUOTAS_MAX, QuotaChange, RateChange, UserQuotas};
 use kafka_protocol::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
 use kafka_protocol::messages::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, DescribeClientQuotasRequest,

@@ -5,8 +5,8 @@ use crate::kafka::admin::code_and_text;
 use crate::kafka::brokers::broker_id;
 use crate::kafka::errors::Code;
 use crate::kafka::session::Session;
-use duramen_state::api::topics::TopicsApi;
-use duramen_state::cluster::{Placement, ReplicaState};
+use duramen_api::topics::TopicsApi;
+use duramen_metadata::cluster::{Placement, ReplicaState};
 use kafka_protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
@@ -93,8 +93,8 @@ pub async fn alter_reassignments<T: TopicsApi>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use duramen_metadata::cluster::Replica;
     use duramen_model::{NodeId, ReplicaId};
-    use duramen_state::cluster::Replica;
 
     #[test]
     fn a_partition_moves_while_a_replica_joins_or_leaves() {

@@ -25,16 +25,16 @@ use crate::kafka::leader::{NO_EPOCH, check_leads};
 use crate::kafka::redirect::Redirects;
 use crate::kafka::session::Session;
 use bytes::Bytes;
-use duramen_model::{NodeId, Offset, Timestamp, TopicId, TopicName};
-use duramen_state::access::Action;
-use duramen_state::api::groups::share::{
+use duramen_api::groups::share::{
     AckError, Begin, Exchange, Offer, PartitionExchange, PartitionOutcome, RelayError, Relayed,
     RelayedAnswer, Terms, Wait,
 };
-use duramen_state::api::partition::{Isolation, PartitionApi, ReadError};
-use duramen_state::api::topics::TopicsApi;
-use duramen_state::cluster::Flow;
-use duramen_state::injected::{InjectedBug, is_injected};
+use duramen_api::partition::{Isolation, PartitionApi, ReadError};
+use duramen_api::topics::TopicsApi;
+use duramen_metadata::access::Action;
+use duramen_metadata::cluster::Flow;
+use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_model::{NodeId, Offset, Timestamp, TopicId, TopicName};
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use kafka_protocol::messages::ApiKey;

@@ -4,13 +4,13 @@ use super::{refusal, unexpected};
 use crate::kafka::admin::KafkaError;
 use crate::kafka::groups::{Connection, client_host};
 use crate::kafka::session::Session;
-use duramen_model::{TopicId, TopicName};
-use duramen_state::api::groups::DescribedMember;
-use duramen_state::api::groups::assigned::{Assigned, Partitions};
-use duramen_state::api::groups::share::{
+use duramen_api::groups::DescribedMember;
+use duramen_api::groups::assigned::{Assigned, Partitions};
+use duramen_api::groups::share::{
     ShareAnswer, ShareGroup, ShareHeartbeat, ShareMember, ShareRequest,
 };
-use duramen_state::api::topics::TopicsApi;
+use duramen_api::topics::TopicsApi;
+use duramen_model::{TopicId, TopicName};
 use kafka_protocol::messages::{
     ShareGroupDescribeRequest, ShareGroupDescribeResponse, ShareGroupHeartbeatRequest,
     ShareGroupHeartbeatResponse, TopicName as Name, share_group_describe_response as shown,

@@ -7,10 +7,10 @@ use crate::kafka::fields::{Reader, Unanswerable, Writer};
 use crate::kafka::frame::{Answer, Request};
 use crate::kafka::groups::Connection;
 use crate::kafka::session::Session;
+use duramen_api::groups::TopicPartition;
+use duramen_api::groups::share::{ShareAnswer, ShareGroup, SharePartition, ShareRequest};
+use duramen_api::topics::TopicsApi;
 use duramen_model::TopicName;
-use duramen_state::api::groups::TopicPartition;
-use duramen_state::api::groups::share::{ShareAnswer, ShareGroup, SharePartition, ShareRequest};
-use duramen_state::api::topics::TopicsApi;
 use kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
     DeleteShareGroupOffsetsResponse, alter_share_group_offsets_response as altered,

@@ -6,10 +6,8 @@ use crate::kafka::admin::KafkaError;
 use crate::kafka::errors::{Code, of_read};
 use crate::kafka::redirect::CurrentLeader;
 use bytes::Bytes;
-use duramen_state::api::groups::share::{
-    Acquired, PartitionExchange, PartitionOutcome, RelayError,
-};
-use duramen_state::api::partition::ReadError;
+use duramen_api::groups::share::{Acquired, PartitionExchange, PartitionOutcome, RelayError};
+use duramen_api::partition::ReadError;
 
 /// One partition of a request.
 #[derive(Debug)]

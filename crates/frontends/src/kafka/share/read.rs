@@ -1,11 +1,11 @@
 //! Reads the batches that hold locked records. The coordinator has locked offsets without knowing what they hold.
 
 use bytes::Bytes;
+use duramen_api::groups::share::{Acquired, Offsets};
+use duramen_api::partition::{Isolation, PartitionApi, ReadError};
+use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::Offset;
 use duramen_model::batch::{self, BatchHeader};
-use duramen_state::api::groups::share::{Acquired, Offsets};
-use duramen_state::api::partition::{Isolation, PartitionApi, ReadError};
-use duramen_state::injected::{InjectedBug, is_injected};
 
 /// The first read; later ones go by the size of the records so far.
 const READ_BYTES_MIN: usize = 32 << 10;

@@ -2,7 +2,7 @@
 
 use crate::kafka::fields::{Reader, Unanswerable};
 use crate::kafka::topics::TopicUuid;
-use duramen_state::api::groups::share::{Ack, AckKind};
+use duramen_api::groups::share::{Ack, AckKind};
 use std::time::Duration;
 
 /// The first version with renewals, and with a choice of how records are counted.

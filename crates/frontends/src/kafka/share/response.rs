@@ -7,7 +7,7 @@ use crate::kafka::errors::{Code, outcome_of};
 use crate::kafka::fields::Writer;
 use crate::kafka::frame::{Answer, Request};
 use crate::kafka::redirect::{CurrentLeader, Redirects};
-use duramen_state::api::groups::share::Acquired;
+use duramen_api::groups::share::Acquired;
 use std::time::Duration;
 
 /// What an answer says beside its partitions.

@@ -4,8 +4,8 @@
 use super::request::{Place, ShareRequest};
 use crate::kafka::admin::KafkaError;
 use crate::kafka::errors::Code;
+use duramen_api::groups::share::{Exchange, Fetcher, PARTITIONS_MAX};
 use duramen_model::{Chance, NodeId, Timestamp};
-use duramen_state::api::groups::share::{Exchange, Fetcher, PARTITIONS_MAX};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

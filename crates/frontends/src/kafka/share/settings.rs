@@ -6,12 +6,12 @@ use crate::kafka::configs::{Config, ConfigType, Edit, Edits};
 use crate::kafka::errors::Code;
 use crate::kafka::groups::Connection;
 use crate::kafka::session::Session;
-use duramen_model::TopicName;
-use duramen_state::access::Action;
-use duramen_state::api::groups::share::{
+use duramen_api::groups::share::{
     RelayError, Relayed, RelayedAnswer, SHARE_SETTINGS, ShareSettings,
 };
-use duramen_state::api::topics::TopicsApi;
+use duramen_api::topics::TopicsApi;
+use duramen_metadata::access::Action;
+use duramen_model::TopicName;
 
 /// Changes in one request, and bytes in each name and value.
 const EDITS_MAX: usize = 256;

@@ -6,8 +6,8 @@
 
 use super::fetch::Led;
 use super::part::Part;
+use duramen_api::partition::{Isolation, PartitionApi, ReadError};
 use duramen_model::Offset;
-use duramen_state::api::partition::{Isolation, PartitionApi, ReadError};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
 /// Partitions for which one fetch loads records, in the order of their turns. Loading for all partitions of a large

@@ -5,12 +5,10 @@ use crate::kafka::errors::{Code, OK};
 use crate::kafka::session::Session;
 use crate::refusal::Refusal;
 use crate::transactions::audit_abort;
-use duramen_state::access::{ANYONE, Action, Denied, Named};
-use duramen_state::api::partition::PartitionApi;
-use duramen_state::api::topics::{Found, TopicsApi};
-use duramen_state::api::transactions::{
-    Described, Filter, Participant, Phase, Scope, TransactionError,
-};
+use duramen_api::partition::PartitionApi;
+use duramen_api::topics::{Found, TopicsApi};
+use duramen_api::transactions::{Described, Filter, Participant, Phase, Scope, TransactionError};
+use duramen_metadata::access::{ANYONE, Action, Denied, Named};
 use kafka_protocol::messages::describe_transactions_response::{self, TopicData};
 use kafka_protocol::messages::write_txn_markers_request::WritableTxnMarker;
 use kafka_protocol::messages::write_txn_markers_response::{

@@ -4,11 +4,11 @@
 use super::code;
 use crate::kafka::errors::Code;
 use crate::kafka::session::Session;
+use duramen_api::partition::PartitionApi;
+use duramen_api::topics::{Found, TopicsApi};
+use duramen_api::transactions::{Enlist, Participant, Producer, TransactionError};
+use duramen_metadata::access::Action;
 use duramen_model::batch::BatchHeader;
-use duramen_state::access::Action;
-use duramen_state::api::partition::PartitionApi;
-use duramen_state::api::topics::{Found, TopicsApi};
-use duramen_state::api::transactions::{Enlist, Participant, Producer, TransactionError};
 
 /// The producer of a batch, if the batch is part of a transaction.
 pub fn transactional_producer(batch: &[u8]) -> Option<Producer> {

@@ -16,12 +16,12 @@ pub use positions::commit_positions;
 use super::errors::{Code, OK, of_topic};
 use super::groups::{self, Connection};
 use super::session::{App, Session};
-use duramen_state::access::{Action, Denied, Named};
-use duramen_state::api::topics::TopicsApi;
-use duramen_state::api::transactions::{
+use duramen_api::topics::TopicsApi;
+use duramen_api::transactions::{
     End, EndGuard, Enlist, Granted, Participant, Producer, Requester, TransactionError,
     TransactionRequest, TransactionsApi,
 };
+use duramen_metadata::access::{Action, Denied, Named};
 use kafka_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnTopicResult,
 };

@@ -3,9 +3,9 @@
 use crate::kafka::errors::{Code, OK};
 use crate::kafka::groups::{self, Connection};
 use crate::kafka::session::Session;
-use duramen_state::api::groups::{CommitPositions, Membership, Position, TopicPartition};
-use duramen_state::api::topics::TopicsApi;
-use duramen_state::api::transactions::{Enlist, PositionsRequest, Producer};
+use duramen_api::groups::{CommitPositions, Membership, Position, TopicPartition};
+use duramen_api::topics::TopicsApi;
+use duramen_api::transactions::{Enlist, PositionsRequest, Producer};
 use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
 use kafka_protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,

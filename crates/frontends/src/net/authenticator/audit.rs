@@ -2,8 +2,8 @@
 
 use super::AuthContext;
 use super::passwords::FailedSignIn;
+use duramen_metadata::access::{AuditNote, Denied};
 use duramen_model::Caller;
-use duramen_state::access::{AuditNote, Denied};
 
 /// Replaces [`Denied::nobody`] on ports with TLS, where its words are untrue.
 const NO_CREDENTIALS: &str = "the client has shown no certificate, password or token";

@@ -2,7 +2,7 @@
 //! cannot decide.
 
 use super::AuthContext;
-use duramen_state::access::{ANYONE, Action, Denied};
+use duramen_metadata::access::{ANYONE, Action, Denied};
 
 impl AuthContext {
     /// A client with one of these permissions may know of the topic.

@@ -20,13 +20,13 @@ use super::quota::QuotaClient;
 use super::sources::Sources;
 use arc_swap::ArcSwapOption;
 use duramen_client::wire::peer::PeerProof;
+use duramen_metadata::access::{
+    Action, AuditCounts, AuditSink, Denied, Gate, KeyFingerprint, Policies, TokenKeys, nameable,
+};
+use duramen_metadata::cluster::{OnBehalf, Users};
 use duramen_model::{Caller, Clock, Proof, Timestamp};
 use duramen_observe::metrics::catalogue as of;
 use duramen_observe::metrics::{Protocol, Snapshot};
-use duramen_state::access::{
-    Action, AuditCounts, AuditSink, Denied, Gate, KeyFingerprint, Policies, TokenKeys, nameable,
-};
-use duramen_state::cluster::{OnBehalf, Users};
 use http::Extensions;
 use parking_lot::{Mutex, MutexGuard};
 use passwords::{FailedSignIn, Passwords};
@@ -383,7 +383,7 @@ impl AuthContext {
             Needed::Nothing => Ok(()),
             Needed::Known | Needed::Topic(_) if self.is_node => Ok(()),
             Needed::Known | Needed::Topic(_) => self.is_known(),
-            Needed::Whole(action) => self.check(action, duramen_state::access::ANYONE),
+            Needed::Whole(action) => self.check(action, duramen_metadata::access::ANYONE),
             Needed::Node => {
                 if self.is_node {
                     return Ok(());
@@ -397,7 +397,7 @@ impl AuthContext {
                     let denied = Denied::Forbidden {
                         subject: self.caller.to_string(),
                         action: Action::Peer,
-                        object: duramen_state::access::ANYONE.into(),
+                        object: duramen_metadata::access::ANYONE.into(),
                         reason: Some("only nodes may call this".into()),
                     };
                     return Err(self.refused(denied, "be a node"));
@@ -416,7 +416,7 @@ impl AuthContext {
                                 has the gossip.key of this cluster: give it the same --gossip-key-file";
                     return Err(self.refused(Denied::Unauthenticated(reason.into()), "be a node"));
                 }
-                self.check(Action::Peer, duramen_state::access::ANYONE)
+                self.check(Action::Peer, duramen_metadata::access::ANYONE)
             }
         }
     }

@@ -1,8 +1,8 @@
 //! Permissions on groups and transactional ids. A name that no rule matches is open to every client.
 
 use super::AuthContext;
+use duramen_metadata::access::{Action, Denied, Named};
 use duramen_model::Caller;
-use duramen_state::access::{Action, Denied, Named};
 
 impl AuthContext {
     /// Checks that the caller may use a group or a transactional id in this way.

@@ -8,10 +8,10 @@ use super::Authenticator;
 use arc_swap::ArcSwapOption;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use duramen_metadata::access::Denied;
+use duramen_metadata::access::scram::{PASSWORD_BYTES_MAX, ScramError};
+use duramen_metadata::cluster::{USERS_MAX, Users};
 use duramen_model::LogThrottle;
-use duramen_state::access::Denied;
-use duramen_state::access::scram::{PASSWORD_BYTES_MAX, ScramError};
-use duramen_state::cluster::{USERS_MAX, Users};
 use parking_lot::Mutex;
 use ring::hmac;
 use ring::rand::{SecureRandom, SystemRandom};
@@ -288,9 +288,9 @@ impl Authenticator {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use duramen_metadata::access::scram::{SaltedKeys, Scram, SecretBytes};
+    use duramen_metadata::cluster::UserChange;
     use duramen_model::{ManualClock, Timestamp};
-    use duramen_state::access::scram::{SaltedKeys, Scram, SecretBytes};
-    use duramen_state::cluster::UserChange;
     use futures_util::FutureExt;
     use futures_util::future::join_all;
 

@@ -4,11 +4,11 @@ use super::passwords::{FailedSignIn, VerifiedUser, random, users_not_known};
 use super::{AuthContext, Authenticator, Credentials};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use duramen_state::access::Denied;
-use duramen_state::access::scram::{
+use duramen_metadata::access::Denied;
+use duramen_metadata::access::scram::{
     ClientFirst, Exchange, SALT_BYTES, SaltedKeys, Scram, ScramError, SecretBytes,
 };
-use duramen_state::cluster::{SEED_BYTES, UserChange};
+use duramen_metadata::cluster::{SEED_BYTES, UserChange};
 
 /// The random bytes of the server's nonce.
 const NONCE_BYTES: usize = 24;

@@ -1,8 +1,8 @@
 //! Checks the permissions of the many requests of one stream.
 
 use super::{AuthContext, Authenticator, Needed};
+use duramen_metadata::access::{AUDIT_TOPIC, Action, DecisionCache, Denied, nameable};
 use duramen_model::Caller;
-use duramen_state::access::{AUDIT_TOPIC, Action, DecisionCache, Denied, nameable};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;

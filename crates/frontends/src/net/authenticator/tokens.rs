@@ -1,7 +1,7 @@
 //! Verifies the tokens of requests, and remembers the valid ones.
 
 use super::Authenticator;
-use duramen_state::access::{Denied, TokenKeys, VerifiedToken};
+use duramen_metadata::access::{Denied, TokenKeys, VerifiedToken};
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;

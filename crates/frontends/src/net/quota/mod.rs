@@ -11,10 +11,10 @@ pub use usage::{OverQuota, Quota, QuotaClient, QuotaLimits, QuotaUsage, UserRate
 use super::authenticator::AuthContext;
 use super::floods::Floods;
 use arc_swap::ArcSwap;
+use duramen_metadata::cluster::{Flow, UserQuotas};
 use duramen_model::{Clock, SystemClock};
 use duramen_observe::metrics::catalogue as of;
 use duramen_observe::metrics::{Protocol, Snapshot, Tally};
-use duramen_state::cluster::{Flow, UserQuotas};
 use parking_lot::Mutex;
 use slowed::SlowedClients;
 use std::sync::Arc;

@@ -1,9 +1,9 @@
 //! The clients that quotas have slowed down lately, for metrics and explanations. Pure: times are those of one clock.
 
 use super::usage::{OverQuota, Quota, QuotaClient};
+use duramen_metadata::cluster::UserQuotas;
 use duramen_observe::metrics::Snapshot;
 use duramen_observe::metrics::catalogue as of;
-use duramen_state::cluster::UserQuotas;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

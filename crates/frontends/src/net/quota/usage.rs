@@ -2,7 +2,7 @@
 
 use crate::net::sources::source;
 use duramen_guards::{SlidingWindow, TokenBucket, TokenBucketOptions};
-use duramen_state::cluster::{ANONYMOUS_USER, Flow, UserQuotas};
+use duramen_metadata::cluster::{ANONYMOUS_USER, Flow, UserQuotas};
 use std::collections::HashMap;
 use std::fmt;
 use std::net::IpAddr;

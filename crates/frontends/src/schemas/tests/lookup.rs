@@ -1,7 +1,7 @@
 //! Looking up and registering other spellings of a schema.
 
 use super::{Api, record};
-use duramen_state::api::schemas::{Edit, Stored, Version};
+use duramen_api::schemas::{Edit, Stored, Version};
 use serde_json::{Value, json};
 use std::sync::Arc;
 

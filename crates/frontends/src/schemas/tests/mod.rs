@@ -7,8 +7,8 @@ use super::error::ApiError;
 use super::request::Request;
 use super::work::Work;
 use crate::net::authenticator::AuthContext;
+use duramen_api::schemas::Registry;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_state::api::schemas::Registry;
 use serde_json::{Value, json};
 
 #[derive(Default)]

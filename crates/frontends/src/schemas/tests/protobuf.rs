@@ -3,7 +3,7 @@
 use super::Api;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use duramen_state::api::schemas::{
+use duramen_api::schemas::{
     BackupVersion, Counter, Edit, RESTORE_PATH, RestoreRequest, RestoreResponse, Version,
 };
 use serde_json::{Value, json};

@@ -1,0 +1,181 @@
+//! The addresses of the other nodes, from the catalogue, or from gossip if a node has moved since.
+//!
+//! A node that starts has no catalogue, or only the beginning of one, until it hears from a leader. To hear from a
+//! leader it needs addresses. So for nodes that are not in its catalogue it uses those that it got when it joined,
+//! or that it knew in its last run. They may be old, but never belong to another node: node numbers are not reused.
+
+use super::control::ControlApi;
+use super::presence::{Presence, PresenceBoard, Seen};
+use duramen_metadata::cluster::{Catalogue, NodeState};
+use duramen_model::NodeId;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+// Names in earlier releases.
+#[doc(hidden)]
+pub use MemberState as Standing;
+#[doc(hidden)]
+pub use NodeLocation as Whereabouts;
+
+/// This node's identity in its cluster. Never changes while the process runs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LocalIdentity {
+    pub cluster_id: String,
+    /// The node's number.
+    pub node: NodeId,
+    /// The identity of its data directory.
+    pub uuid: String,
+}
+
+/// The address and the identity of a node.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct NodeLocation {
+    /// The identity of its data directory.
+    pub uuid: String,
+    /// Its address.
+    pub rpc_addr: String,
+    /// Its name; empty if it is not known.
+    #[serde(default)]
+    pub name: String,
+}
+
+impl NodeLocation {
+    /// Whether both mean the same node at the same address.
+    pub fn is_same_place(&self, other: &Self) -> bool {
+        (&self.uuid, &self.rpc_addr) == (&other.uuid, &other.rpc_addr)
+    }
+}
+
+/// Whether a node is a member, as far as this node knows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum MemberState {
+    /// It is a member, with this data directory.
+    Member {
+        /// The identity of its data directory.
+        uuid: String,
+    },
+    /// It was removed.
+    Removed,
+    /// Nothing is known of it yet.
+    Unknown,
+}
+
+/// Callable from any thread.
+pub struct Addresses {
+    control: Arc<dyn ControlApi>,
+    presence: PresenceBoard,
+    /// Used only for nodes that the catalogue does not know.
+    listed: Mutex<BTreeMap<NodeId, NodeLocation>>,
+}
+
+impl Addresses {
+    /// Reads addresses from these two.
+    pub fn new(control: Arc<dyn ControlApi>, presence: PresenceBoard) -> Self {
+        Self { control, presence, listed: Mutex::default() }
+    }
+
+    /// Sets the members that this node learnt when it joined, or knew in
+    /// its last run. Must be called before the replicators are started.
+    pub fn set_listed(&self, members: impl IntoIterator<Item = (NodeId, NodeLocation)>) {
+        *self.listed.lock() = members.into_iter().collect();
+    }
+
+    /// Records that a member reported this node's removal.
+    pub fn told_of_removal(&self) {
+        self.control.told_of_removal();
+    }
+
+    /// Whether a node is a member.
+    pub fn standing(&self, node: NodeId) -> MemberState {
+        match self.control.catalogue().nodes.get(&node) {
+            Some(known) if known.state == NodeState::Removed => MemberState::Removed,
+            Some(known) => MemberState::Member { uuid: known.uuid.clone() },
+            None => {
+                let listed = self.listed.lock();
+                listed.get(&node).map_or(MemberState::Unknown, |place| MemberState::Member {
+                    uuid: place.uuid.clone(),
+                })
+            }
+        }
+    }
+
+    /// The name of a member; `None` if it is not known.
+    pub fn name_of(&self, node: NodeId) -> Option<String> {
+        match self.control.catalogue().nodes.get(&node) {
+            Some(known) => Some(known.name.clone()),
+            None => {
+                let listed = self.listed.lock();
+                listed.get(&node).map(|place| place.name.clone()).filter(|name| !name.is_empty())
+            }
+        }
+    }
+
+    /// All members with their addresses, including this node.
+    pub fn members(&self) -> BTreeMap<NodeId, NodeLocation> {
+        let mut members = self.listed.lock().clone();
+        for (node, known) in &self.control.catalogue().nodes {
+            if known.state == NodeState::Removed {
+                members.remove(node);
+            } else {
+                let (uuid, rpc_addr) = (known.uuid.clone(), known.rpc_addr.clone());
+                members.insert(*node, NodeLocation { uuid, rpc_addr, name: known.name.clone() });
+            }
+        }
+        let presence = self.presence.now();
+        for (node, place) in &mut members {
+            // Gossip learns of a move before the catalogue, which needs a leader to record it.
+            let moved = presence.get(&place.uuid).filter(|seen| {
+                seen.node == Some(*node) && seen.seen == Seen::Alive && !seen.rpc_addr.is_empty()
+            });
+            if let Some(moved) = moved {
+                place.rpc_addr.clone_from(&moved.rpc_addr);
+            }
+        }
+        members
+    }
+
+    /// The address of a member; `None` if it is not known.
+    pub fn of(&self, node: NodeId) -> Option<NodeLocation> {
+        self.members().remove(&node)
+    }
+
+    /// The version of the protocol between the members; `None` before the first catalogue.
+    pub fn protocol(&self) -> Option<u32> {
+        let catalogue = self.control.catalogue();
+        (!catalogue.cluster_id.is_empty()).then_some(catalogue.protocol)
+    }
+
+    /// Follows changes of the catalogue and of gossip.
+    pub fn changes(&self) -> AddressChanges {
+        AddressChanges { catalogue: self.control.watch(), presence: self.presence.watch() }
+    }
+}
+
+/// See [`Addresses::changes`].
+#[derive(Debug)]
+pub struct AddressChanges {
+    catalogue: watch::Receiver<Arc<Catalogue>>,
+    presence: watch::Receiver<Arc<Presence>>,
+}
+
+impl AddressChanges {
+    /// Waits for the next change. Never resolves once a source of changes has closed.
+    pub async fn next(&mut self) {
+        let changed = tokio::select! {
+            changed = self.catalogue.changed() => changed,
+            changed = self.presence.changed() => changed,
+        };
+        if changed.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+}
+
+impl fmt::Debug for Addresses {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Addresses")
+    }
+}

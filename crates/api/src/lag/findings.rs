@@ -1,0 +1,415 @@
+//! Judges a group by its present state and its history.
+
+use super::history::{History, REBALANCE_USUAL, REBALANCES_KEPT, Trail};
+use super::pace::{Pace, trend};
+use super::wording::{named, place, places, rate, start_consumers, time};
+use super::{Progress, oldest, unread};
+use crate::groups::{DescribedGroup, GroupState};
+use duramen_model::Timestamp;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A member that was not heard of for so long may be gone: Kafka's clients send a heartbeat every three seconds.
+const SILENCE_MIN: Duration = Duration::from_secs(10);
+/// A group keeps rebalancing if so many of the remembered looks have found a new generation.
+const REBALANCES_MIN: usize = 4;
+/// Findings of one kind for one group.
+const SAME_KIND_MAX: usize = 10;
+/// Partitions that a finding lists.
+const PARTITIONS_MAX: usize = 100;
+
+/// What a finding says. Among findings of one severity, the first here is shown first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Kind {
+    /// A member commits nothing although records wait.
+    Stuck,
+    /// No leader answers for a partition.
+    NoLeader,
+    /// The group's next records are in the object store, which fails.
+    StoreFailing,
+    KeepsRebalancing,
+    NoMembers,
+    /// A record of a share group is delivered again and again.
+    ComesBack,
+    /// A member of a share group keeps records locked for long.
+    HoldsLocks,
+    /// A share group has given records up at the limit of deliveries.
+    Dropped,
+    /// A member sends no heartbeats.
+    SilentMember,
+    /// No member reads a partition with unread records.
+    Unassigned,
+    /// Records arrive faster than they are read.
+    FallingBehind,
+    Rebalancing,
+    /// A backlog neither grows nor shrinks.
+    Behind,
+    CatchingUp,
+    /// The history is too short for a verdict.
+    Observing,
+    /// A partition has no position.
+    NoPosition,
+    Fine,
+}
+
+impl Kind {
+    /// The name in answers.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Stuck => "stuck",
+            Self::NoLeader => "no_leader",
+            Self::StoreFailing => "store_failing",
+            Self::KeepsRebalancing => "keeps_rebalancing",
+            Self::NoMembers => "no_members",
+            Self::ComesBack => "comes_back",
+            Self::HoldsLocks => "holds_locks",
+            Self::Dropped => "dropped",
+            Self::SilentMember => "silent_member",
+            Self::Unassigned => "unassigned",
+            Self::FallingBehind => "falling_behind",
+            Self::Rebalancing => "rebalancing",
+            Self::Behind => "behind",
+            Self::CatchingUp => "catching_up",
+            Self::Observing => "observing",
+            Self::NoPosition => "no_position",
+            Self::Fine => "fine",
+        }
+    }
+}
+
+/// How serious a finding is, the worst first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    /// Records are not being read.
+    Error,
+    /// It needs a look.
+    Warning,
+    /// There is no verdict yet, or it passes.
+    Info,
+    Ok,
+}
+
+impl Severity {
+    /// The name in answers.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Error => "error",
+            Self::Warning => "warning",
+            Self::Info => "info",
+            Self::Ok => "ok",
+        }
+    }
+}
+
+/// Something that is true of a group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Finding {
+    pub kind: Kind,
+    pub severity: Severity,
+    /// For people. It contains names that clients chose.
+    pub sentence: String,
+    /// For at least how long, if that is known.
+    pub since: Option<Duration>,
+    /// What to do; empty: nothing.
+    pub advice: String,
+    /// The id of the member that it is about; empty: none.
+    pub member: String,
+    /// The partitions that it is about, as `TOPIC/NUMBER`.
+    pub partitions: Vec<String>,
+}
+
+impl Finding {
+    pub(super) fn new(
+        kind: Kind,
+        severity: Severity,
+        sentence: String,
+        about: &[&Progress],
+    ) -> Self {
+        let partitions = about.iter().copied().take(PARTITIONS_MAX).map(place).collect();
+        let (advice, member) = (String::new(), String::new());
+        Self { kind, severity, sentence, since: None, advice, member, partitions }
+    }
+
+    pub(super) fn advice(self, advice: impl Into<String>) -> Self {
+        Self { advice: advice.into(), ..self }
+    }
+
+    /// Reports the partitions that the group cannot read because the object store fails, if there are any.
+    pub(super) fn store_failing<'p>(all: impl IntoIterator<Item = &'p Progress>) -> Option<Self> {
+        let waiting: Vec<_> = all.into_iter().filter(|one| one.waits_for_store()).collect();
+        let advice = format!("duramen explain partition {}", place(waiting.first()?));
+        let sentence = format!(
+            "its next records in {} are in the object store, which fails",
+            places(&waiting)
+        );
+        Some(Self::new(Kind::StoreFailing, Severity::Warning, sentence, &waiting).advice(advice))
+    }
+
+    /// The finding for a group without a backlog. `verb` says what its members do with records.
+    pub(super) fn caught_up<'p>(verb: &str, all: impl IntoIterator<Item = &'p Progress>) -> Self {
+        let sentence = format!("its members have {verb} everything");
+        let waiting: Vec<_> = all.into_iter().filter(|one| one.waits_for_transaction()).collect();
+        if waiting.is_empty() {
+            return Self::new(Kind::Fine, Severity::Ok, sentence, &[]);
+        }
+        let sentence = format!(
+            "its members have {verb} the records before an open transaction in {}; later ones wait \
+             for it to end",
+            places(&waiting)
+        );
+        Self::new(Kind::Fine, Severity::Ok, sentence, &waiting).advice("duramen transaction list")
+    }
+}
+
+/// The findings on a group, the most serious first; at least one. They mention no partitions but these. The last look
+/// in `history` is the one at these partitions, at `now`.
+pub fn findings(
+    group: &DescribedGroup,
+    partitions: &[Progress],
+    history: &History,
+    (now, wall): (Duration, Timestamp),
+) -> Vec<Finding> {
+    let case = Case { group, partitions, history, now, wall };
+    let mut found = case.of_members();
+    found.extend(case.of_partitions());
+    found.extend(case.of_reading());
+    found.extend(Finding::store_failing(partitions));
+    if found.is_empty() && unread(partitions) == Some(0) {
+        found.push(Finding::caught_up("read", partitions));
+    } else if found.is_empty() {
+        let sentence = format!("it keeps up; {}", case.left(&case.with(|_| true)));
+        found.push(Finding::new(Kind::Fine, Severity::Ok, sentence, &[]));
+    }
+    found.sort_by_key(|one| (one.severity, one.kind));
+    found
+}
+
+/// All that is known of a group.
+struct Case<'a> {
+    group: &'a DescribedGroup,
+    partitions: &'a [Progress],
+    history: &'a History,
+    now: Duration,
+    wall: Timestamp,
+}
+
+/// The members that have the same trend.
+#[derive(Default)]
+struct Trend<'a> {
+    partitions: Vec<&'a Progress>,
+    pace: Pace,
+    /// Until the last of them has caught up (unit: seconds).
+    needs: f64,
+}
+
+impl<'a> Case<'a> {
+    fn with(&self, is: impl Fn(&Progress) -> bool) -> Vec<&'a Progress> {
+        self.partitions.iter().filter(|one| is(one)).collect()
+    }
+
+    fn trail(&self, one: &Progress) -> Option<&'a Trail> {
+        self.history.trails.get(&one.at)
+    }
+
+    /// What is unread in these partitions, in words.
+    fn left(&self, of: &[&Progress]) -> String {
+        let age = oldest(of.iter().copied(), self.wall).map(time);
+        match (unread(of.iter().copied()), age) {
+            (None, _) => "how much is unread is not known".into(),
+            (Some(1), None) => "1 record is unread".into(),
+            (Some(1), Some(age)) => format!("1 record is unread, {age} old"),
+            (Some(count), None) => format!("{count} records are unread"),
+            (Some(count), Some(age)) => format!("{count} records are unread, the oldest {age} old"),
+        }
+    }
+
+    /// Whether clients that choose their partitions themselves commit under the group's name.
+    fn is_read_without_members(&self) -> bool {
+        let mut trails = self.partitions.iter().filter_map(|one| self.trail(one));
+        self.group.state == GroupState::Empty
+            && self.history.rebalances.is_empty()
+            && trails.any(|trail| trail.advances(self.now))
+    }
+
+    fn of_members(&self) -> Vec<Finding> {
+        let (group, mut found) = (self.group, Vec::new());
+        if group.state == GroupState::Empty {
+            found.push(self.no_members());
+        }
+        if self.history.rebalances.len() >= REBALANCES_MIN {
+            let count: u64 = self.history.rebalances.iter().map(|(_, new)| u64::from(*new)).sum();
+            let mut sentence =
+                format!("it has rebalanced {count} times in the last {}", time(REBALANCES_KEPT));
+            if !group.rebalanced_because.is_empty() {
+                sentence += &format!("; the last reason: {}", group.rebalanced_because);
+            }
+            found.push(
+                Finding::new(Kind::KeepsRebalancing, Severity::Warning, sentence, &[]).advice(
+                    "look for members that restart, or that need longer than max.poll.interval.ms",
+                ),
+            );
+        }
+        if let Some(since) = group.rebalances_for {
+            let awaited: Vec<_> = group.members.iter().filter(|one| one.is_awaited).collect();
+            let sentence = match named(awaited.iter().map(|one| one.member.clone())) {
+                _ if awaited.is_empty() => "its members are getting their partitions".into(),
+                awaited => format!("it rebalances, and waits for {awaited}"),
+            };
+            let severity = if since < REBALANCE_USUAL { Severity::Info } else { Severity::Warning };
+            let finding = Finding::new(Kind::Rebalancing, severity, sentence, &[])
+                .advice("wait: members that do not answer are removed");
+            found.push(Finding { since: Some(since), ..finding });
+        }
+        let silent = group.members.iter().filter(|one| one.silent_for >= SILENCE_MIN);
+        for one in silent.take(SAME_KIND_MAX) {
+            let sentence = format!("member {} at {} sends no heartbeats", one.member, one.host);
+            let finding = Finding::new(Kind::SilentMember, Severity::Warning, sentence, &[])
+                .advice("look at this client; if it stays silent, others get its partitions");
+            found.push(Finding {
+                since: Some(one.silent_for),
+                member: one.member.clone(),
+                ..finding
+            });
+        }
+        found
+    }
+
+    fn no_members(&self) -> Finding {
+        let waiting = self.with(Progress::has_unread);
+        if self.is_read_without_members() {
+            let left = self.left(&self.with(|_| true));
+            let sentence = format!("it has no members, but its positions advance; {left}");
+            return Finding::new(Kind::NoMembers, Severity::Info, sentence, &[]);
+        }
+        let (severity, sentence) = match waiting[..] {
+            [] => (Severity::Info, "it has no members".into()),
+            _ => (Severity::Warning, format!("it has no members; {}", self.left(&waiting))),
+        };
+        let example = waiting.first().copied().or(self.partitions.first());
+        let topic = example.map_or("TOPIC", |one| one.at.topic.as_str());
+        Finding::new(Kind::NoMembers, severity, sentence, &waiting).advice(start_consumers(topic))
+    }
+
+    fn of_partitions(&self) -> Vec<Finding> {
+        let mut found = Vec::new();
+        let leaderless = self.with(|one| !one.is_led());
+        if let Some(first) = leaderless.first() {
+            let sentence = format!("no leader answers for {}", places(&leaderless));
+            let finding = Finding::new(Kind::NoLeader, Severity::Warning, sentence, &leaderless);
+            found.push(finding.advice(format!("duramen explain partition {}", place(first))));
+        }
+        let is_stable = self.group.state == GroupState::Stable;
+        let unassigned = self.with(|one| is_stable && one.member.is_none() && one.has_unread());
+        if !unassigned.is_empty() {
+            let (at, left) = (places(&unassigned), self.left(&unassigned));
+            let sentence = format!("no member reads {at}; {left}");
+            let finding = Finding::new(Kind::Unassigned, Severity::Warning, sentence, &unassigned);
+            found.push(finding.advice("let a member subscribe to this topic"));
+        }
+        let new =
+            self.with(|one| one.is_led() && one.committed().is_none() && one.unread() != Some(0));
+        if !new.is_empty() {
+            let (at, left) = (places(&new), self.left(&new));
+            let sentence =
+                format!("it has no position in {at}, so all records there count: {left}");
+            found.push(Finding::new(Kind::NoPosition, Severity::Info, sentence, &new));
+        }
+        if self.partitions.is_empty() && is_stable {
+            let sentence = "it reads no partitions, or none that you may consume".into();
+            found.push(Finding::new(Kind::NoPosition, Severity::Info, sentence, &[]));
+        }
+        found
+    }
+
+    /// Judges each member by all its partitions: clients often work through one while the others wait.
+    fn of_reading(&self) -> Vec<Finding> {
+        let (mut members, is_memberless) = (BTreeMap::new(), self.is_read_without_members());
+        for one in self.partitions.iter().filter(|one| one.member.is_some() || is_memberless) {
+            // No member is to blame for records that the node cannot read.
+            if let Some(trail) = self.trail(one)
+                && !one.waits_for_store()
+            {
+                let id = one.member.as_deref().unwrap_or_default();
+                members.entry(id).or_insert_with(Vec::new).push((one, trail));
+            }
+        }
+        let (mut found, mut trends) = (Vec::new(), BTreeMap::<Kind, Trend<'_>>::new());
+        for (id, mut own) in members {
+            let commits = own.iter().any(|(one, _)| one.committed().is_some());
+            let is_busy = own.iter().any(|(_, trail)| trail.is_busy(self.now));
+            let stands =
+                |(_, trail): &mut (&Progress, &Trail)| !is_busy && trail.is_overdue(self.now);
+            let mut standing: Vec<_> = own.extract_if(.., stands).collect();
+            // A member that began at the end has nothing to commit in a partition until a record arrives there.
+            standing.retain(|(one, trail)| {
+                !commits || one.committed().is_some() || trail.is_overdue_for_new(self.now)
+            });
+            if !standing.is_empty() && !is_memberless && found.len() < SAME_KIND_MAX {
+                found.push(self.stuck(id, &standing, commits));
+            }
+            if own.iter().any(|(one, trail)| one.has_unread() && !trail.keeps_up(self.now)) {
+                let (partitions, trails): (Vec<&Progress>, Vec<&Trail>) = own.into_iter().unzip();
+                // Rates from a time without a backlog say nothing about records that wait now.
+                let trend = trend(&trails).filter(|_| is_busy);
+                let (kind, pace) = trend.unwrap_or((Kind::Observing, Pace::default()));
+                let left = unread(partitions.iter().copied()).unwrap_or(0) as f64;
+                let same = trends.entry(kind).or_default();
+                same.partitions.extend(partitions);
+                same.pace.read += pace.read;
+                same.pace.arriving += pace.arriving;
+                same.needs = same.needs.max(left / (pace.read - pace.arriving));
+            }
+        }
+        found.extend(trends.into_iter().map(|(kind, same)| self.trend(kind, &same)));
+        found
+    }
+
+    fn stuck(&self, id: &str, standing: &[(&Progress, &Trail)], commits: bool) -> Finding {
+        let partitions: Vec<&Progress> = standing.iter().map(|(one, _)| *one).collect();
+        let since = standing.iter().map(|(_, trail)| trail.waited(self.now)).max();
+        let member = self.group.members.iter().find(|one| one.member == id);
+        let host = member.map_or("", |one| &one.host);
+        let (at, left) = (places(&partitions), self.left(&partitions));
+        let (what, advice) = if commits {
+            ("has stopped advancing", "look at this client: it hangs, or fails at one record")
+        } else {
+            let advice = "look at this client: it hangs, unless it is meant not to commit, or began \
+                          at the end and no record has come since";
+            ("has never committed", advice)
+        };
+        let sentence = format!("member {id} at {host} {what} in {at}; {left}");
+        let finding = Finding::new(Kind::Stuck, Severity::Error, sentence, &partitions);
+        Finding { since, member: id.into(), ..finding.advice(advice) }
+    }
+
+    fn trend(&self, kind: Kind, Trend { partitions, pace, needs }: &Trend<'_>) -> Finding {
+        const MORE: &str = "make the members faster, or add members and partitions for them";
+        let (at, left) = (places(partitions), self.left(partitions));
+        let rates =
+            format!("it reads {} records/s, and {} arrive", rate(pace.read), rate(pace.arriving));
+        let (severity, sentence, advice) = match kind {
+            Kind::FallingBehind => (
+                Severity::Warning,
+                format!("it is slower than its producers in {at}: {rates}"),
+                MORE,
+            ),
+            Kind::Behind => (Severity::Warning, format!("it stays behind in {at}: {rates}"), MORE),
+            Kind::CatchingUp => {
+                let needs =
+                    time(Duration::try_from_secs_f64(needs.ceil()).unwrap_or(Duration::MAX));
+                (Severity::Info, format!("it catches up in {at} in about {needs}: {rates}"), "")
+            }
+            _ if self.history.is_skipped => {
+                let sentence = format!("its coordinator has too many groups to observe it in {at}");
+                (Severity::Info, sentence, "delete groups that are unused")
+            }
+            _ => {
+                let sentence =
+                    format!("it has not been observed for long enough to judge it in {at}");
+                (Severity::Info, sentence, "ask again in half a minute")
+            }
+        };
+        Finding::new(kind, severity, format!("{sentence}; {left}"), partitions).advice(advice)
+    }
+}

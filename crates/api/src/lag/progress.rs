@@ -1,0 +1,200 @@
+//! Where a group stands in each partition at one moment.
+
+use crate::ends::{EndsApi, Extent, TIMES_MAX};
+use crate::groups::{DescribedGroup, Position, TopicPartition, consumer};
+use duramen_model::{Offset, Timestamp, TopicId, TopicName};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::time::Duration;
+
+/// So many partitions with neither a position nor a member count for one group.
+const UNTOUCHED_MAX: usize = 1_000;
+/// So many offsets after a position may well be markers of transactions, and no records.
+const MARKERS_USUAL: u64 = 4;
+/// So many such positions are looked at in one measurement, beside those with the most unread records.
+const NEAR_END_MAX: usize = 4 * TIMES_MAX;
+
+/// A group in one partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Progress {
+    pub at: TopicPartition,
+    /// As the client stored it.
+    pub position: Option<i64>,
+    /// The id of the member that reads it.
+    pub member: Option<String>,
+    /// What the partition holds, if that is known.
+    pub extent: Option<Extent>,
+    /// The timestamp of the first unread record, if it was read.
+    pub oldest: Option<Timestamp>,
+}
+
+impl Progress {
+    /// A partition of which nothing is known yet.
+    pub fn new(at: TopicPartition) -> Self {
+        Self { at, position: None, member: None, extent: None, oldest: None }
+    }
+
+    /// The position, unless it is one of the negative numbers by which clients mean "none".
+    pub fn committed(&self) -> Option<u64> {
+        u64::try_from(self.position?).ok()
+    }
+
+    /// The distance from the position to the end, as Kafka's tools show it.
+    pub fn lag(&self) -> Option<u64> {
+        Some(self.extent?.end.0.saturating_sub(self.committed()?))
+    }
+
+    /// The first record that is still there and was not committed.
+    pub(super) fn next(&self) -> Option<u64> {
+        let extent = self.extent?;
+        let start = extent.start.map(|start| start.0).or((extent.end.0 == 0).then_some(0));
+        self.committed().max(start)
+    }
+
+    /// How many records are left to read; without a position, all. Holes before the last record count too.
+    pub fn unread(&self) -> Option<u64> {
+        Some(self.extent?.end.0.saturating_sub(self.next()?))
+    }
+
+    /// The age of the first unread record.
+    pub fn age(&self, now: Timestamp) -> Option<Duration> {
+        let oldest = self.oldest.filter(|oldest| oldest.0 >= 0)?;
+        Some(Duration::from_millis(u64::try_from(now.0.saturating_sub(oldest.0)).unwrap_or(0)))
+    }
+
+    /// Whether the group has neither a position nor a member here.
+    pub fn is_untouched(&self) -> bool {
+        self.position.is_none() && self.member.is_none()
+    }
+
+    pub(super) fn has_unread(&self) -> bool {
+        self.unread().is_some_and(|unread| unread > 0)
+    }
+
+    pub(super) fn is_led(&self) -> bool {
+        self.extent.is_some_and(|extent| extent.is_led)
+    }
+
+    /// Whether the group's next record is only in the object store, and the store fails.
+    pub(super) fn waits_for_store(&self) -> bool {
+        let unreadable_before = self.extent.and_then(|extent| extent.unreadable_before);
+        // A leader that has never reached the store does not know the partition's start.
+        unreadable_before.is_some_and(|before| self.next().unwrap_or(0) < before.0)
+    }
+
+    /// Whether an open transaction has records that the group has not passed.
+    pub(super) fn waits_for_transaction(&self) -> bool {
+        let uncommitted_end = self.extent.and_then(|extent| extent.uncommitted_end);
+        uncommitted_end.is_some_and(|end| self.next().unwrap_or(0) < end.0)
+    }
+
+    /// The first unread record, if there is one and its leader answers.
+    fn first_unread(&self) -> Option<(TopicPartition, Offset)> {
+        let next = self.next().filter(|_| self.has_unread() && self.is_led())?;
+        Some((self.at.clone(), Offset(next)))
+    }
+}
+
+/// The unread records of the partitions in which they are known; `None` if they are in none.
+pub fn unread<'p>(all: impl IntoIterator<Item = &'p Progress>) -> Option<u64> {
+    all.into_iter().filter_map(Progress::unread).reduce(u64::saturating_add)
+}
+
+/// The greatest known age of an unread record.
+pub fn oldest<'p>(all: impl IntoIterator<Item = &'p Progress>, now: Timestamp) -> Option<Duration> {
+    all.into_iter().filter_map(|one| one.age(now)).max()
+}
+
+/// All partitions of the topics in which a group has a position or which a member reads, in order and not measured yet.
+pub fn progress_of(
+    group: &DescribedGroup,
+    positions: Vec<(TopicPartition, Option<Position>)>,
+    ends: &dyn EndsApi,
+) -> Vec<Progress> {
+    fn entry(all: &mut BTreeMap<TopicPartition, Progress>, at: TopicPartition) -> &mut Progress {
+        all.entry(at).or_insert_with_key(|at| Progress::new(at.clone()))
+    }
+    let (mut all, mut topics) = (BTreeMap::new(), BTreeSet::<TopicName>::new());
+    for (at, position) in positions {
+        if let Some(position) = position {
+            entry(&mut all, at).position = Some(position.offset);
+        }
+    }
+    for member in group.members.iter().filter(|_| group.protocol_type == consumer::PROTOCOL_TYPE) {
+        topics.extend(consumer::topics(&member.metadata));
+        for at in consumer::partitions(&member.assignment) {
+            entry(&mut all, at).member = Some(member.member.clone());
+        }
+    }
+    topics.extend(all.keys().map(|at| at.topic.clone()));
+    let others = topics.iter().flat_map(|topic| {
+        let at = move |partition| TopicPartition { topic: topic.clone(), partition };
+        (0..ends.partitions(topic)).map(at)
+    });
+    let others: Vec<_> = others.filter(|at| !all.contains_key(at)).take(UNTOUCHED_MAX).collect();
+    all.extend(others.into_iter().map(|at| (at.clone(), Progress::new(at))));
+    all.into_values().collect()
+}
+
+/// What the last [`measure`] found at the positions. Those that have not moved are not read again, unless their topic
+/// was created anew.
+#[derive(Debug, Default)]
+pub struct Times(HashMap<(TopicPartition, Offset), (Ahead, Option<TopicId>)>);
+
+/// What follows a position.
+#[derive(Debug, Clone, Copy)]
+enum Ahead {
+    /// A record with this timestamp.
+    Record(Timestamp),
+    /// Only markers and aborted records, up to this end.
+    Hole(Offset),
+}
+
+/// Finds out what the partitions of these groups hold, for all at once: a node that does not answer is waited for only
+/// once. Reads [`TIMES_MAX`] records for their time, where most is unread, and more where only markers may be left.
+/// A partition in which no record follows the position ends at the position.
+pub async fn measure(api: &dyn EndsApi, groups: &mut [Vec<Progress>], times: &mut Times) {
+    let asked: BTreeSet<_> = groups.iter().flatten().map(|one| one.at.clone()).collect();
+    let sought: Vec<_> = asked.iter().map(|at| (at.clone(), None)).collect();
+    let extents = if sought.is_empty() { Vec::new() } else { api.extents(sought).await };
+    let extents: HashMap<_, _> = asked.into_iter().zip(extents).collect();
+    let id_of = |at: &TopicPartition| api.topic_id(&at.topic);
+    let (before, mut missing) = (std::mem::take(&mut times.0), BTreeSet::new());
+    for one in groups.iter_mut().flatten() {
+        one.extent = extents.get(&one.at).copied().flatten();
+        let (Some(first), Some(Extent { end, .. })) = (one.first_unread(), one.extent) else {
+            continue;
+        };
+        let still_holds = |(ahead, id): &&(Ahead, _)| {
+            *id == id_of(&first.0) && !matches!(ahead, Ahead::Hole(until) if *until < end)
+        };
+        if let Some(known) = before.get(&first).filter(still_holds) {
+            times.0.insert(first, *known);
+        } else {
+            missing.insert((Reverse(end.0 - first.1.0), first, end));
+        }
+    }
+    let mut missing: Vec<_> = missing.into_iter().collect();
+    let rest = missing.split_off(TIMES_MAX.min(missing.len())).into_iter().rev();
+    missing.extend(rest.take_while(|(unread, ..)| unread.0 <= MARKERS_USUAL).take(NEAR_END_MAX));
+    for some in missing.chunks(TIMES_MAX) {
+        let sought = some.iter().map(|(_, (at, next), _)| (at.clone(), Some(*next))).collect();
+        for ((_, first, end), extent) in some.iter().zip(api.extents(sought).await) {
+            let ahead = match extent {
+                Some(Extent { time: Some(time), .. }) => Ahead::Record(time),
+                Some(told) if told.is_led && told.end == first.1 => Ahead::Hole(*end),
+                _ => continue,
+            };
+            times.0.insert(first.clone(), (ahead, id_of(&first.0)));
+        }
+    }
+    for one in groups.iter_mut().flatten() {
+        one.oldest = None;
+        let Some(first) = one.first_unread() else { continue };
+        match (times.0.get(&first), &mut one.extent) {
+            (Some((Ahead::Record(time), _)), _) => one.oldest = Some(*time),
+            (Some((Ahead::Hole(_), _)), Some(extent)) => extent.end = first.1,
+            _ => {}
+        }
+    }
+}

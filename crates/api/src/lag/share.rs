@@ -1,0 +1,225 @@
+//! How far a share group is behind, and why. Its coordinator knows the times of its locks, so it needs no history.
+
+use super::Progress;
+use super::findings::{Finding, Kind, Severity};
+use super::wording::{named, place, places, quoted, start_consumers, time};
+use crate::groups::share::{ShareGroup, SharePartition, Terms, Unsettled};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+/// A group is stuck if records wait and nothing was settled for so long, and for longer than a lock lasts.
+const STUCK_MIN: Duration = Duration::from_secs(30);
+/// From this delivery on, a record keeps coming back.
+const COMES_BACK_FROM: u16 = 3;
+/// For so long, dropped records are a warning.
+const DROPPED_RECENT: Duration = Duration::from_secs(60 * 60);
+/// A member that has missed so many heartbeats may be gone.
+const MISSED_MIN: u32 = 3;
+/// Findings of one kind for one group.
+const SAME_KIND_MAX: usize = 10;
+
+/// A group's partitions for [`super::measure`], each at its start offset.
+pub fn progress_of(group: &ShareGroup) -> Vec<Progress> {
+    let progress = |one: &SharePartition| Progress {
+        position: one.start().map(u64::cast_signed),
+        ..Progress::new(one.at.clone())
+    };
+    group.partitions.iter().map(progress).collect()
+}
+
+/// The records of a measured partition that are not settled; `None` before the first fetch, or if its end is not known.
+pub fn unsettled(one: &SharePartition, measured: &Progress, terms: &Terms) -> Option<u64> {
+    one.lag_in(measured.extent?, terms)
+}
+
+/// Offsets for people: `7`, or `7-9` with both ends.
+pub fn offsets(offsets: &Range<u64>) -> String {
+    match offsets.end - offsets.start {
+        1 => offsets.start.to_string(),
+        _ => format!("{}-{}", offsets.start, offsets.end - 1),
+    }
+}
+
+fn records(count: u64) -> String {
+    format!("{count} record{}", if count == 1 { "" } else { "s" })
+}
+
+/// The findings on a group, the most serious first; at least one. `measured` is in the order of its partitions.
+pub fn findings(group: &ShareGroup, measured: &[Progress]) -> Vec<Finding> {
+    let case = Case { group, all: group.partitions.iter().zip(measured).collect() };
+    let mut found = case.of_waiting();
+    found.extend(Finding::store_failing(measured));
+    found.extend(case.coming_back().take(SAME_KIND_MAX));
+    found.extend(case.of_members());
+    found.extend(case.dropped().take(SAME_KIND_MAX));
+    if found.iter().all(|one| one.severity == Severity::Info && one.kind == Kind::Dropped) {
+        let fine = match case.waiting(|_| true).1 {
+            0 => Finding::caught_up("settled", measured),
+            count => {
+                let sentence = format!("its members work; {} to settle", records(count));
+                Finding::new(Kind::Fine, Severity::Ok, sentence, &[])
+            }
+        };
+        found.insert(0, fine);
+    } else {
+        found.sort_by_key(|one| (one.severity, one.kind));
+    }
+    found
+}
+
+struct Case<'a> {
+    group: &'a ShareGroup,
+    all: Vec<(&'a SharePartition, &'a Progress)>,
+}
+
+impl<'a> Case<'a> {
+    /// Those of these partitions that have unsettled records, and the number of the records.
+    fn waiting(&self, is: impl Fn(&SharePartition) -> bool) -> (Vec<&'a Progress>, u64) {
+        let counted = self.all.iter().filter(|(one, _)| is(one)).filter_map(|(one, measured)| {
+            Some((
+                *measured,
+                unsettled(one, measured, &self.group.terms).filter(|count| *count > 0)?,
+            ))
+        });
+        let (partitions, counts): (Vec<_>, Vec<_>) = counted.unzip();
+        (partitions, counts.into_iter().sum())
+    }
+
+    fn of_waiting(&self) -> Vec<Finding> {
+        let mut found = Vec::new();
+        let (unread, count) = self.waiting(|one| !one.is_subscribed);
+        if self.group.members.is_empty() {
+            let example = unread.first().or(self.all.first().map(|(_, measured)| measured));
+            let topic = example.map_or("TOPIC", |one| one.at.topic.as_str());
+            let (severity, sentence) = match count {
+                0 => (Severity::Info, "it has no members".into()),
+                _ => {
+                    (Severity::Warning, format!("it has no members; {} to settle", records(count)))
+                }
+            };
+            found.push(
+                Finding::new(Kind::NoMembers, severity, sentence, &unread)
+                    .advice(start_consumers(topic)),
+            );
+        } else if count > 0 {
+            let sentence =
+                format!("no member reads {}; {} to settle", places(&unread), records(count));
+            let finding = Finding::new(Kind::Unassigned, Severity::Warning, sentence, &unread);
+            found.push(finding.advice("let a member subscribe to this topic"));
+        }
+        let leaderless: Vec<_> = self.all.iter().map(|it| it.1).filter(|it| !it.is_led()).collect();
+        if let Some(first) = leaderless.first() {
+            let sentence = format!("no leader answers for {}", places(&leaderless));
+            let finding = Finding::new(Kind::NoLeader, Severity::Warning, sentence, &leaderless);
+            found.push(finding.advice(format!("duramen explain partition {}", place(first))));
+        }
+        found.extend(self.unfetched());
+        let (mut standing, count) = self.waiting(|one| one.is_subscribed);
+        standing.retain(|one| one.is_led() && !one.waits_for_store());
+        // Busy members work through one partition while the others wait.
+        let idle = self.all.iter().filter(|(one, _)| standing.iter().any(|it| it.at == one.at));
+        let since = idle.map(|(one, _)| one.idle_for).min();
+        if since > Some(STUCK_MIN.max(self.group.terms.lock)) {
+            let (at, left) = (places(&standing), records(count));
+            let sentence = format!("its members settle nothing in {at}; {left} to settle");
+            let finding = Finding::new(Kind::Stuck, Severity::Error, sentence, &standing);
+            let advice = "look at these clients: they hang, or do not acknowledge";
+            found.push(Finding { since, ..finding.advice(advice) });
+        }
+        found
+    }
+
+    /// The partitions in which the group has yet to begin.
+    fn unfetched(&self) -> Option<Finding> {
+        let all = self.all.iter().filter(|(one, measured)| {
+            one.next.is_none() && measured.is_led() && !measured.waits_for_store()
+        });
+        let (idle, at): (Vec<_>, Vec<_>) = all.map(|(one, it)| (one.idle_for, *it)).unzip();
+        let severity =
+            if *idle.iter().max()? > STUCK_MIN { Severity::Warning } else { Severity::Info };
+        let sentence = format!("no member has fetched from {} yet", places(&at));
+        let finding = Finding::new(Kind::NoPosition, severity, sentence, &at);
+        Some(finding.advice("let a member poll: the group begins at its first fetch"))
+    }
+
+    /// For each partition, the records that were delivered most often.
+    fn coming_back(&self) -> impl Iterator<Item = Finding> {
+        let limit = self.group.terms.deliveries_max;
+        self.all.iter().filter_map(move |(one, measured)| {
+            let worst = one.unsettled.iter().rev().max_by_key(|run| run.deliveries)?;
+            let Unsettled { offsets: at, deliveries, lock } = worst;
+            let (what, keep) =
+                if worst.count() == 1 { ("record", "keeps") } else { ("records", "keep") };
+            let sentence = format!(
+                "{what} {} of {} {keep} coming back: delivery {deliveries} of {limit}",
+                offsets(at),
+                place(measured)
+            );
+            let finding = Finding::new(Kind::ComesBack, Severity::Warning, sentence, &[measured]);
+            let member = lock.as_ref().map(|(member, _)| member.clone()).unwrap_or_default();
+            let advice = format!("a member fails at it, or is too slow: {}", show(one, at.start));
+            (*deliveries >= COMES_BACK_FROM.min(limit))
+                .then(|| Finding { member, ..finding.advice(advice) })
+        })
+    }
+
+    fn of_members(&self) -> Vec<Finding> {
+        let mut holders: BTreeMap<&str, (u64, Duration, Vec<&Progress>)> = BTreeMap::new();
+        for (one, measured) in &self.all {
+            for run in &one.unsettled {
+                let Some((member, held)) = &run.lock else { continue };
+                if *held >= self.group.terms.lock / 2 {
+                    let (count, longest, partitions) = holders.entry(member).or_default();
+                    (*count, *longest) = (*count + run.count(), (*longest).max(*held));
+                    partitions.push(measured);
+                    partitions.dedup_by_key(|it| &it.at);
+                }
+            }
+        }
+        let members = &self.group.group.members;
+        let who = |id: &str| match members.iter().find(|one| one.member == id) {
+            Some(one) => format!("member {id} at {}", one.host),
+            None => format!("member {id}, which has left,"),
+        };
+        let holding = holders.into_iter().take(SAME_KIND_MAX).map(|(id, (count, held, at))| {
+            let (count, lock) = (records(count), time(self.group.terms.lock));
+            let sentence =
+                format!("{} holds {count} of {}; a lock lasts {lock}", who(id), places(&at));
+            let finding = Finding::new(Kind::HoldsLocks, Severity::Warning, sentence, &at)
+                .advice("look at this client; if it is only slow, lower its max.poll.records");
+            Finding { since: Some(held), member: id.into(), ..finding }
+        });
+        let silent =
+            members.iter().filter(|it| it.silent_for >= MISSED_MIN * self.group.terms.heartbeat);
+        let silent = silent.take(SAME_KIND_MAX).map(|one| {
+            let sentence = format!("{} sends no heartbeats", who(&one.member));
+            let finding = Finding::new(Kind::SilentMember, Severity::Warning, sentence, &[])
+                .advice("look at this client; others get its records when their locks end");
+            Finding { since: Some(one.silent_for), member: one.member.clone(), ..finding }
+        });
+        holding.chain(silent).collect()
+    }
+
+    fn dropped(&self) -> impl Iterator<Item = Finding> {
+        self.all.iter().filter_map(|(one, measured)| {
+            let last = one.last_dropped.last()?;
+            let sentence = format!(
+                "{} of {} dropped at the limit of deliveries, the last at offset {}",
+                records(one.dropped),
+                place(measured),
+                named(one.last_dropped.iter().rev().map(offsets))
+            );
+            let is_recent = one.dropped_ago.is_some_and(|ago| ago < DROPPED_RECENT);
+            let severity = if is_recent { Severity::Warning } else { Severity::Info };
+            let finding = Finding::new(Kind::Dropped, severity, sentence, &[measured]);
+            Some(finding.advice(show(one, last.start)))
+        })
+    }
+}
+
+/// The command that shows a record.
+fn show(one: &SharePartition, offset: u64) -> String {
+    let (topic, partition) = (quoted(one.at.topic.as_str()), one.at.partition);
+    format!("duramen consume {topic} --partition {partition} -o {offset} -n 1")
+}

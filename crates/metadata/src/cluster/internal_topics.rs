@@ -1,0 +1,89 @@
+//! How many replicas the topics have that the nodes create for themselves.
+//!
+//! A topic with five replicas is of little use after the loss of two nodes if its consumers' groups have only three. So
+//! the controller's plan raises the topics that all applications share. None of this is part of [`Catalogue::apply`],
+//! whose results must never change.
+
+use super::catalogue::{Catalogue, Topic, TopicSettings};
+use super::command::{Command, Rejection};
+use crate::access::AUDIT_TOPIC;
+use duramen_model::TopicName;
+
+/// The values of the setting `internal` whose topics can have their replication factor changed.
+pub const GROUPS_SERVICE: &str = "groups";
+pub const TRANSACTIONS_SERVICE: &str = "transactions";
+pub const QUEUE_SERVICE: &str = "queue";
+
+/// The lowest replication factor of an internal topic.
+pub const INTERNAL_REPLICATION_MIN: u32 = 3;
+
+/// Whether the plan raises the replication factor of this topic.
+fn is_shared(name: &TopicName, topic: &Topic) -> bool {
+    match topic.internal() {
+        Some(service) => [GROUPS_SERVICE, TRANSACTIONS_SERVICE].contains(&service),
+        // Nobody may alter the audit topic. An operator who created it with fewer replicas has chosen that.
+        None => {
+            name.as_str() == AUDIT_TOPIC && topic.replication_factor >= INTERNAL_REPLICATION_MIN
+        }
+    }
+}
+
+impl Catalogue {
+    /// The replication factor that the topics of groups and transactions need: the highest of any user's topic, and at
+    /// least [`INTERNAL_REPLICATION_MIN`].
+    pub fn shared_replication_factor(&self) -> u32 {
+        let of_users = self.topics.iter().filter(|(name, topic)| {
+            topic.internal().is_none()
+                && name.as_str() != AUDIT_TOPIC
+                && topic.settings.restoring().is_none()
+        });
+        of_users.map(|(_, topic)| topic.replication_factor).fold(INTERNAL_REPLICATION_MIN, u32::max)
+    }
+
+    /// The step of the plan that raises a shared topic which has too few replicas. No step lowers one.
+    pub(super) fn raise_shared_topic(&self) -> Option<Command> {
+        let needed = self.shared_replication_factor();
+        let (name, _) = self
+            .topics
+            .iter()
+            .find(|(name, topic)| topic.replication_factor < needed && is_shared(name, topic))?;
+        Some(Command::AlterTopic {
+            name: name.clone(),
+            partitions: None,
+            replication_factor: Some(needed),
+            settings: TopicSettings::default(),
+        })
+    }
+
+    /// Checks that an operator may give an internal topic this replication factor.
+    ///
+    /// # Errors
+    /// The topic's replicas cannot be chosen, or the factor is too low.
+    pub fn check_internal_replication(
+        &self,
+        name: &TopicName,
+        topic: &Topic,
+        factor: u32,
+    ) -> Result<(), Rejection> {
+        let least = if is_shared(name, topic) {
+            self.shared_replication_factor()
+        } else if topic.internal() == Some(QUEUE_SERVICE) {
+            INTERNAL_REPLICATION_MIN
+        } else {
+            return Err(Rejection::invalid(format!(
+                "{name} is an internal topic that already has as many replicas as possible: leave it as it is"
+            )));
+        };
+        if factor >= least {
+            return Ok(());
+        }
+        let why = if least > INTERNAL_REPLICATION_MIN {
+            "as many replicas as the topic that has the most"
+        } else {
+            "enough replicas to survive the loss of a node"
+        };
+        Err(Rejection::invalid(format!(
+            "{name} is an internal topic, which needs {why}: give a replication factor of {least} or more"
+        )))
+    }
+}

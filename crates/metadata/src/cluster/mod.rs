@@ -1,0 +1,68 @@
+//! The state of a cluster: its nodes, its topics, and where their replicas are. A pure state
+//! machine over commands, and the policies that make commands (placement). No I/O, no clock.
+
+mod access;
+mod apply;
+mod balance;
+mod catalogue;
+mod check;
+mod command;
+mod compaction;
+mod damage;
+mod hidden_settings;
+mod internal_topics;
+mod placement;
+mod quotas;
+mod record;
+mod replay;
+mod restoring;
+mod shards;
+mod tables;
+mod tiering;
+mod topic_settings;
+mod users;
+
+pub use access::{Access, AccessChange, NOT_HELD, OnBehalf};
+pub use balance::{BALANCE_AFTER, Balance, Balancer, Scope, Usage};
+pub use catalogue::{
+    Catalogue, GroupMembers, Hosted, INTERNAL, INTERNAL_SINCE, Node, NodeState, Placement, Replica,
+    ReplicaState, SLOW_DISK_LABEL, Topic, TopicSettings,
+};
+pub use check::{
+    LABELS_MAX, PARTITIONS_MAX, REPLICATION_MAX, UNLIMITED, is_storable,
+    replication as check_replication, settings as check_settings, topic_setting_names,
+};
+pub use command::{Command, GroupReport, NodeReport, Outcome, Rejection, RejectionKind};
+pub use compaction::{CompactionSettings, MAY_COMPACT, RECORD_BYTES};
+pub use damage::{DAMAGED_LABEL, damaged_label};
+pub use hidden_settings::{STORE_MARKER_SINCE, is_hidden_setting};
+pub use internal_topics::INTERNAL_REPLICATION_MIN;
+pub use internal_topics::{GROUPS_SERVICE, QUEUE_SERVICE, TRANSACTIONS_SERVICE};
+pub use placement::{Liveness, controller_group, lost_without, next_step, plan, plan_with};
+pub use quotas::{
+    ANONYMOUS_USER, ByteRates, Flow, QUOTAS_MAX, QuotaChange, RateChange, UserQuotas,
+};
+pub use record::{Answer, CatalogueRecord, PROTOCOL, PROTOCOL_MIN, RecordError};
+pub use replay::{Folded, Replay, ReplayError};
+pub use restoring::{RESTORING, RestoreStep, being_restored};
+pub use shards::{SHARDS_SINCE, Shards};
+pub use tables::KEY_INDEX;
+pub use tiering::{
+    LOCAL_RENAMED, LOCAL_RETENTION, LOCAL_RETENTION_BYTES, NO_STORE, REMOTE_STORAGE,
+};
+pub use topic_settings::{
+    CLEANUP, CLEANUP_KEEP, CLEANUP_NONE, CLEANUP_SINCE, MESSAGE_BYTES_MAX, RENAMED, RecordRules,
+    has_no_effect, is_topic_only, kafka_settings, renamed,
+};
+pub use users::{SEED_BYTES, USERS_MAX, User, UserChange, Users, check_user_name};
+
+// Names in earlier releases.
+#[doc(hidden)]
+pub use GroupReport as GroupNews;
+#[doc(hidden)]
+pub use Liveness as Sight;
+#[doc(hidden)]
+pub use NodeReport as NodeSelf;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,213 @@
+//! The services of users as a replicated service. The key of a record is `NAME IP:PORT`, its value the end of the
+//! registration (milliseconds since 1970, 8 bytes, the highest first).
+
+use super::fold::{Change, Moment, Service, Step, Ticket};
+use bytes::Bytes;
+use duramen_api::directory::{
+    ADDRESSES_MAX, DirectoryAnswer, DirectoryError, DirectoryRequest, Registration,
+};
+use duramen_model::Timestamp;
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often the leader removes registrations that have ended.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// The registrations that a node knows, by key, with their ends. Clones share them.
+#[derive(Debug, Clone, Default)]
+pub struct Registrations(Arc<RwLock<BTreeMap<String, Timestamp>>>);
+
+impl Registrations {
+    /// The addresses of a service whose registration has not ended.
+    pub fn find(&self, service: &str, now: Timestamp) -> Vec<SocketAddr> {
+        let first = format!("{service} ");
+        let known = self.read();
+        let of_service =
+            known.range(first.clone()..).take_while(|(key, _)| key.starts_with(&first));
+        let live = of_service.filter(|(_, until)| **until > now);
+        live.filter_map(|(key, _)| key[first.len()..].parse().ok()).collect()
+    }
+
+    /// The registrations that have not ended, of one service or of all.
+    pub fn list(&self, service: Option<&str>, now: Timestamp) -> Vec<Registration> {
+        let first = service.map(|service| format!("{service} ")).unwrap_or_default();
+        let known = self.read();
+        let wanted = known.range(first.clone()..).take_while(|(key, _)| key.starts_with(&first));
+        let live = wanted.filter(|(_, until)| **until > now).filter_map(|(key, until)| {
+            let (service, address) = key.split_once(' ')?;
+            let left = Duration::from_millis(until.0.abs_diff(now.0));
+            Some(Registration { service: service.into(), address: address.into(), left })
+        });
+        live.collect()
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, BTreeMap<String, Timestamp>> {
+        self.0.read()
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, BTreeMap<String, Timestamp>> {
+        self.0.write()
+    }
+}
+
+#[derive(Debug)]
+pub struct Directory {
+    known: Registrations,
+    looked_at: Duration,
+}
+
+impl Directory {
+    /// Forgets what is known: it is read from the log again.
+    pub fn new(known: Registrations) -> Self {
+        known.write().clear();
+        Self { known, looked_at: Duration::ZERO }
+    }
+}
+
+fn value(until: Timestamp) -> Bytes {
+    until.0.to_be_bytes().to_vec().into()
+}
+
+impl Service for Directory {
+    type Request = DirectoryRequest;
+    type Answer = DirectoryAnswer;
+    type Key = Box<[u8]>;
+
+    fn describe(request: &DirectoryRequest) -> Option<(&'static str, &str)> {
+        Some(match request {
+            DirectoryRequest::Register { service, .. } => ("Register", service),
+            DirectoryRequest::Deregister { service, .. } => ("Deregister", service),
+            DirectoryRequest::List { service } => {
+                ("ListServices", service.as_deref().unwrap_or(""))
+            }
+        })
+    }
+
+    fn apply(&mut self, key: &[u8], value: Option<&[u8]>) {
+        let key = String::from_utf8_lossy(key).into_owned();
+        match value.and_then(|value| value.try_into().ok()) {
+            Some(until) => self.known.write().insert(key, Timestamp(i64::from_be_bytes(until))),
+            None => self.known.write().remove(&key),
+        };
+    }
+
+    fn encoded(&self, key: &[u8], _: &Bytes) -> Option<Bytes> {
+        self.known.read().get(&*String::from_utf8_lossy(key)).copied().map(value)
+    }
+
+    fn lead(&mut self, now: Moment) {
+        self.looked_at = now.monotonic;
+    }
+
+    fn handle(
+        &mut self,
+        ticket: Ticket,
+        asked: DirectoryRequest,
+        now: Moment,
+    ) -> Step<DirectoryAnswer> {
+        let mut changes = Vec::new();
+        let answer = match asked {
+            DirectoryRequest::Register { service, address, ttl } => {
+                let key = format!("{service} {address}");
+                let mut known = self.known.write();
+                if known.len() >= ADDRESSES_MAX && !known.contains_key(&key) {
+                    Err(DirectoryError::Full)
+                } else {
+                    let until = Timestamp(now.wall.0.saturating_add(ttl.as_millis() as i64));
+                    known.insert(key.clone(), until);
+                    changes.push(Change { key: key.into(), value: Some(value(until)) });
+                    Ok(Vec::new())
+                }
+            }
+            DirectoryRequest::Deregister { service, address } => {
+                let mut ended = self.known.list(Some(&service), now.wall);
+                if let Some(address) = address.map(|address| address.to_string()) {
+                    ended.retain(|one| one.address == address);
+                }
+                let mut known = self.known.write();
+                for key in ended.iter().map(|one| format!("{service} {}", one.address)) {
+                    known.remove(&key);
+                    changes.push(Change { key: key.into(), value: None });
+                }
+                Ok(ended)
+            }
+            DirectoryRequest::List { service } => Ok(self.known.list(service.as_deref(), now.wall)),
+        };
+        Step { changes, answers: vec![(ticket, answer)] }
+    }
+
+    fn next_tick(&self) -> Option<Duration> {
+        (!self.known.read().is_empty()).then(|| self.looked_at + LOOK_EVERY)
+    }
+
+    fn tick(&mut self, now: Moment) -> Step<DirectoryAnswer> {
+        self.looked_at = now.monotonic;
+        let ended =
+            self.known.write().extract_if(.., |_, until| *until <= now.wall).collect::<Vec<_>>();
+        let changes = ended.into_iter().map(|(key, _)| Change { key: key.into(), value: None });
+        Step { changes: changes.collect(), ..Step::default() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(seconds: u64) -> Moment {
+        let monotonic = Duration::from_secs(seconds);
+        Moment { monotonic, wall: Timestamp(1_000_000 + seconds as i64 * 1000) }
+    }
+
+    fn register(service: &str, address: &str, seconds: u64) -> DirectoryRequest {
+        let ttl = Duration::from_secs(seconds);
+        DirectoryRequest::Register {
+            service: service.into(),
+            address: address.parse().unwrap(),
+            ttl,
+        }
+    }
+
+    #[test]
+    fn an_address_is_found_until_its_time_ends_and_every_replica_knows_the_same() {
+        let (known, copied) = (Registrations::default(), Registrations::default());
+        let (mut leader, mut follower) =
+            (Directory::new(known.clone()), Directory::new(copied.clone()));
+        let mut follow = |step: Step<DirectoryAnswer>| {
+            for Change { key, value } in step.changes {
+                follower.apply(&key, value.as_deref());
+            }
+        };
+        leader.lead(at(0));
+        assert_eq!(leader.next_tick(), None);
+        follow(leader.handle(Ticket(1), register("web", "10.0.0.1:80", 30), at(0)));
+        follow(leader.handle(Ticket(2), register("web", "10.0.0.2:80", 10), at(0)));
+        follow(leader.handle(Ticket(3), register("web2", "10.0.0.3:80", 30), at(0)));
+        follow(leader.handle(Ticket(4), register("web", "10.0.0.1:80", 30), at(5)));
+        let shown = |known: &Registrations, now: Moment| {
+            known.find("web", now.wall).iter().map(ToString::to_string).collect::<Vec<_>>()
+        };
+        assert_eq!(shown(&known, at(9)), ["10.0.0.1:80", "10.0.0.2:80"]);
+        assert_eq!(shown(&copied, at(10)), ["10.0.0.1:80"], "also before the leader removes it");
+        assert_eq!(leader.next_tick(), Some(Duration::from_secs(1)));
+        follow(leader.tick(at(34)));
+        for registrations in [&known, &copied] {
+            assert_eq!(registrations.read().len(), 1, "the one that was extended");
+            assert_eq!(shown(registrations, at(34)), ["10.0.0.1:80"]);
+        }
+        assert!(Directory::new(known).known.find("web", at(0).wall).is_empty());
+    }
+
+    #[test]
+    fn there_is_room_for_a_limited_number_of_addresses_and_each_can_be_extended() {
+        let mut leader = Directory::new(Registrations::default());
+        let mut add = |host| {
+            let asked = register("web", &format!("10.0.{}.{}:80", host / 256, host % 256), 30);
+            leader.handle(Ticket(1), asked, at(0)).answers[0].1.is_ok()
+        };
+        assert!((0..ADDRESSES_MAX).all(&mut add));
+        assert!(!add(ADDRESSES_MAX) && add(0));
+    }
+}

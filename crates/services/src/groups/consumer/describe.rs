@@ -1,0 +1,94 @@
+//! What people and tools see of these groups.
+
+use super::Consumers;
+use super::member::Member;
+use super::topic_list::TopicList;
+use duramen_api::groups::assigned::{
+    ConsumerGroup, ConsumerMember, PAUSES, Partitions, TopicPartitions,
+};
+use duramen_api::groups::{DescribedGroup, DescribedMember, GroupState, ListedGroup, consumer};
+use duramen_model::TopicName;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+impl Consumers {
+    pub fn listed(&self) -> ListedGroup {
+        ListedGroup {
+            group: self.group.to_string(),
+            protocol_type: consumer::PROTOCOL_TYPE.into(),
+            state: self.state(),
+            members: self.members.len(),
+            last_commit: None,
+        }
+    }
+
+    /// The topics that members subscribe to.
+    pub fn subscribed(&self) -> BTreeSet<TopicName> {
+        let list = &*self.list;
+        let mut all: Vec<_> = self.members.values().map(|member| &member.subscription).collect();
+        all.dedup();
+        let names = all.into_iter().flat_map(|one| one.found(list).into_iter().chain(&one.names));
+        names.cloned().collect()
+    }
+
+    /// Describes it like a classic group, as it is at `now` (monotonic), so that lag and findings are computed alike.
+    pub fn described(&self, now: Duration) -> DescribedGroup {
+        let list = &*self.list;
+        let members = self.members.iter().map(|(id, member)| {
+            // A free partition counts for the member that gets it with its next heartbeat.
+            let coming = member.target.iter().filter(|at| !self.held.contains(at));
+            let reads = member.assigned.iter().chain(&member.revoking).chain(coming);
+            let reads = by_topic(&reads.copied().collect(), list);
+            let reads: Vec<_> = reads.into_iter().map(|(_, name, all)| (name, all)).collect();
+            let topics: Vec<_> = member.subscription.found(list).into_iter().cloned().collect();
+            DescribedMember {
+                member: id.clone(),
+                instance: member.instance.clone(),
+                client: member.client.clone(),
+                host: member.host.clone(),
+                metadata: consumer::subscription(&topics),
+                assignment: consumer::assignment(&reads),
+                silent_for: now.saturating_sub(member.heard_at),
+                is_awaited: !member.revoking.is_empty()
+                    || !member.assigned.is_subset(&member.target),
+            }
+        });
+        let is_moving = !matches!(self.state(), GroupState::Empty | GroupState::Stable);
+        DescribedGroup {
+            state: if self.has_members() { GroupState::Stable } else { GroupState::Empty },
+            protocol_type: consumer::PROTOCOL_TYPE.into(),
+            protocol: self.assignor.name().into(),
+            generation: self.generation,
+            rebalanced_because: self.cause.0.clone(),
+            rebalances_for: is_moving.then(|| now.saturating_sub(self.cause.1)),
+            last_exit: self.last_exit,
+            members: members.collect(),
+        }
+    }
+
+    /// What [`Consumers::described`] has no place for.
+    pub(super) fn details(&self) -> ConsumerGroup {
+        let list = &*self.list;
+        let member = |member: &Member| ConsumerMember {
+            epoch: if member.is_paused { PAUSES } else { member.epoch },
+            rack: member.rack.clone(),
+            names: member.subscription.names.clone(),
+            pattern: member.subscription.pattern.clone(),
+            assigned: by_topic(&member.assigned, list),
+            target: by_topic(&member.target, list),
+        };
+        ConsumerGroup { state: self.state(), members: self.members.values().map(member).collect() }
+    }
+}
+
+/// Without deleted topics.
+fn by_topic(partitions: &Partitions, list: &TopicList) -> Vec<TopicPartitions> {
+    let mut topics: Vec<TopicPartitions> = Vec::new();
+    for &(id, partition) in partitions {
+        match topics.last_mut() {
+            Some((last, _, all)) if *last == id => all.push(partition),
+            _ => topics.extend(list.get(id).map(|topic| (id, topic.name.clone(), vec![partition]))),
+        }
+    }
+    topics
+}

@@ -1,0 +1,256 @@
+//! How members join, stay and leave.
+
+use super::Consumers;
+use super::assignors::Assignor;
+use super::member::{CONFIRMATION_WAIT, Member};
+use super::reconcile::Changed;
+use super::subscription::Subscription;
+use crate::groups::member::rebalance_timeout;
+use crate::groups::turn::GroupStep;
+use duramen_api::groups::assigned::{Assigned, ConsumerError, Heartbeat, JOINS, LEAVES, PAUSES};
+use duramen_api::groups::{
+    GroupAnswer, GroupError, LeavingMember, MEMBER_TEXT_BYTES_MAX, MEMBERS_MAX, Permissions,
+};
+use std::time::Duration;
+
+/// Heartbeats in one session timeout …
+const HEARTBEATS_PER_SESSION: u32 = 9;
+/// … and the longest time between two.
+const INTERVAL_MAX: Duration = Duration::from_secs(5);
+/// The same for a member that has not reached its target.
+const UNSETTLED_INTERVAL_MAX: Duration = Duration::from_millis(500);
+
+/// Checks what can be judged without the group.
+pub(super) fn check(beat: &Heartbeat) -> Result<(), ConsumerError> {
+    let optional = [&beat.instance, &beat.rack].into_iter().flatten();
+    let mut texts = [&beat.member, &beat.client, &beat.host].into_iter().chain(optional);
+    if texts.any(|text| text.len() > MEMBER_TEXT_BYTES_MAX) {
+        return Err(GroupError::InvalidMember.into());
+    }
+    if beat.assignor.as_ref().is_some_and(|name| Assignor::named(name).is_none()) {
+        return Err(ConsumerError::UnknownAssignor);
+    }
+    let broken = match beat.epoch {
+        ..PAUSES => "an epoch is at least -2",
+        _ if beat.instance.as_deref() == Some("") => "an instance id is not empty",
+        PAUSES if beat.instance.is_none() => "only a member with an instance id uses epoch -2",
+        JOINS if beat.rebalance_timeout.is_none() => "a member joins with a rebalance timeout",
+        JOINS if beat.names.is_none() && beat.pattern.is_none() => {
+            "a member joins with names of topics or with a pattern"
+        }
+        JOINS if beat.owned.as_ref().is_some_and(|owned| !owned.is_empty()) => {
+            "a member joins without partitions"
+        }
+        _ => return Ok(()),
+    };
+    Err(ConsumerError::Invalid(broken))
+}
+
+impl Consumers {
+    /// Handles a heartbeat that has passed [`check`]. An error leaves all records as they are.
+    pub(super) fn heartbeat(
+        &mut self,
+        beat: &Heartbeat,
+        client: Option<&dyn Permissions>,
+        turn: &mut GroupStep,
+    ) -> Result<Assigned, ConsumerError> {
+        if let Some(client) = client {
+            self.authorize_heartbeat(beat, client)?;
+        }
+        let known = self.sender(beat)?;
+        if let Some(member) = known.as_ref().and_then(|id| self.members.get_mut(id)) {
+            member.heard_at = turn.now.monotonic;
+        }
+        if beat.epoch < JOINS {
+            self.leave(beat, turn);
+            let (member, interval) = (beat.member.clone(), Duration::ZERO);
+            return Ok(Assigned { member, epoch: beat.epoch, interval, partitions: None });
+        }
+        if beat.newest_topic < self.newest_topic {
+            return Err(GroupError::Loading.into());
+        }
+        let subscription = self.resolve(known.as_deref(), beat, client, turn)?;
+        let id = match beat.member.as_str() {
+            "" => {
+                uuid::Builder::from_random_bytes(turn.fresh.to_be_bytes()).into_uuid().to_string()
+            }
+            id => id.to_owned(),
+        };
+        let mut changed = Changed::Nothing;
+        if beat.epoch == JOINS {
+            self.join(&id, known.as_deref(), beat, turn);
+            changed = Changed::Released;
+        }
+        changed = changed.max(self.update(&id, beat, subscription, turn));
+        self.assign_if_due(turn);
+        let mut member = self.members.remove(&id).ok_or(GroupError::UnknownMember)?;
+        if member.owner.is_none() {
+            member.owner = client.map(|client| client.name().to_owned());
+        }
+        // With the previous epoch it has missed an answer, or this request is a late one. It gets that answer again.
+        if beat.epoch == JOINS || beat.epoch == member.epoch {
+            changed = changed.max(self.reconcile(&mut member, beat.owned.as_ref(), turn));
+        }
+        if changed >= Changed::Assignment {
+            member.stores_epochs = turn.topics.version().stores_epochs;
+            member.advance(self.generation, changed == Changed::Released);
+        }
+        let answer = self.answer(id.clone(), &member, beat, turn);
+        self.members.insert(id, member);
+        if changed > Changed::Nothing {
+            self.store(&answer.member, turn);
+        }
+        Ok(answer)
+    }
+
+    /// The id under which the group knows the sender; `None` if it joins for the first time.
+    fn sender(&self, beat: &Heartbeat) -> Result<Option<String>, ConsumerError> {
+        let member = self.members.get(&beat.member);
+        let is_same = |member: &Member| beat.instance.is_none() || member.instance == beat.instance;
+        let Some(member) = member.filter(|member| is_same(member)) else {
+            return match (self.member_of(beat.instance.as_deref()), beat.epoch) {
+                (_, JOINS) if member.is_some() => {
+                    Err(ConsumerError::Invalid("a member keeps its instance id"))
+                }
+                (Some((id, holder)), JOINS) if holder.is_paused => Ok(Some(id.clone())),
+                (Some(_), JOINS) => Err(ConsumerError::UnreleasedInstance),
+                (Some(_), _) => Err(GroupError::FencedInstance.into()),
+                (None, JOINS) if self.members.len() >= MEMBERS_MAX => Err(ConsumerError::Full),
+                (None, JOINS) => Ok(None),
+                (None, _) => Err(GroupError::UnknownMember.into()),
+            };
+        };
+        let is_current = [member.epoch, member.previous_epoch].contains(&beat.epoch);
+        if beat.epoch > JOINS && (member.is_paused || !is_current) {
+            return Err(ConsumerError::FencedEpoch);
+        }
+        Ok(Some(beat.member.clone()))
+    }
+
+    /// The member with this instance id.
+    fn member_of(&self, instance: Option<&str>) -> Option<(&String, &Member)> {
+        let instance = instance?;
+        self.members.iter().find(|(_, member)| member.instance.as_deref() == Some(instance))
+    }
+
+    /// Adds a member. If it was known, as `before`, it reads nothing now and is given the same partitions again.
+    fn join(&mut self, id: &str, before: Option<&str>, beat: &Heartbeat, turn: &mut GroupStep) {
+        let now = turn.now.monotonic;
+        let mut member = before.and_then(|id| self.members.remove(id)).unwrap_or_else(|| {
+            self.outdate(format!("member {id} joined"), now);
+            Member {
+                instance: beat.instance.clone(),
+                epoch: self.retired_epoch,
+                ..Member::default()
+            }
+        });
+        if let Some(before) = before.filter(|before| *before != id) {
+            self.store(before, turn);
+            self.retired_epoch = self.retired_epoch.max(member.epoch);
+            member.epoch = self.retired_epoch;
+            self.is_record_due = true;
+        }
+        self.release(&mut member);
+        member.assigned_in.clear();
+        (member.client, member.host) = (beat.client.clone(), beat.host.clone());
+        (member.is_paused, member.owner) = (false, None);
+        (member.heard_at, member.unconfirmed_until) = (now, now + CONFIRMATION_WAIT);
+        self.check_at(member.removed_at(turn.options.session_timeout));
+        self.members.insert(id.to_owned(), member);
+    }
+
+    /// Takes over what the member says of itself.
+    fn update(
+        &mut self,
+        id: &str,
+        beat: &Heartbeat,
+        subscription: Option<Subscription>,
+        turn: &GroupStep,
+    ) -> Changed {
+        let Some(member) = self.members.get(id) else { return Changed::Nothing };
+        let kept = member.assignor.filter(|_| beat.epoch != JOINS);
+        let assignor = beat.assignor.as_deref().and_then(Assignor::named).or(kept);
+        let is_resolved = subscription.is_some();
+        // Its target may have a new topic that it turns out not to be permitted.
+        let has_other_topics = subscription.as_ref().is_some_and(|new| {
+            new.topics != member.subscription.topics
+                || !member.target.iter().all(|at| new.has(at.0))
+        });
+        let subscription = subscription.filter(|new| *new != member.subscription);
+        let mut is_changed = assignor != member.assignor || subscription.is_some();
+        if has_other_topics || assignor != member.assignor {
+            let what = if beat.epoch == JOINS { "joined" } else { "changed its subscription" };
+            self.outdate(format!("member {id} {what}"), turn.now.monotonic);
+        }
+        let Some(member) = self.members.get_mut(id) else { return Changed::Nothing };
+        member.assignor = assignor;
+        if is_resolved {
+            member.resolved = Some((self.list.stamp, turn.now.monotonic));
+            member.newest_topic = self.list.newest();
+        }
+        if let Some(new) = subscription {
+            self.newest_topic = self.newest_topic.max(new.topics.last().map_or(0, |id| id.0));
+            member.subscription = new;
+        }
+        if is_resolved {
+            // New targets may take a moment.
+            member.target.retain(|at| member.subscription.has(at.0));
+        }
+        if let Some(timeout) = beat.rebalance_timeout.map(rebalance_timeout) {
+            is_changed |= std::mem::replace(&mut member.rebalance_timeout, timeout) != timeout;
+        }
+        if beat.rack.is_some() && beat.rack != member.rack {
+            member.rack.clone_from(&beat.rack);
+            is_changed = true;
+        }
+        if is_changed { Changed::Record } else { Changed::Nothing }
+    }
+
+    fn answer(&self, id: String, member: &Member, beat: &Heartbeat, turn: &GroupStep) -> Assigned {
+        let is_settled = !self.is_outdated && member.is_settled();
+        let longest = if is_settled { INTERVAL_MAX } else { UNSETTLED_INTERVAL_MAX };
+        // After an error clients send all that they know, and expect the same.
+        let is_full = beat.names.is_some() || beat.pattern.is_some();
+        let is_told = beat.epoch != member.epoch
+            || beat.owned.as_ref().is_some_and(|owned| is_full || *owned != member.assigned);
+        Assigned {
+            member: id,
+            epoch: member.epoch,
+            interval: (turn.options.session_timeout / HEARTBEATS_PER_SESSION).min(longest),
+            partitions: is_told.then(|| member.assigned.clone()),
+        }
+    }
+
+    fn leave(&mut self, beat: &Heartbeat, turn: &mut GroupStep) {
+        if beat.epoch == LEAVES {
+            return self.remove(&beat.member, "left", turn);
+        }
+        if let Some((id, mut member)) = self.members.remove_entry(&beat.member) {
+            member.is_paused = true;
+            self.release(&mut member);
+            self.members.insert(id, member);
+            self.store(&beat.member, turn);
+        }
+    }
+
+    /// Removes members at an operator's request, which is the classic one for leaving.
+    pub(super) fn expel(
+        &mut self,
+        members: Vec<LeavingMember>,
+        turn: &mut GroupStep,
+    ) -> GroupAnswer {
+        let left = members.into_iter().map(|LeavingMember { member, instance, .. }| {
+            let found = match &instance {
+                Some(instance) => self.member_of(Some(instance)),
+                None => self.members.get_key_value(&member),
+            };
+            let id = found.ok_or(GroupError::UnknownMember)?.0.clone();
+            if !member.is_empty() && member != id {
+                return Err(GroupError::FencedInstance);
+            }
+            self.remove(&id, "was removed", turn);
+            Ok(())
+        });
+        GroupAnswer::Left(left.collect())
+    }
+}

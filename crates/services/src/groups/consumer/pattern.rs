@@ -1,0 +1,311 @@
+//! Patterns of topics, in the syntax of RE2 as Kafka has it (RE2/J). They are translated for the crate `regex`, which
+//! reads classes, braces, escapes and flags differently.
+//!
+//! A pattern matches whole names, and these are ASCII without line breaks. So of all flags only `i` has an effect, groups
+//! capture nothing, no repetition needs to be lazy, and one byte that no name has stands for all other characters.
+
+use duramen_api::groups::assigned::{ConsumerError, PATTERN_BYTES_MAX};
+use regex::bytes::{Regex, RegexBuilder};
+use std::collections::BTreeMap;
+
+/// The memory of a compiled pattern, which also bounds the time of a match (unit: bytes).
+const COMPILED_BYTES_MAX: usize = 256 << 10;
+/// Stands for every character outside ASCII.
+const OTHER: &str = r"\xff";
+
+/// Compiles a pattern that matches whole names.
+///
+/// # Errors
+/// [`ConsumerError::InvalidPattern`].
+pub fn compile_pattern(pattern: &str) -> Result<Regex, ConsumerError> {
+    if pattern.len() > PATTERN_BYTES_MAX {
+        let why = format!("it has more than {PATTERN_BYTES_MAX} bytes");
+        return Err(ConsumerError::InvalidPattern(why));
+    }
+    let build = |pattern: &str| {
+        let mut builder = RegexBuilder::new(pattern);
+        let built = builder.unicode(false).size_limit(COMPILED_BYTES_MAX).build();
+        built.map_err(|error| {
+            // The lines before the last one repeat the pattern.
+            let text = error.to_string();
+            let why = text.lines().last().unwrap_or_default().trim_start_matches("error: ");
+            ConsumerError::InvalidPattern(why.to_owned())
+        })
+    };
+    let translated = Translator { rest: pattern, unicode: BTreeMap::new() }.translate();
+    if let Some(Ok(regex)) = translated.map(|it| build(&format!("^(?:{it})$"))) {
+        return Ok(regex);
+    }
+    // Members may have stored a pattern that only the crate's syntax has. Alone first: `a)|(b` would be valid between
+    // the parentheses.
+    build(pattern)?;
+    build(&format!("^(?:{pattern})$"))
+}
+
+/// Its methods return `None` where the pattern is not RE2's.
+struct Translator<'p> {
+    rest: &'p str,
+    /// The characters of each Unicode class that was named.
+    unicode: BTreeMap<&'p str, String>,
+}
+
+impl<'p> Translator<'p> {
+    fn translate(mut self) -> Option<String> {
+        // Whether case is ignored, here and around each open group.
+        let (mut folds, mut outer) = (false, Vec::new());
+        let mut out = String::new();
+        let push_atom = |out: &mut String, atom: &str, folds: bool| match folds {
+            true => out.extend(["(?i:", atom, ")"]),
+            false => out.push_str(atom),
+        };
+        while !self.rest.is_empty() {
+            if let Some(repetition) = self.repetition() {
+                self.eat("?");
+                out.push_str(repetition);
+            } else if self.eat("(") {
+                let (is_group, inner) = self.group(folds)?;
+                if is_group {
+                    outer.push(folds);
+                    out.push_str("(?:");
+                }
+                folds = inner;
+            } else if self.eat(")") {
+                folds = outer.pop()?;
+                out.push(')');
+            } else if self.eat(r"\Q") {
+                let (quoted, rest) = self.rest.split_once(r"\E").unwrap_or((self.rest, ""));
+                quoted.chars().for_each(|one| push_atom(&mut out, &literal(one.into()), folds));
+                self.rest = rest;
+            } else if let Some(same) =
+                self.one_of(&["|", ".", "^", "$", r"\A", r"\z", r"\b", r"\B"])
+            {
+                out.push_str(same);
+            } else {
+                push_atom(&mut out, &self.atom()?, folds);
+            }
+        }
+        outer.is_empty().then_some(out)
+    }
+
+    /// A brace that begins no count is a character.
+    fn repetition(&mut self) -> Option<&'p str> {
+        if self.eat("?") {
+            // After another repetition and flags, `?` would be read as "lazy".
+            return Some("{0,1}");
+        }
+        if !self.rest.starts_with('{') {
+            return self.one_of(&["*", "+"]);
+        }
+        let (braces, rest) = self.rest.split_at(self.rest.find('}')? + 1);
+        let counts = &braces[1..braces.len() - 1];
+        let (least, most) = counts.split_once(',').unwrap_or((counts, ""));
+        let is_count = |text: &str| {
+            let is_padded = text.len() > 1 && text.starts_with('0');
+            !is_padded && text.bytes().all(|byte| byte.is_ascii_digit())
+        };
+        (!least.is_empty() && is_count(least) && is_count(most)).then(|| {
+            self.rest = rest;
+            braces
+        })
+    }
+
+    /// Reads on after `(`. Returns whether a group begins, and whether case is ignored from here on.
+    fn group(&mut self, mut folds: bool) -> Option<(bool, bool)> {
+        if self.one_of(&["?P<", "?<"]).is_some() {
+            return self.until(">").filter(|name| is_name(name)).map(|_| (true, folds));
+        }
+        if !self.eat("?") {
+            return Some((true, folds));
+        }
+        let mut sets = true;
+        loop {
+            match self.next()? {
+                'i' => folds = sets,
+                'm' | 's' | 'U' => {}
+                '-' if sets && !self.rest.starts_with([':', ')']) => sets = false,
+                end @ (':' | ')') => return Some((end == ':', folds)),
+                _ => return None,
+            }
+        }
+    }
+
+    /// A character, or a class of them.
+    fn atom(&mut self) -> Option<String> {
+        if self.is_at_named_class() {
+            return self.named_class();
+        }
+        if !self.eat("[") {
+            return self.character().map(literal);
+        }
+        let start = if self.eat("^") { "[^" } else { "[" };
+        let mut items = String::new();
+        while items.is_empty() || !self.eat("]") {
+            if self.rest.starts_with("[:") && self.rest.contains(":]") {
+                let name = self.until(":]")?.strip_prefix("[:")?;
+                let is_known = POSIX_CLASSES.contains(&name.strip_prefix('^').unwrap_or(name));
+                items.extend(is_known.then_some(["[:", name, ":]"])?);
+            } else if self.is_at_named_class() {
+                items.push_str(&self.named_class()?);
+            } else {
+                let low = self.character()?;
+                items.push_str(&literal(low));
+                if !self.rest.starts_with("-]") && self.eat("-") {
+                    let high = self.character().filter(|high| *high >= low)?;
+                    items.extend(["-", &literal(high)]);
+                }
+            }
+        }
+        Some([start, &items, "]"].concat())
+    }
+
+    fn is_at_named_class(&self) -> bool {
+        let escaped = self.rest.strip_prefix('\\');
+        escaped.is_some_and(|it| it.starts_with(['d', 'D', 's', 'S', 'w', 'W', 'p', 'P']))
+    }
+
+    /// Such as `\d`, `\pL` or `\P{^Latin}`.
+    fn named_class(&mut self) -> Option<String> {
+        let escape = self.take(2)?;
+        if !escape.eq_ignore_ascii_case(r"\p") {
+            return Some(escape.to_owned());
+        }
+        let name = if self.eat("{") { self.until("}")? } else { self.take(1)? };
+        let start = if (escape == r"\P") == name.starts_with('^') { "[" } else { "[^" };
+        let name = name.strip_prefix('^').unwrap_or(name);
+        if !self.unicode.contains_key(name) {
+            self.unicode.insert(name, unicode_class(name)?);
+        }
+        Some([start, self.unicode.get(name)?, OTHER, "]"].concat())
+    }
+
+    /// The number of a character, which may be escaped.
+    fn character(&mut self) -> Option<u32> {
+        if !self.eat("\\") {
+            return self.next().map(u32::from);
+        }
+        let digits = self.rest.bytes().take(3).take_while(|it| matches!(it, b'0'..=b'7')).count();
+        // One digit alone would refer to a group.
+        if digits > 1 || self.rest.starts_with('0') {
+            return u32::from_str_radix(self.take(digits)?, 8).ok();
+        }
+        match self.next()? {
+            'x' => {
+                let hex = if self.eat("{") { self.until("}")? } else { self.take(2)? };
+                let number = u32::from_str_radix(hex, 16).ok().filter(|_| !hex.starts_with('+'));
+                number.filter(|number| *number <= u32::from(char::MAX))
+            }
+            'a' => Some(7),
+            't' => Some(9),
+            'n' => Some(10),
+            'v' => Some(11),
+            'f' => Some(12),
+            'r' => Some(13),
+            other => (!other.is_ascii_alphanumeric()).then_some(other.into()),
+        }
+    }
+
+    fn eat(&mut self, text: &str) -> bool {
+        self.rest.strip_prefix(text).map(|rest| self.rest = rest).is_some()
+    }
+
+    fn one_of(&mut self, texts: &[&'static str]) -> Option<&'static str> {
+        texts.iter().copied().find(|text| self.eat(text))
+    }
+
+    fn next(&mut self) -> Option<char> {
+        let next = self.rest.chars().next()?;
+        self.take(next.len_utf8()).map(|_| next)
+    }
+
+    fn take(&mut self, bytes: usize) -> Option<&'p str> {
+        let taken;
+        (taken, self.rest) = self.rest.split_at_checked(bytes)?;
+        Some(taken)
+    }
+
+    /// The text before `end`; reading goes on after it.
+    fn until(&mut self, end: &str) -> Option<&'p str> {
+        let before;
+        (before, self.rest) = self.rest.split_once(end)?;
+        Some(before)
+    }
+}
+
+const POSIX_CLASSES: [&str; 14] = [
+    "alnum", "alpha", "ascii", "blank", "cntrl", "digit", "graph", "lower", "print", "punct",
+    "space", "upper", "word", "xdigit",
+];
+
+fn literal(number: u32) -> String {
+    if number < 0x80 { format!(r"\x{number:02x}") } else { OTHER.to_owned() }
+}
+
+fn is_name(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+}
+
+/// The ASCII characters of a general category or a script, as the items of a class.
+fn unicode_class(name: &str) -> Option<String> {
+    // The crate has no class of surrogates.
+    if name == "Cs" {
+        return Some(String::new());
+    }
+    let of = |kind| regex::Regex::new(&format!(r"[\p{{{kind}={name}}}&&[:ascii:]]")).ok();
+    let class = is_name(name).then(|| of("gc").or_else(|| of("sc")))??;
+    let ascii: String = ('\0'..='\x7f').collect();
+    let runs = class.find_iter(&ascii).map(|found| literal(found.start() as u32));
+    Some(runs.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use duramen_model::Chance;
+
+    fn is_match(pattern: &str, name: &str) -> bool {
+        let regex = compile_pattern(pattern).unwrap_or_else(|error| panic!("{pattern}: {error}"));
+        regex.is_match(name.as_bytes())
+    }
+
+    #[test]
+    fn patterns_mean_what_they_mean_in_kafka() {
+        for (pattern, matched, other) in [
+            (r"[\w-.]+", "a-b.c", "a,b"),
+            (r"\Qa.b\E+\Q.", "a.bb.", "axb."),
+            (r"\pL\p{Nd}\P{Latin}\p{^Lu}[\P{^Pd}\p{Han}\p{Cs}]\p{Any}", "a1.b-x", "a1.B-x"),
+            (r"(?i)\P{Lu}", "1", "a"),
+            (r"a{,2}|b{|c{01}|d{1,2}|{", "dd", "c"),
+            (r"[a&&b]", "a", "c"),
+            (r"[a[b]", "b", "c"),
+            (r"[]a][^]a][+--]", "ab-", "aa-"),
+            (r"[^ä-ü]é?[a-\x{10FFFF}]", "ab", "aB"),
+            (r"\141\x62\x{63}\_\<?\0?", "abc_", "abc"),
+            (r"(?P<1st>a)(?<b>b)(?)(?ii)c(?s-i:d)e", "abCdE", "abCDE"),
+            (r"(a(?i)b|c)d", "Cd", "CD"),
+            (r"a+(?i)?b", "B", "A"),
+            (r"^[[:alpha:][:^word:]]+?\b$", "a-b", "a_b"),
+        ] {
+            assert!(is_match(pattern, matched) && !is_match(pattern, other), "{pattern}");
+        }
+        assert!(is_match("(?x) a b", "ab"), "earlier versions accepted it");
+        for pattern in ["[a", "a)", "*", r"\1", r"\p{Nothing}", r"\p{L}}]|[", "[b-a]", "a{2,1}"] {
+            assert!(compile_pattern(pattern).is_err(), "{pattern}");
+        }
+    }
+
+    #[test]
+    fn any_text_can_be_quoted_and_no_pattern_matches_a_part_of_a_name() {
+        let pieces: Vec<_> =
+            r"a B 1 - ( ) (? (?i) : [ [^ ] { } , * + ? | ^ $ \ \b \pN \x é".split(' ').collect();
+        for seed in 0..500 {
+            let mut chance = Chance::new(seed);
+            let pick = |_| pieces[chance.below(pieces.len() as u64) as usize];
+            let text: String = (0..=seed % 6).map(pick).collect();
+            assert_eq!(is_match(&format!(r"\Q{text}"), &text), text.is_ascii(), "seed {seed}");
+            if let Ok(regex) = compile_pattern(&text) {
+                let found = regex.find(b"aB1-");
+                assert!(found.is_none_or(|found| found.len() == 4), "seed {seed}: {text}");
+            }
+        }
+    }
+}

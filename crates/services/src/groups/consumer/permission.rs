@@ -1,0 +1,72 @@
+//! The permissions of `../permission.rs`, for these members.
+
+use super::Consumers;
+use super::member::Member;
+use super::topic_list::TopicList;
+use crate::groups::permission::{check_all, check_one, check_own};
+use duramen_api::groups::assigned::{Heartbeat, JOINS};
+use duramen_api::groups::{GroupError, GroupRequest, Permissions};
+
+impl Consumers {
+    /// Joining, leaving and changing a subscription move the partitions of all members.
+    pub(super) fn authorize_heartbeat(
+        &self,
+        beat: &Heartbeat,
+        client: &dyn Permissions,
+    ) -> Result<(), GroupError> {
+        let list = &*self.list;
+        let member = self.members.get(&beat.member);
+        let is_changed = member.is_none_or(|member| {
+            let (known, names) = (&member.subscription, beat.names.as_deref().unwrap_or_default());
+            names.iter().any(|name| known.names.binary_search(name).is_err())
+                || beat.pattern.as_ref().is_some_and(|pattern| *pattern != known.pattern)
+        });
+        if beat.epoch > JOINS && !is_changed {
+            return check_members(member, client, list);
+        }
+        // A pattern finds only topics that the client may consume.
+        let has_pattern = beat.pattern.as_ref().is_some_and(|pattern| !pattern.is_empty());
+        match beat.names.as_deref() {
+            Some(names) if !has_pattern => check_own(names, client)?,
+            _ => client.check_consume(None)?,
+        }
+        check_members(self.members.values(), client, list)
+    }
+
+    /// Checks what a request of the classic protocol does to these members.
+    pub fn authorize(
+        &self,
+        request: &GroupRequest,
+        client: &dyn Permissions,
+    ) -> Result<(), GroupError> {
+        let list = &*self.list;
+        match request {
+            GroupRequest::Leave(_) => check_members(self.members.values(), client, list),
+            GroupRequest::Commit(commit) => {
+                let member = commit.by.as_ref().and_then(|by| self.members.get(&by.member));
+                check_members(member, client, list)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Checks that the client may disturb these members.
+fn check_members<'m>(
+    members: impl IntoIterator<Item = &'m Member>,
+    client: &dyn Permissions,
+    list: &TopicList,
+) -> Result<(), GroupError> {
+    let mut all: Vec<_> = members.into_iter().collect();
+    // As a rule all members are alike.
+    all.dedup_by(|a, b| a.owner == b.owner && a.subscription.topics == b.subscription.topics);
+    all.into_iter().try_for_each(|member| {
+        let reads = member.subscription.found(list);
+        let names = || reads.iter().copied().cloned().collect::<Vec<_>>();
+        match &member.owner {
+            Some(owner) if owner != client.name() => check_all(reads.iter().copied(), client),
+            Some(_) => check_own(&names(), client),
+            None => check_one(&names(), client),
+        }
+    })
+}

@@ -1,0 +1,153 @@
+//! Computes targets, and moves one member towards its own.
+
+use super::assignors::{Assignor, Reader};
+use super::member::{CONFIRMATION_WAIT, Member};
+use super::{ASSIGN_INTERVAL, Consumers};
+use crate::groups::turn::GroupStep;
+use duramen_api::groups::assigned::Partitions;
+use duramen_model::TopicId;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// One heartbeat takes partitions from at most so many paused members, whose records are stored with it.
+const PAUSED_CHANGED_MAX: usize = 4;
+
+/// What a heartbeat has changed for its member, the most consequential last.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Changed {
+    Nothing,
+    /// Only what it says of itself.
+    Record,
+    /// What it may read.
+    Assignment,
+    /// It has stopped reading partitions that others may get.
+    Released,
+}
+
+impl Consumers {
+    /// Computes the targets if members or topics have changed, unless that was done a moment ago.
+    pub(super) fn assign_if_due(&mut self, turn: &mut GroupStep) {
+        let (list, now) = (Arc::clone(&self.list), turn.now.monotonic);
+        if list.newest() < self.newest_topic {
+            // An earlier coordinator knew topics that this node would take for deleted.
+            self.assigns_at = now + ASSIGN_INTERVAL;
+            return;
+        }
+        if std::mem::replace(&mut self.counts.1, list.stamp) != list.stamp
+            && self.has_members()
+            && self.counts.0.iter().any(|(id, count)| list.partitions(*id) != *count)
+        {
+            self.outdate("a topic was deleted, or has more partitions".into(), now);
+        }
+        if !self.is_outdated || now < self.assigns_at {
+            return;
+        }
+        (self.is_outdated, self.assigns_at) = (false, now + ASSIGN_INTERVAL);
+        let mut subscribed: Vec<_> =
+            self.members.values().map(|m| &m.subscription.topics).collect();
+        subscribed.dedup();
+        let subscribed = subscribed.into_iter().flat_map(|topics| topics.iter());
+        self.counts.0.clear();
+        self.counts.0.extend(subscribed.map(|id| (*id, list.partitions(*id))));
+        if self.assign() {
+            self.generation = self.generation.saturating_add(1);
+            self.is_record_due = true;
+            turn.generations += 1;
+        }
+    }
+
+    /// Sets all targets. Returns whether one has changed.
+    fn assign(&mut self) -> bool {
+        let votes = |wanted| self.members.values().filter(|m| m.assignor == Some(wanted)).count();
+        let is_range = votes(Assignor::Range) > votes(Assignor::Uniform);
+        self.assignor = if is_range { Assignor::Range } else { Assignor::Uniform };
+        let mut counts: BTreeMap<TopicId, u32> = self.counts.0.clone();
+        for (topic, partition) in &self.held {
+            // An earlier coordinator may have known partitions that this node has yet to read of.
+            if let Some(count) = counts.get_mut(topic).filter(|count| **count > 0) {
+                *count = (*count).max(partition.saturating_add(1));
+            }
+        }
+        let expected = self.expected_topics();
+        let mut members: Vec<_> = self.members.values_mut().zip(&expected).collect();
+        // A member with an instance id keeps its range when it comes back with another member id.
+        members.sort_by(|(a, _), (b, _)| a.instance.cmp(&b.instance));
+        let readers =
+            members.iter().map(|(member, topics)| Reader { topics, assigned: &member.assigned });
+        let targets = self.assignor.assign(&readers.collect::<Vec<_>>(), &counts);
+        let mut is_changed = false;
+        for ((member, _), target) in members.into_iter().zip(targets) {
+            is_changed |= member.target != target;
+            member.target = target;
+        }
+        is_changed
+    }
+
+    /// Takes the next step for a member that knows its current assignment. `owned`: what it has just reported.
+    pub(super) fn reconcile(
+        &mut self,
+        member: &mut Member,
+        owned: Option<&Partitions>,
+        turn: &mut GroupStep,
+    ) -> Changed {
+        let (list, now) = (Arc::clone(&self.list), turn.now.monotonic);
+        let is_deleted = |at: &(TopicId, u32)| list.get(at.0).is_none();
+        let is_owned = |at: &(TopicId, u32)| owned.map(|owned| owned.contains(at));
+        if member.assigned.iter().all(|at| is_owned(at) == Some(true) || is_deleted(at)) {
+            member.unconfirmed_until = now;
+        }
+        if !member.revoking.iter().all(|at| is_owned(at) == Some(false) || is_deleted(at)) {
+            return Changed::Nothing;
+        }
+        let mut changed = if self.release(member) { Changed::Released } else { Changed::Nothing };
+        if member.is_settled() {
+            return changed;
+        }
+        let (deleted, surplus): (Vec<_>, Vec<_>) =
+            member.assigned.difference(&member.target).copied().partition(is_deleted);
+        let before = member.assigned.len();
+        for at in &deleted {
+            member.assigned.remove(at);
+            self.held.remove(at);
+        }
+        if surplus.is_empty() {
+            self.take_from_paused(member, turn);
+            for at in member.target.iter().filter(|at| !is_deleted(at)) {
+                if self.held.insert(*at) {
+                    member.assigned.insert(*at);
+                    member.unconfirmed_until = now + CONFIRMATION_WAIT;
+                }
+            }
+        } else if member.unconfirmed_until <= now {
+            member.revoking.extend(surplus);
+            member.assigned.retain(|at| !member.revoking.contains(at));
+            member.release_due = now + member.rebalance_timeout;
+            self.check_at(member.release_due);
+        }
+        if !deleted.is_empty() || member.assigned.len() != before {
+            changed = changed.max(Changed::Assignment);
+        }
+        changed
+    }
+
+    /// Frees what was being revoked from a member. Returns whether there was anything.
+    pub(super) fn release(&mut self, member: &mut Member) -> bool {
+        let released = std::mem::take(&mut member.revoking);
+        for at in &released {
+            self.held.remove(at);
+        }
+        !released.is_empty()
+    }
+
+    /// A paused member reads nothing, so the partitions that it must give up need not wait for it.
+    fn take_from_paused(&mut self, taker: &Member, turn: &mut GroupStep) {
+        let paused = self.members.iter_mut().filter(|(_, member)| member.is_paused);
+        let givers = paused.filter(|(_, member)| !member.assigned.is_disjoint(&taker.target));
+        let mut changed = Vec::new();
+        for (id, giver) in givers.take(PAUSED_CHANGED_MAX) {
+            giver.assigned.retain(|at| giver.target.contains(at) || !self.held.remove(at));
+            changed.push(id.clone());
+        }
+        changed.iter().for_each(|id| self.store(id, turn));
+    }
+}

@@ -1,0 +1,197 @@
+//! Where these groups meet the rest of the coordinator: requests, timers, records, and changes of a group's type.
+
+use super::member::CONFIRMATION_WAIT;
+use super::{Consumers, heartbeat, stored};
+use crate::fold::Step;
+use crate::groups::Groups;
+use crate::groups::group::{Group, Phase};
+use crate::groups::stored::{Unreadable, group_key};
+use crate::groups::turn::GroupStep;
+use bytes::Bytes;
+use duramen_api::groups::assigned::{
+    Assigned, ConsumerAnswer, ConsumerError, ConsumerRequest, Heartbeat, JOINS,
+};
+use duramen_api::groups::{
+    GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupAnswer, GroupError, LeavingMember, Permissions,
+};
+use std::sync::Arc;
+use std::time::Duration;
+
+impl Groups {
+    pub(in crate::groups) fn ask_consumer(
+        &mut self,
+        id: &str,
+        request: ConsumerRequest,
+        client: Option<&dyn Permissions>,
+        turn: &mut GroupStep,
+    ) -> Result<ConsumerAnswer, ConsumerError> {
+        if id.is_empty() || id.len() > GROUP_ID_BYTES_MAX {
+            return Err(GroupError::InvalidGroupId.into());
+        }
+        if self.shares.has(id) {
+            return match request {
+                ConsumerRequest::Heartbeat(_) => Err(ConsumerError::Share),
+                _ => Err(GroupError::UnknownGroup.into()),
+            };
+        }
+        if !self.groups.contains_key(id) {
+            self.groups.insert(id.into(), Group::new(id));
+        }
+        let is_too_many = self.groups.len() > GROUPS_MAX;
+        let group = self.groups.get_mut(id).ok_or(GroupError::UnknownGroup)?;
+        let is_new = group.is_nothing();
+        let answer = group.ask_consumer(request, client, turn);
+        if is_new && is_too_many && !group.is_nothing() {
+            self.groups.remove(id);
+            turn.step = Step::default();
+            return Err(GroupError::TooManyGroups.into());
+        }
+        self.plan(id);
+        answer
+    }
+}
+
+impl Group {
+    fn ask_consumer(
+        &mut self,
+        request: ConsumerRequest,
+        client: Option<&dyn Permissions>,
+        turn: &mut GroupStep,
+    ) -> Result<ConsumerAnswer, ConsumerError> {
+        if self.is_unreadable {
+            return Err(GroupError::Newer.into());
+        }
+        self.reconcile(turn);
+        match request {
+            ConsumerRequest::Heartbeat(beat) => {
+                self.consumer_heartbeat(&beat, client, turn).map(ConsumerAnswer::Assigned)
+            }
+            ConsumerRequest::CheckEpoch(by) => {
+                self.consumers.iter().try_for_each(|all| all.check_epoch(&by))?;
+                Ok(ConsumerAnswer::Checked)
+            }
+            ConsumerRequest::Describe if self.is_nothing() => Err(GroupError::UnknownGroup.into()),
+            ConsumerRequest::Describe => {
+                let details = self.consumers.as_ref().map(|all| all.details());
+                Ok(ConsumerAnswer::Described(Box::new((
+                    self.described(turn.now.monotonic),
+                    details,
+                ))))
+            }
+        }
+    }
+
+    fn consumer_heartbeat(
+        &mut self,
+        beat: &Heartbeat,
+        client: Option<&dyn Permissions>,
+        turn: &mut GroupStep,
+    ) -> Result<Assigned, ConsumerError> {
+        heartbeat::check(beat)?;
+        let answer = match &mut self.consumers {
+            Some(consumers) => consumers.heartbeat(beat, client, turn)?,
+            None => {
+                let (group, generation) = (Arc::clone(&self.id), self.generation);
+                let list = Arc::clone(&turn.topic_list);
+                let mut new =
+                    Box::new(Consumers { group, list, generation, ..Consumers::default() });
+                if beat.epoch == JOINS && !self.members.is_empty() {
+                    client.map_or(Ok(()), |client| new.authorize_heartbeat(beat, client))?;
+                    return Err(ConsumerError::Classic);
+                }
+                let answer = new.heartbeat(beat, client, turn)?;
+                new.is_record_due = true;
+                self.promised.clear();
+                (self.phase, self.sync_due, self.consumers) = (Phase::Empty, None, Some(new));
+                answer
+            }
+        };
+        self.store_consumers(turn);
+        Ok(answer)
+    }
+
+    /// Makes it a classic group, unless it has members of the other type. Its record follows with the first generation.
+    pub fn become_classic(&mut self) -> Result<(), GroupError> {
+        if self.consumers.as_ref().is_some_and(|consumers| consumers.has_members()) {
+            return Err(GroupError::InconsistentProtocol);
+        }
+        self.consumers = None;
+        Ok(())
+    }
+
+    /// Removes members of either type.
+    pub fn remove_members(
+        &mut self,
+        members: Vec<LeavingMember>,
+        turn: &mut GroupStep,
+    ) -> GroupAnswer {
+        let Some(consumers) = &mut self.consumers else { return self.leave(members, turn) };
+        let answer = consumers.expel(members, turn);
+        self.store_consumers(turn);
+        answer
+    }
+
+    /// Gives it the current topics.
+    pub fn update_topic_list(&mut self, turn: &GroupStep) {
+        self.consumers.iter_mut().for_each(|all| all.list = Arc::clone(&turn.topic_list));
+    }
+
+    pub fn tick_consumers(&mut self, turn: &mut GroupStep) {
+        self.update_topic_list(turn);
+        self.consumers.iter_mut().for_each(|consumers| consumers.tick(turn));
+        self.store_consumers(turn);
+    }
+
+    /// Stores the group's own record, if that has changed.
+    fn store_consumers(&mut self, turn: &mut GroupStep) {
+        let Some(consumers) = self.consumers.as_mut().filter(|all| all.is_record_due) else {
+            return;
+        };
+        consumers.is_record_due = false;
+        (self.generation, self.stored_at) = (consumers.generation, turn.now.wall);
+        self.record = Some(stored::group(consumers, self.stored_at));
+        turn.change(group_key(&self.id), self.record.clone());
+    }
+
+    /// Notes a committed record of a member.
+    pub fn apply_member(&mut self, id: &str, value: Option<&[u8]>) {
+        match value {
+            Some(value) => self.member_records.insert(id.into(), Bytes::copy_from_slice(value)),
+            None => self.member_records.remove(id),
+        };
+    }
+
+    /// The current record of a member.
+    pub fn member_record(&self, id: &str) -> Option<Bytes> {
+        let member = self.consumers.as_ref().and_then(|consumers| consumers.members.get(id));
+        member.map(stored::member).or_else(|| self.member_records.get(id).cloned())
+    }
+
+    /// Begins anew from what is stored, if that is a group of this type; returns whether it is. Each member has its full
+    /// timeouts from now on.
+    pub fn restore_consumers(&mut self, now: Duration) -> Result<bool, Unreadable> {
+        let is_of_type = |record: &Bytes| record.first() == Some(&stored::GROUP_VERSION);
+        let Some(record) = self.record.clone().filter(is_of_type) else {
+            return if self.member_records.is_empty() { Ok(false) } else { Err(Unreadable) };
+        };
+        let (mut all, stored_at) = stored::read_group(record)?;
+        for (id, record) in &self.member_records {
+            let mut member = stored::read_member(record.clone())?;
+            member.target.clone_from(&member.assigned);
+            (member.heard_at, member.unconfirmed_until) = (now, now + CONFIRMATION_WAIT);
+            member.release_due = now + member.rebalance_timeout;
+            all.held.extend(member.assigned.iter().chain(&member.revoking));
+            let newest = member.subscription.topics.last().map_or(0, |topic| topic.0);
+            all.newest_topic = all.newest_topic.max(newest);
+            all.members.insert(id.clone(), member);
+        }
+        all.newest_topic = all.newest_topic.max(all.held.last().map_or(0, |(topic, _)| topic.0));
+        all.members.values_mut().for_each(|member| member.newest_topic = all.newest_topic);
+        (all.group, all.cause.1) = (Arc::clone(&self.id), now);
+        (all.is_outdated, all.checks_at) = (all.has_members(), all.has_members().then_some(now));
+        (self.generation, self.stored_at) = (all.generation, stored_at);
+        self.consumers = Some(Box::new(all));
+        self.member_records.clear();
+        Ok(true)
+    }
+}

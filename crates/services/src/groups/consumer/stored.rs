@@ -1,0 +1,122 @@
+//! The records of these groups and their members; `docs/formats/groups.md` has them byte by byte.
+
+use super::Consumers;
+use super::assignors::Assignor;
+use super::member::Member;
+use super::subscription::Subscription;
+use crate::groups::stored::{Reader, Unreadable, millis, put, put_len};
+use bytes::{Buf, BufMut, Bytes};
+use duramen_api::groups::assigned::Partitions;
+use duramen_model::{Timestamp, TopicId, TopicName};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The version of a group's record that makes it one of this type.
+pub(super) const GROUP_VERSION: u8 = 2;
+const MEMBER_VERSION: u8 = 1;
+/// The version of a member's record that ends with the epoch of each partition.
+const MEMBER_VERSION_WITH_EPOCHS: u8 = 2;
+
+pub(super) fn group(consumers: &Consumers, at: Timestamp) -> Bytes {
+    let mut value = vec![GROUP_VERSION];
+    value.put_i32(consumers.generation);
+    value.put_i64(at.0);
+    value.put_i32(consumers.retired_epoch);
+    value.into()
+}
+
+/// The group without its members, and when it was stored.
+pub(super) fn read_group(value: Bytes) -> Result<(Consumers, Timestamp), Unreadable> {
+    let mut reader = Reader::new(value, GROUP_VERSION)?;
+    let (generation, at) = (reader.0.try_get_i32()?, Timestamp(reader.0.try_get_i64()?));
+    let retired_epoch = reader.0.try_get_i32()?;
+    reader.end((Consumers { generation, retired_epoch, ..Consumers::default() }, at))
+}
+
+pub(super) fn member(member: &Member) -> Bytes {
+    let Subscription { names, pattern, topics, .. } = &member.subscription;
+    let mut value =
+        vec![if member.stores_epochs { MEMBER_VERSION_WITH_EPOCHS } else { MEMBER_VERSION }];
+    for epoch in [member.epoch, member.previous_epoch, member.commits_from] {
+        value.put_i32(epoch);
+    }
+    value.put_u8(member.is_paused.into());
+    value.put_u64(millis(member.rebalance_timeout));
+    let assignor = member.assignor.map(Assignor::name);
+    for text in [member.instance.as_deref(), member.rack.as_deref(), assignor] {
+        put(&mut value, text.unwrap_or_default().as_bytes());
+    }
+    for text in [&member.client, &member.host, pattern] {
+        put(&mut value, text.as_bytes());
+    }
+    put_len(&mut value, names.len());
+    names.iter().for_each(|name| put(&mut value, name.as_str().as_bytes()));
+    put_len(&mut value, topics.len());
+    topics.iter().for_each(|topic| value.put_u32(topic.0));
+    for partitions in [&member.assigned, &member.revoking] {
+        put_len(&mut value, partitions.len());
+        for (topic, partition) in partitions {
+            value.put_u32(topic.0);
+            value.put_u32(*partition);
+        }
+    }
+    for at in member.assigned.union(&member.revoking).filter(|_| member.stores_epochs) {
+        value.put_i32(member.assigned_in.get(at).copied().unwrap_or(member.commits_from));
+    }
+    value.into()
+}
+
+pub(super) fn read_member(value: Bytes) -> Result<Member, Unreadable> {
+    let stores_epochs = value.first() == Some(&MEMBER_VERSION_WITH_EPOCHS);
+    let version = if stores_epochs { MEMBER_VERSION_WITH_EPOCHS } else { MEMBER_VERSION };
+    let mut reader = Reader::new(value, version)?;
+    let mut member = Member {
+        stores_epochs,
+        epoch: reader.0.try_get_i32()?,
+        previous_epoch: reader.0.try_get_i32()?,
+        commits_from: reader.0.try_get_i32()?,
+        is_paused: reader.0.try_get_u8()? != 0,
+        rebalance_timeout: Duration::from_millis(reader.0.try_get_u64()?),
+        instance: optional(&mut reader)?,
+        rack: optional(&mut reader)?,
+        assignor: match optional(&mut reader)? {
+            Some(name) => Some(Assignor::named(&name).ok_or(Unreadable)?),
+            None => None,
+        },
+        client: reader.text()?,
+        host: reader.text()?,
+        ..Member::default()
+    };
+    let (pattern, mut names, mut topics) = (reader.text()?, Vec::new(), Vec::new());
+    for _ in 0..reader.0.try_get_u32()? {
+        names.push(TopicName::new(&reader.text()?).map_err(|_| Unreadable)?);
+    }
+    for _ in 0..reader.0.try_get_u32()? {
+        topics.push(TopicId(reader.0.try_get_u32()?));
+    }
+    member.subscription = Subscription::new(names, pattern, Arc::new(topics));
+    (member.assigned, member.revoking) = (partitions(&mut reader)?, partitions(&mut reader)?);
+    for at in member.assigned.union(&member.revoking) {
+        let epoch = if stores_epochs { reader.0.try_get_i32()? } else { member.commits_from };
+        member.assigned_in.insert(*at, epoch);
+    }
+    reader.end(member)
+}
+
+/// A member's record as this program writes it, if it can be read. For fuzzing.
+#[doc(hidden)]
+pub fn reencode_member(stored: &[u8]) -> Option<Bytes> {
+    read_member(Bytes::copy_from_slice(stored)).ok().as_ref().map(member)
+}
+
+fn optional(reader: &mut Reader) -> Result<Option<String>, Unreadable> {
+    Ok(Some(reader.text()?).filter(|text| !text.is_empty()))
+}
+
+fn partitions(reader: &mut Reader) -> Result<Partitions, Unreadable> {
+    let mut all = Partitions::new();
+    for _ in 0..reader.0.try_get_u32()? {
+        all.insert((TopicId(reader.0.try_get_u32()?), reader.0.try_get_u32()?));
+    }
+    Ok(all)
+}

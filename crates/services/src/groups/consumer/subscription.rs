@@ -1,0 +1,160 @@
+//! What a member subscribes to, and the topics that this finds.
+
+use super::Consumers;
+use super::member::Member;
+use super::pattern::compile_pattern;
+use super::topic_list::TopicList;
+use crate::groups::turn::GroupStep;
+use duramen_api::groups::Permissions;
+use duramen_api::groups::assigned::{
+    ConsumerError, Heartbeat, SUBSCRIPTION_BYTES_MAX, SUBSCRIPTIONS_BYTES_MAX,
+};
+use duramen_model::{TopicId, TopicName};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often a member's topics are compared with its permissions.
+const PERMISSIONS_INTERVAL: Duration = Duration::from_secs(30);
+
+/// A member's subscription.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Subscription {
+    /// Sorted, each once.
+    pub names: Vec<TopicName>,
+    /// Empty: none.
+    pub pattern: String,
+    /// The topics that these found and that the member may consume. Sorted; members with the same share them.
+    pub topics: Arc<Vec<TopicId>>,
+    /// About how much all this adds to the member's record.
+    bytes: usize,
+}
+
+/// What a pattern matches among the topics up to a number. A topic keeps its name, so each is tried once.
+#[derive(Debug, Default)]
+pub(super) struct Matches {
+    tried_up_to: u32,
+    topics: Vec<TopicId>,
+}
+
+impl Subscription {
+    pub fn new(names: Vec<TopicName>, pattern: String, topics: Arc<Vec<TopicId>>) -> Self {
+        let named: usize = names.iter().map(|name| 4 + name.as_str().len()).sum();
+        Self { bytes: named + pattern.len() + 4 * topics.len(), names, pattern, topics }
+    }
+
+    pub fn has(&self, topic: TopicId) -> bool {
+        self.topics.binary_search(&topic).is_ok()
+    }
+
+    /// The names of `topics`, without those that were deleted.
+    pub fn found<'l>(&self, list: &'l TopicList) -> Vec<&'l TopicName> {
+        self.topics.iter().filter_map(|id| Some(&list.get(*id)?.name)).collect()
+    }
+}
+
+impl Consumers {
+    /// The subscription of this member after its heartbeat; `None` if nothing that it depends on has changed.
+    pub(super) fn resolve(
+        &mut self,
+        id: Option<&str>,
+        beat: &Heartbeat,
+        client: Option<&dyn Permissions>,
+        turn: &GroupStep,
+    ) -> Result<Option<Subscription>, ConsumerError> {
+        let list = &*Arc::clone(&self.list);
+        let member = id.and_then(|id| self.members.get(id));
+        let is_current = |member: &Member| {
+            member.resolved.is_some_and(|(stamp, at)| {
+                let is_recent = turn.now.monotonic < at + PERMISSIONS_INTERVAL;
+                stamp == list.stamp && (client.is_none() || is_recent)
+            })
+        };
+        if beat.names.is_none() && beat.pattern.is_none() && member.is_some_and(is_current) {
+            return Ok(None);
+        }
+        let known = member.filter(|_| beat.epoch > 0).map(|member| &member.subscription);
+        let mut names =
+            beat.names.as_ref().or(known.map(|it| &it.names)).cloned().unwrap_or_default();
+        let pattern =
+            beat.pattern.as_ref().or(known.map(|it| &it.pattern)).cloned().unwrap_or_default();
+        let bytes_before = member.map_or(0, |member| member.subscription.bytes);
+        names.sort_unstable();
+        names.dedup();
+        let mut found = self.matching(&pattern, list)?;
+        found.extend(names.iter().filter_map(|name| list.number(name)));
+        found.sort_unstable();
+        found.dedup();
+        let mut topics = Vec::with_capacity(found.len());
+        for topic in found.into_iter().filter_map(|id| list.get(id)) {
+            if client.map_or(Ok(true), |client| client.may_consume(&topic.name))? {
+                topics.push(topic.id);
+            }
+        }
+        let all = || self.members.values().map(|member| &member.subscription);
+        let same = all().find(|other| *other.topics == topics);
+        let topics = same.map_or_else(|| Arc::new(topics), |same| Arc::clone(&same.topics));
+        let new = Subscription::new(names, pattern, topics);
+        let others = || all().map(|other| other.bytes).sum::<usize>() - bytes_before;
+        if new.bytes > SUBSCRIPTION_BYTES_MAX
+            || new.bytes > bytes_before && others() + new.bytes > SUBSCRIPTIONS_BYTES_MAX
+        {
+            return Err(ConsumerError::Full);
+        }
+        Ok(Some(new))
+    }
+
+    /// The topics of each member, with the new ones that another member has found, and that it will find with its next
+    /// heartbeat. Else the first to find a topic would get all of it, and then have to give most of it up.
+    pub(super) fn expected_topics(&mut self) -> Vec<Arc<Vec<TopicId>>> {
+        let list = &*Arc::clone(&self.list);
+        let newest = self.counts.0.last_key_value().map_or(0, |(topic, _)| topic.0);
+        let is_behind = |member: &Member| !member.is_paused && member.newest_topic < newest;
+        let behind = self.members.values().filter(|member| is_behind(member));
+        let patterns: BTreeSet<_> = behind.map(|it| it.subscription.pattern.clone()).collect();
+        let matched = patterns.into_iter().map(|pattern| {
+            let topics = self.matching(&pattern, list).unwrap_or_default();
+            (pattern, topics)
+        });
+        let matched: BTreeMap<_, _> = matched.collect();
+        let expected = self.members.values().map(|member| {
+            let Subscription { names, pattern, topics, .. } = &member.subscription;
+            let Some(matched) = matched.get(pattern).filter(|_| is_behind(member)) else {
+                return Arc::clone(topics);
+            };
+            let new = list.after(member.newest_topic).filter(|topic| {
+                self.counts.0.contains_key(&topic.id)
+                    && (names.binary_search(&topic.name).is_ok()
+                        || matched.binary_search(&topic.id).is_ok())
+            });
+            Arc::new(topics.iter().copied().chain(new.map(|topic| topic.id)).collect())
+        });
+        expected.collect()
+    }
+
+    /// The topics that a pattern matches; some may have been deleted.
+    fn matching(&mut self, pattern: &str, list: &TopicList) -> Result<Vec<TopicId>, ConsumerError> {
+        if pattern.is_empty() {
+            return Ok(Vec::new());
+        }
+        if let Some(known) = self.matches.get(pattern).filter(|it| it.tried_up_to == list.newest())
+        {
+            return Ok(known.topics.clone());
+        }
+        let regex = compile_pattern(pattern)?;
+        if self.matches.len() > self.members.len() {
+            let members = &self.members;
+            self.matches
+                .retain(|known, _| members.values().any(|m| m.subscription.pattern == *known));
+        }
+        let known = self.matches.entry(pattern.to_owned()).or_default();
+        known.topics.retain(|id| list.get(*id).is_some());
+        for topic in list.after(known.tried_up_to).filter(|topic| !topic.is_namespace) {
+            if regex.is_match(topic.name.as_str().as_bytes()) {
+                known.topics.push(topic.id);
+            }
+        }
+        known.tried_up_to = list.newest();
+        Ok(known.topics.clone())
+    }
+}

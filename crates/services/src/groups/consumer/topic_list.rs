@@ -1,0 +1,84 @@
+//! The topics of the cluster at one moment, by name and by number. All groups of a coordinator share one list.
+
+use duramen_api::queue;
+use duramen_metadata::cluster::Catalogue;
+use duramen_model::{TopicId, TopicName};
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::{Arc, Weak};
+
+/// Differs after a topic was created, deleted or given more partitions.
+pub(super) type Stamp = (u32, usize, u64);
+
+/// A topic in a [`TopicList`].
+#[derive(Debug)]
+pub struct ListedTopic {
+    pub id: TopicId,
+    pub name: TopicName,
+    pub partitions: u32,
+    /// A namespace of the work queue. Kafka's clients do not see it in the list of all topics, so no pattern matches it.
+    pub is_namespace: bool,
+}
+
+/// The topics of one catalogue.
+#[derive(Debug, Default)]
+pub struct TopicList {
+    source: Weak<Catalogue>,
+    pub(super) stamp: Stamp,
+    by_number: BTreeMap<TopicId, ListedTopic>,
+    by_name: BTreeMap<TopicName, TopicId>,
+}
+
+impl TopicList {
+    /// The list of this catalogue; `None` if this is that list.
+    #[must_use]
+    pub fn renewed(&self, catalogue: &Arc<Catalogue>) -> Option<Self> {
+        if self.source.as_ptr() == Arc::as_ptr(catalogue) {
+            return None;
+        }
+        let topics = catalogue.topics.iter().map(|(name, topic)| ListedTopic {
+            id: topic.id,
+            name: name.clone(),
+            // Subscriptions find topics in the order of their numbers, so a hidden one is listed from the start.
+            partitions: topic.settings.restoring().map_or(topic.partitions.len() as u32, |_| 0),
+            is_namespace: topic.internal() == Some(queue::SERVICE),
+        });
+        let list = Self::new(catalogue.last_topic, topics.collect());
+        Some(Self { source: Arc::downgrade(catalogue), ..list })
+    }
+
+    /// `newest`: the number of the newest topic, deleted or not.
+    #[must_use]
+    pub fn new(newest: u32, topics: Vec<ListedTopic>) -> Self {
+        let mut list = Self { stamp: (newest, topics.len(), 0), ..Self::default() };
+        for topic in topics {
+            list.stamp.2 += u64::from(topic.partitions);
+            list.by_name.insert(topic.name.clone(), topic.id);
+            list.by_number.insert(topic.id, topic);
+        }
+        list
+    }
+
+    pub(super) fn newest(&self) -> u32 {
+        self.stamp.0
+    }
+
+    pub(crate) fn get(&self, id: TopicId) -> Option<&ListedTopic> {
+        self.by_number.get(&id)
+    }
+
+    pub(crate) fn number(&self, name: &TopicName) -> Option<TopicId> {
+        self.by_name.get(name).copied()
+    }
+
+    /// How many partitions a topic has; 0 if it is not listed.
+    pub(crate) fn partitions(&self, id: TopicId) -> u32 {
+        self.get(id).map_or(0, |topic| topic.partitions)
+    }
+
+    /// The topics that were created after the one with this number.
+    pub(super) fn after(&self, number: u32) -> impl Iterator<Item = &ListedTopic> {
+        let later = self.by_number.range((Bound::Excluded(TopicId(number)), Bound::Unbounded));
+        later.map(|(_, topic)| topic)
+    }
+}

@@ -1,0 +1,332 @@
+//! One group: its members, its generation, and the state that it is in.
+
+use super::consumer::Consumers;
+use super::member::Member;
+use super::positions::Committed;
+use super::stored::{self, Unreadable};
+use super::topics::TopicsVersion;
+use super::turn::GroupStep;
+use bytes::Bytes;
+use duramen_api::groups::assigned::GroupType;
+use duramen_api::groups::{
+    DescribedGroup, DescribedMember, GroupAnswer, GroupError, GroupState, LeavingMember,
+    ListedGroup, MemberExit, Membership, TopicPartition,
+};
+use duramen_model::Timestamp;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A client's reason is cut to this length.
+const REASON_CHARS_MAX: usize = 255;
+/// Part of the reason with which Java's client leaves when its application has stopped polling.
+const POLL_TIMEOUT_REASON: &str = "poll timeout";
+
+/// A group with its positions. Members and generation are stored when the leader has assigned the partitions
+/// and when the last member leaves; in between a change of coordinator restores the generation before.
+#[derive(Debug, Default)]
+pub(super) struct Group {
+    pub id: Arc<str>,
+    pub generation: i32,
+    pub protocol_type: String,
+    pub protocol: String,
+    pub leader: String,
+    pub members: BTreeMap<String, Member>,
+    /// When the record was made.
+    pub stored_at: Timestamp,
+    /// The newest record of all the above.
+    pub record: Option<Bytes>,
+    /// Set if the coordinator assigns the partitions. `members` is empty then.
+    pub consumers: Option<Box<Consumers>>,
+    /// The records of such members by their ids, until this replica leads.
+    pub member_records: BTreeMap<String, Bytes>,
+    pub positions: BTreeMap<TopicPartition, Committed>,
+    /// The state of the catalogue that the positions were last compared with, and whether it was confirmed.
+    pub reconciled: Option<(TopicsVersion, bool)>,
+    pub phase: Phase,
+    /// Ids that were given to members that have yet to join, and how long they are kept (monotonic).
+    pub promised: BTreeMap<String, Duration>,
+    /// Since when members join or wait for their assignments (monotonic).
+    pub unsettled_since: Option<Duration>,
+    /// Members that have not asked for their assignment by then are removed (monotonic).
+    pub sync_due: Option<Duration>,
+    /// Why it last rebalanced.
+    pub cause: String,
+    pub last_exit: Option<MemberExit>,
+    /// Something of it was stored by a newer program. It is left as it is.
+    pub is_unreadable: bool,
+    /// When [`Group::tick`] is planned (monotonic).
+    pub wakes: Option<Duration>,
+}
+
+/// Where a group is between two generations.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) enum Phase {
+    /// Without members.
+    #[default]
+    Empty,
+    /// Members are joining.
+    Preparing {
+        /// Since when (monotonic).
+        since: Duration,
+        /// A group that was empty waits until then for further members, and for nobody after that.
+        gathers_until: Option<Duration>,
+    },
+    /// The leader is assigning partitions.
+    Completing,
+    /// All members have their assignments, or can have them.
+    Stable,
+}
+
+impl Group {
+    pub fn new(id: &str) -> Self {
+        Self { id: id.into(), ..Self::default() }
+    }
+
+    /// Begins anew from what is stored. Each member has a full session timeout from now on.
+    pub fn restore(&mut self, now: Duration) -> Result<(), Unreadable> {
+        match self.restore_consumers(now) {
+            Ok(true) => return Ok(()),
+            Ok(false) => {}
+            Err(unreadable) => {
+                self.is_unreadable = true;
+                return Err(unreadable);
+            }
+        }
+        let stored = self.record.clone().map(stored::read_group).transpose()?.unwrap_or_default();
+        *self = Self {
+            id: Arc::clone(&self.id),
+            record: self.record.take(),
+            positions: std::mem::take(&mut self.positions),
+            phase: if stored.members.is_empty() { Phase::Empty } else { Phase::Stable },
+            ..stored
+        };
+        self.members.values_mut().for_each(|member| member.renew(now));
+        Ok(())
+    }
+
+    /// Stores generation, members and assignments.
+    pub fn store(&mut self, turn: &mut GroupStep) {
+        self.stored_at = turn.now.wall;
+        let record = stored::group(self);
+        self.record = Some(record.clone());
+        turn.change(stored::group_key(&self.id), Some(record));
+    }
+
+    /// Whether nothing is known of it: it need not be kept.
+    pub fn is_nothing(&self) -> bool {
+        self.record.is_none()
+            && self.positions.is_empty()
+            && self.members.is_empty()
+            && self.member_records.is_empty()
+            && self.promised.is_empty()
+            && !self.is_unreadable
+    }
+
+    /// Whether it has members of either type.
+    pub fn has_members(&self) -> bool {
+        !self.members.is_empty() || self.consumers.as_ref().is_some_and(|all| all.has_members())
+    }
+
+    /// Whether this is a member, in its own name.
+    pub fn check(&self, member: &str, instance: Option<&str>) -> Result<(), GroupError> {
+        let is_same = |known: &Member| instance.is_none() || known.instance.as_deref() == instance;
+        if self.members.get(member).is_some_and(is_same) {
+            return Ok(());
+        }
+        let is_taken = instance.is_some() && self.member_of(instance).is_some();
+        Err(if is_taken { GroupError::FencedInstance } else { GroupError::UnknownMember })
+    }
+
+    /// As [`Group::check`], and its generation must be the current one.
+    pub fn check_generation(&self, by: &Membership) -> Result<(), GroupError> {
+        self.check(&by.member, by.instance.as_deref())?;
+        if by.generation == self.generation { Ok(()) } else { Err(GroupError::IllegalGeneration) }
+    }
+
+    /// The id of the member with this instance id.
+    pub fn member_of(&self, instance: Option<&str>) -> Option<&String> {
+        let mut members = self.members.iter();
+        members
+            .find(|(_, m)| m.instance.is_some() && m.instance.as_deref() == instance)
+            .map(|m| m.0)
+    }
+
+    pub fn heartbeat(
+        &mut self,
+        by: &Membership,
+        turn: &GroupStep,
+    ) -> Result<GroupAnswer, GroupError> {
+        self.check_generation(by)?;
+        self.renew(&by.member, turn);
+        match self.phase {
+            Phase::Preparing { .. } => Err(GroupError::RebalanceInProgress),
+            Phase::Empty | Phase::Completing | Phase::Stable => Ok(GroupAnswer::Done),
+        }
+    }
+
+    /// The member has shown life.
+    pub fn renew(&mut self, member: &str, turn: &GroupStep) {
+        if let Some(member) = self.members.get_mut(member) {
+            member.renew(turn.now.monotonic);
+        }
+    }
+
+    pub fn leave(&mut self, members: Vec<LeavingMember>, turn: &mut GroupStep) -> GroupAnswer {
+        let mut cause = None;
+        let mut left = Vec::with_capacity(members.len());
+        for LeavingMember { member, instance, reason } in members {
+            let has_left = match self.leaving(member, instance.as_deref()) {
+                Ok(Some(id)) => {
+                    let has_hung =
+                        reason.as_ref().is_some_and(|it| it.contains(POLL_TIMEOUT_REASON));
+                    self.last_exit = match self.members.get(&id) {
+                        Some(member) if !has_hung => {
+                            Some(MemberExit::Left { poll_interval: member.rebalance_timeout })
+                        }
+                        _ => Some(MemberExit::TimedOut),
+                    };
+                    self.remove(&id, turn);
+                    cause = Some(because(format!("member {id} left"), reason.as_deref()));
+                    Ok(())
+                }
+                Ok(None) => Ok(()),
+                Err(error) => Err(error),
+            };
+            left.push(has_left);
+        }
+        self.after_removal(cause, turn);
+        GroupAnswer::Left(left)
+    }
+
+    /// The member that is meant; `None` if that had only got an id, which is now void.
+    fn leaving(
+        &mut self,
+        member: String,
+        instance: Option<&str>,
+    ) -> Result<Option<String>, GroupError> {
+        if self.promised.remove(&member).is_some() {
+            return Ok(None);
+        }
+        if member.is_empty() {
+            let id = self.member_of(instance).ok_or(GroupError::UnknownMember)?;
+            return Ok(Some(id.clone()));
+        }
+        self.check(&member, instance)?;
+        Ok(Some(member))
+    }
+
+    fn remove(&mut self, id: &str, turn: &mut GroupStep) {
+        if let Some(waits) = self.members.remove(id).and_then(|member| member.waits) {
+            turn.answer(waits.ticket(), Err(GroupError::UnknownMember));
+        }
+    }
+
+    /// The others share what removed members had. If none was removed, a rebalance may still wait for one member less.
+    fn after_removal(&mut self, cause: Option<String>, turn: &mut GroupStep) {
+        match cause {
+            Some(cause) => self.rebalance(cause, turn),
+            None => self.try_complete(turn),
+        }
+    }
+
+    /// Removes members whose time is up, and ends a rebalance that has waited long enough.
+    pub fn tick(&mut self, turn: &mut GroupStep) {
+        if self.consumers.is_some() {
+            return self.tick_consumers(turn);
+        }
+        let now = turn.now.monotonic;
+        self.promised.retain(|_, until| *until > now);
+        let is_late = self.sync_due.is_some_and(|due| due <= now);
+        if is_late {
+            self.sync_due = None;
+        }
+        let is_gone = |member: &Member| {
+            member.removed_at().is_some_and(|at| at <= now) || (is_late && !member.has_synced)
+        };
+        let gone = self.members.iter().filter(|(_, member)| is_gone(member));
+        let gone: Vec<String> = gone.map(|(id, _)| id.clone()).collect();
+        for id in &gone {
+            self.last_exit = Some(MemberExit::TimedOut);
+            self.remove(id, turn);
+        }
+        let cause = gone.first().map(|id| {
+            format!("member {id} sent no heartbeat in time, or did not ask for its assignment")
+        });
+        self.after_removal(cause, turn);
+    }
+
+    /// When [`Group::tick`] is next needed.
+    pub fn next_due(&self) -> Option<Duration> {
+        if self.is_unreadable {
+            return None;
+        }
+        if let Some(consumers) = &self.consumers {
+            return consumers.next_due();
+        }
+        let sessions = self.members.values().filter_map(Member::removed_at);
+        let promised = self.promised.values().copied();
+        sessions.chain(promised).chain(self.sync_due).chain(self.joining_ends()).min()
+    }
+
+    pub fn state(&self) -> GroupState {
+        match self.phase {
+            Phase::Empty => GroupState::Empty,
+            Phase::Preparing { .. } => GroupState::PreparingRebalance,
+            Phase::Completing => GroupState::CompletingRebalance,
+            Phase::Stable => GroupState::Stable,
+        }
+    }
+
+    pub fn listed(&self) -> (ListedGroup, GroupType) {
+        let last_commit = self.positions.values().map(|committed| committed.at).max();
+        if let Some(consumers) = &self.consumers {
+            return (ListedGroup { last_commit, ..consumers.listed() }, GroupType::Consumer);
+        }
+        let listed = ListedGroup {
+            group: self.id.to_string(),
+            protocol_type: self.protocol_type.clone(),
+            state: self.state(),
+            members: self.members.len(),
+            last_commit,
+        };
+        (listed, GroupType::Classic)
+    }
+
+    /// Describes it as it is at `now` (monotonic).
+    pub fn described(&self, now: Duration) -> DescribedGroup {
+        if let Some(consumers) = &self.consumers {
+            return consumers.described(now);
+        }
+        let members = self.members.iter().map(|(id, member)| DescribedMember {
+            member: id.clone(),
+            instance: member.instance.clone(),
+            client: member.client.clone(),
+            host: member.host.clone(),
+            metadata: member.metadata(&self.protocol),
+            assignment: member.assignment.clone(),
+            silent_for: member.silent_for(now),
+            is_awaited: match self.phase {
+                Phase::Preparing { .. } => !member.has_joined(),
+                Phase::Completing => !member.has_synced,
+                Phase::Empty | Phase::Stable => false,
+            },
+        });
+        DescribedGroup {
+            state: self.state(),
+            protocol_type: self.protocol_type.clone(),
+            protocol: self.protocol.clone(),
+            generation: self.generation,
+            rebalanced_because: self.cause.clone(),
+            rebalances_for: self.unsettled_since.map(|since| now.saturating_sub(since)),
+            last_exit: self.last_exit,
+            members: members.collect(),
+        }
+    }
+}
+
+/// What happened, with the reason that the client gave.
+pub(super) fn because(what: String, reason: Option<&str>) -> String {
+    let reason: String = reason.unwrap_or_default().chars().take(REASON_CHARS_MAX).collect();
+    if reason.is_empty() { what } else { format!("{what}: {reason}") }
+}

@@ -1,0 +1,169 @@
+//! How members get into a group: with a new id, with the one that they were given, or in the place that
+//! their instance id keeps for them.
+
+use super::group::{Group, Phase, because};
+use super::member::{Member, Waits, bytes_of};
+use super::turn::GroupStep;
+use crate::fold::Ticket;
+use duramen_api::groups::{GROUP_BYTES_MAX, GroupAnswer, GroupError, JoinGroup, MEMBERS_MAX};
+
+/// A member's id begins with so much of its client's name.
+const ID_CLIENT_CHARS_MAX: usize = 100;
+
+impl Group {
+    /// Answers with the member's place in the generation, later if that has yet to begin.
+    pub fn join(
+        &mut self,
+        ticket: Ticket,
+        join: JoinGroup,
+        turn: &mut GroupStep,
+    ) -> Result<Option<GroupAnswer>, GroupError> {
+        self.become_classic()?;
+        self.check_fit(&join)?;
+        let id = join.member.clone();
+        if id.is_empty() {
+            return self.join_without_id(ticket, join, turn);
+        }
+        if join.instance.is_none() && self.promised.remove(&id).is_some() {
+            self.enter(id, None, ticket, join, turn);
+            return Ok(None);
+        }
+        self.check(&id, join.instance.as_deref())?;
+        let is_unchanged =
+            self.members.get(&id).is_some_and(|member| member.protocols == join.protocols);
+        let is_repeated = match self.phase {
+            Phase::Empty | Phase::Preparing { .. } => false,
+            Phase::Completing => is_unchanged,
+            // The leader joins again to have partitions assigned anew, for example those of a new topic.
+            Phase::Stable => is_unchanged && id != self.leader,
+        };
+        if is_repeated {
+            self.renew(&id, turn);
+            return Ok(Some(GroupAnswer::Joined(self.joined(&id))));
+        }
+        let earlier = self.members.remove(&id);
+        self.enter(id, earlier, ticket, join, turn);
+        Ok(None)
+    }
+
+    /// Whether the group has room for the member, and a protocol in common with it.
+    fn check_fit(&self, join: &JoinGroup) -> Result<(), GroupError> {
+        let others = self.members.iter().filter(|(id, member)| {
+            **id != join.member && (join.instance.is_none() || member.instance != join.instance)
+        });
+        let others: Vec<&Member> = others.map(|(_, member)| member).collect();
+        let is_common = |name: &str| others.iter().all(|member| member.supports(name));
+        let fits = join.protocol_type == self.protocol_type
+            && join.protocols.iter().any(|protocol| is_common(&protocol.name));
+        if !others.is_empty() && !fits {
+            return Err(GroupError::InconsistentProtocol);
+        }
+        let bytes: usize = others.iter().map(|member| member.bytes()).sum();
+        if bytes + bytes_of(&join.protocols) > GROUP_BYTES_MAX {
+            return Err(GroupError::GroupFull);
+        }
+        Ok(())
+    }
+
+    fn join_without_id(
+        &mut self,
+        ticket: Ticket,
+        join: JoinGroup,
+        turn: &mut GroupStep,
+    ) -> Result<Option<GroupAnswer>, GroupError> {
+        let name = join.instance.as_ref().unwrap_or(&join.client);
+        let name: String = name.chars().take(ID_CLIENT_CHARS_MAX).collect();
+        let random = uuid::Builder::from_random_bytes(turn.fresh.to_be_bytes()).into_uuid();
+        let id = format!("{name}-{random}");
+        if let Some(old) = self.member_of(join.instance.as_deref()).cloned() {
+            return Ok(self.take_over(&old, id, ticket, join, turn));
+        }
+        if self.members.len() + self.promised.len() >= MEMBERS_MAX {
+            return Err(GroupError::GroupFull);
+        }
+        if join.needs_id_first && join.instance.is_none() {
+            let until = turn.now.monotonic + join.session_timeout;
+            self.promised.insert(id.clone(), until);
+            return Err(GroupError::MemberIdRequired { member: id });
+        }
+        self.enter(id, None, ticket, join, turn);
+        Ok(None)
+    }
+
+    /// A client has restarted and takes the place of the member with its instance id. The group rebalances
+    /// only if it has to.
+    fn take_over(
+        &mut self,
+        old: &str,
+        id: String,
+        ticket: Ticket,
+        join: JoinGroup,
+        turn: &mut GroupStep,
+    ) -> Option<GroupAnswer> {
+        let mut earlier = self.members.remove(old)?;
+        if let Some(waits) = earlier.waits.take() {
+            turn.answer(waits.ticket(), Err(GroupError::FencedInstance));
+        }
+        let was_leader = self.leader == old;
+        if was_leader {
+            self.leader.clone_from(&id);
+        }
+        if self.phase != Phase::Stable {
+            self.enter(id, Some(earlier), ticket, join, turn);
+            return None;
+        }
+        let may_skip_assignment = join.may_skip_assignment;
+        let mut member = Member {
+            assignment: earlier.assignment.clone(),
+            ..Member::new(join.clone(), turn.joiner.clone())
+        };
+        member.has_synced = true;
+        member.renew(turn.now.monotonic);
+        self.members.insert(id.clone(), member);
+        if self.chosen_protocol() != self.protocol {
+            self.enter(id, Some(earlier), ticket, join, turn);
+            return None;
+        }
+        self.store(turn);
+        let mut joined = self.joined(&id);
+        if was_leader && may_skip_assignment {
+            joined.skips_assignment = true;
+        } else if was_leader {
+            // Older clients would assign partitions, and no member would learn of it. Under its old
+            // id the leader considers another member to be the leader.
+            old.clone_into(&mut joined.leader);
+            joined.members.clear();
+        }
+        Some(GroupAnswer::Joined(joined))
+    }
+
+    /// Puts the member into the next generation.
+    fn enter(
+        &mut self,
+        id: String,
+        earlier: Option<Member>,
+        ticket: Ticket,
+        join: JoinGroup,
+        turn: &mut GroupStep,
+    ) {
+        let is_new = earlier.is_none();
+        let what = if is_new { "joined" } else { "joined again" };
+        let cause = because(format!("member {id} {what}"), join.reason.as_deref());
+        self.protocol_type.clone_from(&join.protocol_type);
+        let mut member = Member::new(join, turn.joiner.clone());
+        if let Some(earlier) = earlier {
+            member.assignment = earlier.assignment;
+            if let Some(waits) = earlier.waits {
+                turn.answer(waits.ticket(), Err(GroupError::RebalanceInProgress));
+            }
+        }
+        member.waits = Some(Waits::ToJoin(ticket));
+        self.members.insert(id, member);
+        if let Phase::Preparing { gathers_until: Some(until), .. } = &mut self.phase
+            && is_new
+        {
+            *until = turn.now.monotonic + turn.options.gather;
+        }
+        self.rebalance(cause, turn);
+    }
+}

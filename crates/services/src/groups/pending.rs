@@ -1,0 +1,314 @@
+//! Positions inside transactions. They wait in one record for each group and producer until the marker comes. The record
+//! then keeps the marker's number for a while, so that a late commit cannot leave positions that nothing ends.
+
+use super::group::Group;
+use super::permission::check_all;
+use super::positions::Committed;
+use super::turn::GroupStep;
+use super::{Groups, stored};
+use bytes::{Buf, BufMut, Bytes};
+use duramen_api::groups::{
+    CallerPermissions, CommitPositions, GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupAnswer, GroupError,
+    GroupRequest, TopicPartition,
+};
+use duramen_api::transactions::PositionsRequest;
+use duramen_model::batch::Marker;
+use duramen_model::{Timestamp, TopicName};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// The kind of these records' keys.
+pub(super) const KIND: u8 = 3;
+const VERSION: u8 = 1;
+/// Records that one partition of the internal topic holds. Beyond that, new producers' commits are rejected.
+const RECORDS_MAX: usize = 200_000;
+/// How long the number of a producer's last marker is kept.
+const ENDED_KEPT_MS: i64 = 60 * 60 * 1_000;
+/// Time between two searches for those that are older …
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(10 * 60);
+/// … and how many are removed in a step.
+const EXPIRED_MAX: usize = 1_000;
+
+/// A group and a producer id.
+type Key = (String, i64);
+type Positions = BTreeMap<TopicPartition, Committed>;
+
+/// The transactions of all groups on one partition of the internal topic. A key is in at most one of the maps.
+#[derive(Debug, Default)]
+pub(super) struct Pending {
+    /// The number of each open transaction, and its positions.
+    open: BTreeMap<Key, (u32, Positions)>,
+    /// The number of each last marker, and when it came.
+    ended: BTreeMap<Key, (u32, Timestamp)>,
+    /// Monotonic.
+    expiry_due: Duration,
+}
+
+impl Pending {
+    /// Applies a record. Returns false if it is of another kind, or unreadable.
+    pub fn apply(&mut self, key: &[u8], value: Option<&[u8]>) -> bool {
+        let Some(key) = read_key(key) else { return false };
+        self.open.remove(&key);
+        self.ended.remove(&key);
+        value.is_none_or(|value| self.read(key, value).is_some())
+    }
+
+    fn read(&mut self, key: Key, value: &[u8]) -> Option<()> {
+        let ([VERSION, is_open @ (0 | 1)], mut rest) = value.split_first_chunk()? else {
+            return None;
+        };
+        let number = rest.try_get_u32().ok()?;
+        if *is_open == 0 {
+            let at = Timestamp(i64::from_be_bytes(rest.try_into().ok()?));
+            self.ended.insert(key, (number, at));
+            return Some(());
+        }
+        let mut positions = Positions::new();
+        while !rest.is_empty() {
+            let partition = rest.try_get_u32().ok()?;
+            let topic = TopicName::new(std::str::from_utf8(field(&mut rest)?).ok()?).ok()?;
+            let committed = stored::read_position(field(&mut rest)?).ok()?;
+            positions.insert(TopicPartition { topic, partition }, committed);
+        }
+        self.open.insert(key, (number, positions));
+        Some(())
+    }
+
+    /// The value of a record of this kind.
+    pub fn encoded(&self, key: &[u8]) -> Option<Bytes> {
+        self.value(&read_key(key)?)
+    }
+
+    fn value(&self, key: &Key) -> Option<Bytes> {
+        if let Some((number, at)) = self.ended.get(key) {
+            let value = [&[VERSION, 0][..], &number.to_be_bytes(), &at.0.to_be_bytes()];
+            return Some(value.concat().into());
+        }
+        let (number, positions) = self.open.get(key)?;
+        let mut value = vec![VERSION, 1];
+        value.put_u32(*number);
+        for (at, committed) in positions {
+            value.put_u32(at.partition);
+            for field in [at.topic.as_str().as_bytes(), &stored::position(committed)] {
+                value.put_u32(field.len() as u32);
+                value.put_slice(field);
+            }
+        }
+        Some(value.into())
+    }
+
+    fn store(&self, key: &Key, turn: &mut GroupStep) {
+        let (group, producer) = (key.0.as_bytes(), key.1.to_be_bytes());
+        turn.change([&[KIND][..], &producer, group].concat().into(), self.value(key));
+    }
+
+    /// Whether a marker has ended the transaction with this number.
+    fn has_ended(&self, key: &Key, number: u32) -> bool {
+        self.ended.get(key).is_some_and(|(last, _)| number <= *last)
+            || self.open.get(key).is_some_and(|(open, _)| number < *open)
+    }
+
+    /// The partitions in which open transactions set a position of this group.
+    fn partitions(&self, id: &str) -> Vec<TopicPartition> {
+        let open = self.open.range((id.into(), i64::MIN)..=(id.into(), i64::MAX));
+        open.flat_map(|(_, (_, all))| all.keys().cloned()).collect()
+    }
+
+    /// Whether an open transaction sets a position of this group.
+    pub fn has(&self, id: &str) -> bool {
+        !self.partitions(id).is_empty()
+    }
+
+    /// Deletes a group, and the positions of open transactions: their commit would bring it back.
+    pub fn delete_group(
+        &mut self,
+        group: &mut Group,
+        by: &CallerPermissions,
+        turn: &mut GroupStep,
+    ) -> Result<GroupAnswer, GroupError> {
+        let held = self.partitions(&group.id);
+        if let Some(client) = by {
+            check_all(held.iter().map(|at| &at.topic), &**client)?;
+        }
+        if held.is_empty() || !group.is_nothing() {
+            group.delete(turn)?;
+        }
+        self.remove_positions(&group.id, |_| true, turn);
+        Ok(GroupAnswer::Done)
+    }
+
+    /// Deletes positions of a group, also those of open transactions.
+    pub fn delete_positions(
+        &mut self,
+        group: &mut Group,
+        partitions: Vec<TopicPartition>,
+        turn: &mut GroupStep,
+    ) -> Result<GroupAnswer, GroupError> {
+        if group.is_nothing() && self.partitions(&group.id).is_empty() {
+            return Err(GroupError::UnknownGroup);
+        }
+        let read = group.topics_read().ok_or(GroupError::NonEmptyGroup)?;
+        let (kept, removed): (BTreeSet<_>, BTreeSet<_>) =
+            partitions.into_iter().partition(|at| read.contains(&at.topic));
+        group.remove_positions(|at, _| removed.contains(at), turn);
+        self.remove_positions(&group.id, |at| removed.contains(at), turn);
+        Ok(GroupAnswer::Kept(kept.into_iter().map(|at| at.topic).collect()))
+    }
+
+    /// The transactions stay open.
+    fn remove_positions(
+        &mut self,
+        id: &str,
+        is_removed: impl Fn(&TopicPartition) -> bool,
+        turn: &mut GroupStep,
+    ) {
+        let mut changed = Vec::new();
+        for (key, (_, all)) in self.open.range_mut((id.into(), i64::MIN)..=(id.into(), i64::MAX)) {
+            if all.keys().any(&is_removed) {
+                all.retain(|at, _| !is_removed(at));
+                changed.push(key.clone());
+            }
+        }
+        changed.iter().for_each(|key| self.store(key, turn));
+    }
+
+    pub fn next_due(&self) -> Option<Duration> {
+        (!self.ended.is_empty()).then_some(self.expiry_due)
+    }
+
+    /// Removes some of the old markers' numbers, if that is due.
+    pub fn tick(&mut self, turn: &mut GroupStep) {
+        if turn.now.monotonic < self.expiry_due {
+            return;
+        }
+        let oldest = Timestamp(turn.now.wall.0.saturating_sub(ENDED_KEPT_MS));
+        let old = self.ended.iter().filter(|(_, (_, at))| *at <= oldest);
+        let old: Vec<Key> = old.take(EXPIRED_MAX).map(|(key, _)| key.clone()).collect();
+        if old.len() < EXPIRED_MAX {
+            self.expiry_due = turn.now.monotonic + EXPIRY_INTERVAL;
+        }
+        for key in old {
+            self.ended.remove(&key);
+            self.store(&key, turn);
+        }
+    }
+}
+
+fn read_key(key: &[u8]) -> Option<Key> {
+    let (producer, group) = key.strip_prefix(&[KIND])?.split_first_chunk()?;
+    Some((String::from_utf8(group.to_vec()).ok()?, i64::from_be_bytes(*producer)))
+}
+
+fn field<'v>(rest: &mut &'v [u8]) -> Option<&'v [u8]> {
+    let length = rest.try_get_u32().ok()? as usize;
+    rest.split_off(..length)
+}
+
+impl Groups {
+    /// Answers [`PositionsRequest::Pending`] with partitions, and the other requests with none.
+    pub(super) fn ask_transactional(
+        &mut self,
+        id: &str,
+        request: PositionsRequest,
+        by: &CallerPermissions,
+        turn: &mut GroupStep,
+    ) -> Result<Vec<TopicPartition>, GroupError> {
+        if id.is_empty() || id.len() > GROUP_ID_BYTES_MAX {
+            return Err(GroupError::InvalidGroupId);
+        }
+        let mut unreadable = self.unreadable.keys().filter_map(|key| read_key(key));
+        if self.groups.get(id).is_some_and(|group| group.is_unreadable)
+            || unreadable.any(|(group, _)| group == id)
+        {
+            return Err(GroupError::Newer);
+        }
+        let done = match request {
+            PositionsRequest::Pending => {
+                return Ok(self.pending.partitions(id));
+            }
+            PositionsRequest::Commit { .. } if self.shares.has(id) => Err(GroupError::UnknownGroup),
+            PositionsRequest::Commit { producer_id, number, commit } => {
+                self.hold((id.into(), producer_id), number, commit, by, turn)
+            }
+            PositionsRequest::Mark(marker) => {
+                self.mark((id.into(), marker.producer_id), marker, turn);
+                Ok(())
+            }
+        };
+        self.plan(id);
+        done.map(|()| Vec::new())
+    }
+
+    fn hold(
+        &mut self,
+        key: Key,
+        number: u32,
+        commit: CommitPositions,
+        by: &CallerPermissions,
+        turn: &mut GroupStep,
+    ) -> Result<(), GroupError> {
+        let (pending, id) = (&mut self.pending, key.0.as_str());
+        let is_known = pending.open.contains_key(&key) || pending.ended.contains_key(&key);
+        if !is_known && pending.open.len() + pending.ended.len() >= RECORDS_MAX
+            || !self.groups.contains_key(id) && self.groups.len() >= GROUPS_MAX
+        {
+            return Err(GroupError::TooManyGroups);
+        }
+        let group = self.groups.entry(id.into()).or_insert_with(|| Group::new(id));
+        group.reconcile(turn);
+        if let Some(client) = by {
+            group.authorize(&GroupRequest::Commit(commit.clone()), &**client)?;
+        }
+        // A producer that names no member is fenced by its transactional id alone.
+        if commit.by.is_some() {
+            match group.check_committer(&commit, turn) {
+                // Its generation is current. The next reader waits for the marker.
+                Ok(()) | Err(GroupError::RebalanceInProgress) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        if pending.has_ended(&key, number) {
+            // The client asks again, and the transaction's coordinator then says what became of it.
+            return Err(GroupError::Loading);
+        }
+        let open = pending.open.get(&key).filter(|(open, _)| *open == number);
+        let mut positions = open.map(|(_, positions)| positions.clone()).unwrap_or_default();
+        for (at, position) in commit.positions {
+            // The topic was deleted since the front end found it, and its positions go with it.
+            let topic @ Some(_) = turn.topics.number(&at.topic) else { continue };
+            let committed = Committed { position, at: turn.now.wall, topic, stores_topic: true };
+            positions.insert(at, committed);
+        }
+        let all = positions.iter().map(|(at, known)| (at.clone(), known.position.clone()));
+        group.check_room(&all.collect::<Vec<_>>())?;
+        pending.ended.remove(&key);
+        pending.open.insert(key.clone(), (number, positions));
+        pending.store(&key, turn);
+        Ok(())
+    }
+
+    fn mark(&mut self, key: Key, marker: Marker, turn: &mut GroupStep) {
+        if self.pending.has_ended(&key, marker.number) {
+            return;
+        }
+        let open = self.pending.open.remove(&key);
+        if let Some((_, positions)) =
+            open.filter(|open| marker.is_commit && open.0 == marker.number)
+        {
+            let id = key.0.as_str();
+            let group = self.groups.entry(id.into()).or_insert_with(|| Group::new(id));
+            // Its next request removes the positions of topics that were deleted meanwhile.
+            group.reconciled = None;
+            for (at, committed) in positions {
+                if group.positions.get(&at).is_some_and(|known| known.topic > committed.topic) {
+                    continue;
+                }
+                let committed = Committed { at: turn.now.wall, ..committed };
+                turn.change(stored::position_key(id, &at), Some(stored::position(&committed)));
+                group.positions.insert(at, committed);
+            }
+        }
+        self.pending.ended.insert(key.clone(), (marker.number, turn.now.wall));
+        self.pending.store(&key, turn);
+    }
+}

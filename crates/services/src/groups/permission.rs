@@ -1,0 +1,125 @@
+//! Which permissions a request to a group needs. Every protocol passes here, so all judge alike.
+//!
+//! A position belongs to the clients that may consume its topic. A member is disturbed only by clients that may consume
+//! what it reads. Its subscription can name more, as a pattern matches every topic that the client may know of.
+
+use super::group::Group;
+use super::member::{Member, Subscription};
+use duramen_api::groups::consumer::PROTOCOL_TYPE;
+use duramen_api::groups::{GroupError, GroupRequest, JoinGroup, Permissions};
+use duramen_model::TopicName;
+use std::collections::BTreeSet;
+
+/// The client that a member joined as. It is not stored.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Owner {
+    name: String,
+    /// The topics of the subscription that it was permitted to consume.
+    reads: Vec<TopicName>,
+}
+
+impl Group {
+    /// Checks that the client may make this request; front ends leave out of the answers what it may not see. Returns
+    /// the owner of the member, if the request is to join.
+    pub fn authorize(
+        &self,
+        request: &GroupRequest,
+        client: &dyn Permissions,
+    ) -> Result<Option<Owner>, GroupError> {
+        self.consumers.iter().try_for_each(|consumers| consumers.authorize(request, client))?;
+        match request {
+            GroupRequest::Describe | GroupRequest::Fetch(_) => {}
+            GroupRequest::Join(join) => {
+                let owner = owner(join, client)?;
+                self.check_members(self.members.values(), client)?;
+                return Ok(Some(owner));
+            }
+            GroupRequest::Sync(_) | GroupRequest::Leave(_) => {
+                self.check_members(self.members.values(), client)?;
+            }
+            GroupRequest::Heartbeat(by) => {
+                self.check_members(self.members.get(&by.member), client)?
+            }
+            GroupRequest::Commit(commit) => {
+                check_all(commit.positions.iter().map(|(at, _)| &at.topic), client)?;
+                let member = commit.by.as_ref().and_then(|by| self.members.get(&by.member));
+                self.check_members(member, client)?;
+            }
+            GroupRequest::DeletePositions(all) => {
+                check_all(all.iter().map(|at| &at.topic), client)?
+            }
+            GroupRequest::Delete => check_all(self.positions.keys().map(|at| &at.topic), client)?,
+        }
+        Ok(None)
+    }
+
+    /// Checks that the client may disturb these members.
+    fn check_members<'m>(
+        &self,
+        members: impl IntoIterator<Item = &'m Member>,
+        client: &dyn Permissions,
+    ) -> Result<(), GroupError> {
+        let members = members.into_iter().filter(|_| self.protocol_type == PROTOCOL_TYPE);
+        let mut all: Vec<_> = members.map(|one| (&one.owner, &one.subscription.topics)).collect();
+        if all.is_empty() {
+            return client.check_consume(None);
+        }
+        // As a rule all members are alike.
+        all.dedup();
+        all.into_iter().try_for_each(|(owner, subscribed)| match owner {
+            Some(owner) if owner.name != client.name() => check_all(&owner.reads, client),
+            Some(_) => check_own(subscribed, client),
+            // It joined at an earlier coordinator.
+            None => check_one(subscribed, client),
+        })
+    }
+
+    /// The topics that members subscribe to, as far as that can be read.
+    pub fn subscribed(&self) -> BTreeSet<&TopicName> {
+        let members = self.members.values().filter(|_| self.protocol_type == PROTOCOL_TYPE);
+        members.flat_map(|member| &member.subscription.topics).collect()
+    }
+}
+
+/// Checks that the client may join with this subscription.
+fn owner(join: &JoinGroup, client: &dyn Permissions) -> Result<Owner, GroupError> {
+    let is_consumer = join.protocol_type == PROTOCOL_TYPE;
+    let subscribed =
+        if is_consumer { Subscription::of(&join.protocols).topics } else { Vec::new() };
+    check_own(&subscribed, client)?;
+    let mut reads = Vec::new();
+    for topic in subscribed {
+        if client.may_consume(&topic)? {
+            reads.push(topic);
+        }
+    }
+    Ok(Owner { name: client.name().to_owned(), reads })
+}
+
+/// Checks that the client may consume all these topics; if there are none, any topic.
+pub(super) fn check_all<'t>(
+    topics: impl IntoIterator<Item = &'t TopicName>,
+    client: &dyn Permissions,
+) -> Result<(), GroupError> {
+    let topics: BTreeSet<_> = topics.into_iter().collect();
+    if topics.is_empty() {
+        return client.check_consume(None);
+    }
+    topics.into_iter().try_for_each(|topic| client.check_consume(Some(topic)))
+}
+
+/// As [`check_one`], for the client's own subscription. A denial is then one of these topics, not of the group.
+pub(super) fn check_own(topics: &[TopicName], client: &dyn Permissions) -> Result<(), GroupError> {
+    let checked = check_one(topics, client);
+    if topics.is_empty() { checked } else { checked.map_err(GroupError::for_subscription) }
+}
+
+/// Checks that the client may consume one of these topics; if there are none, any topic.
+pub(super) fn check_one(topics: &[TopicName], client: &dyn Permissions) -> Result<(), GroupError> {
+    for topic in topics {
+        if client.may_consume(topic)? {
+            return Ok(());
+        }
+    }
+    client.check_consume(topics.first())
+}

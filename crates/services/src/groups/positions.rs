@@ -1,0 +1,177 @@
+//! The positions of a group: one record each, kept while members read its topic and for some time after.
+
+use super::group::{Group, Phase};
+use super::stored;
+use super::turn::GroupStep;
+use duramen_api::groups::assigned::ConsumerError;
+use duramen_api::groups::{
+    COMMIT_BYTES_MAX, CommitPositions, GroupAnswer, GroupError, POSITION_TEXT_BYTES_MAX,
+    POSITIONS_MAX, Position, TopicPartition, consumer,
+};
+use duramen_model::{Timestamp, TopicId, TopicName};
+use std::collections::BTreeSet;
+
+/// A position that members commit again unchanged is stored again after so long, so that it does not expire.
+const RENEWED_AFTER_MS: i64 = 60 * 60 * 1_000;
+
+/// A stored position.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Committed {
+    pub position: Position,
+    pub at: Timestamp,
+    /// The number of its topic; `None` until [`Group::reconcile`] if the record has none.
+    pub topic: Option<TopicId>,
+    /// Whether the record has that number.
+    pub stores_topic: bool,
+}
+
+impl Group {
+    pub fn commit(
+        &mut self,
+        commit: CommitPositions,
+        turn: &mut GroupStep,
+    ) -> Result<GroupAnswer, GroupError> {
+        self.check_committer(&commit, turn)?;
+        let has_members = self.has_members();
+        self.check_room(&commit.positions)?;
+        let stores_topic = turn.topics.version().stores_numbers;
+        let recent = Timestamp(turn.now.wall.0.saturating_sub(RENEWED_AFTER_MS));
+        for (partition, position) in commit.positions {
+            // Consumers commit every few seconds, also what they have committed before: that costs no write.
+            let known = self.positions.get(&partition).filter(|known| known.at > recent);
+            if has_members && known.is_some_and(|known| known.position == position) {
+                continue;
+            }
+            // The topic was deleted since the front end found it, and its positions go with it.
+            let topic @ Some(_) = turn.topics.number(&partition.topic) else { continue };
+            let committed = Committed { position, at: turn.now.wall, topic, stores_topic };
+            let key = stored::position_key(&self.id, &partition);
+            turn.change(key, Some(stored::position(&committed)));
+            self.positions.insert(partition, committed);
+        }
+        Ok(GroupAnswer::Done)
+    }
+
+    pub fn check_room(&self, positions: &[(TopicPartition, Position)]) -> Result<(), GroupError> {
+        if positions.iter().any(|(_, position)| position.text.len() > POSITION_TEXT_BYTES_MAX) {
+            return Err(GroupError::PositionTextTooLong);
+        }
+        let is_new = |at: &TopicPartition| !self.positions.contains_key(at);
+        let new = positions.iter().filter(|(partition, _)| is_new(partition)).count();
+        let sizes = positions.iter().map(|(partition, position)| {
+            self.id.len() + partition.topic.as_str().len() + position.text.len()
+        });
+        if new > 0 && self.positions.len() + new > POSITIONS_MAX
+            || sizes.sum::<usize>() > COMMIT_BYTES_MAX
+        {
+            return Err(GroupError::TooManyPositions);
+        }
+        Ok(())
+    }
+
+    /// Checks the member that commits, in a group of either type. A commit without one needs a group without members.
+    pub fn check_committer(
+        &mut self,
+        commit: &CommitPositions,
+        turn: &GroupStep,
+    ) -> Result<(), GroupError> {
+        let Some(by) = &commit.by else {
+            return if self.has_members() { Err(GroupError::UnknownMember) } else { Ok(()) };
+        };
+        if let Some(consumers) = &self.consumers {
+            return consumers.check_commit(by, &commit.positions).map_err(|error| match error {
+                ConsumerError::Group(error) => error,
+                _ => GroupError::IllegalGeneration,
+            });
+        }
+        self.check_generation(by)?;
+        if self.phase == Phase::Completing {
+            return Err(GroupError::RebalanceInProgress);
+        }
+        self.renew(&by.member, turn);
+        Ok(())
+    }
+
+    pub fn fetch(&self, partitions: Option<Vec<TopicPartition>>) -> GroupAnswer {
+        let position = |partition: &TopicPartition| {
+            self.positions.get(partition).map(|committed| committed.position.clone())
+        };
+        let partitions = partitions.unwrap_or_else(|| self.positions.keys().cloned().collect());
+        let found = partitions.into_iter().map(|partition| {
+            let position = position(&partition);
+            (partition, position)
+        });
+        GroupAnswer::Positions(found.collect())
+    }
+
+    /// Removes what is stored of a group without members.
+    pub fn delete(&mut self, turn: &mut GroupStep) -> Result<GroupAnswer, GroupError> {
+        self.check_empty()?;
+        self.remove_positions(|_, _| true, turn);
+        self.remove_record(turn);
+        Ok(GroupAnswer::Done)
+    }
+
+    /// The topics that members read; `None` if that is not known.
+    pub fn topics_read(&self) -> Option<BTreeSet<TopicName>> {
+        if let Some(consumers) = &self.consumers {
+            return Some(consumers.subscribed());
+        }
+        let is_of_consumers = self.protocol_type == consumer::PROTOCOL_TYPE;
+        let is_known =
+            self.members.values().all(|one| is_of_consumers && one.subscription.is_whole);
+        is_known.then(|| self.subscribed().into_iter().cloned().collect())
+    }
+
+    fn check_empty(&self) -> Result<(), GroupError> {
+        match self.has_members() {
+            _ if self.is_nothing() => Err(GroupError::UnknownGroup),
+            true => Err(GroupError::NonEmptyGroup),
+            false => Ok(()),
+        }
+    }
+
+    /// Removes positions that were not committed for the whole retention time: of topics that no member reads, or all
+    /// if the group had no members during that time. When none is left, such a group goes too.
+    pub fn expire(&mut self, turn: &mut GroupStep) {
+        let retention = i64::try_from(turn.options.retention.as_millis()).unwrap_or(i64::MAX);
+        let oldest = Timestamp(turn.now.wall.0.saturating_sub(retention));
+        if self.has_members() {
+            let is_stable = self.phase == Phase::Stable || self.consumers.is_some();
+            if let Some(read) = self.topics_read().filter(|_| is_stable) {
+                // The time of a record without a number may be that of the last change, not of the last commit.
+                let is_old = |known: &Committed| known.stores_topic && known.at <= oldest;
+                self.remove_positions(|at, known| is_old(known) && !read.contains(&at.topic), turn);
+            }
+            return;
+        }
+        if self.record.is_none() || self.stored_at <= oldest {
+            self.remove_positions(|_, committed| committed.at <= oldest, turn);
+        }
+        if self.positions.is_empty() {
+            self.remove_record(turn);
+        }
+    }
+
+    pub fn remove_positions(
+        &mut self,
+        is_removed: impl Fn(&TopicPartition, &Committed) -> bool,
+        turn: &mut GroupStep,
+    ) {
+        let id = &self.id;
+        self.positions.retain(|partition, committed| {
+            let is_removed = is_removed(partition, committed);
+            if is_removed {
+                turn.change(stored::position_key(id, partition), None);
+            }
+            !is_removed
+        });
+    }
+
+    fn remove_record(&mut self, turn: &mut GroupStep) {
+        self.consumers = None;
+        if self.record.take().is_some() {
+            turn.change(stored::group_key(&self.id), None);
+        }
+    }
+}

@@ -1,0 +1,227 @@
+//! From one generation to the next: all members join, the leader assigns, each gets its assignment.
+
+use super::group::{Group, Phase};
+use super::member::{Member, Waits};
+use super::turn::GroupStep;
+use crate::fold::Ticket;
+use duramen_api::groups::{
+    GROUP_BYTES_MAX, GroupAnswer, GroupError, Joined, JoinedMember, MemberExit,
+    SESSION_TIMEOUT_MIN, SyncGroup, Synced,
+};
+use duramen_model::Payload;
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+
+impl Group {
+    /// Has all members join again, unless they already are.
+    pub fn rebalance(&mut self, cause: String, turn: &mut GroupStep) {
+        let since = turn.now.monotonic;
+        if !matches!(self.phase, Phase::Preparing { .. }) {
+            let gathers_until = (self.phase == Phase::Empty).then(|| since + turn.options.gather);
+            self.phase = Phase::Preparing { since, gathers_until };
+            self.unsettled_since.get_or_insert(since);
+            self.cause = cause;
+            self.sync_due = None;
+            for member in self.members.values_mut() {
+                if let Some(Waits::ToSync(ticket)) = member.waits {
+                    member.waits = None;
+                    member.renew(since);
+                    turn.answer(ticket, Err(GroupError::RebalanceInProgress));
+                }
+            }
+        }
+        self.try_complete(turn);
+    }
+
+    /// When the next generation begins even if members are missing.
+    pub fn joining_ends(&self) -> Option<Duration> {
+        let Phase::Preparing { since, gathers_until } = self.phase else { return None };
+        // A group of only absent static members starts its wait again and again, so that wait must not be tiny.
+        let is_absent = |member: &Member| member.instance.is_some() && !member.has_joined();
+        let least = if self.members.values().all(is_absent) && !self.members.is_empty() {
+            SESSION_TIMEOUT_MIN
+        } else {
+            Duration::ZERO
+        };
+        let latest = since + self.rebalance_timeout().max(least);
+        Some(gathers_until.map_or(latest, |until| until.min(latest)))
+    }
+
+    /// The largest one of its members.
+    fn rebalance_timeout(&self) -> Duration {
+        self.members.values().map(|member| member.rebalance_timeout).max().unwrap_or_default()
+    }
+
+    /// Begins the next generation if all members have joined, or the time for it is up.
+    pub fn try_complete(&mut self, turn: &mut GroupStep) {
+        let Phase::Preparing { gathers_until, .. } = self.phase else { return };
+        let has_all = self.promised.is_empty() && self.members.values().all(Member::has_joined);
+        let is_over = self.joining_ends().is_some_and(|end| end <= turn.now.monotonic);
+        if is_over || (has_all && gathers_until.is_none()) {
+            self.next_generation(turn);
+        }
+    }
+
+    /// Goes on with the members that have joined. Of the others only those with an instance id stay.
+    fn next_generation(&mut self, turn: &mut GroupStep) {
+        let members_before = self.members.len();
+        self.members.retain(|_, member| member.has_joined() || member.instance.is_some());
+        if self.members.len() < members_before {
+            self.last_exit = Some(MemberExit::TimedOut);
+        }
+        let joined = self.members.iter().find(|(_, member)| member.has_joined());
+        let Some(first) = joined.map(|(id, _)| id.clone()) else {
+            return self.without_joined(turn);
+        };
+        self.generation = self.generation.checked_add(1).unwrap_or(1);
+        turn.generations += 1;
+        self.protocol = self.chosen_protocol();
+        if !self.members.get(&self.leader).is_some_and(Member::has_joined) {
+            self.leader = first;
+        }
+        self.phase = Phase::Completing;
+        self.sync_due = Some(turn.now.monotonic + self.rebalance_timeout());
+        let mut waiting = Vec::new();
+        for (id, member) in &mut self.members {
+            let waits = member.waits.take();
+            // A member that is away until it restarts need not ask: its session decides how long it is kept.
+            member.has_synced = waits.is_none();
+            if let Some(waits) = waits {
+                member.renew(turn.now.monotonic);
+                waiting.push((id.clone(), waits.ticket()));
+            }
+        }
+        for (id, ticket) in waiting {
+            turn.answer(ticket, Ok(GroupAnswer::Joined(self.joined(&id))));
+        }
+    }
+
+    /// Nobody has joined. If members are left that may come back, the group waits until one does, or until
+    /// the sessions of all have ended.
+    fn without_joined(&mut self, turn: &mut GroupStep) {
+        if !self.members.is_empty() {
+            self.phase = Phase::Preparing { since: turn.now.monotonic, gathers_until: None };
+            return;
+        }
+        self.generation = self.generation.checked_add(1).unwrap_or(1);
+        self.phase = Phase::Empty;
+        self.unsettled_since = None;
+        self.protocol.clear();
+        self.leader.clear();
+        self.store(turn);
+    }
+
+    /// Of the protocols that all members support, the one that most like best.
+    pub fn chosen_protocol(&self) -> String {
+        let is_common = |name: &str| self.members.values().all(|member| member.supports(name));
+        let mut votes = BTreeMap::new();
+        for member in self.members.values() {
+            if let Some(best) = member.protocols.iter().find(|known| is_common(&known.name)) {
+                *votes.entry(&best.name).or_insert(0) += 1;
+            }
+        }
+        votes
+            .into_iter()
+            .max_by_key(|(_, count)| *count)
+            .map(|best| best.0.clone())
+            .unwrap_or_default()
+    }
+
+    /// A member's place in the current generation. Only the leader gets the list of members.
+    pub fn joined(&self, id: &str) -> Joined {
+        let listed = if id == self.leader { Some(&self.members) } else { None };
+        let members = listed.into_iter().flatten().map(|(id, member)| JoinedMember {
+            member: id.clone(),
+            instance: member.instance.clone(),
+            metadata: member.metadata(&self.protocol),
+        });
+        Joined {
+            member: id.to_owned(),
+            generation: self.generation,
+            protocol_type: self.protocol_type.clone(),
+            protocol: self.protocol.clone(),
+            leader: self.leader.clone(),
+            members: members.collect(),
+            skips_assignment: false,
+        }
+    }
+
+    /// Answers with the member's assignment, later if the leader has not made it yet.
+    pub fn sync(
+        &mut self,
+        ticket: Ticket,
+        sync: SyncGroup,
+        turn: &mut GroupStep,
+    ) -> Result<Option<GroupAnswer>, GroupError> {
+        let SyncGroup { by, protocol_type, protocol, assignments } = sync;
+        self.check_generation(&by)?;
+        if protocol_type.is_some_and(|named| named != self.protocol_type)
+            || protocol.is_some_and(|named| named != self.protocol)
+        {
+            return Err(GroupError::InconsistentProtocol);
+        }
+        let is_leader = by.member == self.leader;
+        if self.phase == Phase::Completing && is_leader {
+            self.assign(assignments)?;
+        }
+        let member = self.members.get_mut(&by.member).ok_or(GroupError::UnknownMember)?;
+        member.renew(turn.now.monotonic);
+        match self.phase {
+            Phase::Empty => Err(GroupError::UnknownMember),
+            Phase::Preparing { .. } => Err(GroupError::RebalanceInProgress),
+            Phase::Stable => {
+                member.has_synced = true;
+                Ok(Some(GroupAnswer::Synced(self.synced(&by.member))))
+            }
+            Phase::Completing => {
+                member.has_synced = true;
+                if let Some(earlier) = member.waits.replace(Waits::ToSync(ticket)) {
+                    turn.answer(earlier.ticket(), Err(GroupError::RebalanceInProgress));
+                }
+                if is_leader {
+                    self.stabilize(turn);
+                }
+                Ok(None)
+            }
+        }
+    }
+
+    /// Takes the leader's assignments. Members that it left out get an empty one.
+    fn assign(&mut self, assignments: Vec<(String, Payload)>) -> Result<(), GroupError> {
+        let mut assigned: HashMap<String, Payload> = assignments.into_iter().collect();
+        assigned.retain(|id, _| self.members.contains_key(id));
+        if assigned.values().map(|assignment| assignment.len()).sum::<usize>() > GROUP_BYTES_MAX {
+            return Err(GroupError::GroupFull);
+        }
+        for (id, member) in &mut self.members {
+            member.assignment = assigned.remove(id).unwrap_or_default();
+        }
+        Ok(())
+    }
+
+    /// Stores the assignments, and answers the members that wait for them.
+    fn stabilize(&mut self, turn: &mut GroupStep) {
+        self.phase = Phase::Stable;
+        self.unsettled_since = None;
+        self.store(turn);
+        let mut waiting = Vec::new();
+        for (id, member) in &mut self.members {
+            if let Some(waits) = member.waits.take() {
+                member.renew(turn.now.monotonic);
+                waiting.push((id.clone(), waits.ticket()));
+            }
+        }
+        for (id, ticket) in waiting {
+            turn.answer(ticket, Ok(GroupAnswer::Synced(self.synced(&id))));
+        }
+    }
+
+    fn synced(&self, id: &str) -> Synced {
+        let member = self.members.get(id);
+        Synced {
+            protocol_type: self.protocol_type.clone(),
+            protocol: self.protocol.clone(),
+            assignment: member.map(|member| member.assignment.clone()).unwrap_or_default(),
+        }
+    }
+}

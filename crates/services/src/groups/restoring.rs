@@ -1,0 +1,113 @@
+//! Positions on their way into and out of backups, and into topics that are being restored.
+
+use super::group::Group;
+use super::positions::Committed;
+use super::stored::{self, Key};
+use super::turn::GroupStep;
+use super::{Groups, share};
+use crate::fold::Change;
+use duramen_api::groups::{
+    GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupError, Position, RestoredPositions, TopicPartition,
+};
+use duramen_model::{Timestamp, TopicId};
+
+/// The partition of the internal topic that has a group's records.
+pub fn partition_of_group(group: &str, partitions: u32) -> u32 {
+    crc32c::crc32c(group.as_bytes()) % partitions
+}
+
+/// What a record of the internal topic says about a position.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StoredPosition {
+    pub group: String,
+    /// For a share group the position is its first record that is not settled.
+    pub is_share: bool,
+    pub at: TopicPartition,
+    /// The number of the topic; older records have none.
+    pub topic: Option<TopicId>,
+    pub position: Position,
+}
+
+impl StoredPosition {
+    /// `None` for a record of another kind.
+    pub fn read(key: &[u8], value: &[u8]) -> Option<Self> {
+        if let Ok(Key::Position(group, at)) = stored::read_key(key) {
+            let Committed { position, topic, .. } = stored::read_position(value).ok()?;
+            return Some(Self { group, is_share: false, at, topic, position });
+        }
+        share::stored_position(key, value)
+    }
+
+    /// The record of a consumer group that has committed it at this time.
+    pub fn into_change(self, at: Timestamp) -> Change {
+        let Self { position, topic, .. } = self;
+        let committed = Committed { position, at, topic, stores_topic: topic.is_some() };
+        let key = stored::position_key(&self.group, &self.at);
+        Change { key, value: Some(stored::position(&committed)) }
+    }
+}
+
+impl Groups {
+    /// No position is replaced: this may be a late copy of a request, and the topic in use by now.
+    pub(super) fn restore(
+        &mut self,
+        id: &str,
+        restored: RestoredPositions,
+        turn: &mut GroupStep,
+    ) -> Result<(), GroupError> {
+        let (name, number) = &restored.topic;
+        if turn.topics.number(name) != Some(*number) {
+            return Err(GroupError::Loading);
+        }
+        let is_consumer_group = self.groups.contains_key(id) || self.pending.has(id);
+        match restored.is_share {
+            true if !self.shares.has(id) && is_consumer_group => {
+                Err(GroupError::InconsistentProtocol)
+            }
+            true => self.restore_share(id, restored, turn),
+            false if self.shares.has(id) => Err(GroupError::InconsistentProtocol),
+            false if id.is_empty() || id.len() > GROUP_ID_BYTES_MAX => {
+                Err(GroupError::InvalidGroupId)
+            }
+            false if self.groups.len() >= GROUPS_MAX && !self.groups.contains_key(id) => {
+                Err(GroupError::TooManyGroups)
+            }
+            false => {
+                let group = self.groups.entry(id.into()).or_insert_with(|| Group::new(id));
+                let outcome = group.restore_positions(restored, turn);
+                self.plan(id);
+                outcome
+            }
+        }
+    }
+}
+
+impl Group {
+    fn restore_positions(
+        &mut self,
+        RestoredPositions { topic: (name, number), positions, .. }: RestoredPositions,
+        turn: &mut GroupStep,
+    ) -> Result<(), GroupError> {
+        if self.is_unreadable {
+            return Err(GroupError::Newer);
+        }
+        self.reconcile(turn);
+        let is_new = |(at, _): &(TopicPartition, Position)| {
+            self.positions
+                .get(at)
+                .is_none_or(|known| known.topic != Some(number) || !known.stores_topic)
+        };
+        let placed = positions.into_iter().map(|(partition, position)| {
+            (TopicPartition { topic: name.clone(), partition }, position)
+        });
+        let new: Vec<_> = placed.filter(is_new).collect();
+        self.check_room(&new)?;
+        for (at, position) in new {
+            let committed =
+                Committed { position, at: turn.now.wall, topic: Some(number), stores_topic: true };
+            turn.change(stored::position_key(&self.id, &at), Some(stored::position(&committed)));
+            self.positions.insert(at, committed);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,273 @@
+//! What operators ask a share group: its description, its offsets, its settings, and its deletion.
+
+use super::Share;
+use super::deliveries::{Deliveries, Run};
+use super::members::Member;
+use super::stored::{self, Part};
+use crate::groups::permission::check_all;
+use crate::groups::turn::GroupStep;
+use duramen_api::groups::RestoredPositions;
+use duramen_api::groups::share::{
+    PARTITIONS_MAX, PROTOCOL_TYPE, RelayError, ShareError, ShareGroup, ShareMember, SharePartition,
+    Unsettled,
+};
+use duramen_api::groups::{
+    DescribedGroup, DescribedMember, GroupError, GroupState, ListedGroup, Permissions,
+    TopicPartition,
+};
+use duramen_model::{Payload, TopicId, TopicName};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// The name of Kafka's assignor for share groups.
+const ASSIGNOR: &str = "simple";
+
+impl Share {
+    fn state(&self) -> GroupState {
+        if self.members.is_empty() { GroupState::Empty } else { GroupState::Stable }
+    }
+
+    pub(super) fn listed(&self) -> ListedGroup {
+        let (group, protocol_type) = (self.id.to_string(), PROTOCOL_TYPE.into());
+        ListedGroup {
+            group,
+            protocol_type,
+            state: self.state(),
+            members: self.members.len(),
+            last_commit: None,
+        }
+    }
+
+    pub(super) fn described(&self, turn: &GroupStep) -> Result<ShareGroup, GroupError> {
+        let (now, list) = (turn.now.monotonic, &turn.topic_list);
+        let members = self.members.iter().map(|(id, member)| DescribedMember {
+            member: id.clone(),
+            instance: None,
+            client: member.client.clone(),
+            host: member.host.clone(),
+            metadata: Payload::default(),
+            assignment: Payload::default(),
+            silent_for: now.saturating_sub(member.heard_at),
+            is_awaited: false,
+        });
+        let group = DescribedGroup {
+            state: self.state(),
+            protocol_type: PROTOCOL_TYPE.into(),
+            protocol: ASSIGNOR.into(),
+            generation: self.epoch.ok_or(GroupError::UnknownGroup)?,
+            rebalanced_because: String::new(),
+            rebalances_for: None,
+            last_exit: self.last_exit,
+            members: members.collect(),
+        };
+        let details = |member: &Member| {
+            let named = |&(topic, count): &(TopicId, u32)| {
+                Some((topic, list.get(topic)?.name.clone(), (0..count).collect()))
+            };
+            ShareMember {
+                epoch: member.epoch,
+                rack: Some(member.rack.clone()).filter(|rack| !rack.is_empty()),
+                names: member.names.iter().cloned().collect(),
+                assigned: member.assigned.iter().filter_map(named).collect(),
+            }
+        };
+        let members = self.members.values().map(details).collect();
+        Ok(ShareGroup {
+            group,
+            members,
+            partitions: self.described_partitions(turn),
+            terms: self.terms,
+        })
+    }
+
+    fn described_partitions(&self, turn: &GroupStep) -> Vec<SharePartition> {
+        let subscribed: BTreeSet<_> = self.members.values().flat_map(|it| &it.names).collect();
+        let mut all = BTreeMap::new();
+        let mut add = |(topic, partition): (TopicId, u32),
+                       known: &Deliveries,
+                       next: Option<u64>| {
+            let ago = |at: Duration| turn.now.monotonic.saturating_sub(at);
+            let unsettled = known.runs.iter().map(|Run { offsets, count, lock, .. }| Unsettled {
+                offsets: offsets.clone(),
+                deliveries: *count,
+                lock: lock.as_ref().map(|lock| (lock.by.member.clone(), ago(lock.since))),
+            });
+            let at = TopicPartition { topic: known.topic.clone(), partition };
+            all.entry(at.clone()).or_insert_with(|| SharePartition {
+                is_subscribed: subscribed.contains(&at.topic),
+                at,
+                topic,
+                next,
+                unsettled: unsettled.collect(),
+                redelivered: known.redelivered,
+                dropped: known.dropped,
+                last_dropped: known.last_dropped.clone(),
+                dropped_ago: known.dropped_at.map(ago),
+                idle_for: ago(known.active_at),
+            });
+        };
+        self.partitions.iter().for_each(|(key, known)| add(*key, known, Some(known.next)));
+        let list = &turn.topic_list;
+        for topic in subscribed.iter().filter_map(|name| list.get(list.number(name)?)) {
+            let unread = Deliveries::new(topic.name.clone(), 0, self.read_since);
+            (0..topic.partitions).for_each(|partition| add((topic.id, partition), &unread, None));
+        }
+        all.into_values().collect()
+    }
+
+    /// Those that it has read, or that members subscribe to.
+    pub(super) fn topics(&self) -> Vec<TopicName> {
+        let read = self.partitions.values().map(|known| &known.topic);
+        let all: BTreeSet<_> = read.chain(self.members.values().flat_map(|it| &it.names)).collect();
+        all.into_iter().cloned().collect()
+    }
+
+    /// Checks that the client may use these topics in the group. Changing or deleting a group takes the permission for
+    /// all its topics, so whoever adds one could lock the owner out. Unless an ACL grants the group to the client, it
+    /// must therefore be permitted to consume all topics that the group has already.
+    pub(super) fn check_new_topics<'t>(
+        &self,
+        topics: impl IntoIterator<Item = &'t TopicName>,
+        client: Option<&dyn Permissions>,
+    ) -> Result<(), GroupError> {
+        let Some(client) = client else { return Ok(()) };
+        let present = self.topics();
+        let adds_topic = topics.into_iter().any(|topic| present.binary_search(topic).is_err());
+        if !adds_topic || client.is_granted_group(&self.id) {
+            return Ok(());
+        }
+        present.iter().try_for_each(|topic| client.check_consume(Some(topic)))
+    }
+
+    /// Checks that the group has no members, and that the client may consume these topics.
+    fn check_idle<'t>(
+        &self,
+        topics: impl IntoIterator<Item = &'t TopicName>,
+        client: Option<&dyn Permissions>,
+    ) -> Result<(), GroupError> {
+        client.map_or(Ok(()), |client| check_all(topics, client))?;
+        if self.members.is_empty() { Ok(()) } else { Err(GroupError::NonEmptyGroup) }
+    }
+
+    pub(super) fn set_starts(
+        &mut self,
+        starts: Vec<(TopicPartition, u64)>,
+        client: Option<&dyn Permissions>,
+        turn: &mut GroupStep,
+    ) -> Result<(), ShareError> {
+        self.check_idle(starts.iter().map(|(at, _)| &at.topic), client)?;
+        self.check_new_topics(starts.iter().map(|(at, _)| &at.topic), client)?;
+        // The topic may have been deleted since the front end found it.
+        let numbered = starts.into_iter().filter_map(|(at, start)| {
+            Some(((turn.topics.number(&at.topic)?, at.partition), (at.topic, start)))
+        });
+        let starts: BTreeMap<_, _> = numbered.collect();
+        let new = starts.keys().filter(|key| !self.partitions.contains_key(key));
+        if self.partitions.len() + new.count() > PARTITIONS_MAX {
+            return Err(ShareError::TooLarge);
+        }
+        if !starts.is_empty() {
+            self.next_epoch(turn);
+        }
+        for (key, (topic, start)) in starts {
+            self.partitions.insert(key, Deliveries::new(topic, start, turn.now.monotonic));
+            self.store_deliveries(key, turn);
+        }
+        Ok(())
+    }
+
+    /// Sets the starts that it lacks in a topic that is being restored. No member reads there yet. A new group gets its
+    /// settings too: with the defaults it would skip the partitions that it had not begun.
+    pub(super) fn restore_starts(
+        &mut self,
+        RestoredPositions { topic: (name, number), mut positions, settings, .. }: RestoredPositions,
+        turn: &mut GroupStep,
+    ) -> Result<(), GroupError> {
+        positions.retain(|(partition, _)| !self.partitions.contains_key(&(number, *partition)));
+        if self.partitions.len() + positions.len() > PARTITIONS_MAX {
+            return Err(GroupError::TooManyPositions);
+        }
+        if self.epoch.is_none() && !positions.is_empty() {
+            if self.settings.0.is_empty()
+                && !settings.0.is_empty()
+                && let Ok(terms) = settings.terms()
+            {
+                turn.change(
+                    stored::key(&self.id, Part::Settings),
+                    Some(stored::settings(&settings)),
+                );
+                (self.settings, self.terms) = (settings, terms);
+            }
+            self.next_epoch(turn);
+        }
+        for (partition, position) in positions {
+            let start = u64::try_from(position.offset).unwrap_or(0);
+            let known = Deliveries::new(name.clone(), start, turn.now.monotonic);
+            self.partitions.insert((number, partition), known);
+            self.store_deliveries((number, partition), turn);
+        }
+        Ok(())
+    }
+
+    pub(super) fn forget(
+        &mut self,
+        topics: &[TopicName],
+        client: Option<&dyn Permissions>,
+        turn: &mut GroupStep,
+    ) -> Result<Vec<TopicName>, GroupError> {
+        self.epoch.ok_or(GroupError::UnknownGroup)?;
+        self.check_idle(topics, client)?;
+        let topics: BTreeSet<_> = topics.iter().collect();
+        Ok(self.remove_partitions(|_, name, _| topics.contains(name), turn))
+    }
+
+    /// As in Kafka, its settings stay.
+    pub(super) fn delete(
+        &mut self,
+        client: Option<&dyn Permissions>,
+        turn: &mut GroupStep,
+    ) -> Result<(), GroupError> {
+        self.check_idle(self.partitions.values().map(|known| &known.topic), client)?;
+        self.remove_partitions(|_, _, _| true, turn);
+        self.epoch = None;
+        turn.change(stored::key(&self.id, Part::Group), None);
+        Ok(())
+    }
+
+    /// Returns the topics concerned.
+    pub(super) fn remove_partitions(
+        &mut self,
+        is_removed: impl Fn(TopicId, &TopicName, &GroupStep) -> bool,
+        turn: &mut GroupStep,
+    ) -> Vec<TopicName> {
+        let removed = self.partitions.extract_if(.., |key, it| is_removed(key.0, &it.topic, turn));
+        let (keys, mut topics): (Vec<_>, Vec<_>) = removed.map(|(key, it)| (key, it.topic)).unzip();
+        for (topic, partition) in keys {
+            turn.change(stored::key(&self.id, Part::Deliveries(topic, partition)), None);
+        }
+        topics.dedup();
+        topics
+    }
+
+    pub(super) fn configure(
+        &mut self,
+        edits: Vec<(String, Option<String>)>,
+        (is_whole, is_trial): (bool, bool),
+        turn: &mut GroupStep,
+    ) -> Result<(), RelayError> {
+        let mut settings = if is_whole { Default::default() } else { self.settings.clone() };
+        for (name, value) in edits {
+            match value {
+                Some(value) => settings.0.insert(name, value),
+                None => settings.0.remove(&name),
+            };
+        }
+        let terms = settings.terms().map_err(RelayError::InvalidSetting)?;
+        if !is_trial {
+            let value = (!settings.0.is_empty()).then(|| stored::settings(&settings));
+            turn.change(stored::key(&self.id, Part::Settings), value);
+            (self.settings, self.terms) = (settings, terms);
+        }
+        Ok(())
+    }
+}

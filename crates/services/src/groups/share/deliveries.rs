@@ -1,0 +1,331 @@
+//! A share group in one partition. Only unsettled records are remembered, so one that stays locked or keeps coming back
+//! neither holds the others up nor lets the state grow.
+//!
+//! ```text
+//!                  lock              accept, reject
+//!  never delivered ────▶ locked ──────────────────────▶ settled
+//!                         │  ▲                             ▲
+//!    release, lock ends,  ▼  │ lock                        │ at the limit of deliveries: dropped
+//!    session ends        waiting ──────────────────────────┘
+//! ```
+
+use duramen_api::groups::share::{Ack, AckError, AckKind, Acquired, Fetcher, Offsets, Terms};
+use duramen_model::TopicName;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Ranges of dropped records that are remembered.
+pub(super) const LAST_DROPPED_MAX: usize = 16;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Deliveries {
+    pub topic: TopicName,
+    /// The first offset that was never delivered.
+    pub next: u64,
+    /// The highest term of a leader that has offered records.
+    pub term: u64,
+    /// The unsettled records before it, in order.
+    pub runs: Vec<Run>,
+    pub redelivered: u64,
+    pub dropped: u64,
+    pub last_dropped: Vec<Offsets>,
+    /// The times are monotonic, and not stored.
+    pub dropped_at: Option<Duration>,
+    pub active_at: Duration,
+    /// What is stored has changed.
+    pub is_changed: bool,
+}
+
+/// Consecutive records in the same state.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Run {
+    pub offsets: Offsets,
+    pub count: u16,
+    pub lock: Option<Lock>,
+    /// The number of records in their first delivery. Not stored, so a new coordinator does not know it.
+    pub first_delivery_len: Option<u64>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Lock {
+    pub by: Arc<Fetcher>,
+    /// Not stored: a new coordinator gives every lock its full duration.
+    pub since: Duration,
+    pub until: Duration,
+}
+
+/// The group's settings, and the time.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct At<'t> {
+    pub terms: &'t Terms,
+    pub now: Duration,
+}
+
+impl At<'_> {
+    fn lock(self, by: &Arc<Fetcher>) -> Option<Lock> {
+        Some(Lock { by: Arc::clone(by), since: self.now, until: self.now + self.terms.lock })
+    }
+}
+
+impl Run {
+    pub fn new(offsets: Offsets, count: u16, lock: Option<Lock>) -> Self {
+        Self { offsets, count, lock, first_delivery_len: None }
+    }
+
+    fn len(&self) -> u64 {
+        self.offsets.end - self.offsets.start
+    }
+
+    fn is_of_request(&self, by: &Fetcher) -> bool {
+        self.lock.as_ref().is_some_and(|lock| *lock.by == *by)
+    }
+
+    /// How many of these waiting records one fetch may take, if they have failed so often that one of them may be the
+    /// cause. As in Kafka, the size of their first delivery halves with each attempt, and the last attempt is for one
+    /// record alone.
+    fn suspect_max(&self, terms: &Terms) -> Option<u64> {
+        let attempts = self.count.checked_sub(terms.deliveries_max.div_ceil(2).max(2))?;
+        let is_last = self.count + 1 >= terms.deliveries_max;
+        let first_len = self.first_delivery_len.unwrap_or_else(|| self.len());
+        Some(if is_last { 1 } else { (first_len >> (attempts + 1)).max(1) })
+    }
+}
+
+impl Deliveries {
+    pub fn new(topic: TopicName, next: u64, now: Duration) -> Self {
+        Self {
+            topic,
+            next,
+            term: 0,
+            runs: Vec::new(),
+            redelivered: 0,
+            dropped: 0,
+            last_dropped: Vec::new(),
+            dropped_at: None,
+            active_at: now,
+            is_changed: true,
+        }
+    }
+
+    /// How many more records may be unsettled.
+    pub fn room(&self, terms: &Terms) -> u64 {
+        u64::from(terms.locks_max).saturating_sub(self.runs.iter().map(Run::len).sum())
+    }
+
+    /// Whether a fetch would get a record from a partition that ends here.
+    pub fn has_records(&self, end: u64, terms: &Terms) -> bool {
+        self.next_delivery(end, terms).is_some()
+    }
+
+    /// Returns the first offset that a fetch would get from a partition that ends at `end`.
+    pub fn next_delivery(&self, end: u64, terms: &Terms) -> Option<u64> {
+        let first = match self.runs.iter().find(|run| run.lock.is_none()) {
+            Some(waiting) => waiting.offsets.start,
+            None if self.room(terms) > 0 => self.next,
+            None => return None,
+        };
+        (first < end).then_some(first)
+    }
+
+    /// When the first lock ends.
+    pub fn next_due(&self) -> Option<Duration> {
+        self.runs.iter().filter_map(|run| Some(run.lock.as_ref()?.until)).min()
+    }
+
+    /// Makes a run begin at this offset, if one holds it. Returns the index of the first run from there on.
+    fn split(&mut self, offset: u64) -> usize {
+        let index = self.runs.partition_point(|run| run.offsets.end <= offset);
+        let Some(run) = self.runs.get_mut(index).filter(|run| run.offsets.start < offset) else {
+            return index;
+        };
+        let rest = Run { offsets: offset..run.offsets.end, ..run.clone() };
+        run.offsets.end = offset;
+        self.runs.insert(index + 1, rest);
+        index + 1
+    }
+
+    /// The indexes of the runs that hold these offsets, and no others.
+    fn isolate(&mut self, offsets: &Offsets) -> std::ops::Range<usize> {
+        self.split(offsets.start)..self.split(offsets.end.max(offsets.start))
+    }
+
+    fn remove(&mut self, offsets: &Offsets) {
+        let indexes = self.isolate(offsets);
+        self.is_changed |= self.runs.drain(indexes).len() > 0;
+    }
+
+    /// Drops the waiting records that have had all their deliveries, and joins equal neighbours.
+    pub fn tidy(&mut self, at: At<'_>) {
+        let is_spent = |run: &mut Run| run.lock.is_none() && run.count >= at.terms.deliveries_max;
+        for run in self.runs.extract_if(.., is_spent) {
+            self.dropped += run.len();
+            (self.dropped_at, self.is_changed) = (Some(at.now), true);
+            match self.last_dropped.last_mut() {
+                Some(last) if last.end == run.offsets.start => last.end = run.offsets.end,
+                _ => self.last_dropped.push(run.offsets),
+            }
+        }
+        self.last_dropped.drain(..self.last_dropped.len().saturating_sub(LAST_DROPPED_MAX));
+        self.runs.dedup_by(|run, before| {
+            let joins = before.offsets.end == run.offsets.start
+                && (before.count, &before.lock) == (run.count, &run.lock);
+            if joins {
+                before.offsets.end = run.offsets.end;
+                before.first_delivery_len = before.first_delivery_len.max(run.first_delivery_len);
+            }
+            joins
+        });
+    }
+
+    /// Ends these locks.
+    pub fn release(&mut self, is_ended: impl Fn(&Lock) -> bool, at: At<'_>) {
+        for run in &mut self.runs {
+            self.is_changed |= run.lock.take_if(|lock| is_ended(lock)).is_some();
+        }
+        self.tidy(at);
+    }
+
+    /// Ends the locks that a member has from an earlier session. Clients do not acknowledge these at a new leader, and a
+    /// leader that has failed cannot end its sessions.
+    pub fn take_over(&mut self, term: u64, by: &Fetcher, at: At<'_>) {
+        if term >= self.term {
+            self.is_changed |= std::mem::replace(&mut self.term, term) < term;
+            let is_earlier = |it: &Fetcher| it.session != by.session && it.stamp < by.stamp;
+            self.release(|lock| lock.by.member == by.member && is_earlier(&lock.by), at);
+        }
+    }
+
+    /// Applies all of these acknowledgements, or none. As in Kafka, offsets before the first unsettled one are ignored.
+    pub fn acknowledge(&mut self, acks: &[Ack], by: &Fetcher, at: At<'_>) -> Result<(), AckError> {
+        acks.iter().try_for_each(|ack| self.check(ack, by, at.terms))?;
+        for Ack(offsets, kind) in acks {
+            let indexes = self.isolate(offsets);
+            let locks = self.runs[indexes].iter_mut().map(|run| &mut run.lock);
+            match kind {
+                AckKind::Release => {
+                    locks.for_each(|lock| self.is_changed |= lock.take().is_some());
+                    continue;
+                }
+                AckKind::Renew => {
+                    locks.flatten().for_each(|lock| lock.until = at.now + at.terms.lock)
+                }
+                AckKind::Gap | AckKind::Accept | AckKind::Reject => self.remove(offsets),
+            }
+            self.active_at = at.now;
+        }
+        self.tidy(at);
+        Ok(())
+    }
+
+    fn check(&self, Ack(offsets, kind): &Ack, by: &Fetcher, terms: &Terms) -> Result<(), AckError> {
+        if *kind == AckKind::Renew && !terms.may_renew {
+            return Err(AckError::MayNotRenew);
+        }
+        if offsets.end > self.next {
+            return Err(AckError::NotDelivered);
+        }
+        let start = self.runs.first().map_or(self.next, |first| first.offsets.start);
+        // A client may report a gap that the node has found itself.
+        let (mut covered, may_be_settled) = (offsets.start.max(start), *kind == AckKind::Gap);
+        let first = self.runs.partition_point(|run| run.offsets.end <= offsets.start);
+        for run in self.runs[first..].iter().take_while(|run| run.offsets.start < offsets.end) {
+            let holder = run.lock.as_ref().map(|lock| &*lock.by);
+            let is_own = holder.is_some_and(|it| it.member == by.member && it.stamp < by.stamp);
+            if !is_own || run.offsets.start > covered && !may_be_settled {
+                return Err(AckError::NotLocked);
+            }
+            covered = run.offsets.end;
+        }
+        if covered >= offsets.end || may_be_settled { Ok(()) } else { Err(AckError::NotLocked) }
+    }
+
+    /// Passes offsets without records, however many they are.
+    pub fn pass(&mut self, hole: &Offsets) {
+        self.remove(hole);
+        if hole.contains(&self.next) {
+            (self.next, self.is_changed) = (hole.end, true);
+        }
+    }
+
+    /// Undoes the deliveries of this request from an offset on.
+    pub fn take_back(&mut self, from: u64, by: &Fetcher) {
+        let first = self.split(from);
+        for run in self.runs[first..].iter_mut().filter(|run| run.is_of_request(by)) {
+            (run.count, run.lock, self.is_changed) = (run.count.saturating_sub(1), None, true);
+            if run.count > 0 {
+                self.redelivered = self.redelivered.saturating_sub(run.len());
+            }
+        }
+    }
+
+    /// Records the size of the ranges that this request delivers for the first time.
+    pub fn note_first_deliveries(&mut self, by: &Fetcher) {
+        for run in self.runs.iter_mut().filter(|run| run.count == 1 && run.is_of_request(by)) {
+            run.first_delivery_len = Some(run.len());
+        }
+    }
+
+    /// What this request has locked.
+    pub fn locked_by(&self, by: &Fetcher) -> Vec<Acquired> {
+        let own = self.runs.iter().filter(|run| run.is_of_request(by));
+        own.map(|run| Acquired(run.offsets.clone(), run.count)).collect()
+    }
+
+    /// Locks at most `left` records within `readable`, the oldest first, and lowers `left`. Suspect records are delivered
+    /// without others, so only if `is_first`.
+    pub fn acquire(
+        &mut self,
+        readable: Offsets,
+        left: &mut u64,
+        mut is_first: bool,
+        by: &Arc<Fetcher>,
+        at: At<'_>,
+    ) {
+        let end = readable.end;
+        if self.runs.is_empty() && self.next >= end {
+            self.active_at = at.now;
+        }
+        let mut index = self.runs.partition_point(|run| run.offsets.start < readable.start);
+        while *left > 0
+            && let Some(run) = self.runs.get(index).filter(|run| run.offsets.start < end)
+        {
+            let (start, suspect_max) = (run.offsets.start, run.suspect_max(at.terms));
+            if run.lock.is_none() && (is_first || suspect_max.is_none()) {
+                let taken = run.len().min(end - start).min(*left).min(suspect_max.unwrap_or(*left));
+                self.split(start + taken);
+                let run = &mut self.runs[index];
+                self.redelivered += if run.count > 0 { taken } else { 0 };
+                (run.count, run.lock, self.is_changed) = (run.count + 1, at.lock(by), true);
+                (*left, is_first) = (suspect_max.map_or(*left - taken, |_| 0), false);
+            }
+            index += 1;
+        }
+        if self.next >= readable.start {
+            *left -= self.lock_new(end.min(self.next.saturating_add(*left)), by, at);
+        }
+    }
+
+    /// Locks records that were never delivered, up to `end` and the limit. Returns how many.
+    pub fn lock_new(&mut self, end: u64, by: &Arc<Fetcher>, at: At<'_>) -> u64 {
+        let taken = end.saturating_sub(self.next).min(self.room(at.terms));
+        if taken > 0 {
+            let offsets = self.next..self.next + taken;
+            (self.next, self.is_changed) = (offsets.end, true);
+            let own = self.runs.last().filter(|last| last.is_of_request(by));
+            let lock = own.map_or_else(|| at.lock(by), |last| last.lock.clone());
+            self.runs.push(Run::new(offsets, 1, lock));
+        }
+        taken
+    }
+
+    /// Fits it to a restored partition that ends here, in a cluster without members.
+    pub fn restore(&mut self, end: u64) {
+        self.remove(&(end..u64::MAX));
+        self.last_dropped.retain(|offsets| offsets.end <= end);
+        (self.next, self.term) = (self.next.min(end), 0);
+        for run in &mut self.runs {
+            // The delivery was cut short by the end of the cluster, so it is not to be the last.
+            run.count = run.count.saturating_sub(run.lock.take().is_some().into());
+        }
+    }
+}

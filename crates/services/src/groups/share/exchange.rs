@@ -1,0 +1,172 @@
+//! What partitions' leaders ask: acknowledgements, locks, and waiting for records.
+
+use super::Share;
+use super::deliveries::{At, Deliveries};
+use super::stored::{self, Part};
+use crate::fold::Ticket;
+use crate::groups::Answer;
+use crate::groups::turn::GroupStep;
+use duramen_api::groups::share::{
+    AckError, Begin, Exchange, Exchanged, Fetcher, Offer, PARTITIONS_MAX, PartitionExchange,
+    PartitionOutcome, RelayedAnswer, Wait,
+};
+use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_model::TopicId;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Longest wait.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// A fetch that waits for records to be released, or for room below the limit of locks.
+#[derive(Debug)]
+pub(super) struct Waiter {
+    ticket: Ticket,
+    pub until: Duration,
+    /// Its partitions, with their ends.
+    ends: BTreeMap<(TopicId, u32), u64>,
+}
+
+impl Waiter {
+    fn wake(self, turn: &mut GroupStep) {
+        turn.step.answers.push((self.ticket, Answer::Relayed(Ok(RelayedAnswer::Woken))));
+    }
+}
+
+impl Share {
+    pub(super) fn exchange(&mut self, asked: Exchange, turn: &mut GroupStep) -> Exchanged {
+        let (terms, by) = (self.terms, Arc::new(asked.by));
+        let at = At { terms: &terms, now: turn.now.monotonic };
+        // A request that is repeated gets what it has locked, and no more.
+        let known =
+            asked.partitions.iter().filter_map(|it| self.partitions.get(&(it.topic, it.partition)));
+        let is_repeated = { known }.any(|known| !known.locked_by(&by).is_empty());
+        let wanted = if is_repeated { 0 } else { u64::from(asked.records_max) };
+        let (mut left, mut partitions) = (wanted, Vec::with_capacity(asked.partitions.len()));
+        for one in asked.partitions {
+            // Unsent records are always taken back. Their locks did fit into one step.
+            if turn.is_full() && one.unsent_from.is_none() {
+                let acked = (!one.acks.is_empty()).then_some(Err(AckError::TooMany));
+                partitions.push(PartitionOutcome { acked, ..Default::default() });
+                continue;
+            }
+            let key = (one.topic, one.partition);
+            let reads = self.members.get(&by.member).is_some_and(|it| it.names.contains(&one.name));
+            let offer = one.offer.filter(|_| reads);
+            let needs_begin = offer.is_some_and(|offer| !self.begin(&one, offer, turn));
+            let Some(known) = self.partitions.get_mut(&key) else {
+                let acked = (!one.acks.is_empty()).then_some(Err(AckError::NotDelivered));
+                partitions.push(PartitionOutcome { acked, needs_begin, ..Default::default() });
+                continue;
+            };
+            known.release(|lock| lock.until <= at.now, at);
+            let acked = (!one.acks.is_empty()).then(|| known.acknowledge(&one.acks, &by, at));
+            if acked.is_some() && is_injected(InjectedBug::AckBeforeCommit) {
+                known.is_changed = false;
+            }
+            one.holes.iter().for_each(|hole| known.pass(hole));
+            one.unsent_from.iter().for_each(|from| known.take_back(*from, &by));
+            if let Some(rest) = one.rest_of_batch.filter(|rest| reads && rest.start == known.next) {
+                known.lock_new(rest.end, &by, at);
+            }
+            if let Some(offer) = offer {
+                known.take_over(offer.term, &by, at);
+                known.pass(&(0..offer.start));
+                let is_first = left == wanted;
+                let readable = offer.readable_from.unwrap_or(0)..offer.end_for(&terms);
+                known.acquire(readable, &mut left, is_first, &by, at);
+            }
+            known.tidy(at);
+            known.note_first_deliveries(&by);
+            let next_delivery = offer
+                .filter(|offer| offer.readable_from.is_some())
+                .and_then(|offer| known.next_delivery(offer.end_for(&terms), &terms));
+            let (acquired, is_full) = (known.locked_by(&by), known.room(&terms) == 0);
+            partitions.push(PartitionOutcome {
+                acked,
+                acquired,
+                needs_begin,
+                is_full,
+                next_delivery,
+            });
+            self.store_deliveries(key, turn);
+        }
+        Exchanged { terms, partitions }
+    }
+
+    /// Begins to read a partition, unless the group does so already. Returns false if that needs [`Offer::begin`].
+    fn begin(&mut self, one: &PartitionExchange, offer: Offer, turn: &GroupStep) -> bool {
+        let key = (one.topic, one.partition);
+        if self.partitions.contains_key(&key)
+            || self.partitions.len() >= PARTITIONS_MAX
+            || super::is_deleted(one.topic, &one.name, turn)
+        {
+            return true;
+        }
+        let next = match (self.terms.begin, offer.begin) {
+            (Begin::Latest, _) => offer.end,
+            (Begin::Earliest, _) => offer.start,
+            (Begin::Ago(_), Some(found)) => found,
+            (Begin::Ago(_), None) => return false,
+        };
+        self.partitions.insert(key, Deliveries::new(one.name.clone(), next, turn.now.monotonic));
+        true
+    }
+
+    /// Stores a partition's deliveries if they have changed, and wakes the fetches that can get records now.
+    pub(super) fn store_deliveries(&mut self, key: (TopicId, u32), turn: &mut GroupStep) {
+        let Some(known) = self.partitions.get_mut(&key).filter(|known| known.is_changed) else {
+            return;
+        };
+        known.is_changed = false;
+        let part = Part::Deliveries(key.0, key.1);
+        turn.change(stored::key(&self.id, part), Some(stored::deliveries(known)));
+        let is_due = |_: &_, waiter: &mut Waiter| {
+            waiter.ends.get(&key).is_some_and(|end| known.has_records(*end, &self.terms))
+        };
+        self.waiters.extract_if(.., is_due).for_each(|(_, waiter)| waiter.wake(turn));
+    }
+
+    /// Answers now or later. A session has one waiter: an earlier one has lost its caller.
+    pub(super) fn wait(&mut self, ticket: Ticket, wait: Wait, turn: &mut GroupStep) {
+        let Wait { by, partitions, at_most } = wait;
+        let names = self.members.get(&by.member).map(|member| &member.names);
+        let ends = partitions.into_iter().map(|(topic, partition, end)| ((topic, partition), end));
+        let reads = |known: &&Deliveries| names.is_some_and(|names| names.contains(&known.topic));
+        let ends = ends.filter(|(key, _)| self.partitions.get(key).filter(reads).is_some());
+        let until = turn.now.monotonic + at_most.min(WAIT_MAX);
+        let waiter = Waiter { ticket, until, ends: ends.collect() };
+        if waiter.ends.iter().any(|(key, end)| self.partitions[key].has_records(*end, &self.terms))
+        {
+            waiter.wake(turn);
+        } else if let Some(earlier) = self.waiters.insert(by.session, waiter) {
+            earlier.wake(turn);
+        }
+    }
+
+    /// Releases the locks of a session.
+    pub(super) fn close(&mut self, by: &Fetcher, turn: &mut GroupStep) {
+        let runs = self.partitions.values_mut().flat_map(|known| &mut known.runs);
+        runs.filter_map(|run| run.lock.as_mut())
+            .filter(|lock| lock.by.session == by.session && lock.by.member == by.member)
+            .for_each(|lock| lock.until = turn.now.monotonic);
+        self.expire(turn);
+    }
+
+    /// Ends the locks and the waits whose time is over. What does not fit into the turn stays due.
+    pub(super) fn expire(&mut self, turn: &mut GroupStep) {
+        let (terms, now) = (self.terms, turn.now.monotonic);
+        let due =
+            self.partitions.iter().filter(|(_, it)| it.next_due().is_some_and(|at| at <= now));
+        for key in due.map(|(key, _)| *key).collect::<Vec<_>>() {
+            let Some(known) = self.partitions.get_mut(&key).filter(|_| !turn.is_full()) else {
+                break;
+            };
+            known.release(|lock| lock.until <= now, At { terms: &terms, now });
+            self.store_deliveries(key, turn);
+        }
+        let over = self.waiters.extract_if(.., |_, waiter| waiter.until <= now);
+        over.for_each(|(_, waiter)| waiter.wake(turn));
+    }
+}

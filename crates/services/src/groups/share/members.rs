@@ -1,0 +1,131 @@
+//! The members of a share group. Each is assigned all partitions of its topics, so nothing is ever revoked.
+
+use super::Share;
+use super::stored::{self, Part};
+use crate::groups::permission::check_all;
+use crate::groups::turn::GroupStep;
+use duramen_api::groups::assigned::{Assigned, JOINS, LEAVES};
+use duramen_api::groups::share::{PARTITIONS_MAX, ShareError, ShareHeartbeat, TOPICS_MAX};
+use duramen_api::groups::{
+    GroupError, MEMBER_TEXT_BYTES_MAX, MEMBERS_MAX, MemberExit, Permissions,
+};
+use duramen_model::{TopicId, TopicName};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The default of Kafka's `max.poll.interval.ms`. Members of share groups do not send theirs.
+const POLL_INTERVAL_USUAL: Duration = Duration::from_secs(300);
+/// Longest id of a member (unit: bytes). Clients use a UUID, and each lock is stored with it.
+const MEMBER_ID_BYTES_MAX: usize = 64;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Member {
+    /// The group's epoch when its assignment last changed.
+    pub epoch: i32,
+    /// Empty: none.
+    pub rack: String,
+    pub client: String,
+    pub host: String,
+    pub names: BTreeSet<TopicName>,
+    /// Topics, and how many partitions each has.
+    pub assigned: Vec<(TopicId, u32)>,
+    /// Monotonic, and not stored.
+    pub heard_at: Duration,
+}
+
+fn check(beat: &ShareHeartbeat) -> Result<(), ShareError> {
+    let texts = [&beat.client, &beat.host].into_iter().chain(&beat.rack);
+    if beat.member.is_empty() || beat.member.len() > MEMBER_ID_BYTES_MAX {
+        Err(ShareError::Invalid("a member's id has 1 to 64 bytes"))
+    } else if { texts }.any(|text| text.len() > MEMBER_TEXT_BYTES_MAX) {
+        Err(GroupError::InvalidMember.into())
+    } else if beat.epoch < LEAVES {
+        Err(ShareError::Invalid("a member's epoch is at least -1"))
+    } else if beat.epoch == JOINS && beat.names.as_ref().is_none_or(Vec::is_empty) {
+        Err(ShareError::Invalid("a member joins with the topics that it subscribes to"))
+    } else if beat.names.as_ref().is_some_and(|names| names.len() > TOPICS_MAX) {
+        Err(ShareError::TooLarge)
+    } else {
+        Ok(())
+    }
+}
+
+impl Share {
+    pub(super) fn heartbeat(
+        &mut self,
+        beat: ShareHeartbeat,
+        client: Option<&dyn Permissions>,
+        turn: &mut GroupStep,
+    ) -> Result<Assigned, ShareError> {
+        check(&beat)?;
+        let known = self.members.get(&beat.member);
+        if let Some(client) = client {
+            // Knowing a member's id does not let a client speak for it in other topics.
+            let names = beat.names.iter().flatten().chain(known.iter().flat_map(|it| &it.names));
+            check_all(names, client).map_err(GroupError::for_subscription)?;
+        }
+        if let Some(names) = &beat.names {
+            self.check_new_topics(names, client)?;
+        }
+        let mut member = match known {
+            _ if self.epoch.is_none() && beat.epoch != JOINS => {
+                return Err(GroupError::UnknownGroup.into());
+            }
+            None if beat.epoch != JOINS => return Err(GroupError::UnknownMember.into()),
+            None if self.members.len() >= MEMBERS_MAX => return Err(GroupError::GroupFull.into()),
+            Some(known) if beat.epoch > known.epoch => return Err(ShareError::FencedEpoch),
+            known => known.cloned().unwrap_or_default(),
+        };
+        if beat.epoch == LEAVES {
+            let exit = MemberExit::Left { poll_interval: POLL_INTERVAL_USUAL };
+            self.remove_member(&beat.member, exit, turn);
+            let interval = Duration::ZERO;
+            return Ok(Assigned { member: beat.member, epoch: LEAVES, interval, partitions: None });
+        }
+        let is_subscribing = beat.names.is_some();
+        (member.client, member.host) = (beat.client, beat.host);
+        member.rack = beat.rack.unwrap_or(member.rack);
+        member.names = beat.names.map_or(member.names, BTreeSet::from_iter);
+        let list = &turn.topic_list;
+        let topics = member.names.iter().filter_map(|name| list.number(name));
+        let assigned: Vec<_> = topics.map(|topic| (topic, list.partitions(topic))).collect();
+        let all = assigned.iter().flat_map(|&(topic, count)| (0..count).map(move |at| (topic, at)));
+        let new = all.clone().filter(|at| !self.partitions.contains_key(at));
+        if assigned != member.assigned && self.partitions.len() + new.count() > PARTITIONS_MAX {
+            return Err(ShareError::TooLarge);
+        }
+        if beat.epoch == JOINS || assigned != member.assigned {
+            member.epoch = self.next_epoch(turn);
+        }
+        // An older epoch means that an answer was lost.
+        let partitions = (is_subscribing || beat.epoch != member.epoch).then(|| all.collect());
+        member.assigned = assigned;
+        if self.members.get(&beat.member) != Some(&member) {
+            let key = stored::key(&self.id, Part::Member(&beat.member));
+            turn.change(key, Some(stored::member(&member)));
+        }
+        if self.members.is_empty() {
+            self.partitions.values_mut().for_each(|one| one.active_at = turn.now.monotonic);
+            self.read_since = turn.now.monotonic;
+        }
+        let (epoch, interval) = (member.epoch, self.terms.heartbeat);
+        self.members.insert(beat.member.clone(), Member { heard_at: turn.now.monotonic, ..member });
+        Ok(Assigned { member: beat.member, epoch, interval, partitions })
+    }
+
+    /// Raises the group's epoch, which also creates the group.
+    pub(super) fn next_epoch(&mut self, turn: &mut GroupStep) -> i32 {
+        let epoch = self.epoch.map_or(1, |epoch| epoch.saturating_add(1));
+        self.epoch = Some(epoch);
+        turn.change(stored::key(&self.id, Part::Group), Some(stored::group(epoch)));
+        epoch
+    }
+
+    /// Its locks stay: a client leaves while its last acknowledgements are on their way.
+    pub(super) fn remove_member(&mut self, id: &str, exit: MemberExit, turn: &mut GroupStep) {
+        self.last_exit = Some(exit);
+        self.members.remove(id);
+        turn.change(stored::key(&self.id, Part::Member(id)), None);
+        self.next_epoch(turn);
+    }
+}

@@ -1,0 +1,281 @@
+//! Share groups. A name belongs to a share group or to a consumer group, never to both; it can have settings without
+//! either.
+//!
+//! ```text
+//! members.rs     heartbeats and assignments
+//! exchange.rs    what partitions' leaders ask
+//! deliveries.rs  the locks and counts of one partition
+//! admin.rs       descriptions, offsets, settings, deletion
+//! serve.rs       requests, and where these groups meet the others
+//! stored.rs      the records
+//! ```
+
+mod admin;
+mod deliveries;
+mod exchange;
+mod members;
+mod serve;
+mod stored;
+
+pub use stored::reencode_share;
+
+use super::TopicsVersion;
+use super::stored::Unreadable;
+use super::turn::GroupStep;
+use bytes::Bytes;
+use deliveries::Deliveries;
+use duramen_api::groups::ListedGroup;
+use duramen_api::groups::MemberExit;
+use duramen_api::groups::assigned::GroupType;
+use duramen_api::groups::share::{ShareSettings, Terms};
+use duramen_model::{Offset, TopicId, TopicName};
+use exchange::Waiter;
+use members::Member;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use stored::Part;
+
+/// The share groups on one partition of the internal topic.
+#[derive(Debug, Default)]
+pub(super) struct Shares {
+    all: BTreeMap<Arc<str>, Share>,
+    /// When each has something to do.
+    timers: BTreeSet<(Duration, Arc<str>)>,
+}
+
+#[derive(Debug, Default)]
+struct Share {
+    id: Arc<str>,
+    /// `None`: there is no group, only settings.
+    epoch: Option<i32>,
+    members: BTreeMap<String, Member>,
+    partitions: BTreeMap<(TopicId, u32), Deliveries>,
+    settings: ShareSettings,
+    terms: Terms,
+    /// By session.
+    waiters: BTreeMap<u64, Waiter>,
+    /// Since when it has had members at this coordinator.
+    read_since: Duration,
+    last_exit: Option<MemberExit>,
+    /// The catalogue that its partitions were last compared with.
+    reconciled: Option<TopicsVersion>,
+    wakes: Option<Duration>,
+    /// A newer program has stored one of its records.
+    is_unreadable: bool,
+}
+
+/// An earlier coordinator, or a partition's leader, may know topics that this node has yet to read of.
+fn is_deleted(topic: TopicId, name: &TopicName, turn: &GroupStep) -> bool {
+    let newest = turn.topics.version().newest;
+    topic <= newest && turn.topics.number(name) != Some(topic)
+}
+
+impl Share {
+    fn is_nothing(&self) -> bool {
+        self.epoch.is_none()
+            && !self.is_unreadable
+            && self.settings.0.is_empty()
+            && self.members.is_empty()
+            && self.partitions.is_empty()
+            && self.waiters.is_empty()
+    }
+
+    /// Forgets the partitions of deleted topics.
+    fn reconcile(&mut self, turn: &mut GroupStep) {
+        let version = Some(turn.topics.version());
+        if std::mem::replace(&mut self.reconciled, version) != version {
+            self.remove_partitions(is_deleted, turn);
+        }
+    }
+
+    fn next_due(&self) -> Option<Duration> {
+        if self.is_unreadable {
+            return None;
+        }
+        let sessions = self.members.values().map(|it| it.heard_at + self.terms.session_timeout);
+        let locks = self.partitions.values().filter_map(Deliveries::next_due);
+        let waits = self.waiters.values().map(|waiter| waiter.until);
+        let reconciles = self.reconciled.is_none().then_some(Duration::ZERO);
+        sessions.chain(locks).chain(waits).chain(reconciles).min()
+    }
+
+    fn tick(&mut self, turn: &mut GroupStep) {
+        self.reconcile(turn);
+        let is_over = |it: &Member| it.heard_at + self.terms.session_timeout <= turn.now.monotonic;
+        let silent = self.members.iter().filter(|(_, member)| is_over(member));
+        for id in silent.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+            self.remove_member(&id, MemberExit::TimedOut, turn);
+        }
+        self.expire(turn);
+    }
+
+    /// Sets a part, or with `None` removes it.
+    fn apply(&mut self, part: Part<'_>, value: Option<&[u8]>) -> Result<(), Unreadable> {
+        match (part, value) {
+            (Part::Group, value) => self.epoch = value.map(stored::read_group).transpose()?,
+            (Part::Member(id), Some(value)) => {
+                self.members.insert(id.into(), stored::read_member(value)?);
+            }
+            (Part::Member(id), None) => drop(self.members.remove(id)),
+            (Part::Deliveries(topic, partition), Some(value)) => {
+                self.partitions.insert((topic, partition), stored::read_deliveries(value)?);
+            }
+            (Part::Deliveries(topic, at), None) => drop(self.partitions.remove(&(topic, at))),
+            (Part::Settings, value) => {
+                let settings = value.map(stored::read_settings).transpose()?.unwrap_or_default();
+                self.terms = settings.terms().map_err(|_| Unreadable)?;
+                self.settings = settings;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Shares {
+    fn entry(&mut self, id: &str) -> &mut Share {
+        let new = |id: &Arc<str>| Share { id: Arc::clone(id), ..Share::default() };
+        self.all.entry(id.into()).or_insert_with_key(new)
+    }
+
+    /// Whether a share group has this name.
+    pub fn has(&self, id: &str) -> bool {
+        self.all.get(id).is_some_and(|share| share.epoch.is_some() || share.is_unreadable)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    pub fn listed(&self) -> impl Iterator<Item = (ListedGroup, GroupType)> {
+        let groups = self.all.values().filter(|share| share.epoch.is_some());
+        groups.map(|share| (share.listed(), GroupType::Share))
+    }
+
+    /// Applies a record. Returns false if it is of another kind, or unreadable.
+    pub fn apply(&mut self, key: &[u8], value: Option<&[u8]>) -> bool {
+        let Some((id, part)) = stored::read_key(key) else { return false };
+        let share = self.entry(id);
+        let is_read = share.apply(part, value).is_ok();
+        if share.is_nothing() {
+            self.all.remove(id);
+        }
+        is_read
+    }
+
+    /// The value of a record of these kinds.
+    pub fn encoded(&self, key: &[u8]) -> Option<Bytes> {
+        let (id, part) = stored::read_key(key)?;
+        let share = self.all.get(id)?;
+        match part {
+            Part::Group => share.epoch.map(stored::group),
+            Part::Member(id) => share.members.get(id).map(stored::member),
+            Part::Deliveries(topic, at) => {
+                share.partitions.get(&(topic, at)).map(stored::deliveries)
+            }
+            Part::Settings => {
+                (!share.settings.0.is_empty()).then(|| stored::settings(&share.settings))
+            }
+        }
+    }
+
+    /// Gives every member and every lock its full time from now on.
+    pub fn lead<'k>(&mut self, now: Duration, unreadable: impl Iterator<Item = &'k Bytes>) {
+        for (id, _) in unreadable.filter_map(|key| stored::read_key(key)) {
+            self.entry(id).is_unreadable = true;
+        }
+        for share in self.all.values_mut() {
+            share.read_since = now;
+            share.members.values_mut().for_each(|member| member.heard_at = now);
+            for known in share.partitions.values_mut() {
+                known.active_at = now;
+                for lock in known.runs.iter_mut().filter_map(|run| run.lock.as_mut()) {
+                    (lock.since, lock.until) = (now, now + share.terms.lock);
+                }
+            }
+        }
+        self.reconcile_soon();
+    }
+
+    /// Has all groups compared with the catalogue, in the next ticks.
+    pub fn reconcile_soon(&mut self) {
+        for id in self.all.keys().cloned().collect::<Vec<_>>() {
+            self.entry(&id).reconciled = None;
+            self.plan(&id);
+        }
+    }
+
+    /// Sets the group's timer, or drops the group if nothing is left of it.
+    fn plan(&mut self, id: &str) {
+        let Some(share) = self.all.get_mut(id) else { return };
+        let due = share.next_due().filter(|_| !share.is_nothing());
+        if due != share.wakes {
+            if let Some(before) = std::mem::replace(&mut share.wakes, due) {
+                self.timers.remove(&(before, Arc::clone(&share.id)));
+            }
+            self.timers.extend(due.map(|due| (due, Arc::clone(&share.id))));
+        }
+        if share.is_nothing() {
+            self.all.remove(id);
+        }
+    }
+
+    pub fn next_due(&self) -> Option<Duration> {
+        self.timers.first().map(|(due, _)| *due)
+    }
+
+    pub fn tick(&mut self, turn: &mut GroupStep) {
+        for _ in 0..super::TICKED_MAX {
+            let due = self.timers.first().filter(|(due, _)| *due <= turn.now.monotonic);
+            let Some(id) = due.filter(|_| !turn.is_full()).map(|it| Arc::clone(&it.1)) else {
+                break;
+            };
+            self.entry(&id).tick(turn);
+            self.plan(&id);
+        }
+    }
+}
+
+/// A change that a restored record needs: its new value, and the old and new `next` of a group that was ahead.
+pub(super) type Restored<'k> = (Option<Bytes>, Option<(&'k str, TopicName, u32, u64, Offset)>);
+
+/// Removes members, releases locks, and lowers deliveries to their partition's end. `None`: the record stays as it is.
+pub(super) fn restored<'k>(
+    key: &'k [u8],
+    value: &[u8],
+    end_of: super::restored::EndOf<'_>,
+) -> Option<Restored<'k>> {
+    match stored::read_key(key)? {
+        (_, Part::Member(_)) => Some((None, None)),
+        (group, Part::Deliveries(topic, partition)) => {
+            let mut known = stored::read_deliveries(value).ok()?;
+            let (_, end) = end_of(&known.topic, partition).filter(|(id, _)| *id == topic)?;
+            let from = known.next;
+            known.restore(end.0);
+            let new = Some(stored::deliveries(&known)).filter(|new| new != value)?;
+            Some((Some(new), (from > end.0).then_some((group, known.topic, partition, from, end))))
+        }
+        _ => None,
+    }
+}
+
+/// The position that a record of deliveries amounts to.
+pub(super) fn stored_position(key: &[u8], value: &[u8]) -> Option<super::StoredPosition> {
+    use duramen_api::groups::{Position, TopicPartition};
+    let (group, Part::Deliveries(topic, partition)) = stored::read_key(key)? else { return None };
+    let known = stored::read_deliveries(value).ok()?;
+    let offset = known.runs.first().map_or(known.next, |run| run.offsets.start).cast_signed();
+    Some(super::StoredPosition {
+        group: group.into(),
+        is_share: true,
+        at: TopicPartition { topic: known.topic, partition },
+        topic: Some(topic),
+        position: Position { offset, leader_epoch: -1, text: String::new() },
+    })
+}
+
+/// The group and its settings, if a record of the internal topic has them.
+pub fn stored_share_settings(key: &[u8], value: &[u8]) -> Option<(String, ShareSettings)> {
+    let (group, Part::Settings) = stored::read_key(key)? else { return None };
+    Some((group.into(), stored::read_settings(value).ok()?))
+}

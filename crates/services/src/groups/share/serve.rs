@@ -1,0 +1,142 @@
+//! Requests to share groups, and to a name that one of them has.
+
+use super::Share;
+use crate::fold::Ticket;
+use crate::groups::Groups;
+use crate::groups::turn::GroupStep;
+use duramen_api::groups::share::{
+    RelayError, Relayed, RelayedAnswer, ShareAnswer, ShareError, ShareRequest,
+};
+use duramen_api::groups::{
+    GROUP_ID_BYTES_MAX, GROUPS_MAX, GroupAnswer, GroupError, GroupRequest, Permissions,
+    RestoredPositions,
+};
+
+impl Groups {
+    /// Lets a share group act, which may not exist yet. `creates`: the request can make something of it.
+    fn with_share<A, E: From<GroupError>>(
+        &mut self,
+        id: &str,
+        creates: bool,
+        turn: &mut GroupStep,
+        act: impl FnOnce(&mut Share, &mut GroupStep) -> Result<A, E>,
+    ) -> Result<A, E> {
+        if id.is_empty() || id.len() > GROUP_ID_BYTES_MAX {
+            return Err(GroupError::InvalidGroupId.into());
+        }
+        if creates && self.shares.all.len() >= GROUPS_MAX && !self.shares.all.contains_key(id) {
+            return Err(GroupError::TooManyGroups.into());
+        }
+        let share = self.shares.entry(id);
+        if share.is_unreadable {
+            return Err(GroupError::Newer.into());
+        }
+        share.reconcile(turn);
+        let answer = act(share, turn);
+        self.shares.plan(id);
+        answer
+    }
+
+    pub(in crate::groups) fn ask_share(
+        &mut self,
+        id: &str,
+        request: ShareRequest,
+        client: Option<&dyn Permissions>,
+        turn: &mut GroupStep,
+    ) -> Result<ShareAnswer, ShareError> {
+        if !self.shares.has(id) && (self.groups.contains_key(id) || self.pending.has(id)) {
+            return Err(ShareError::OtherType);
+        }
+        let creates = matches!(request, ShareRequest::Heartbeat(_) | ShareRequest::SetStarts(_));
+        self.with_share(id, creates, turn, |share, turn| {
+            Ok(match request {
+                ShareRequest::Heartbeat(beat) => {
+                    ShareAnswer::Assigned(share.heartbeat(beat, client, turn)?)
+                }
+                ShareRequest::Describe | ShareRequest::DescribeHint => {
+                    ShareAnswer::Described(Box::new(share.described(turn)?))
+                }
+                ShareRequest::SetStarts(starts) => {
+                    share.set_starts(starts, client, turn)?;
+                    ShareAnswer::Done
+                }
+                ShareRequest::Forget(topics) => {
+                    ShareAnswer::Forgotten(share.forget(&topics, client, turn)?)
+                }
+            })
+        })
+    }
+
+    pub(in crate::groups) fn restore_share(
+        &mut self,
+        id: &str,
+        restored: RestoredPositions,
+        turn: &mut GroupStep,
+    ) -> Result<(), GroupError> {
+        self.with_share(id, true, turn, |share, turn| share.restore_starts(restored, turn))
+    }
+
+    /// `None` if it is answered later.
+    pub(in crate::groups) fn ask_relayed(
+        &mut self,
+        ticket: Ticket,
+        id: &str,
+        request: Relayed,
+        turn: &mut GroupStep,
+    ) -> Result<Option<RelayedAnswer>, RelayError> {
+        if let Relayed::Configured(_) = request {
+            let all = self.shares.all.values().filter(|share| !share.settings.0.is_empty());
+            return Ok(Some(RelayedAnswer::Names(all.map(|it| it.id.to_string()).collect())));
+        }
+        let creates = matches!(request, Relayed::Configure { .. });
+        self.with_share(id, creates, turn, |share, turn| {
+            match request {
+                Relayed::Settings => {
+                    return Ok(Some(RelayedAnswer::Settings(
+                        share.settings.clone(),
+                        share.topics(),
+                    )));
+                }
+                Relayed::Configure { edits, is_whole, is_trial } => {
+                    share.configure(edits, (is_whole, is_trial), turn)?;
+                }
+                _ if share.epoch.is_none() => return Err(RelayError::UnknownGroup),
+                Relayed::Exchange(asked) => {
+                    return Ok(Some(RelayedAnswer::Exchanged(share.exchange(asked, turn))));
+                }
+                Relayed::Wait(wait) => {
+                    share.wait(ticket, wait, turn);
+                    return Ok(None);
+                }
+                Relayed::Close(by) => share.close(&by, turn),
+                Relayed::Configured(_) => {}
+            }
+            Ok(Some(RelayedAnswer::Done))
+        })
+    }
+
+    /// Answers a request of the classic protocol to a share group's name.
+    pub(in crate::groups) fn ask_as_classic(
+        &mut self,
+        id: &str,
+        request: GroupRequest,
+        client: Option<&dyn Permissions>,
+        turn: &mut GroupStep,
+    ) -> Result<GroupAnswer, GroupError> {
+        match request {
+            GroupRequest::Delete => {
+                let deleted = self.with_share(id, false, turn, |it, turn| it.delete(client, turn));
+                deleted.map(|()| GroupAnswer::Done)
+            }
+            GroupRequest::Fetch(partitions) => {
+                let partitions = partitions.into_iter().flatten();
+                Ok(GroupAnswer::Positions(partitions.map(|at| (at, None)).collect()))
+            }
+            GroupRequest::Join(_) => Err(GroupError::InconsistentProtocol),
+            GroupRequest::Sync(_) | GroupRequest::Heartbeat(_) | GroupRequest::Leave(_) => {
+                Err(GroupError::UnknownMember)
+            }
+            _ => Err(GroupError::UnknownGroup),
+        }
+    }
+}

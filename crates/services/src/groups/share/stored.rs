@@ -1,0 +1,194 @@
+//! The records of share groups; `docs/formats/groups.md` has them byte by byte.
+
+use super::deliveries::{Deliveries, Lock, Run};
+use super::members::Member;
+use crate::groups::stored::{Reader, Unreadable, put, put_len};
+use bytes::{Buf, BufMut, Bytes};
+use duramen_api::groups::share::{Fetcher, Offsets, ShareSettings};
+use duramen_model::{TopicId, TopicName};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+const GROUP: u8 = 5;
+const MEMBER: u8 = 6;
+const DELIVERIES: u8 = 7;
+const SETTINGS: u8 = 8;
+const VERSION: u8 = 1;
+
+/// Which of a group's records is meant.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Part<'k> {
+    Group,
+    Member(&'k str),
+    Deliveries(TopicId, u32),
+    Settings,
+}
+
+pub(super) fn key(group: &str, part: Part<'_>) -> Bytes {
+    let (kind, rest) = match part {
+        Part::Group => (GROUP, Vec::new()),
+        Part::Member(member) => (MEMBER, member.into()),
+        Part::Deliveries(TopicId(topic), partition) => {
+            (DELIVERIES, [topic.to_be_bytes(), partition.to_be_bytes()].concat())
+        }
+        Part::Settings => (SETTINGS, Vec::new()),
+    };
+    let length = u8::try_from(group.len()).unwrap_or(u8::MAX);
+    [&[kind, length], group.as_bytes(), &rest].concat().into()
+}
+
+/// The group's name, and the part; `None` for other kinds of keys.
+pub(super) fn read_key(key: &[u8]) -> Option<(&str, Part<'_>)> {
+    let ([kind @ GROUP..=SETTINGS, length], rest) = key.split_first_chunk()? else { return None };
+    let (group, mut rest) = rest.split_at_checked(usize::from(*length))?;
+    let part = match (*kind, rest.len()) {
+        (GROUP, 0) => Part::Group,
+        (MEMBER, _) => Part::Member(std::str::from_utf8(rest).ok()?),
+        (DELIVERIES, 8) => Part::Deliveries(TopicId(rest.get_u32()), rest.get_u32()),
+        (SETTINGS, 0) => Part::Settings,
+        _ => return None,
+    };
+    Some((std::str::from_utf8(group).ok()?, part))
+}
+
+fn reader(value: &[u8]) -> Result<Reader, Unreadable> {
+    Reader::new(Bytes::copy_from_slice(value), VERSION)
+}
+
+/// Reads a list. It grows with its items, so a wrong length takes no memory.
+fn list<T, C: FromIterator<T>>(
+    reader: &mut Reader,
+    mut item: impl FnMut(&mut Reader) -> Result<T, Unreadable>,
+) -> Result<C, Unreadable> {
+    (0..reader.0.try_get_u32()?).map(|_| item(reader)).collect()
+}
+
+fn name(reader: &mut Reader) -> Result<TopicName, Unreadable> {
+    TopicName::new(&reader.text()?).map_err(|_| Unreadable)
+}
+
+pub(super) fn group(epoch: i32) -> Bytes {
+    [&[VERSION][..], &epoch.to_be_bytes()].concat().into()
+}
+
+pub(super) fn read_group(value: &[u8]) -> Result<i32, Unreadable> {
+    let mut reader = reader(value)?;
+    let epoch = reader.0.try_get_i32()?;
+    reader.end(epoch)
+}
+
+pub(super) fn settings(settings: &ShareSettings) -> Bytes {
+    let mut value = vec![VERSION];
+    put_len(&mut value, settings.0.len());
+    for text in settings.0.iter().flat_map(<[&String; 2]>::from) {
+        put(&mut value, text.as_bytes());
+    }
+    value.into()
+}
+
+pub(super) fn read_settings(value: &[u8]) -> Result<ShareSettings, Unreadable> {
+    let mut reader = reader(value)?;
+    let settings = ShareSettings(list(&mut reader, |it| Ok((it.text()?, it.text()?)))?);
+    reader.end(settings)
+}
+
+pub(super) fn member(member: &Member) -> Bytes {
+    let mut value = vec![VERSION];
+    value.put_i32(member.epoch);
+    for text in [&member.rack, &member.client, &member.host] {
+        put(&mut value, text.as_bytes());
+    }
+    put_len(&mut value, member.names.len());
+    member.names.iter().for_each(|name| put(&mut value, name.as_str().as_bytes()));
+    put_len(&mut value, member.assigned.len());
+    for (TopicId(topic), partitions) in &member.assigned {
+        value.put_u32(*topic);
+        value.put_u32(*partitions);
+    }
+    value.into()
+}
+
+pub(super) fn read_member(value: &[u8]) -> Result<Member, Unreadable> {
+    let mut reader = reader(value)?;
+    let member = Member {
+        epoch: reader.0.try_get_i32()?,
+        rack: reader.text()?,
+        client: reader.text()?,
+        host: reader.text()?,
+        names: list(&mut reader, name)?,
+        assigned: list(&mut reader, |it| Ok((TopicId(it.0.try_get_u32()?), it.0.try_get_u32()?)))?,
+        heard_at: Duration::ZERO,
+    };
+    reader.end(member)
+}
+
+fn put_offsets(value: &mut Vec<u8>, offsets: &Offsets) {
+    value.put_u64(offsets.start);
+    value.put_u64(offsets.end);
+}
+
+fn offsets(reader: &mut Reader) -> Result<Offsets, Unreadable> {
+    Some(reader.0.try_get_u64()?..reader.0.try_get_u64()?)
+        .filter(|it| !it.is_empty())
+        .ok_or(Unreadable)
+}
+
+pub(super) fn deliveries(all: &Deliveries) -> Bytes {
+    let mut value = vec![VERSION];
+    put(&mut value, all.topic.as_str().as_bytes());
+    [all.next, all.term, all.redelivered, all.dropped].into_iter().for_each(|it| value.put_u64(it));
+    put_len(&mut value, all.last_dropped.len());
+    all.last_dropped.iter().for_each(|offsets| put_offsets(&mut value, offsets));
+    let holders = all.runs.iter().filter_map(|run| Some(run.lock.as_ref()?.by.member.as_str()));
+    let mut members: BTreeMap<&str, u32> = holders.map(|member| (member, 0)).collect();
+    put_len(&mut value, members.len());
+    for ((member, number), next) in members.iter_mut().zip(1..) {
+        put(&mut value, member.as_bytes());
+        *number = next;
+    }
+    put_len(&mut value, all.runs.len());
+    for Run { offsets, count, lock, .. } in &all.runs {
+        put_offsets(&mut value, offsets);
+        value.put_u16(*count);
+        value.put_u32(lock.as_ref().map_or(0, |lock| members[lock.by.member.as_str()]));
+        if let Some(Lock { by, .. }) = lock {
+            value.put_u64(by.session);
+            value.put_u64(by.stamp);
+        }
+    }
+    value.into()
+}
+
+pub(super) fn read_deliveries(value: &[u8]) -> Result<Deliveries, Unreadable> {
+    let mut reader = reader(value)?;
+    let mut all = Deliveries::new(name(&mut reader)?, reader.0.try_get_u64()?, Duration::ZERO);
+    all.term = reader.0.try_get_u64()?;
+    (all.redelivered, all.dropped) = (reader.0.try_get_u64()?, reader.0.try_get_u64()?);
+    (all.last_dropped, all.is_changed) = (list(&mut reader, offsets)?, false);
+    let members: Vec<String> = list(&mut reader, Reader::text)?;
+    all.runs = list(&mut reader, |reader| {
+        let (offsets, count) = (offsets(reader)?, reader.0.try_get_u16()?);
+        let Some(index) = reader.0.try_get_u32()?.checked_sub(1) else {
+            return Ok(Run::new(offsets, count, None));
+        };
+        let member = members.get(index as usize).ok_or(Unreadable)?.clone();
+        let (session, stamp) = (reader.0.try_get_u64()?, reader.0.try_get_u64()?);
+        let by = Arc::new(Fetcher { member, session, stamp });
+        let lock = Some(Lock { by, since: Duration::ZERO, until: Duration::ZERO });
+        Ok(Run::new(offsets, count, lock))
+    })?;
+    let bounds = all.runs.iter().flat_map(|run| [run.offsets.start, run.offsets.end]);
+    if bounds.chain([all.next]).is_sorted() { reader.end(all) } else { Err(Unreadable) }
+}
+
+/// Reads a value of any of these kinds, and writes it again. For fuzzing.
+pub fn reencode_share(value: &[u8]) -> Option<Bytes> {
+    let of_deliveries = read_deliveries(value).map(|read| deliveries(&read));
+    let of_settings =
+        |_| read_settings(value).inspect(|read| _ = read.terms()).map(|it| settings(&it));
+    of_deliveries
+        .or_else(|_| read_member(value).map(|read| member(&read)))
+        .or_else(of_settings)
+        .ok()
+}

@@ -1,0 +1,218 @@
+//! The records of groups; `docs/formats/groups.md` has them byte by byte. A key begins with its kind, a value with its
+//! version. Whatever this program does not know is an error: a change of any field takes the next version.
+
+use super::group::Group;
+use super::member::{Member, Subscription};
+use super::positions::Committed;
+use bytes::{Buf, BufMut, Bytes, TryGetError};
+use duramen_api::groups::{MEMBERS_MAX, PROTOCOLS_MAX, Position, Protocol, TopicPartition};
+use duramen_model::{Payload, Timestamp, TopicId, TopicName};
+use std::string::FromUtf8Error;
+use std::time::Duration;
+
+const GROUP: u8 = 1;
+const POSITION: u8 = 2;
+const MEMBER: u8 = 4;
+/// The version of groups, and of positions without the number of their topic.
+const VERSION: u8 = 1;
+/// The version of positions with that number.
+const NUMBERED: u8 = 2;
+
+/// A newer program has written this, or it is damaged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Unreadable;
+
+impl From<TryGetError> for Unreadable {
+    fn from(_: TryGetError) -> Self {
+        Self
+    }
+}
+
+impl From<FromUtf8Error> for Unreadable {
+    fn from(_: FromUtf8Error) -> Self {
+        Self
+    }
+}
+
+/// What a record is about.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Key {
+    /// A group's generation and members.
+    Group(String),
+    /// One of a group's positions.
+    Position(String, TopicPartition),
+    /// A member of a group whose coordinator assigns the partitions: the group's name and the member's id.
+    Member(String, String),
+}
+
+pub(super) fn group_key(group: &str) -> Bytes {
+    [&[GROUP], group.as_bytes()].concat().into()
+}
+
+pub(super) fn position_key(group: &str, at: &TopicPartition) -> Bytes {
+    let length = u8::try_from(group.len()).unwrap_or(u8::MAX);
+    let (partition, topic) = (at.partition.to_be_bytes(), at.topic.as_str().as_bytes());
+    [&[POSITION, length], group.as_bytes(), &partition, topic].concat().into()
+}
+
+pub(super) fn member_key(group: &str, member: &str) -> Bytes {
+    let length = u8::try_from(group.len()).unwrap_or(u8::MAX);
+    [&[MEMBER, length], group.as_bytes(), member.as_bytes()].concat().into()
+}
+
+pub(super) fn read_key(key: &[u8]) -> Result<Key, Unreadable> {
+    let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec());
+    match key {
+        [GROUP, group @ ..] => Ok(Key::Group(text(group)?)),
+        [POSITION, length, rest @ ..] => {
+            let (group, rest) = rest.split_at_checked(usize::from(*length)).ok_or(Unreadable)?;
+            let (partition, topic) = rest.split_first_chunk().ok_or(Unreadable)?;
+            let topic = TopicName::new(&text(topic)?).map_err(|_| Unreadable)?;
+            let partition = u32::from_be_bytes(*partition);
+            Ok(Key::Position(text(group)?, TopicPartition { topic, partition }))
+        }
+        [MEMBER, length, rest @ ..] => {
+            let (group, member) = rest.split_at_checked(usize::from(*length)).ok_or(Unreadable)?;
+            Ok(Key::Member(text(group)?, text(member)?))
+        }
+        _ => Err(Unreadable),
+    }
+}
+
+pub(super) fn position(committed: &Committed) -> Bytes {
+    let Committed { position, at, topic, stores_topic } = committed;
+    let topic = topic.filter(|_| *stores_topic);
+    let mut value = Vec::with_capacity(29 + position.text.len());
+    value.put_u8(if topic.is_some() { NUMBERED } else { VERSION });
+    value.put_i64(position.offset);
+    value.put_i32(position.leader_epoch);
+    value.put_i64(at.0);
+    put(&mut value, position.text.as_bytes());
+    if let Some(TopicId(number)) = topic {
+        value.put_u32(number);
+    }
+    value.into()
+}
+
+pub(super) fn read_position(value: &[u8]) -> Result<Committed, Unreadable> {
+    let stores_topic = value.first() == Some(&NUMBERED);
+    let version = if stores_topic { NUMBERED } else { VERSION };
+    let mut reader = Reader::new(Bytes::copy_from_slice(value), version)?;
+    let (offset, leader_epoch) = (reader.0.try_get_i64()?, reader.0.try_get_i32()?);
+    let at = Timestamp(reader.0.try_get_i64()?);
+    let position = Position { offset, leader_epoch, text: reader.text()? };
+    let topic = stores_topic.then(|| reader.0.try_get_u32().map(TopicId)).transpose()?;
+    reader.end(Committed { position, at, topic, stores_topic })
+}
+
+pub(super) fn group(group: &Group) -> Bytes {
+    let mut value = vec![VERSION];
+    value.put_i32(group.generation);
+    value.put_i64(group.stored_at.0);
+    for text in [&group.protocol_type, &group.protocol, &group.leader] {
+        put(&mut value, text.as_bytes());
+    }
+    put_len(&mut value, group.members.len());
+    for (id, member) in &group.members {
+        put(&mut value, id.as_bytes());
+        value.put_u8(member.instance.is_some().into());
+        for text in member.instance.iter().chain([&member.client, &member.host]) {
+            put(&mut value, text.as_bytes());
+        }
+        value.put_u64(millis(member.session_timeout));
+        value.put_u64(millis(member.rebalance_timeout));
+        put_len(&mut value, member.protocols.len());
+        for protocol in &member.protocols {
+            put(&mut value, protocol.name.as_bytes());
+            put(&mut value, &protocol.metadata);
+        }
+        put(&mut value, &member.assignment);
+    }
+    value.into()
+}
+
+/// Reads what [`group`] has written; everything else of the group is as in an empty one.
+pub(super) fn read_group(value: Bytes) -> Result<Group, Unreadable> {
+    let mut reader = Reader::new(value, VERSION)?;
+    let mut group = Group {
+        generation: reader.0.try_get_i32()?,
+        stored_at: Timestamp(reader.0.try_get_i64()?),
+        protocol_type: reader.text()?,
+        protocol: reader.text()?,
+        leader: reader.text()?,
+        ..Group::default()
+    };
+    for _ in 0..reader.count(MEMBERS_MAX)? {
+        let (id, member) = (reader.text()?, reader.member()?);
+        group.members.insert(id, member);
+    }
+    reader.end(group)
+}
+
+pub(super) fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+pub(super) fn put_len(value: &mut Vec<u8>, length: usize) {
+    value.put_u32(u32::try_from(length).unwrap_or(u32::MAX));
+}
+
+pub(super) fn put(value: &mut Vec<u8>, bytes: &[u8]) {
+    put_len(value, bytes.len());
+    value.put_slice(bytes);
+}
+
+/// Reads a value from its start. What it returns shares the value's memory.
+pub(super) struct Reader(pub Bytes);
+
+impl Reader {
+    pub fn new(mut value: Bytes, version: u8) -> Result<Self, Unreadable> {
+        if value.try_get_u8()? == version { Ok(Self(value)) } else { Err(Unreadable) }
+    }
+
+    fn count(&mut self, max: usize) -> Result<usize, Unreadable> {
+        let count = self.0.try_get_u32()? as usize;
+        if count <= max { Ok(count) } else { Err(Unreadable) }
+    }
+
+    fn bytes(&mut self) -> Result<Bytes, Unreadable> {
+        let length = self.count(self.0.len())?;
+        if length <= self.0.len() { Ok(self.0.split_to(length)) } else { Err(Unreadable) }
+    }
+
+    pub fn text(&mut self) -> Result<String, Unreadable> {
+        Ok(String::from_utf8(self.bytes()?.into())?)
+    }
+
+    fn member(&mut self) -> Result<Member, Unreadable> {
+        let instance = (self.0.try_get_u8()? != 0).then(|| self.text()).transpose()?;
+        let (client, host) = (self.text()?, self.text()?);
+        let session_timeout = Duration::from_millis(self.0.try_get_u64()?);
+        let rebalance_timeout = Duration::from_millis(self.0.try_get_u64()?);
+        let mut protocols = Vec::new();
+        for _ in 0..self.count(PROTOCOLS_MAX)? {
+            protocols.push(Protocol { name: self.text()?, metadata: Payload(self.bytes()?) });
+        }
+        let assignment = Payload(self.bytes()?);
+        let (expires, waits, has_synced) = (Duration::ZERO, None, true);
+        Ok(Member {
+            instance,
+            client,
+            host,
+            session_timeout,
+            rebalance_timeout,
+            owner: None,
+            subscription: Subscription::of(&protocols),
+            protocols,
+            assignment,
+            expires,
+            waits,
+            has_synced,
+        })
+    }
+
+    /// The value must end here.
+    pub fn end<T>(self, read: T) -> Result<T, Unreadable> {
+        if self.0.is_empty() { Ok(read) } else { Err(Unreadable) }
+    }
+}

@@ -1,0 +1,119 @@
+//! Clients of groups whose coordinator assigns the partitions.
+
+use super::world::*;
+use crate::groups::{Answer, Request, Topics};
+use duramen_api::groups::assigned::*;
+use duramen_api::groups::{CallerPermissions, Membership};
+use duramen_model::TopicName;
+use std::time::Duration;
+
+/// A client that begins and stops reading as soon as it is told to.
+#[derive(Debug, Clone)]
+pub struct Consumer {
+    /// What it joins with.
+    pub join: Heartbeat,
+    pub epoch: i32,
+    pub owned: Partitions,
+    pub by: CallerPermissions,
+}
+
+pub fn names(topics: &[&str]) -> Option<Vec<TopicName>> {
+    Some(topics.iter().map(|topic| TopicName::new(topic).unwrap()).collect())
+}
+
+impl Consumer {
+    /// It subscribes to `t`.
+    pub fn new(id: &str) -> Self {
+        let (member, rebalance_timeout) = (id.into(), Some(seconds(60)));
+        let join =
+            Heartbeat { member, rebalance_timeout, names: names(&["t"]), ..Default::default() };
+        Self { join, epoch: JOINS, owned: Partitions::new(), by: None }
+    }
+
+    pub fn with(id: &str, change: impl FnOnce(&mut Heartbeat)) -> Self {
+        let mut new = Self::new(id);
+        change(&mut new.join);
+        new
+    }
+
+    /// A heartbeat with all that it knows.
+    pub fn full(&self) -> Heartbeat {
+        Heartbeat { epoch: self.epoch, owned: Some(self.owned.clone()), ..self.join.clone() }
+    }
+
+    /// A heartbeat that reports no change.
+    pub fn bare(&self) -> Heartbeat {
+        let (member, instance) = (self.join.member.clone(), self.join.instance.clone());
+        Heartbeat { member, instance, epoch: self.epoch, ..Default::default() }
+    }
+
+    pub fn membership(&self) -> Option<Membership> {
+        Some(Membership {
+            generation: self.epoch,
+            member: self.join.member.clone(),
+            instance: None,
+        })
+    }
+
+    /// Sends a heartbeat, and follows the answer.
+    pub fn beat(&mut self, world: &mut World) -> Result<(), ConsumerError> {
+        let beat = match self.epoch {
+            JOINS => self.full(),
+            _ => Heartbeat { owned: Some(self.owned.clone()), ..self.bare() },
+        };
+        let Assigned { epoch, partitions, .. } = world.heartbeat(beat, &self.by).unwrap()?;
+        self.epoch = epoch;
+        self.owned = partitions.unwrap_or_else(|| self.owned.clone());
+        Ok(())
+    }
+
+    pub fn stop(&mut self, epoch: i32, world: &mut World) -> Result<(), ConsumerError> {
+        (self.epoch, self.owned) = (epoch, Partitions::new());
+        self.beat(world)
+    }
+}
+
+impl World {
+    /// Asks the group `g`; `None` if the coordinator fails before it answers.
+    pub fn ask_consumer(
+        &mut self,
+        request: ConsumerRequest,
+        by: &CallerPermissions,
+    ) -> Option<Result<ConsumerAnswer, ConsumerError>> {
+        let ticket = self.send(Request::Consumer { group: "g".into(), request, by: by.clone() });
+        match self.any_answer(ticket)? {
+            Answer::Consumer(answer) => Some(answer),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    pub fn heartbeat(
+        &mut self,
+        beat: Heartbeat,
+        by: &CallerPermissions,
+    ) -> Option<Result<Assigned, ConsumerError>> {
+        let beat = Heartbeat { newest_topic: self.catalogue.version().newest.0, ..beat };
+        let answer = self.ask_consumer(ConsumerRequest::Heartbeat(Box::new(beat)), by)?;
+        Some(answer.map(|answer| match answer {
+            ConsumerAnswer::Assigned(assigned) => assigned,
+            other => panic!("{other:?}"),
+        }))
+    }
+
+    /// Lets the members send heartbeats for a while. Returns how many partitions each then reads.
+    pub fn settle<const N: usize>(&mut self, mut members: [&mut Consumer; N]) -> [usize; N] {
+        for _ in 0..6 {
+            members.iter_mut().for_each(|member| member.beat(self).unwrap());
+            self.pass(Duration::from_millis(300));
+        }
+        members.map(|member| member.owned.len())
+    }
+
+    /// `None` for a classic group.
+    pub fn details(&mut self) -> Option<ConsumerGroup> {
+        match self.ask_consumer(ConsumerRequest::Describe, &None) {
+            Some(Ok(ConsumerAnswer::Described(described))) => described.1,
+            other => panic!("{other:?}"),
+        }
+    }
+}

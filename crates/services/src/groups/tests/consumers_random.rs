@@ -1,0 +1,153 @@
+//! Members that are slow, stop and restart, with lost answers, late requests and failing coordinators: no partition
+//! ever has two owners, and in the end each has one.
+
+use super::consumer_world::*;
+use super::world::*;
+use duramen_api::groups::assigned::*;
+use duramen_api::groups::{GroupError, GroupState};
+use duramen_model::{Chance, TopicId};
+use std::time::Duration;
+
+/// A client that needs time to follow an answer, and reports only what has changed.
+struct Client {
+    consumer: Consumer,
+    /// The assignment that it has yet to follow.
+    told: Option<Partitions>,
+    /// Its next heartbeat says all that it knows.
+    is_full: bool,
+    /// Its next heartbeat says what it owns.
+    has_followed: bool,
+    /// A heartbeat that is still on its way.
+    late: Option<Heartbeat>,
+}
+
+impl Client {
+    fn new(id: u64, instance: Option<String>, chance: &mut Chance) -> Self {
+        let consumer = Consumer::with(&format!("m{id}"), |join| {
+            join.instance = instance;
+            join.assignor = (chance.below(4) == 0).then(|| "range".into());
+        });
+        Self { consumer, told: None, is_full: true, has_followed: false, late: None }
+    }
+
+    fn beat(&mut self, is_lost: bool, world: &mut World) {
+        let consumer = &mut self.consumer;
+        let owned = std::mem::take(&mut self.has_followed).then(|| consumer.owned.clone());
+        let beat =
+            if self.is_full { consumer.full() } else { Heartbeat { owned, ..consumer.bare() } };
+        if beat.epoch > JOINS && self.late.is_none() {
+            self.late = Some(Heartbeat { owned: beat.owned.clone(), ..consumer.bare() });
+        }
+        let answer = world.heartbeat(beat, &None).filter(|_| !is_lost);
+        self.is_full = !matches!(answer, Some(Ok(_)));
+        match answer {
+            Some(Ok(assigned)) => {
+                consumer.epoch = assigned.epoch;
+                self.told = assigned.partitions.or(self.told.take());
+            }
+            // A member that was killed keeps its instance id until its session ends.
+            None | Some(Err(ConsumerError::UnreleasedInstance)) => {}
+            Some(Err(error)) => panic!("{error}"),
+        }
+    }
+
+    fn follow(&mut self) {
+        if let Some(told) = self.told.take() {
+            (self.consumer.owned, self.has_followed) = (told, true);
+        }
+    }
+}
+
+struct Scene {
+    world: World,
+    clients: Vec<Client>,
+    chance: Chance,
+}
+
+impl Scene {
+    fn step(&mut self, number: u64) {
+        let Self { world, clients, chance } = self;
+        let client = &mut clients[chance.below(5) as usize];
+        match chance.below(100) {
+            0..45 => client.beat(chance.below(5) == 0, world),
+            45..70 => client.follow(),
+            70..76 => drop(client.late.take().and_then(|late| world.heartbeat(late, &None))),
+            76..82 => {
+                world.fate = [Fate::Lost, Fate::Unanswered][chance.below(2) as usize];
+                client.beat(false, world);
+                world.load();
+            }
+            82..86 => {
+                let instance = client.consumer.join.instance.clone();
+                let epoch = if instance.is_some() { PAUSES } else { LEAVES };
+                if chance.below(4) > 0 {
+                    let left = client.consumer.stop(epoch, world);
+                    let gone = [GroupError::UnknownMember, GroupError::FencedInstance];
+                    assert!(left.is_ok() || gone.map(|it| Err(it.into())).contains(&left));
+                }
+                *client = Client::new(number, instance, chance);
+            }
+            86..90 => {
+                let topics: [&[&str]; 3] = [&["t"], &["u"], &["t", "u"]];
+                client.consumer.join.names = names(topics[chance.below(3) as usize]);
+                client.is_full = true;
+            }
+            90 => *world.catalogue.lock().partitions.entry(TopicId(1)).or_insert(4) += 1,
+            91 => {
+                world.catalogue.lock().delete("u");
+                world.catalogue.lock().create("u");
+            }
+            _ => world.pass(Duration::from_millis(200)),
+        }
+    }
+
+    /// All that clients read, or were told to.
+    fn check(&self, seed: u64) -> Partitions {
+        let mut all = Partitions::new();
+        for client in &self.clients {
+            let told = client.told.clone().unwrap_or_default();
+            for at in client.consumer.owned.union(&told) {
+                assert!(all.insert(*at), "seed {seed}: {at:?} has two owners");
+            }
+        }
+        all
+    }
+
+    /// Lets all clients work for so many seconds.
+    fn calm(&mut self, time: u64, seed: u64) {
+        for _ in 0..time {
+            for number in 0..self.clients.len() {
+                self.clients[number].beat(false, &mut self.world);
+                self.check(seed);
+                self.clients[number].follow();
+            }
+            self.world.pass(seconds(1));
+        }
+    }
+}
+
+#[test]
+fn no_partition_ever_has_two_owners() {
+    for seed in 0..60 {
+        let mut chance = Chance::new(seed);
+        let instance = |id: u64| (id < 2).then(|| format!("i{id}"));
+        let clients = (0..5).map(|id| Client::new(id, instance(id), &mut chance)).collect();
+        let mut scene = Scene { world: World::new(seed), clients, chance };
+        for number in 5..600 {
+            scene.step(number);
+            scene.check(seed);
+            if number % 200 == 0 {
+                scene.calm(3, seed);
+            }
+        }
+        scene.calm(55, seed);
+        let group = scene.world.details().unwrap();
+        assert_eq!((group.state, group.members.len()), (GroupState::Stable, 5), "seed {seed}");
+        let is_read =
+            |topic| group.members.iter().any(|m| m.names.iter().any(|it| it.as_str() == topic));
+        let of_t = scene.world.catalogue.lock().partitions.get(&TopicId(1)).copied().unwrap_or(4);
+        let expected = of_t * u32::from(is_read("t")) + 4 * u32::from(is_read("u"));
+        assert_eq!(scene.check(seed).len(), expected as usize, "seed {seed}");
+        scene.world.change_coordinator();
+    }
+}

@@ -1,0 +1,95 @@
+//! Positions inside transactions.
+
+use super::world::*;
+use crate::groups::{Answer, Request};
+use duramen_api::groups::*;
+use duramen_api::transactions::PositionsRequest;
+use duramen_model::batch::Marker;
+
+/// Returns how many positions are pending, if that was asked.
+fn ask(world: &mut World, request: PositionsRequest) -> Result<usize, GroupError> {
+    let ticket = world.send(Request::Transactional("g".into(), request, None));
+    let Some(Answer::Transactional(answer)) = world.any_answer(ticket) else { panic!() };
+    answer.map(|pending| pending.len())
+}
+
+fn hold(
+    world: &mut World,
+    number: u32,
+    by: Option<Membership>,
+    offset: i64,
+) -> Result<usize, GroupError> {
+    let GroupRequest::Commit(commit) = commit(by, "t", offset) else { panic!() };
+    ask(world, PositionsRequest::Commit { producer_id: 7, number, commit })
+}
+
+fn mark(world: &mut World, number: u32, is_commit: bool) {
+    let marker = Marker { producer_id: 7, epoch: 0, number, is_commit };
+    ask(world, PositionsRequest::Mark(marker)).unwrap();
+}
+
+/// The offsets of the group's positions, and how many are pending.
+fn state(world: &mut World) -> (Vec<i64>, usize) {
+    let offsets = world.positions().into_iter().map(|(_, _, offset)| offset).collect();
+    (offsets, ask(world, PositionsRequest::Pending).unwrap())
+}
+
+#[test]
+fn positions_count_at_their_commit_and_late_requests_change_nothing() {
+    let world = &mut World::new(1);
+    hold(world, 1, None, 10).unwrap();
+    world.change_coordinator();
+    assert_eq!(state(world), (vec![], 1));
+    mark(world, 1, true);
+    world.change_coordinator();
+    assert_eq!(hold(world, 1, None, 11), Err(GroupError::Loading), "a late commit");
+    assert_eq!(state(world), (vec![10], 0));
+    hold(world, 2, None, 20).unwrap();
+    mark(world, 1, true);
+    assert_eq!(state(world), (vec![10], 1), "a late marker");
+    mark(world, 2, false);
+    assert_eq!(state(world), (vec![10], 0));
+    world.pass(seconds(2 * 60 * 60));
+    assert_eq!(world.log.last().map(|last| (last.key[0], &last.value)), Some((3, &None)));
+}
+
+#[test]
+fn a_member_of_an_earlier_generation_commits_nothing() {
+    let world = &mut World::new(1);
+    let member = by(&world.stable(client("a")));
+    let zombie = Membership { generation: member.generation - 1, ..member.clone() };
+    assert_eq!(hold(world, 1, Some(zombie), 10), Err(GroupError::IllegalGeneration));
+    assert_eq!(state(world), (vec![], 0));
+    hold(world, 1, Some(member), 10).unwrap();
+    hold(world, 1, None, 11).unwrap();
+    mark(world, 1, true);
+    assert_eq!(state(world), (vec![11], 0));
+}
+
+#[test]
+fn a_position_does_not_pass_to_the_successor_of_its_topic() {
+    let world = &mut World::new(1);
+    hold(world, 1, None, 10).unwrap();
+    world.catalogue.lock().delete("t");
+    world.catalogue.lock().create("t");
+    mark(world, 1, true);
+    assert_eq!(state(world), (vec![], 0));
+}
+
+#[test]
+fn a_commit_brings_back_neither_a_deleted_group_nor_a_deleted_position() {
+    for request in [GroupRequest::Delete, GroupRequest::DeletePositions(vec![partition("t", 0)])] {
+        for is_stored in [true, false] {
+            let world = &mut World::new(1);
+            if is_stored {
+                world.ask(commit(None, "t", 5)).unwrap();
+            }
+            hold(world, 1, None, 10).unwrap();
+            world.ask(request.clone()).unwrap();
+            world.change_coordinator();
+            assert_eq!(state(world), (vec![], 0));
+            mark(world, 1, true);
+            assert_eq!(world.ask(GroupRequest::Describe), Err(GroupError::UnknownGroup));
+        }
+    }
+}

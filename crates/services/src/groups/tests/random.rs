@@ -1,0 +1,217 @@
+//! Clients that join, read, commit, leave, crash and restart, while coordinators change: whatever
+//! happens, the answers that they get are consistent.
+
+use super::world::*;
+use crate::fold::{Service, Ticket};
+use duramen_api::groups::*;
+use duramen_model::Chance;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const CLIENTS: usize = 6;
+const PARTITIONS: u32 = 4;
+
+/// A consumer. Those with an even number have an instance id.
+#[derive(Default)]
+struct Client {
+    number: usize,
+    member: String,
+    place: Option<Joined>,
+    /// What it was assigned in this generation.
+    assigned: Option<String>,
+    asked: Option<(Ticket, GroupRequest)>,
+}
+
+/// The answers that the clients got, to find contradictions.
+#[derive(Default)]
+struct Checker {
+    /// The leader of a generation, for each coordinator: one that is not stored may be begun again by the next one.
+    leaders: BTreeMap<(u32, i32), usize>,
+    /// Whose assignments hold in a generation.
+    plans: BTreeMap<i32, String>,
+    coordinator: u32,
+    plan: u32,
+    /// The newest position that was acknowledged, for each partition.
+    committed: [i64; PARTITIONS as usize],
+    offset: i64,
+    syncs: u32,
+}
+
+impl Client {
+    fn join(&self) -> JoinGroup {
+        let is_static = self.number.is_multiple_of(2);
+        let name = format!("{}c", self.number);
+        JoinGroup {
+            member: self.member.clone(),
+            instance: is_static.then(|| name.clone()),
+            needs_id_first: !is_static,
+            ..client(&name)
+        }
+    }
+
+    fn by(&self, place: &Joined) -> Membership {
+        Membership { instance: self.join().instance, ..by(place) }
+    }
+
+    /// What a consumer does next: join, fetch its assignment, then read and commit.
+    fn next(&mut self, checker: &mut Checker, chance: &mut Chance) -> GroupRequest {
+        let Some(place) = &self.place else { return join(self.join()) };
+        if self.assigned.is_none() {
+            checker.plan += 1;
+            let plan = |member: &JoinedMember| {
+                let text = format!("{} {}", checker.plan, &member.member[..1]);
+                (member.member.clone(), text.into_bytes().into())
+            };
+            let assignments = place.members.iter().filter(|_| !place.skips_assignment).map(plan);
+            let assignments = assignments.collect();
+            let (protocol_type, protocol) = (None, None);
+            let by = self.by(place);
+            return GroupRequest::Sync(SyncGroup { by, protocol_type, protocol, assignments });
+        }
+        match chance.below(10) {
+            0..5 => GroupRequest::Heartbeat(self.by(place)),
+            5..9 => {
+                checker.offset += 1;
+                let partition =
+                    partition("t", u32::try_from(chance.below(PARTITIONS.into())).unwrap());
+                let (offset, leader_epoch) = (checker.offset, -1);
+                let position = Position { offset, leader_epoch, text: String::new() };
+                let positions = vec![(partition, position)];
+                GroupRequest::Commit(CommitPositions { by: Some(self.by(place)), positions })
+            }
+            _ => leave(&self.member, None),
+        }
+    }
+
+    fn take(&mut self, request: GroupRequest, answer: Answered, checker: &mut Checker) {
+        match (request, answer) {
+            (_, Ok(GroupAnswer::Joined(joined))) => {
+                if joined.leader == joined.member {
+                    let key = (checker.coordinator, joined.generation);
+                    let leader = *checker.leaders.entry(key).or_insert(self.number);
+                    assert_eq!(leader, self.number, "one leader in {key:?}");
+                } else {
+                    assert!(joined.members.is_empty());
+                }
+                self.member.clone_from(&joined.member);
+                self.place = Some(joined);
+            }
+            (_, Ok(GroupAnswer::Synced(synced))) => {
+                let text = String::from_utf8(synced.assignment.to_vec()).unwrap();
+                let (plan, number) = text.split_once(' ').expect("everybody is assigned something");
+                assert_eq!(number, self.number.to_string());
+                let generation = self.place.as_ref().unwrap().generation;
+                let holds = checker.plans.entry(generation).or_insert_with(|| plan.to_owned());
+                assert_eq!(holds, plan, "one leader assigns in generation {generation}");
+                self.assigned = Some(text);
+                checker.syncs += 1;
+            }
+            (GroupRequest::Commit(commit), Ok(_)) => {
+                let (partition, position) = &commit.positions[0];
+                checker.committed[partition.partition as usize] = position.offset;
+            }
+            (GroupRequest::Leave(_), Ok(_)) => {
+                *self = Self { number: self.number, ..Self::default() }
+            }
+            (_, Ok(_)) => {}
+            (_, Err(GroupError::MemberIdRequired { member })) => self.member = member,
+            (_, Err(GroupError::IllegalGeneration | GroupError::RebalanceInProgress)) => {
+                (self.place, self.assigned) = (None, None);
+            }
+            (_, Err(GroupError::UnknownMember | GroupError::FencedInstance)) => {
+                *self = Self { number: self.number, ..Self::default() };
+            }
+            (request, Err(error)) => panic!("{request:?}: {error}"),
+        }
+    }
+
+    fn act(&mut self, world: &mut World, checker: &mut Checker, chance: &mut Chance) {
+        if self.asked.is_none() {
+            let request = self.next(checker, chance);
+            self.asked = Some((world.begin(request.clone()), request));
+        }
+        if let Some((ticket, request)) = self.asked.take() {
+            match world.answer(ticket) {
+                Some(answer) => self.take(request, answer, checker),
+                None => self.asked = Some((ticket, request)),
+            }
+        }
+    }
+}
+
+fn check_positions(world: &mut World, checker: &Checker) {
+    let found: BTreeMap<u32, i64> =
+        world.positions().into_iter().map(|(_, p, at)| (p, at)).collect();
+    for (partition, committed) in (0..).zip(checker.committed) {
+        let found = found.get(&partition).copied().unwrap_or_default();
+        assert!(
+            found >= committed,
+            "partition {partition}: {found}, but {committed} was committed"
+        );
+    }
+}
+
+fn run(seed: u64) -> u32 {
+    let (mut world, mut checker, mut chance) =
+        (World::new(seed), Checker::default(), Chance::new(seed));
+    let mut clients: Vec<Client> =
+        (0..CLIENTS).map(|number| Client { number, ..Client::default() }).collect();
+    for _ in 0..2_000 {
+        let client = &mut clients[usize::try_from(chance.below(CLIENTS as u64)).unwrap()];
+        match chance.below(200) {
+            0 => *client = Client { number: client.number, ..Client::default() },
+            event @ 1..4 => {
+                if event == 1 {
+                    world.change_coordinator();
+                } else {
+                    world.fate = if event == 2 { Fate::Unanswered } else { Fate::Lost };
+                    client.act(&mut world, &mut checker, &mut chance);
+                    world.load();
+                }
+                checker.coordinator += 1;
+                // Their requests are answered by nobody: they ask again.
+                clients.iter_mut().for_each(|client| client.asked = None);
+                check_positions(&mut world, &checker);
+            }
+            4 => world.pass(Duration::from_millis(chance.below(20_000))),
+            _ => client.act(&mut world, &mut checker, &mut chance),
+        }
+        world.pass(Duration::from_millis(chance.below(200)));
+    }
+    settle(&mut world, &mut clients, &mut checker, &mut chance);
+    check_positions(&mut world, &checker);
+    checker.syncs
+}
+
+/// Without further trouble all clients end in one generation, and no request is left without an answer.
+fn settle(world: &mut World, clients: &mut [Client], checker: &mut Checker, chance: &mut Chance) {
+    for _ in 0..400 {
+        for client in &mut *clients {
+            // Only heartbeats from now on.
+            if let (Some(place), Some(_), None) = (&client.place, &client.assigned, &client.asked) {
+                let request = GroupRequest::Heartbeat(client.by(place));
+                client.asked = Some((world.begin(request.clone()), request));
+            }
+            client.act(world, checker, chance);
+        }
+        world.pass(Duration::from_secs(1));
+    }
+    assert!(world.waiting.is_empty(), "{:?} are never answered", world.waiting);
+    let generations = clients.iter().map(|client| client.place.as_ref().unwrap().generation);
+    let mut generations: Vec<i32> = generations.collect();
+    generations.dedup();
+    assert_eq!(generations.len(), 1, "{generations:?}");
+    assert!(clients.iter().all(|client| client.assigned.is_some()));
+    assert_eq!((world.state(), world.described().members.len()), (GroupState::Stable, CLIENTS));
+    assert!(world.groups.next_tick().unwrap() > world.now);
+}
+
+#[test]
+fn a_random_schedule_never_gives_clients_contradicting_answers() {
+    let mut syncs = 0;
+    for seed in 0..40 {
+        println!("seed {seed}");
+        syncs += run(seed);
+    }
+    assert!(syncs > 1_000, "the worlds were idle: {syncs}");
+}

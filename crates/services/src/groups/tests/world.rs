@@ -1,0 +1,330 @@
+//! A coordinator with its log, a clock that is moved by hand, and clients that remember their requests.
+
+use crate::fold::{Change, Moment, Service, Step, Ticket};
+use crate::groups::{
+    Answer, Groups, ListedTopic, Options, Request, TopicList, Topics, TopicsVersion,
+};
+use bytes::Bytes;
+use duramen_api::groups::*;
+use duramen_model::{Timestamp, TopicId, TopicName};
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+pub type Answered = Result<GroupAnswer, GroupError>;
+
+/// What becomes of a coordinator's next step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fate {
+    /// Its changes are stored, and its answers sent.
+    Done,
+    /// Its changes are stored, but the coordinator ends before it answers.
+    Unanswered,
+    /// The coordinator ends before anything is stored.
+    Lost,
+}
+
+/// The topics as a node knows them.
+#[derive(Debug, Clone)]
+pub struct Catalogue {
+    numbers: BTreeMap<TopicName, TopicId>,
+    newest: u32,
+    /// Topics that are not listed here have four partitions.
+    pub partitions: BTreeMap<TopicId, u32>,
+    pub stores_numbers: bool,
+    pub stores_epochs: bool,
+}
+
+impl Catalogue {
+    pub fn create(&mut self, name: &str) {
+        self.newest += 1;
+        self.numbers.insert(TopicName::new(name).unwrap(), TopicId(self.newest));
+    }
+
+    /// Goes back to before the first topic was created.
+    pub fn rewind(&mut self) {
+        self.numbers.clear();
+        self.newest = 0;
+    }
+
+    pub fn delete(&mut self, name: &str) {
+        self.numbers.remove(name).unwrap();
+    }
+}
+
+impl Topics for Mutex<Catalogue> {
+    fn number(&self, name: &TopicName) -> Option<TopicId> {
+        self.lock().numbers.get(name).copied()
+    }
+
+    fn version(&self) -> TopicsVersion {
+        let Catalogue { numbers, newest, stores_numbers, stores_epochs, .. } = &*self.lock();
+        let (deleted, stores_numbers) = (*newest as usize - numbers.len(), *stores_numbers);
+        TopicsVersion {
+            newest: TopicId(*newest),
+            deleted,
+            stores_numbers,
+            stores_epochs: *stores_epochs,
+        }
+    }
+
+    fn list(&self, _: &TopicList) -> Option<TopicList> {
+        let Catalogue { numbers, newest, partitions, .. } = &*self.lock();
+        let topics = numbers.iter().map(|(name, id)| ListedTopic {
+            id: *id,
+            name: name.clone(),
+            partitions: partitions.get(id).copied().unwrap_or(4),
+            is_namespace: name.as_str().starts_with('_'),
+        });
+        Some(TopicList::new(*newest, topics.collect()))
+    }
+}
+
+pub struct World {
+    /// At first with the topics `t` and `u`.
+    pub catalogue: Arc<Mutex<Catalogue>>,
+    pub groups: Groups,
+    pub now: Duration,
+    pub log: Vec<Change>,
+    /// Requests that are not answered yet.
+    pub waiting: BTreeSet<Ticket>,
+    answers: BTreeMap<Ticket, Answer>,
+    pub fate: Fate,
+    /// The most changes that one step had.
+    pub largest_step: usize,
+    asked: u64,
+    seed: u64,
+}
+
+pub fn seconds(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
+}
+
+impl World {
+    pub fn new(seed: u64) -> Self {
+        let (numbers, partitions) = Default::default();
+        let mut catalogue =
+            Catalogue { numbers, partitions, newest: 0, stores_numbers: true, stores_epochs: true };
+        catalogue.create("t");
+        catalogue.create("u");
+        let catalogue = Arc::new(Mutex::new(catalogue));
+        let mut groups =
+            Groups::new(Options::default(), Arc::clone(&catalogue) as _, seed, Arc::default());
+        groups.lead(Moment { monotonic: Duration::ZERO, wall: Timestamp(0) });
+        let (log, waiting, answers) = (Vec::new(), BTreeSet::new(), BTreeMap::new());
+        let (now, fate, asked) = (Duration::ZERO, Fate::Done, 0);
+        Self { catalogue, groups, now, log, waiting, answers, fate, largest_step: 0, asked, seed }
+    }
+
+    pub fn moment(&self) -> Moment {
+        let wall = Timestamp(1_000_000 + i64::try_from(self.now.as_millis()).unwrap());
+        Moment { monotonic: self.now, wall }
+    }
+
+    /// Commits what a step has changed, and sends its answers.
+    fn finish(&mut self, step: Step<Answer>) {
+        self.largest_step = self.largest_step.max(step.changes.len());
+        if self.fate != Fate::Lost {
+            self.log.extend(step.changes);
+        }
+        if self.fate != Fate::Done {
+            return;
+        }
+        for (ticket, answer) in step.answers {
+            assert!(self.waiting.remove(&ticket), "{ticket:?} was answered before: {answer:?}");
+            self.answers.insert(ticket, answer);
+        }
+    }
+
+    pub fn send(&mut self, request: Request) -> Ticket {
+        self.asked += 1;
+        let ticket = Ticket(self.asked);
+        self.waiting.insert(ticket);
+        let step = self.groups.handle(ticket, request, self.moment());
+        self.finish(step);
+        ticket
+    }
+
+    /// Asks the group `g`, and returns before the answer.
+    pub fn begin(&mut self, request: GroupRequest) -> Ticket {
+        self.send(Request::Group { group: "g".into(), request, by: None })
+    }
+
+    pub fn any_answer(&mut self, ticket: Ticket) -> Option<Answer> {
+        self.answers.remove(&ticket)
+    }
+
+    /// A group's answer, if it has come.
+    pub fn answer(&mut self, ticket: Ticket) -> Option<Answered> {
+        match self.any_answer(ticket)? {
+            Answer::Group(answer) => Some(answer),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Asks for something that is answered at once.
+    pub fn ask(&mut self, request: GroupRequest) -> Answered {
+        let ticket = self.begin(request);
+        self.answer(ticket).expect("an answer at once")
+    }
+
+    /// Lets time pass, and has the coordinator do all that is due meanwhile.
+    pub fn pass(&mut self, time: Duration) {
+        let end = self.now + time;
+        while let Some(due) = self.groups.next_tick().filter(|due| *due <= end) {
+            self.now = self.now.max(due);
+            let step = self.groups.tick(self.moment());
+            self.finish(step);
+        }
+        self.now = end;
+    }
+
+    /// Another node takes over. Nobody is answered by the old one any more.
+    pub fn change_coordinator(&mut self) {
+        let empty = self.without_groups();
+        let before = std::mem::replace(&mut self.groups, empty);
+        self.load();
+        for Change { key, .. } in &self.log {
+            assert_eq!(
+                self.groups.encoded(key, &Bytes::new()),
+                before.encoded(key, &Bytes::new()),
+                "what is folded is what was led"
+            );
+        }
+    }
+
+    fn without_groups(&self) -> Groups {
+        Groups::new(Options::default(), Arc::clone(&self.catalogue) as _, self.seed, Arc::default())
+    }
+
+    /// Begins anew with what the log holds.
+    pub fn load(&mut self) {
+        self.seed += 1;
+        self.groups = self.without_groups();
+        for change in &self.log {
+            self.groups.apply(&change.key, change.value.as_deref());
+        }
+        self.groups.lead(self.moment());
+        self.waiting.clear();
+        self.fate = Fate::Done;
+    }
+
+    /// Joins, waits until the group has gathered its members, and returns the place in the generation.
+    pub fn joined(&mut self, client: JoinGroup) -> Joined {
+        let ticket = self.begin(join(client));
+        self.pass(Options::default().gather);
+        joined(self.answer(ticket).expect("a generation begins"))
+    }
+
+    /// A group of one member, with its assignment.
+    pub fn stable(&mut self, join: JoinGroup) -> Joined {
+        let joined = self.joined(join);
+        let everything = [(joined.member.as_str(), "all")];
+        assert_eq!(synced(self.ask(sync(&joined, &everything))), "all");
+        joined
+    }
+
+    pub fn state(&mut self) -> GroupState {
+        self.described().state
+    }
+
+    pub fn described(&mut self) -> DescribedGroup {
+        match self.ask(GroupRequest::Describe) {
+            Ok(GroupAnswer::Described(group)) => group,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// All positions of the group: topic, partition, offset.
+    pub fn positions(&mut self) -> Vec<(String, u32, i64)> {
+        let Ok(GroupAnswer::Positions(found)) = self.ask(GroupRequest::Fetch(None)) else {
+            panic!()
+        };
+        let shown = |(at, position): (TopicPartition, Option<Position>)| {
+            (at.topic.into(), at.partition, position.unwrap().offset)
+        };
+        found.into_iter().map(shown).collect()
+    }
+}
+
+/// A client that joins without the round for an id.
+pub fn client(name: &str) -> JoinGroup {
+    JoinGroup {
+        member: String::new(),
+        instance: None,
+        client: name.into(),
+        host: "10.0.0.1".into(),
+        session_timeout: seconds(10),
+        rebalance_timeout: seconds(60),
+        protocol_type: "consumer".into(),
+        protocols: vec![protocol("range", name)],
+        needs_id_first: false,
+        may_skip_assignment: true,
+        reason: None,
+    }
+}
+
+/// A consumer of these topics, with the longest session.
+pub fn reader(topics: &[&str]) -> JoinGroup {
+    let topics: Vec<_> = topics.iter().map(|topic| TopicName::new(topic).unwrap()).collect();
+    let protocols =
+        vec![Protocol { name: "range".into(), metadata: consumer::subscription(&topics) }];
+    JoinGroup { protocols, session_timeout: SESSION_TIMEOUT_MAX, ..client("a") }
+}
+
+pub fn protocol(name: &str, metadata: &str) -> Protocol {
+    Protocol { name: name.into(), metadata: Bytes::copy_from_slice(metadata.as_bytes()).into() }
+}
+
+pub fn again(join: JoinGroup, joined: &Joined) -> JoinGroup {
+    JoinGroup { member: joined.member.clone(), ..join }
+}
+
+pub fn by(joined: &Joined) -> Membership {
+    Membership { generation: joined.generation, member: joined.member.clone(), instance: None }
+}
+
+pub fn join(join: JoinGroup) -> GroupRequest {
+    GroupRequest::Join(Box::new(join))
+}
+
+pub fn heartbeat(joined: &Joined) -> GroupRequest {
+    GroupRequest::Heartbeat(by(joined))
+}
+
+pub fn sync(joined: &Joined, assignments: &[(&str, &str)]) -> GroupRequest {
+    let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes()).into();
+    let assignments = assignments.iter().map(|(id, text)| ((*id).to_owned(), bytes(text)));
+    let protocol = Some(joined.protocol.clone());
+    let assignments = assignments.collect();
+    GroupRequest::Sync(SyncGroup { by: by(joined), protocol_type: None, protocol, assignments })
+}
+
+pub fn leave(member: &str, instance: Option<&str>) -> GroupRequest {
+    let instance = instance.map(str::to_owned);
+    GroupRequest::Leave(vec![LeavingMember { member: member.into(), instance, reason: None }])
+}
+
+pub fn partition(topic: &str, partition: u32) -> TopicPartition {
+    TopicPartition { topic: TopicName::new(topic).unwrap(), partition }
+}
+
+pub fn commit(by: Option<Membership>, topic: &str, offset: i64) -> GroupRequest {
+    let position = Position { offset, leader_epoch: 3, text: "note".into() };
+    GroupRequest::Commit(CommitPositions { by, positions: vec![(partition(topic, 0), position)] })
+}
+
+pub fn joined(answer: Answered) -> Joined {
+    match answer {
+        Ok(GroupAnswer::Joined(joined)) => joined,
+        other => panic!("{other:?}"),
+    }
+}
+
+pub fn synced(answer: Answered) -> String {
+    match answer {
+        Ok(GroupAnswer::Synced(synced)) => String::from_utf8(synced.assignment.to_vec()).unwrap(),
+        other => panic!("{other:?}"),
+    }
+}

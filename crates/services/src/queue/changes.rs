@@ -1,0 +1,77 @@
+//! Makes the records that store what a shard has done.
+
+use super::stored::{Event, Head, Note, StoredMessage, StoredState as State};
+use super::{Answer, after};
+use crate::fold::{Change, Step};
+use bytes::Bytes;
+use duramen_api::queue::{ATTEMPTS_DEFAULT, NewMessage, Xid};
+use prost::Message;
+use std::time::Duration;
+
+/// The key of the seal. No message has such an id before the year 2106.
+pub(super) const SEAL: &[u8; 12] = &[0xff; 12];
+/// Room for the id and the numbers of a message (unit: bytes).
+const HEAD_BYTES: usize = 96;
+
+/// A new message as it is stored. `ready`: when it can be delivered, unless it has a delay.
+pub(super) fn stored(message: NewMessage, now: i64, ready: i64) -> StoredMessage {
+    let (at, state) = match message.delay {
+        Duration::ZERO => (ready, State::Ready),
+        delay => (after(now, delay), State::Delayed),
+    };
+    let attempts_max = match message.attempts_max {
+        0 => ATTEMPTS_DEFAULT,
+        max => max,
+    };
+    let head = Head {
+        queue: message.queue,
+        priority: message.priority,
+        enqueued: now,
+        at,
+        state: state.into(),
+        expires: message.lifetime.map_or(0, |lifetime| after(now, lifetime)),
+        attempts: 0,
+        attempts_max: attempts_max.into(),
+        unique_key: message.unique_key,
+        fairness_key: message.fairness_key,
+        failure: None,
+    };
+    let (payload, metadata) = (message.payload.0, message.metadata.0);
+    StoredMessage { head: Some(head), payload, metadata, trace: message.trace, result: None }
+}
+
+/// About how many bytes a message takes in a record.
+pub(super) fn room(message: &NewMessage) -> usize {
+    let NewMessage { queue, payload, metadata, unique_key, fairness_key, trace, .. } = message;
+    let texts = [queue, unique_key, fairness_key, trace];
+    let texts: usize = texts.iter().map(|text| text.len()).sum();
+    texts + payload.0.len() + metadata.0.len() + HEAD_BYTES
+}
+
+pub(super) fn removal(id: Xid) -> Change {
+    Change { key: Bytes::copy_from_slice(&id.0), value: None }
+}
+
+/// Notes what happened to some messages, if there are any.
+pub(super) fn note(
+    event: Event,
+    at: i64,
+    ids: impl IntoIterator<Item = Xid>,
+    queue: &str,
+    step: &mut Step<Answer>,
+) {
+    add(Note { event: event.into(), at, queue: queue.to_owned(), ..Note::default() }, ids, step);
+}
+
+/// Stores a note about these messages, if there are any.
+pub(super) fn add(note: Note, ids: impl IntoIterator<Item = Xid>, step: &mut Step<Answer>) {
+    let ids: Vec<u8> = ids.into_iter().flat_map(|id| id.0).collect();
+    if !ids.is_empty() {
+        let value = Some(Note { ids: ids.into(), ..note }.encode_to_vec().into());
+        step.changes.push(Change { key: Bytes::new(), value });
+    }
+}
+
+pub(super) fn seal(generation: u64) -> Change {
+    Change { key: Bytes::from_static(SEAL), value: Some(generation.encode_to_vec().into()) }
+}

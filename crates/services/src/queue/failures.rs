@@ -1,0 +1,88 @@
+//! Why the last delivery of messages failed. A message without a failure has no entry.
+
+use super::stored::StoredFailure;
+use duramen_api::queue::{ERROR_BYTES_MAX, Failure, LEASE_ENDED};
+use duramen_model::Timestamp;
+use std::collections::HashMap;
+
+/// The errors of one request together, so that their note fits into a record (unit: bytes).
+const REQUEST_ERRORS_MAX: usize = 1 << 20;
+/// While a shard's errors take this much memory, new ones are cut to [`SHORT_BYTES`] (unit: bytes).
+const SHARD_ERRORS_MAX: usize = 256 << 20;
+const SHORT_BYTES: usize = 100;
+/// What a failure takes in an answer beside its error (unit: bytes).
+const ANSWER_BYTES: usize = 32;
+/// Stands for the middle of an error that is too long.
+const GAP: &str = " … ";
+
+/// Messages are named by their place.
+#[derive(Debug, Default)]
+pub(super) struct Failures {
+    by_message: HashMap<u32, StoredFailure>,
+    error_bytes: usize,
+}
+
+impl Failures {
+    pub fn get(&self, at: u32) -> Option<&StoredFailure> {
+        self.by_message.get(&at)
+    }
+
+    pub fn set(&mut self, at: u32, failure: StoredFailure) {
+        self.remove(at);
+        self.error_bytes += failure.error.len();
+        self.by_message.insert(at, failure);
+    }
+
+    pub fn remove(&mut self, at: u32) {
+        if !self.by_message.is_empty()
+            && let Some(failure) = self.by_message.remove(&at)
+        {
+            self.error_bytes -= failure.error.len();
+        }
+    }
+
+    /// What the failure of a message adds to an answer (unit: bytes).
+    pub fn answer_bytes(&self, at: u32) -> usize {
+        self.get(at).map_or(0, |failure| failure.text().len() + ANSWER_BYTES)
+    }
+
+    /// How long each error of a request with so many of them may be (unit: bytes).
+    pub fn room(&self, errors: usize) -> usize {
+        if self.error_bytes >= SHARD_ERRORS_MAX {
+            return SHORT_BYTES;
+        }
+        (REQUEST_ERRORS_MAX / errors.max(1)).clamp(SHORT_BYTES, ERROR_BYTES_MAX)
+    }
+}
+
+impl StoredFailure {
+    pub fn lease_ended(at: i64) -> Self {
+        Self { at, lease_ended: true, ..Self::default() }
+    }
+
+    pub fn returned(at: i64, error: &str) -> Self {
+        Self { at, error: error.to_owned(), ..Self::default() }
+    }
+
+    pub fn text(&self) -> &str {
+        if self.lease_ended { LEASE_ENDED } else { &self.error }
+    }
+
+    /// As clients see it.
+    pub fn shown(&self, is_dead: bool) -> Failure {
+        let (attempts, time) = (self.attempts, Timestamp(self.at / 1_000));
+        Failure { attempts, error: self.text().to_owned(), time, is_dead }
+    }
+}
+
+/// The beginning and the end of a long error: some languages name the cause first, others last.
+pub(super) fn shortened(error: &str, bytes_max: usize) -> String {
+    if error.len() <= bytes_max {
+        return error.to_owned();
+    }
+    let half = bytes_max.saturating_sub(GAP.len()) / 2;
+    let is_boundary = |at: &usize| error.is_char_boundary(*at);
+    let head = (0..=half).rfind(is_boundary).unwrap_or_default();
+    let tail = (error.len() - half..error.len()).find(is_boundary).unwrap_or(error.len());
+    [&error[..head], GAP, &error[tail..]].concat()
+}

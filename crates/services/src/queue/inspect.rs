@@ -1,0 +1,64 @@
+//! Shows messages without leasing them: one by its id, or the delayed or leased ones of a queue.
+
+use super::stored::StoredState as State;
+use super::{Answer, Leased, QueueShard};
+use duramen_api::queue::{ANSWER_BYTES_MAX, ListCursor, ListRequest, MessageRef, QueueError};
+
+/// Timers that a list looks at in one step: those of all queues lie among each other.
+const STEP_TIMERS_MAX: usize = 50_000;
+/// Room in an answer for the position at which the list continues (unit: bytes).
+const CURSOR_BYTES: usize = 64;
+
+impl QueueShard {
+    /// The message in this place, to be read from the log.
+    pub(super) fn shown(&self, at: u32) -> Leased {
+        let (message, status) = (self.messages.get(at), self.messages.status(at));
+        Leased { id: self.id(message.id), attempt: message.attempts, stored: None, status }
+    }
+
+    pub(super) fn place_of(
+        &self,
+        MessageRef { id, queue }: &MessageRef,
+    ) -> Result<u32, QueueError> {
+        let at = self.messages.find(id.xid).ok_or(QueueError::UnknownMessage(*id))?;
+        let found = self.messages.queue_of(at);
+        if queue.is_empty() || **queue == *found {
+            return Ok(at);
+        }
+        Err(QueueError::InOtherQueue { id: *id, queue: found.to_string() })
+    }
+
+    pub(super) fn show(&self, message: &MessageRef) -> Answer {
+        let shown = |at| (self.shown(at), self.messages.queue_of(at).to_string());
+        Answer::Shown(self.place_of(message).map(shown))
+    }
+
+    /// One step of a list, in the order of the messages' timers.
+    pub(super) fn list(&self, ListRequest { queue, leased, limit, from }: &ListRequest) -> Answer {
+        let state = if *leased { State::Leased } else { State::Delayed };
+        let leader = self.own.iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
+        // Under another leader, messages with the same time are listed again rather than skipped.
+        let first = (from.due, if from.leader == leader { from.place } else { 0 });
+        let (all, mut listed, mut bytes) =
+            (self.messages.count(queue, state), Vec::new(), CURSOR_BYTES);
+        for (looked_at, (due, place)) in self.messages.timers_from(first).enumerate() {
+            if listed.len() == all {
+                break;
+            }
+            let is_wanted = self.messages.get(place).state == state
+                && *self.messages.queue_of(place) == **queue;
+            if is_wanted {
+                bytes += self.messages.answer_bytes(place);
+            }
+            let is_full =
+                !listed.is_empty() && (listed.len() >= *limit || bytes > ANSWER_BYTES_MAX);
+            if (is_wanted && is_full) || looked_at == STEP_TIMERS_MAX {
+                return Answer::Listed(listed, Some(ListCursor { leader, due, place }));
+            }
+            if is_wanted {
+                listed.push(self.shown(place));
+            }
+        }
+        Answer::Listed(listed, None)
+    }
+}

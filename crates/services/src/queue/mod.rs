@@ -1,0 +1,432 @@
+//! One shard of the work queue: a pure state machine on a partition of the namespace's topic.
+//!
+//! ```text
+//!            its time has come            a worker leases it
+//!  Delayed ─────────────────────▶ Ready ─────────────────────▶ Leased ──▶ done
+//!     ▲                             ▲                            │
+//!     └── returned with a delay ────┴── returned, or lease ended ┘   (too often: to the dead-letter queue)
+//! ```
+//!
+//! A lease is stored before the message is delivered, so a new leader knows it. That a lease or a delay ends is not
+//! stored: it follows from the time.
+
+mod changes;
+mod failures;
+mod inspect;
+mod lane;
+mod outbox;
+mod polls;
+mod recent;
+mod request;
+mod settle;
+mod size;
+mod state;
+mod stored;
+mod sweep;
+#[cfg(test)]
+mod tests;
+mod unique;
+
+pub use outbox::{Cause, Outgoing, Progress, Refused, Target};
+pub use recent::Recent;
+pub use request::{Answer, Leased, Request};
+pub use sweep::SweepCursor;
+
+use super::fold::{Change, Moment, Service, Step, Ticket};
+use bytes::{BufMut, Bytes, BytesMut};
+use changes::{SEAL, note, removal, room, stored};
+use duramen_api::queue::{
+    Dequeue, Enqueued, HELD_MAX, MessageId, NewMessage, Offer, OfferRequest, QueueError,
+    QueueStatus, Xid,
+};
+use duramen_model::{Chance, Timestamp};
+use outbox::Outbox;
+use polls::{Poll, Polls};
+use prost::Message as _;
+use state::Messages;
+use std::time::Duration;
+use stored::{Event, Note, StoredHead, StoredMessage, StoredState as State};
+
+/// A message behind so many others is not delivered soon, so its payload is not kept in memory.
+const BACKLOG_KEPT_MAX: usize = 10_000;
+/// Messages that become due, or are swept, in one step.
+const STEP_MESSAGES_MAX: usize = 10_000;
+
+#[derive(Debug)]
+pub struct QueueShard {
+    number: u32,
+    messages: Messages,
+    /// Each with its limit and its lease.
+    polls: Polls<(usize, Duration)>,
+    /// Each with its limit and the number of its workers.
+    looks: Polls<(usize, usize)>,
+    /// See [`Request::Seal`].
+    sealed: u64,
+    recent: Recent,
+    outbox: Outbox,
+    /// The random part of ids, and the number of the last one.
+    own: [u8; 5],
+    last: u32,
+    /// When the last message became ready. Messages of the same millisecond keep their order.
+    last_ready: i64,
+    /// When this shard last did anything: it converts between its two clocks.
+    seen: Moment,
+}
+
+fn micros(at: Timestamp) -> i64 {
+    at.0.saturating_mul(1_000)
+}
+
+fn after(now: i64, time: Duration) -> i64 {
+    now.saturating_add(i64::try_from(time.as_micros()).unwrap_or(i64::MAX))
+}
+
+impl QueueShard {
+    /// An empty shard; `number` is as in [`MessageId::shard`]. Every leader needs a seed of its own, so that no two
+    /// messages get the same id.
+    pub fn new(number: u32, seed: u64) -> Self {
+        let mut own = [0; 5];
+        own.copy_from_slice(&Chance::new(seed).next_u64().to_be_bytes()[..5]);
+        Self {
+            number,
+            messages: Messages::default(),
+            polls: Polls::default(),
+            looks: Polls::default(),
+            sealed: 0,
+            recent: Recent::default(),
+            outbox: Outbox::default(),
+            own,
+            last: 0,
+            last_ready: 0,
+            seen: Moment { monotonic: Duration::ZERO, wall: Timestamp(0) },
+        }
+    }
+
+    fn next_id(&mut self, now: i64) -> Xid {
+        self.last = self.last.wrapping_add(1);
+        let seconds = u32::try_from(now / 1_000_000).unwrap_or_default();
+        let mut id = [0; 12];
+        id[..4].copy_from_slice(&seconds.to_be_bytes());
+        id[4..9].copy_from_slice(&self.own);
+        id[9..].copy_from_slice(&self.last.to_be_bytes()[1..]);
+        Xid(id)
+    }
+
+    fn id(&self, xid: Xid) -> MessageId {
+        MessageId { shard: self.number, xid }
+    }
+
+    /// The time for so many messages that become ready now, one after another. After the clock was set back, it stays
+    /// ahead of the clock until the shard is empty, which keeps the order.
+    fn ready_now(&mut self, now: i64, messages: usize) -> i64 {
+        let first = if self.messages.len() == 0 { now } else { now.max(self.last_ready + 1) };
+        self.last_ready = first + messages as i64;
+        first
+    }
+
+    fn enqueue(
+        &mut self,
+        messages: Vec<NewMessage>,
+        now: i64,
+        step: &mut Step<Answer>,
+    ) -> Result<Vec<Enqueued>, QueueError> {
+        if self.messages.len() + messages.len() > HELD_MAX {
+            return Err(QueueError::Full);
+        }
+        let runs = messages.chunk_by(|a, b| a.queue == b.queue);
+        let queues: Vec<String> = runs.map(|run| run[0].queue.clone()).collect();
+        let first = self.ready_now(now, messages.len());
+        // The keys and values of all messages share one allocation.
+        let mut buffer = BytesMut::with_capacity(messages.iter().map(room).sum());
+        let enqueued = messages.into_iter().zip(first..).map(|(message, ready)| {
+            let same = self.messages.find_unique(&message.queue, &message.unique_key);
+            if let Some(same) = same {
+                return Enqueued { id: self.id(self.messages.get(same).id), is_new: false };
+            }
+            let id = self.next_id(now);
+            let stored = stored(message, now, ready);
+            let bytes = stored.encoded_len();
+            let at = stored.head.as_ref().map(|head| self.messages.add(id, head, bytes));
+            buffer.put_slice(&id.0);
+            let key = buffer.split().freeze();
+            buffer.reserve(bytes);
+            stored.encode_raw(&mut buffer);
+            let stored = buffer.split().freeze();
+            if at.is_some_and(|at| self.messages.backlog(at) <= BACKLOG_KEPT_MAX) {
+                self.recent.add(id, stored.clone());
+            }
+            step.changes.push(Change { key, value: Some(stored) });
+            Enqueued { id: self.id(id), is_new: true }
+        });
+        let enqueued = enqueued.collect();
+        queues.iter().for_each(|queue| self.serve(queue, now, step));
+        Ok(enqueued)
+    }
+
+    /// Leases messages of a queue, and notes it.
+    fn lease(
+        &mut self,
+        queue: &str,
+        (limit, lease): (usize, Duration),
+        now: i64,
+        step: &mut Step<Answer>,
+    ) -> Vec<Leased> {
+        let until = after(now, lease);
+        let places = self.messages.lease(queue, limit, now, until);
+        let leased: Vec<Leased> = places
+            .into_iter()
+            .map(|at| {
+                let stored = self.recent.take(self.messages.get(at).id);
+                Leased { stored, ..self.shown(at) }
+            })
+            .collect();
+        note(Event::Leased, until, leased.iter().map(|leased| leased.id.xid), "", step);
+        leased
+    }
+
+    /// Delivers messages to the requests that wait for one.
+    fn serve(&mut self, queue: &str, now: i64, step: &mut Step<Answer>) {
+        while let Some(poll) = self.polls.first(queue) {
+            let leased = self.lease(queue, poll.asked, now, step);
+            if leased.is_empty() {
+                return;
+            }
+            self.polls.remove(queue);
+            step.answers.push((poll.ticket, Answer::Leased(leased)));
+        }
+        while let Some(Poll { ticket, asked: (limit, _), .. }) = self.looks.first(queue) {
+            let offer = self.messages.offer(queue, limit, now);
+            if offer.ranks.is_empty() {
+                return;
+            }
+            self.looks.remove(queue);
+            step.answers.push((ticket, Answer::Offered(offer)));
+        }
+    }
+
+    /// Does what has become due to messages: delays and leases end, and messages expire.
+    fn pass(&mut self, now: i64, step: &mut Step<Answer>) {
+        let mut queues = Vec::new();
+        for _ in 0..STEP_MESSAGES_MAX {
+            let Some(at) = self.messages.next_due(now) else { break };
+            let message = self.messages.get(at);
+            if message.expires() <= now && message.state != State::Leased {
+                step.changes.push(removal(message.id));
+                self.messages.remove(at);
+                continue;
+            }
+            let (state, time) = (message.state, message.at);
+            match state {
+                State::Leased => self.messages.end_lease(at),
+                State::Delayed | State::Ready => self.messages.set(at, State::Ready, time),
+            }
+            queues.push(self.messages.queue_of(at));
+        }
+        queues.dedup();
+        queues.iter().for_each(|queue| self.serve(queue, now, step));
+    }
+
+    fn queues(&self, now: i64) -> Vec<QueueStatus> {
+        let micros = |time: i64| Duration::from_micros(u64::try_from(time).unwrap_or_default());
+        let next_in = self.messages.next_in();
+        let mut queues: Vec<QueueStatus> = self
+            .messages
+            .queues()
+            .map(|(name, [ready, delayed, leased])| QueueStatus {
+                queue: name.to_string(),
+                ready,
+                delayed,
+                leased,
+                waiting_workers: self.polls.asked(name).count()
+                    + self.looks.asked(name).map(|(_, workers)| workers).sum::<usize>(),
+                ready_for: self.messages.ready_since(name).map(|at| micros(now - at)),
+                next_in: next_in.get(name).map(|at| micros(at - now)),
+            })
+            .collect();
+        queues.sort_unstable_by(|a, b| a.queue.cmp(&b.queue));
+        queues
+    }
+
+    fn apply_note(&mut self, note: &Note) {
+        let event = Event::try_from(note.event).unwrap_or(Event::Unknown);
+        for (index, (id, time)) in note.messages().enumerate() {
+            let Some(at) = self.messages.find(id) else { continue };
+            if note.is_ready || event == Event::Redriven {
+                self.last_ready = self.last_ready.max(time);
+            }
+            match event {
+                Event::Unknown => {}
+                Event::Leased => {
+                    // The lease before this one has ended, perhaps with the last attempt.
+                    if self.messages.get(at).state == State::Leased {
+                        self.messages.end_lease(at);
+                    }
+                    self.messages.set(at, State::Leased, time);
+                    self.messages.count_attempt(at, true);
+                }
+                Event::Extended => self.messages.set(at, State::Leased, time),
+                Event::Returned => self.return_message(at, note, index),
+                Event::Undelivered => {
+                    self.messages.count_attempt(at, false);
+                    self.messages.set(at, State::Ready, time);
+                }
+                Event::Redriven => self.messages.redrive(at, &note.queue, time),
+            }
+        }
+    }
+}
+
+impl Service for QueueShard {
+    type Request = Request;
+    type Answer = Answer;
+    type Key = Xid;
+
+    fn describe(request: &Request) -> Option<(&'static str, &str)> {
+        request.describe()
+    }
+
+    fn apply(&mut self, key: &[u8], value: Option<&[u8]>) {
+        let Some(value) = value else {
+            let id = Xid::from(key);
+            match self.messages.find(id) {
+                Some(at) => drop(self.messages.remove(at)),
+                None => drop(self.outbox.remove(id)),
+            }
+            return;
+        };
+        if key == SEAL {
+            self.sealed = u64::decode(value).unwrap_or(self.sealed);
+            return;
+        }
+        if self.outbox.apply(key, value) {
+            return;
+        }
+        if key.is_empty() {
+            if let Ok(note) = Note::decode(value) {
+                self.apply_note(&note);
+            }
+            return;
+        }
+        // A record that a newer program wrote stays in the log, and is left to it.
+        let Ok(StoredHead { head, result }) = StoredHead::decode(value) else { return };
+        let id = Xid::from(key);
+        if let Some(at) = self.messages.find(id) {
+            self.messages.remove(at);
+        }
+        if let Some(result) = result {
+            self.outbox.insert(id, result);
+        }
+        let Some(head) = head else { return };
+        if self.messages.len() == 0 {
+            self.last_ready = 0;
+        }
+        self.messages.add(id, &head, value.len());
+        if head.state == i32::from(State::Ready) {
+            self.last_ready = self.last_ready.max(head.at);
+        }
+    }
+
+    fn encoded(&self, key: &[u8], stored: &Bytes) -> Option<Bytes> {
+        let Ok(mut message) = StoredMessage::decode(stored.clone()) else {
+            return Some(stored.clone());
+        };
+        let Some(head) = &mut message.head else { return Some(stored.clone()) };
+        *head = self.messages.head(self.messages.find(Xid::from(key))?, head.enqueued);
+        Some(message.encode_to_vec().into())
+    }
+
+    fn lead(&mut self, now: Moment) {
+        self.seen = now;
+    }
+
+    fn handle(&mut self, ticket: Ticket, request: Request, moment: Moment) -> Step<Answer> {
+        self.seen = moment;
+        let (now, mut step) = (micros(moment.wall), Step::default());
+        self.pass(now, &mut step);
+        let answer = match request {
+            Request::Enqueue(_, generation) if generation < self.sealed => {
+                Answer::Enqueued(Err(QueueError::NotNow("the shard is retired".into())))
+            }
+            Request::Enqueue(messages, _) => {
+                Answer::Enqueued(self.enqueue(messages, now, &mut step))
+            }
+            Request::Seal(generation) => Answer::Sealed(self.seal(generation, &mut step)),
+            Request::Look(OfferRequest { queue, limit, wait, workers }) => {
+                let offer = self.messages.offer(&queue, limit, now);
+                if offer.ranks.is_empty() && !wait.is_zero() {
+                    let until = moment.monotonic + wait;
+                    self.looks.add(&queue, Poll { ticket, asked: (limit, workers), until });
+                    return step;
+                }
+                Answer::Offered(offer)
+            }
+            Request::Dequeue(Dequeue { queue, limit, wait, lease }) => {
+                let leased = self.lease(&queue, (limit, lease), now, &mut step);
+                if leased.is_empty() && !wait.is_zero() {
+                    let until = moment.monotonic + wait;
+                    self.polls.add(&queue, Poll { ticket, asked: (limit, lease), until });
+                    return step;
+                }
+                Answer::Leased(leased)
+            }
+            Request::Settle(settled) => Answer::Settled(self.settle(&settled, now, &mut step)),
+            Request::Undelivered(ids) => {
+                self.release(ids, now, &mut step);
+                Answer::Noted
+            }
+            Request::Queues => Answer::Queues(self.queues(now)),
+            Request::Targets => Answer::Targets(self.number, self.outbox.targets()),
+            Request::Appended(progress) => {
+                self.outbox.advance(&progress, &mut step.changes);
+                Answer::Outgoing(self.outbox.next(progress.target, self.number))
+            }
+            Request::Peek(queue, limit) => {
+                let places = self.messages.peek(&queue, limit, now);
+                Answer::Peeked(places.into_iter().map(|at| self.shown(at)).collect())
+            }
+            Request::Show(message) => self.show(&message),
+            Request::List(list) => self.list(&list),
+            Request::SweepMessage(message, sweep) => {
+                Answer::MessageSwept(self.sweep_message((&message, sweep), now, &mut step))
+            }
+            Request::Sweep(queue, sweep, cursor) => {
+                self.sweep(&queue, (sweep, cursor), now, &mut step)
+            }
+        };
+        step.answers.push((ticket, answer));
+        step
+    }
+
+    fn next_tick(&self) -> Option<Duration> {
+        let message = self.messages.first_timer().map(|due| {
+            // A millisecond more, as the wall clock counts no parts of it.
+            let left = (due - micros(self.seen.wall)).max(0) / 1_000 + 1;
+            self.seen.monotonic + Duration::from_millis(left.unsigned_abs())
+        });
+        message.into_iter().chain(self.polls.next_end()).chain(self.looks.next_end()).min()
+    }
+
+    fn tick(&mut self, moment: Moment) -> Step<Answer> {
+        self.seen = moment;
+        let mut step = Step::default();
+        self.pass(micros(moment.wall), &mut step);
+        let ended = self.polls.ended(moment.monotonic).into_iter();
+        step.answers.extend(ended.map(|ticket| (ticket, Answer::Leased(Vec::new()))));
+        let ended = self.looks.ended(moment.monotonic).into_iter();
+        step.answers.extend(ended.map(|ticket| (ticket, Answer::Offered(Offer::default()))));
+        step
+    }
+
+    fn is_hint(answer: &Answer) -> bool {
+        matches!(answer, Answer::Targets(..))
+    }
+
+    fn take_back(&mut self, answer: Answer, moment: Moment) -> Step<Answer> {
+        let (now, mut step) = (micros(moment.wall), Step::default());
+        if let Answer::Leased(leased) = answer {
+            let ids = leased.into_iter().map(|leased| leased.id.xid).collect();
+            self.release(ids, now, &mut step);
+        }
+        step
+    }
+}

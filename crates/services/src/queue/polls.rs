@@ -1,0 +1,69 @@
+//! Requests that wait for a message, in the order in which they came.
+
+use crate::fold::Ticket;
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+
+/// A request that waits.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Poll<A> {
+    pub ticket: Ticket,
+    pub asked: A,
+    /// It is answered by then (monotonic time).
+    pub until: Duration,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Polls<A> {
+    by_queue: HashMap<Box<str>, BTreeMap<Ticket, Poll<A>>>,
+    ends: BTreeMap<(Duration, Ticket), Box<str>>,
+}
+
+impl<A: Copy> Polls<A> {
+    pub fn add(&mut self, queue: &str, poll: Poll<A>) {
+        self.by_queue.entry(queue.into()).or_default().insert(poll.ticket, poll);
+        self.ends.insert((poll.until, poll.ticket), queue.into());
+    }
+
+    /// The request that has waited longest.
+    pub fn first(&self, queue: &str) -> Option<Poll<A>> {
+        self.by_queue.get(queue)?.first_key_value().map(|(_, poll)| *poll)
+    }
+
+    /// Removes the request that has waited longest.
+    pub fn remove(&mut self, queue: &str) {
+        let Some(polls) = self.by_queue.get_mut(queue) else { return };
+        if let Some((ticket, poll)) = polls.pop_first() {
+            self.ends.remove(&(poll.until, ticket));
+        }
+        if polls.is_empty() {
+            self.by_queue.remove(queue);
+        }
+    }
+
+    /// What the requests that wait at a queue have asked for.
+    pub fn asked(&self, queue: &str) -> impl Iterator<Item = A> {
+        self.by_queue.get(queue).into_iter().flat_map(BTreeMap::values).map(|poll| poll.asked)
+    }
+
+    /// When the next request has waited long enough.
+    pub fn next_end(&self) -> Option<Duration> {
+        self.ends.first_key_value().map(|((until, _), _)| *until)
+    }
+
+    /// Removes the requests that have waited long enough.
+    pub fn ended(&mut self, now: Duration) -> Vec<Ticket> {
+        let mut ended = Vec::new();
+        while let Some(entry) = self.ends.first_entry().filter(|entry| entry.key().0 <= now) {
+            let ((_, ticket), queue) = entry.remove_entry();
+            if let Some(polls) = self.by_queue.get_mut(&queue) {
+                polls.remove(&ticket);
+                if polls.is_empty() {
+                    self.by_queue.remove(&queue);
+                }
+            }
+            ended.push(ticket);
+        }
+        ended
+    }
+}

@@ -1,0 +1,70 @@
+//! Messages as they are stored, which were enqueued or read lately, so that most deliveries need not read the log.
+
+use bytes::Bytes;
+use duramen_api::queue::Xid;
+use std::collections::HashMap;
+use std::collections::VecDeque;
+
+/// What they may hold together (unit: bytes).
+const BYTES_MAX: usize = 8 << 20;
+/// Ids of messages that are gone are kept in `order` up to this many and as many as there are messages.
+const GONE_MAX: usize = 1_000;
+
+#[derive(Debug, Default)]
+pub struct Recent {
+    messages: HashMap<Xid, Bytes>,
+    order: VecDeque<Xid>,
+    bytes: usize,
+}
+
+impl Recent {
+    /// Adds a message; the oldest ones go when there is no room.
+    pub fn add(&mut self, id: Xid, message: Bytes) {
+        self.take(id);
+        self.bytes += message.len();
+        self.messages.insert(id, message);
+        self.order.push_back(id);
+        while self.bytes > BYTES_MAX || self.order.len() > 2 * self.messages.len() + GONE_MAX {
+            let Some(oldest) = self.order.pop_front() else { break };
+            self.take(oldest);
+        }
+    }
+
+    /// Removes a message.
+    pub fn take(&mut self, id: Xid) -> Option<Bytes> {
+        let message = self.messages.remove(&id)?;
+        self.bytes -= message.len();
+        Some(message)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn id(number: u32) -> Xid {
+        let mut id = [0; 12];
+        id[..4].copy_from_slice(&number.to_be_bytes());
+        Xid(id)
+    }
+
+    #[test]
+    fn the_oldest_messages_go_when_there_is_no_room() {
+        let mut recent = Recent::default();
+        let message = Bytes::from(vec![0; BYTES_MAX / 4]);
+        (0..5).for_each(|number| recent.add(id(number), message.clone()));
+        assert!(recent.take(id(0)).is_none() && recent.take(id(1)).is_some());
+        recent.add(id(5), message);
+        assert!(recent.take(id(2)).is_some());
+    }
+
+    #[test]
+    fn messages_that_were_delivered_leave_nothing_behind() {
+        let mut recent = Recent::default();
+        for number in 0..100_000 {
+            recent.add(id(number), "x".into());
+            assert!(recent.take(id(number)).is_some());
+        }
+        assert!(recent.order.len() <= GONE_MAX + 2 && recent.bytes == 0);
+    }
+}

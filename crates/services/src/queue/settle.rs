@@ -1,0 +1,116 @@
+//! What workers do with leased messages: finish, return, release or keep them.
+
+use super::changes::{add, note, removal};
+use super::failures::shortened;
+use super::stored::{Event, Note, StoredFailure, StoredState as State};
+use super::{Answer, QueueShard, after};
+use crate::fold::Step;
+use duramen_api::queue::{QueueError, Settle, Verdict, Xid};
+use duramen_model::Timestamp;
+use std::collections::HashSet;
+
+impl QueueShard {
+    pub(super) fn settle(
+        &mut self,
+        settled: &[Settle],
+        now: i64,
+        step: &mut Step<Answer>,
+    ) -> Result<Vec<bool>, QueueError> {
+        if self.outbox.is_full() && settled.iter().any(|settle| settle.produce.is_some()) {
+            return Err(QueueError::ResultsFull);
+        }
+        let with_error = settled.iter().filter(|settle| !settle.error.is_empty());
+        let room = self.messages.failures.room(with_error.count());
+        let (mut returned, mut errors, mut released) = (Vec::new(), Vec::new(), Vec::new());
+        let done = settled.iter().map(|Settle { id, attempt, verdict, produce, error }| {
+            let Some(at) = self.messages.find(id.xid) else { return false };
+            let message = self.messages.get(at);
+            let is_held = message.state == State::Leased
+                && attempt.is_none_or(|attempt| attempt == message.attempts);
+            match verdict {
+                Verdict::Done => {
+                    self.messages.remove(at);
+                    match produce {
+                        None => step.changes.push(removal(id.xid)),
+                        Some(produce) => {
+                            let at = Timestamp(now / 1_000);
+                            self.outbox.add(id.xid, produce, at, &mut step.changes);
+                        }
+                    }
+                }
+                _ if !is_held => return false,
+                Verdict::Release => released.push(id.xid),
+                Verdict::Return(delay) if delay.is_zero() => {
+                    returned.push(id.xid);
+                    errors.push(shortened(error, room));
+                }
+                Verdict::Return(delay) => {
+                    let errors = vec![shortened(error, room)];
+                    let note = Note { at: after(now, *delay), ..return_note(now, errors) };
+                    self.return_message(at, &note, 0);
+                    add(note, [id.xid], step);
+                }
+                Verdict::Extend(lease) => {
+                    let until = after(now, *lease);
+                    self.messages.set(at, State::Leased, until);
+                    note(Event::Extended, until, [id.xid], "", step);
+                }
+            }
+            true
+        });
+        let done = done.collect();
+        if !released.is_empty() {
+            // A message that is named twice must not be handed to two waiting workers.
+            let mut seen: HashSet<Xid> = returned.iter().copied().collect();
+            released.retain(|id| seen.insert(*id));
+            self.release(released, now, step);
+        }
+        self.give_back(returned, return_note(now, errors), now, step);
+        Ok(done)
+    }
+
+    /// Makes messages ready again whose delivery does not count.
+    pub(super) fn release(&mut self, ids: Vec<Xid>, now: i64, step: &mut Step<Answer>) {
+        self.give_back(
+            ids,
+            Note { event: Event::Undelivered.into(), ..Note::default() },
+            now,
+            step,
+        );
+    }
+
+    /// Returns a message as a note says, in which it has this index. Leaders and followers both come here.
+    pub(super) fn return_message(&mut self, at: u32, note: &Note, index: usize) {
+        let error = note.errors.get(index).map_or("", String::as_str);
+        self.messages.fail(at, StoredFailure::returned(note.returned, error));
+        let state = if note.is_ready { State::Ready } else { State::Delayed };
+        self.messages.give_back(at, state, note.at + index as i64);
+    }
+
+    /// Makes messages ready again at once, and delivers them to requests that wait.
+    fn give_back(&mut self, ids: Vec<Xid>, note: Note, now: i64, step: &mut Step<Answer>) {
+        let note = Note { at: self.ready_now(now, ids.len()), is_ready: true, ..note };
+        let mut queues = Vec::new();
+        for (index, id) in ids.iter().enumerate() {
+            let Some(at) = self.messages.find(*id) else { continue };
+            if note.event() == Event::Undelivered {
+                self.messages.count_attempt(at, false);
+                self.messages.give_back(at, State::Ready, note.at + index as i64);
+            } else {
+                self.return_message(at, &note, index);
+            }
+            queues.push(self.messages.queue_of(at));
+        }
+        add(note, ids, step);
+        queues.dedup();
+        queues.iter().for_each(|queue| self.serve(queue, now, step));
+    }
+}
+
+/// The note for returned messages, without their ids and their new time.
+fn return_note(now: i64, mut errors: Vec<String>) -> Note {
+    if errors.iter().all(String::is_empty) {
+        errors.clear();
+    }
+    Note { event: Event::Returned.into(), returned: now, errors, ..Note::default() }
+}

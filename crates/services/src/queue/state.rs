@@ -1,0 +1,488 @@
+//! The messages of a shard in memory, and the order in which they are delivered.
+//!
+//! Each queue has a lane for each fairness key. The lanes take turns; within a lane messages are delivered by the time
+//! when they became ready, and each step of priority counts as much as [`AGEING`]. So no message waits for ever.
+
+use super::failures::Failures;
+use super::lane::{Lane, Ranked, Turns};
+use super::size::Size;
+use super::stored::{Head, StoredFailure, StoredState as State};
+use super::unique::UniqueKeys;
+use duramen_api::queue::{ANSWER_BYTES_MAX, DEAD_SUFFIX, MessageStatus, Offer, Xid};
+use duramen_model::Timestamp;
+use hashbrown::HashTable;
+use slab::Slab;
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::collections::{BTreeSet, VecDeque};
+use std::hash::BuildHasher;
+use std::hash::RandomState;
+use std::iter::from_fn;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// A message is delivered before those of the next better priority that are this much younger (unit: µs).
+pub(super) const AGEING: i64 = 60_000_000;
+
+/// Entries of a lane's heap that may be out of date, beside as many as there are messages.
+const STALE_MAX: usize = 1_000;
+/// Timers, and lanes of a queue, that a description looks at, so that it takes no long time.
+const LOOKED_AT_MAX: usize = 10_000;
+
+/// A message. All times are in microseconds since 1970.
+#[derive(Debug)]
+pub(super) struct Message {
+    pub id: Xid,
+    lane: u32,
+    /// As in [`Head::at`].
+    pub at: i64,
+    /// In milliseconds, little-endian; 0: never. Six bytes, so that a message takes 40.
+    expires_ms: [u8; 6],
+    priority: i32,
+    pub attempts: u16,
+    /// 0: no limit.
+    attempts_max: u16,
+    pub state: State,
+    size: Size,
+}
+
+impl Message {
+    /// The latest time, if it never expires.
+    pub fn expires(&self) -> i64 {
+        let mut bytes = [0; 8];
+        bytes[..6].copy_from_slice(&self.expires_ms);
+        match i64::from_le_bytes(bytes) {
+            0 => i64::MAX,
+            millis => millis * 1_000,
+        }
+    }
+
+    fn has_attempts_left(&self) -> bool {
+        self.attempts_max == 0 || self.attempts < self.attempts_max
+    }
+
+    /// Lower numbers are delivered first.
+    fn rank(&self) -> i64 {
+        self.at + i64::from(self.priority) * AGEING
+    }
+
+    /// Whether an entry with this rank in the lane's heap still counts.
+    pub fn is_ready(&self, lane: u32, rank: i64) -> bool {
+        self.state == State::Ready && self.lane == lane && self.rank() == rank
+    }
+
+    /// When something happens to the message by itself.
+    fn due(&self) -> Option<i64> {
+        match self.state {
+            State::Ready => (self.expires() < i64::MAX).then_some(self.expires()),
+            State::Delayed => Some(self.at.min(self.expires())),
+            State::Leased => Some(self.at),
+        }
+    }
+}
+
+/// A queue.
+#[derive(Debug)]
+struct Queue {
+    name: Arc<str>,
+    lanes: HashMap<Box<str>, u32>,
+    turns: Turns,
+    counts: [usize; 3],
+}
+
+/// Messages are named by their place, which is only valid until they are removed.
+#[derive(Debug, Default)]
+pub(super) struct Messages {
+    messages: Slab<Message>,
+    by_id: HashTable<u32>,
+    hasher: RandomState,
+    lanes: Slab<Lane>,
+    queues: Slab<Queue>,
+    by_name: HashMap<Arc<str>, u32>,
+    /// When something happens to a message by itself.
+    timers: BTreeSet<(i64, u32)>,
+    unique: UniqueKeys,
+    pub failures: Failures,
+}
+
+impl Messages {
+    pub fn len(&self) -> usize {
+        self.messages.len()
+    }
+
+    pub fn get(&self, at: u32) -> &Message {
+        &self.messages[at as usize]
+    }
+
+    pub fn find(&self, id: Xid) -> Option<u32> {
+        let is_it = |at: &u32| self.messages[*at as usize].id == id;
+        self.by_id.find(self.hasher.hash_one(id), is_it).copied()
+    }
+
+    pub fn find_unique(&self, queue: &str, key: &str) -> Option<u32> {
+        self.unique.find(queue, key)
+    }
+
+    /// Adds a message whose id is new, and whose record has this length.
+    pub fn add(&mut self, id: Xid, head: &Head, stored_bytes: usize) -> u32 {
+        let lane = self.lane(&head.queue, &head.fairness_key);
+        let state = State::try_from(head.state).unwrap_or_default();
+        let number = |value: u32| u16::try_from(value).unwrap_or(u16::MAX);
+        let [expires_ms @ .., _, _] = (head.expires / 1_000).to_le_bytes();
+        let at = self.messages.insert(Message {
+            id,
+            lane,
+            at: head.at,
+            expires_ms,
+            priority: head.priority,
+            attempts: number(head.attempts),
+            attempts_max: number(head.attempts_max),
+            state,
+            size: Size::of(stored_bytes),
+        }) as u32;
+        let (messages, hasher) = (&self.messages, &self.hasher);
+        let hash_of = |at: &u32| hasher.hash_one(messages[*at as usize].id);
+        self.by_id.insert_unique(hasher.hash_one(id), at, hash_of);
+        self.unique.add(at, &head.queue, &head.unique_key);
+        if let Some(failure) = &head.failure {
+            self.failures.set(at, failure.clone());
+        }
+        self.enter(at);
+        at
+    }
+
+    /// Removes a message.
+    pub fn remove(&mut self, at: u32) -> Xid {
+        self.leave(at);
+        self.unique.remove(at);
+        self.failures.remove(at);
+        let message = self.messages.remove(at as usize);
+        let hash = self.hasher.hash_one(message.id);
+        if let Ok(entry) = self.by_id.find_entry(hash, |known| *known == at) {
+            entry.remove();
+        }
+        self.prune(message.lane);
+        message.id
+    }
+
+    /// Gives a message a new state and time.
+    pub fn set(&mut self, at: u32, state: State, time: i64) {
+        self.leave(at);
+        let message = &mut self.messages[at as usize];
+        (message.state, message.at) = (state, time);
+        self.enter(at);
+    }
+
+    /// Counts a delivery, or takes it back.
+    pub fn count_attempt(&mut self, at: u32, counts: bool) {
+        let attempts = &mut self.messages[at as usize].attempts;
+        *attempts = if counts { attempts.saturating_add(1) } else { attempts.saturating_sub(1) };
+    }
+
+    /// Records why a delivery failed, before [`Messages::give_back`]. A dead letter keeps its failure, unless a worker
+    /// of the dead-letter queue gives another error.
+    pub fn fail(&mut self, at: u32, failure: StoredFailure) {
+        let message = self.get(at);
+        let attempts = u32::from(message.attempts);
+        if self.is_dead(at) {
+            if !failure.error.is_empty() {
+                let attempts = self.failures.get(at).map_or(attempts, |first| first.attempts);
+                self.failures.set(at, StoredFailure { attempts, ..failure });
+            }
+        } else if failure.at == 0 || (failure.text().is_empty() && message.has_attempts_left()) {
+            // Nothing is known of this failure, and the one before is no longer the last.
+            self.failures.remove(at);
+        } else {
+            self.failures.set(at, StoredFailure { attempts, ..failure });
+        }
+    }
+
+    /// Returns a message whose lease has ended.
+    pub fn end_lease(&mut self, at: u32) {
+        let time = self.get(at).at;
+        self.fail(at, StoredFailure::lease_ended(time));
+        self.give_back(at, State::Ready, time);
+    }
+
+    /// Sends a dead letter back, as if it had never been delivered.
+    pub fn redrive(&mut self, at: u32, queue: &str, time: i64) {
+        self.failures.remove(at);
+        self.transfer(at, queue, time);
+    }
+
+    /// Returns a message after a delivery that failed: to its queue, or to the dead-letter queue, where no limit counts.
+    pub fn give_back(&mut self, at: u32, state: State, time: i64) {
+        if self.get(at).has_attempts_left() || self.is_dead(at) {
+            return self.set(at, state, time);
+        }
+        self.transfer(at, &format!("{}{DEAD_SUFFIX}", self.queue_of(at)), time);
+    }
+
+    /// Puts a message in another queue, ready and as if it had never been delivered.
+    fn transfer(&mut self, at: u32, queue: &str, time: i64) {
+        self.leave(at);
+        self.unique.transfer(at, queue);
+        let before = self.messages[at as usize].lane;
+        let key = self.lanes[before as usize].key.clone();
+        let lane = self.lane(queue, &key);
+        let message = &mut self.messages[at as usize];
+        (message.lane, message.attempts) = (lane, 0);
+        (message.state, message.at) = (State::Ready, time);
+        self.enter(at);
+        self.prune(before);
+    }
+
+    /// Leases the next messages of a queue, as many as fit into an answer. Each further lease ends a microsecond later.
+    pub fn lease(&mut self, queue: &str, limit: usize, now: i64, until: i64) -> Vec<u32> {
+        let Some(queue) = self.by_name.get(queue).copied() else { return Vec::new() };
+        let (mut leased, mut bytes) = (Vec::new(), 0);
+        while leased.len() < limit {
+            let turns = &mut self.queues[queue as usize].turns;
+            let Some(number) = turns.first() else { break };
+            let lane = &mut self.lanes[number as usize];
+            let Some(next) = lane.pop(number, &self.messages, now) else {
+                turns.remove(lane);
+                continue;
+            };
+            bytes += self.messages[next.at as usize].size.bytes();
+            bytes += self.failures.answer_bytes(next.at);
+            if bytes > ANSWER_BYTES_MAX && !leased.is_empty() {
+                lane.ready.push(Reverse(next));
+                break;
+            }
+            turns.move_to_end(number, lane);
+            self.set(next.at, State::Leased, until + leased.len() as i64);
+            self.count_attempt(next.at, true);
+            leased.push(next.at);
+        }
+        leased
+    }
+
+    /// The messages that [`Messages::lease`] would take. No lane loses its turn.
+    pub fn peek(&mut self, queue: &str, limit: usize, now: i64) -> Vec<u32> {
+        let Some(queue) = self.by_name.get(queue) else { return Vec::new() };
+        let (mut turns, mut again) = (self.queues[*queue as usize].turns.iter(), VecDeque::new());
+        let (mut taken, mut bytes) = (Vec::new(), 0);
+        while taken.len() < limit && bytes <= ANSWER_BYTES_MAX {
+            let Some(number) = turns.next().or_else(|| again.pop_front()) else { break };
+            if let Some(next) = self.lanes[number as usize].pop(number, &self.messages, now) {
+                bytes += self.messages[next.at as usize].size.bytes();
+                bytes += self.failures.answer_bytes(next.at);
+                taken.push((number, next));
+                again.push_back(number);
+            }
+        }
+        for (number, next) in &taken {
+            self.lanes[*number as usize].ready.push(Reverse(*next));
+        }
+        if bytes > ANSWER_BYTES_MAX && taken.len() > 1 {
+            taken.pop();
+        }
+        taken.into_iter().map(|(_, next)| next.at).collect()
+    }
+
+    /// What a queue would deliver next. No lane loses its turn.
+    pub fn offer(&mut self, queue: &str, limit: usize, now: i64) -> Offer {
+        let mut offer = Offer::default();
+        let Some(queue) = self.by_name.get(queue) else { return offer };
+        let (queue, mut from) = (&mut self.queues[*queue as usize], 0);
+        while let Some((position, number)) = queue.turns.first_from(from) {
+            from = position + 1;
+            let lane = &mut self.lanes[number as usize];
+            let next: Vec<_> =
+                from_fn(|| lane.pop(number, &self.messages, now)).take(limit.max(1)).collect();
+            lane.ready.extend(next.iter().copied().map(Reverse));
+            if next.is_empty() {
+                queue.turns.remove(lane);
+            } else if offer.ranks.is_empty() {
+                offer.ranks = next.iter().map(|next| next.rank).collect();
+                offer.fairness_key = Some(lane.key.to_string());
+            } else {
+                let ready = queue.counts[State::Ready as usize];
+                return Offer { ranks: vec![0; ready.min(limit)], fairness_key: None };
+            }
+        }
+        offer
+    }
+
+    /// About how many messages are ready in the lane of this one.
+    pub fn backlog(&self, at: u32) -> usize {
+        self.lanes[self.get(at).lane as usize].ready.len()
+    }
+
+    /// The next message to which something happens by itself, if that is before `now`.
+    pub fn next_due(&self, now: i64) -> Option<u32> {
+        self.timers.first().filter(|(due, _)| *due <= now).map(|(_, at)| *at)
+    }
+
+    pub fn first_timer(&self) -> Option<i64> {
+        self.timers.first().map(|(due, _)| *due)
+    }
+
+    /// The name of a message's queue.
+    pub fn queue_of(&self, at: u32) -> Arc<str> {
+        let lane = &self.lanes[self.messages[at as usize].lane as usize];
+        Arc::clone(&self.queues[lane.queue as usize].name)
+    }
+
+    fn is_dead(&self, at: u32) -> bool {
+        self.queue_of(at).ends_with(DEAD_SUFFIX)
+    }
+
+    pub fn status(&self, at: u32) -> MessageStatus {
+        let message = self.get(at);
+        let ends = |state| (message.state == state).then_some(Timestamp(message.at / 1_000));
+        let failure = self.failures.get(at).map(|last| Box::new(last.shown(self.is_dead(at))));
+        MessageStatus { lease_ends: ends(State::Leased), delay_ends: ends(State::Delayed), failure }
+    }
+
+    /// What a message takes in an answer (unit: bytes).
+    pub fn answer_bytes(&self, at: u32) -> usize {
+        self.get(at).size.bytes() + self.failures.answer_bytes(at)
+    }
+
+    /// The timers from this one on, each with its time and the place of its message.
+    pub fn timers_from(&self, first: (i64, u32)) -> impl Iterator<Item = (i64, u32)> {
+        self.timers.range(first..).copied()
+    }
+
+    /// The current state of a message, for its record.
+    pub fn head(&self, at: u32, enqueued: i64) -> Head {
+        let message = &self.messages[at as usize];
+        let lane = &self.lanes[message.lane as usize];
+        Head {
+            queue: self.queues[lane.queue as usize].name.to_string(),
+            priority: message.priority,
+            enqueued,
+            at: message.at,
+            state: message.state.into(),
+            expires: if message.expires() == i64::MAX { 0 } else { message.expires() },
+            attempts: message.attempts.into(),
+            attempts_max: message.attempts_max.into(),
+            unique_key: self.unique.of(at).to_owned(),
+            fairness_key: lane.key.to_string(),
+            failure: self.failures.get(at).cloned(),
+        }
+    }
+
+    /// Each queue with the numbers of messages that are ready, delayed and leased.
+    pub fn queues(&self) -> impl Iterator<Item = (&Arc<str>, [usize; 3])> {
+        self.queues.iter().map(|(_, queue)| (&queue.name, queue.counts))
+    }
+
+    /// Since when a queue's next message has been ready.
+    pub fn ready_since(&self, queue: &str) -> Option<i64> {
+        let queue = &self.queues[*self.by_name.get(queue)? as usize];
+        let next = |lane: u32| {
+            let Reverse(next) = self.lanes[lane as usize].ready.peek()?;
+            self.messages.get(next.at as usize).map(|message| message.at)
+        };
+        queue.turns.iter().take(LOOKED_AT_MAX).filter_map(next).min()
+    }
+
+    /// When the next message of each queue becomes ready by itself, where that is among the next things to happen.
+    pub fn next_in(&self) -> HashMap<&Arc<str>, i64> {
+        let mut next = HashMap::new();
+        for (due, at) in self.timers.iter().take(LOOKED_AT_MAX) {
+            let message = &self.messages[*at as usize];
+            if message.state != State::Ready {
+                let queue = self.lanes[message.lane as usize].queue;
+                next.entry(&self.queues[queue as usize].name).or_insert(*due);
+            }
+        }
+        next
+    }
+
+    /// The places of all messages are below this number.
+    pub fn places(&self) -> usize {
+        self.messages.capacity()
+    }
+
+    /// How many messages of a queue are in this state.
+    pub fn count(&self, queue: &str, state: State) -> usize {
+        self.by_name
+            .get(queue)
+            .map_or(0, |queue| self.queues[*queue as usize].counts[state as usize])
+    }
+
+    pub fn has_queue(&self, queue: &str) -> bool {
+        self.by_name.contains_key(queue)
+    }
+
+    /// The messages of a queue in these places that are not leased.
+    pub fn waiting(&self, queue: &str, places: Range<usize>) -> impl Iterator<Item = u32> {
+        let queue = self.by_name.get(queue).copied();
+        let is_waiting = move |message: &Message| {
+            message.state != State::Leased && Some(self.lanes[message.lane as usize].queue) == queue
+        };
+        places.filter(move |at| self.messages.get(*at).is_some_and(is_waiting)).map(|at| at as u32)
+    }
+
+    fn lane(&mut self, queue: &str, key: &str) -> u32 {
+        let number = match self.by_name.get(queue) {
+            Some(number) => *number,
+            None => {
+                let name: Arc<str> = queue.into();
+                let (lanes, turns, counts) = Default::default();
+                let queue = Queue { name: Arc::clone(&name), lanes, turns, counts };
+                let number = self.queues.insert(queue) as u32;
+                self.by_name.insert(name, number);
+                number
+            }
+        };
+        let queue = &mut self.queues[number as usize];
+        if let Some(lane) = queue.lanes.get(key) {
+            return *lane;
+        }
+        let lane = self.lanes.insert(Lane::new(number, key)) as u32;
+        queue.lanes.insert(key.into(), lane);
+        lane
+    }
+
+    /// Lists a message where its state belongs.
+    fn enter(&mut self, at: u32) {
+        let message = &self.messages[at as usize];
+        self.timers.extend(message.due().map(|due| (due, at)));
+        let lane = &mut self.lanes[message.lane as usize];
+        lane.messages += 1;
+        let queue = &mut self.queues[lane.queue as usize];
+        queue.counts[message.state as usize] += 1;
+        if message.state == State::Ready {
+            lane.ready.push(Reverse(Ranked { rank: message.rank(), at }));
+            // Only deliveries take entries out, and a follower makes none.
+            if lane.ready.len() > 2 * lane.messages + STALE_MAX {
+                let (messages, number) = (&self.messages, message.lane);
+                lane.ready.retain(|&Reverse(Ranked { rank, at })| {
+                    messages.get(at as usize).is_some_and(|known| known.is_ready(number, rank))
+                });
+            }
+            queue.turns.add(message.lane, lane);
+        }
+    }
+
+    /// The opposite of [`Messages::enter`]. The lane stays, even if it is empty.
+    fn leave(&mut self, at: u32) {
+        let message = &self.messages[at as usize];
+        if let Some(due) = message.due() {
+            self.timers.remove(&(due, at));
+        }
+        let lane = &mut self.lanes[message.lane as usize];
+        lane.messages -= 1;
+        self.queues[lane.queue as usize].counts[message.state as usize] -= 1;
+    }
+
+    /// Removes a lane without messages, and a queue without lanes.
+    fn prune(&mut self, number: u32) {
+        if self.lanes[number as usize].messages > 0 {
+            return;
+        }
+        let mut lane = self.lanes.remove(number as usize);
+        let queue = &mut self.queues[lane.queue as usize];
+        queue.lanes.remove(&lane.key);
+        queue.turns.remove(&mut lane);
+        if queue.lanes.is_empty() {
+            let queue = self.queues.remove(lane.queue as usize);
+            self.by_name.remove(&queue.name);
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Emptying: purges and redrives a queue in steps, so that other requests do not wait for long, and seals an empty shard.
+
+use super::changes::{note, removal, seal};
+use super::stored::{Event, StoredState as State};
+use super::{Answer, QueueShard, STEP_MESSAGES_MAX};
+use crate::fold::Step;
+use duramen_api::queue::{DEAD_SUFFIX, MessageRef, QueueError, Sweep};
+
+/// Places that a step looks at: the messages of all queues lie among each other.
+const STEP_PLACES_MAX: usize = 200_000;
+
+/// Where a sweep goes on. The default is the beginning.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct SweepCursor {
+    /// Each leader has the messages in other places.
+    leader: [u8; 5],
+    place: usize,
+}
+
+impl QueueShard {
+    pub(super) fn seal(&mut self, generation: u64, step: &mut Step<Answer>) -> bool {
+        let is_empty = self.messages.len() == 0;
+        if is_empty {
+            // Stored each time: only a commit proves that this replica still leads, and knows all messages.
+            self.sealed = self.sealed.max(generation);
+            step.changes.push(seal(self.sealed));
+        }
+        is_empty
+    }
+
+    /// One step. Answers how many messages it touched, and where to go on.
+    pub(super) fn sweep(
+        &mut self,
+        queue: &str,
+        (sweep, cursor): (Sweep, SweepCursor),
+        now: i64,
+        step: &mut Step<Answer>,
+    ) -> Answer {
+        let from = if cursor.leader == self.own { cursor.place } else { 0 };
+        let (end, mut place) = (self.messages.places(), from + STEP_PLACES_MAX);
+        let waiting = self.messages.waiting(queue, from..place.min(end));
+        let waiting: Vec<u32> = waiting.take(STEP_MESSAGES_MAX).collect();
+        if let Some(last) = waiting.get(STEP_MESSAGES_MAX - 1) {
+            place = *last as usize + 1;
+        }
+        match (sweep, queue.strip_suffix(DEAD_SUFFIX)) {
+            (Sweep::Purge, _) => {
+                let removed = waiting.iter().map(|at| removal(self.messages.remove(*at)));
+                step.changes.extend(removed);
+            }
+            (Sweep::Redrive, None) => return Answer::Swept(0, None),
+            (Sweep::Redrive, Some(source)) => self.redrive(&waiting, source, now, step),
+        }
+        let has_more = place < end && self.messages.has_queue(queue);
+        Answer::Swept(waiting.len(), has_more.then_some(SweepCursor { leader: self.own, place }))
+    }
+
+    /// Removes one message, or sends one dead letter back.
+    pub(super) fn sweep_message(
+        &mut self,
+        (message, sweep): (&MessageRef, Sweep),
+        now: i64,
+        step: &mut Step<Answer>,
+    ) -> Result<(), QueueError> {
+        let (at, id) = (self.place_of(message)?, message.id);
+        let queue = self.messages.queue_of(at);
+        match (sweep, queue.strip_suffix(DEAD_SUFFIX)) {
+            (Sweep::Purge, _) => step.changes.push(removal(self.messages.remove(at))),
+            (Sweep::Redrive, None) => {
+                return Err(QueueError::NotNow(format!(
+                    "message {id} is no dead letter: it is in the queue {queue:?}"
+                )));
+            }
+            (Sweep::Redrive, Some(_)) if self.messages.get(at).state == State::Leased => {
+                return Err(QueueError::NotNow(format!(
+                    "a worker of {queue:?} has leased message {id}: wait until the lease ends, or end it with \
+                     `duramen queue nack {id}`"
+                )));
+            }
+            (Sweep::Redrive, Some(source)) => self.redrive(&[at], source, now, step),
+        }
+        Ok(())
+    }
+
+    fn redrive(&mut self, places: &[u32], source: &str, now: i64, step: &mut Step<Answer>) {
+        let first = self.ready_now(now, places.len());
+        let ids = places.iter().map(|at| self.messages.get(*at).id);
+        note(Event::Redriven, first, ids, source, step);
+        for (at, time) in places.iter().zip(first..) {
+            self.messages.redrive(*at, source, time);
+        }
+        self.serve(source, now, step);
+    }
+}

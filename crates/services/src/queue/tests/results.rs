@@ -1,0 +1,154 @@
+//! The results of finished messages on their way to topics.
+
+use super::world::*;
+use crate::queue::{Answer, Cause, Outgoing, Progress, Refused, Request, Target};
+use duramen_api::queue::*;
+use duramen_model::Payload;
+
+const TARGET: Target = (3, 1);
+
+fn result(id: MessageId, (topic, partition): Target, value: &Payload) -> Settle {
+    let (key, value, on_behalf_of) = (None, Some(value.clone()), "ada".into());
+    let produce = Some(ToProduce { topic, partition, key, value, on_behalf_of });
+    Settle { id, attempt: None, verdict: Verdict::Done, produce, error: String::new() }
+}
+
+fn payload(bytes: usize) -> Payload {
+    vec![7; bytes].into()
+}
+
+/// A shard in which so many results of this size wait.
+fn with_results(count: usize, bytes: usize) -> (World, Vec<MessageId>) {
+    let (mut world, value) = (World::new(), payload(bytes));
+    let ids: Vec<_> = (0..count).map(|_| world.add(message("q", "a"))).collect();
+    for id in &ids {
+        let twice = vec![result(*id, TARGET, &value); 2];
+        assert_eq!(world.ask(Request::Settle(twice)), Answer::Settled(Ok(vec![true, false])));
+    }
+    (world, ids)
+}
+
+fn advance(world: &mut World, progress: Progress) -> Vec<Outgoing> {
+    match world.ask(Request::Appended(Progress { target: TARGET, ..progress })) {
+        Answer::Outgoing(next) => next,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn appended(world: &mut World, results: &[Outgoing]) -> Vec<Outgoing> {
+    let appended = results.iter().map(|one| one.id.xid).collect();
+    advance(world, Progress { appended, is_upgraded: true, ..Progress::default() })
+}
+
+fn refused(world: &mut World, result: &Outgoing, cause: Cause, is_upgraded: bool) -> Vec<Outgoing> {
+    let refused = Some(Refused { id: result.id.xid, epoch: result.epoch, cause });
+    advance(world, Progress { refused, is_upgraded, ..Progress::default() })
+}
+
+fn numbers(next: &[Outgoing]) -> Vec<(u32, i32)> {
+    next.iter().map(|one| (one.epoch, one.sequence)).collect()
+}
+
+#[test]
+fn a_result_is_kept_until_it_is_appended_and_numbered_once() {
+    let (mut world, ids) = with_results(7, 1);
+    world.change_leader();
+    let next = appended(&mut world, &[]);
+    assert_eq!(numbers(&next), [(0, 0), (0, 1), (0, 2), (0, 3), (0, 4)], "five at a time");
+    assert_eq!(Some(&next[0].produce), result(ids[0], TARGET, &payload(1)).produce.as_ref());
+    appended(&mut world, &next[..3]);
+    world.change_leader();
+    let next = appended(&mut world, &[]);
+    assert_eq!(numbers(&next), [(0, 3), (0, 4), (0, 5), (0, 6)]);
+    assert!(appended(&mut world, &next).is_empty() && world.lease("q", 1).is_empty());
+}
+
+#[test]
+fn a_new_epoch_behind_a_large_backlog_is_one_small_record() {
+    let (mut world, ids) = with_results(10, 3 << 20);
+    let first = appended(&mut world, &[]);
+    let next = appended(&mut world, &first[..2]);
+    let end = *world.log.keys().last().unwrap();
+    refused(&mut world, &next[0], Cause::OutOfSequence, true);
+    let written =
+        world.log.range(end.next()..).map(|(_, change)| change.value.as_ref().unwrap().len());
+    assert!(written.sum::<usize>() < 100);
+    world.change_leader();
+    let next = appended(&mut world, &[]);
+    assert_eq!((next[0].id, numbers(&next[..2])), (ids[2], vec![(1, 0), (1, 1)]));
+    let late = world.add(message("q", "a"));
+    world.ask(Request::Settle(vec![result(late, TARGET, &payload(1))]));
+    assert_eq!(numbers(&appended(&mut world, &next)), [(1, 5), (1, 6), (1, 7), (1, 8)]);
+}
+
+#[test]
+fn results_behind_a_rejected_one_keep_their_numbers_until_the_partition_refuses_these() {
+    let (mut world, ids) = with_results(3, 1);
+    let first = appended(&mut world, &[]);
+    let next = refused(&mut world, &first[0], Cause::Rejected, true);
+    assert_eq!((next[0].id, numbers(&next)), (ids[1], vec![(0, 1), (0, 2)]));
+    assert_eq!(refused(&mut world, &first[0], Cause::OutOfSequence, true), next, "old news");
+    let renumbered = refused(&mut world, &next[0], Cause::OutOfSequence, true);
+    assert_eq!(numbers(&renumbered), [(1, 0), (1, 1)]);
+    assert_eq!(refused(&mut world, &next[0], Cause::OutOfSequence, true), renumbered, "old news");
+}
+
+#[test]
+fn another_producer_takes_over_from_one_that_is_fenced_or_has_used_all_epochs() {
+    let (mut world, _) = with_results(1, 1);
+    let mut next = appended(&mut world, &[]);
+    for _ in 0..=i16::MAX {
+        assert_eq!(next[0].producer().0, 0);
+        next = refused(&mut world, &next[0], Cause::OutOfSequence, true);
+    }
+    assert_eq!(next[0].producer(), (1, 0));
+    assert_eq!(refused(&mut world, &next[0], Cause::Fenced, true)[0].producer(), (2, 0));
+}
+
+#[test]
+fn before_the_upgrade_is_finished_a_small_backlog_is_stored_again_and_a_large_one_waits() {
+    let (mut world, ids) = with_results(3, 1);
+    let first = appended(&mut world, &[]);
+    let end = *world.log.keys().last().unwrap();
+    refused(&mut world, &first[0], Cause::Rejected, false);
+    assert_eq!(world.log.range(end.next()..).count(), 3, "two results and the numbers");
+    world.change_leader();
+    let next = appended(&mut world, &[]);
+    assert_eq!((next[0].id, numbers(&next)), (ids[1], vec![(1, 0), (1, 1)]));
+
+    let (mut world, _) = with_results(6, 3 << 20);
+    let first = appended(&mut world, &[]);
+    assert_eq!(
+        numbers(&refused(&mut world, &first[0], Cause::OutOfSequence, false)),
+        numbers(&first)
+    );
+}
+
+#[test]
+fn a_full_backlog_refuses_results_and_nothing_else() {
+    let (mut world, _) = with_results(RESULT_BYTES_MAX >> 22, 4 << 20);
+    let [one, other] = [0; 2].map(|_| world.add(message("q", "a")));
+    let request = Request::Settle(vec![result(one, (4, 0), &payload(1))]);
+    assert_eq!(world.ask(request.clone()), Answer::Settled(Err(QueueError::ResultsFull)));
+    assert!(world.settle(other, Verdict::Done));
+    let next = appended(&mut world, &[]);
+    appended(&mut world, &next[..1]);
+    assert_eq!(world.ask(request), Answer::Settled(Ok(vec![true])));
+    assert_eq!(world.ask(Request::Targets), Answer::Targets(NUMBER, vec![TARGET, (4, 0)]));
+}
+
+#[test]
+fn results_for_a_deleted_topic_are_removed_in_batches_and_never_stored_again() {
+    for is_upgraded in [false, true] {
+        let (mut world, ids) = with_results(1_002, 1);
+        let other = world.add(message("q", "a"));
+        world.ask(Request::Settle(vec![result(other, (4, 0), &payload(1))]));
+        let first = appended(&mut world, &[]);
+        let next = refused(&mut world, &first[0], Cause::Deleted, is_upgraded);
+        assert_eq!((next[0].id, numbers(&next)), (ids[1_000], vec![(0, 1_000), (0, 1_001)]));
+        world.change_leader();
+        assert_eq!(appended(&mut world, &[]), next);
+        assert!(refused(&mut world, &next[0], Cause::Deleted, is_upgraded).is_empty());
+        assert_eq!(world.ask(Request::Targets), Answer::Targets(NUMBER, vec![(4, 0)]));
+    }
+}

@@ -1,0 +1,186 @@
+//! A shard with its log, as the host runs it.
+
+use crate::fold::{Change, LiveRecords, Moment, Service, Step, Ticket};
+use crate::queue::{Answer, Leased, QueueShard, Request, SweepCursor};
+use bytes::Bytes;
+use duramen_api::queue::*;
+use duramen_model::{Offset, Timestamp};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+pub const NUMBER: u32 = 7 << 8;
+
+pub struct World {
+    pub shard: QueueShard,
+    pub now: Duration,
+    pub log: BTreeMap<Offset, Change>,
+    live: LiveRecords<Xid>,
+    pub answers: BTreeMap<Ticket, Answer>,
+    asked: u64,
+}
+
+pub fn seconds(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
+}
+
+pub fn message(queue: &str, payload: &'static str) -> NewMessage {
+    NewMessage { queue: queue.into(), payload: payload.into(), ..NewMessage::default() }
+}
+
+impl World {
+    pub fn new() -> Self {
+        Self {
+            shard: QueueShard::new(NUMBER, 1),
+            now: seconds(1_000_000),
+            log: BTreeMap::new(),
+            live: LiveRecords::from(Offset(0)),
+            answers: BTreeMap::new(),
+            asked: 0,
+        }
+    }
+
+    pub fn moment(&self) -> Moment {
+        Moment { monotonic: self.now, wall: Timestamp(self.now.as_millis() as i64) }
+    }
+
+    /// Stores a step as the host does, and moves old records.
+    pub fn store(&mut self, step: Step<Answer>) {
+        let mut changes = step.changes;
+        if self.live.is_long() {
+            let oldest = self.log.range(self.live.needed_from()..).take(500);
+            let moved = oldest.filter(|(offset, change)| {
+                let key = Xid::from(&change.key[..]);
+                self.live.offset_of(&key) == Some(**offset)
+                    && changes.iter().all(|new| new.key != change.key)
+            });
+            let moved = moved.map(|(_, change)| {
+                let stored = change.value.clone().unwrap_or_default();
+                let value = self.shard.encoded(&change.key, &stored);
+                Change { key: change.key.clone(), value }
+            });
+            changes.extend(moved.collect::<Vec<_>>());
+        }
+        for change in changes {
+            let offset = self.live.next();
+            self.live.note(offset, &change.key, change.value.is_none());
+            self.log.insert(offset, change);
+        }
+        self.log = self.log.split_off(&self.live.needed_from());
+        self.answers.extend(step.answers);
+    }
+
+    /// Asks; the answer may come later.
+    pub fn begin(&mut self, request: Request) -> Ticket {
+        self.asked += 1;
+        let ticket = Ticket(self.asked);
+        let step = self.shard.handle(ticket, request, self.moment());
+        self.store(step);
+        ticket
+    }
+
+    pub fn ask(&mut self, request: Request) -> Answer {
+        let ticket = self.begin(request);
+        self.answers.remove(&ticket).expect("answered at once")
+    }
+
+    pub fn enqueue(&mut self, messages: Vec<NewMessage>) -> Vec<Enqueued> {
+        match self.ask(Request::Enqueue(messages, 0)) {
+            Answer::Enqueued(enqueued) => enqueued.unwrap(),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    pub fn add(&mut self, message: NewMessage) -> MessageId {
+        self.enqueue(vec![message])[0].id
+    }
+
+    pub fn lease(&mut self, queue: &str, limit: usize) -> Vec<Leased> {
+        match self.ask(dequeue(queue, limit, Duration::ZERO)) {
+            Answer::Leased(leased) => leased,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// The payloads of the next messages, which are done then.
+    pub fn work(&mut self, queue: &str, limit: usize) -> Vec<String> {
+        let leased = self.lease(queue, limit);
+        let payloads = leased.iter().map(|leased| self.payload(leased)).collect();
+        for leased in leased {
+            assert!(self.settle(leased.id, Verdict::Done));
+        }
+        payloads
+    }
+
+    pub fn payload(&self, leased: &Leased) -> String {
+        let offset = self.live.offset_of(&leased.id.xid).expect("the message is in the log");
+        let in_log = self.log[&offset].value.clone().unwrap();
+        let delivery = leased.delivery(leased.stored.clone().unwrap_or(in_log)).unwrap();
+        String::from_utf8(delivery.message.payload.0.to_vec()).unwrap()
+    }
+
+    pub fn settle(&mut self, id: MessageId, verdict: Verdict) -> bool {
+        self.settle_attempt(id, None, verdict)
+    }
+
+    pub fn settle_attempt(
+        &mut self,
+        id: MessageId,
+        attempt: Option<u16>,
+        verdict: Verdict,
+    ) -> bool {
+        let settle = Settle { id, attempt, verdict, produce: None, error: String::new() };
+        match self.ask(Request::Settle(vec![settle])) {
+            Answer::Settled(done) => done.unwrap()[0],
+            other => panic!("{other:?}"),
+        }
+    }
+
+    pub fn status(&mut self, queue: &str) -> Option<QueueStatus> {
+        match self.ask(Request::Queues) {
+            Answer::Queues(queues) => queues.into_iter().find(|status| status.queue == queue),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    pub fn sweep(&mut self, queue: &str, sweep: Sweep) -> usize {
+        let (mut swept, mut next) = (0, Some(SweepCursor::default()));
+        while let Some(cursor) = next {
+            match self.ask(Request::Sweep(queue.into(), sweep, cursor)) {
+                Answer::Swept(count, rest) => (swept, next) = (swept + count, rest),
+                other => panic!("{other:?}"),
+            }
+        }
+        swept
+    }
+
+    /// Lets time pass, and what is due happen.
+    pub fn pass(&mut self, time: Duration) {
+        let end = self.now + time;
+        while let Some(due) = self.shard.next_tick().filter(|due| *due <= end) {
+            self.now = self.now.max(due);
+            let step = self.shard.tick(self.moment());
+            self.store(step);
+        }
+        self.now = end;
+    }
+
+    /// Another replica begins to lead, with what the log holds.
+    pub fn change_leader(&mut self) {
+        self.asked += 1;
+        self.shard = QueueShard::new(NUMBER, self.asked);
+        for change in self.log.values() {
+            self.shard.apply(&change.key, change.value.as_deref());
+        }
+        self.shard.lead(self.moment());
+        self.answers.clear();
+    }
+}
+
+pub fn dequeue(queue: &str, limit: usize, wait: Duration) -> Request {
+    Request::Dequeue(Dequeue { queue: queue.into(), limit, wait, lease: LEASE_DEFAULT })
+}
+
+/// The message is in the log only.
+pub fn forgotten(leased: &Leased) -> Leased {
+    Leased { stored: None::<Bytes>, ..leased.clone() }
+}

@@ -1,0 +1,161 @@
+//! The schema registry as a service. Front ends decide what to change; this stores it, as `docs/formats/schemas.md` says.
+
+use super::fold::{Change, Moment, Service, Step, Ticket};
+use bytes::Bytes;
+use duramen_api::schemas::{Edit, Registry};
+use duramen_metadata::injected::{InjectedBug, is_injected};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::sync::Arc;
+use std::time::Duration;
+
+#[derive(Debug)]
+pub enum Request {
+    Read,
+    /// Makes the edits if the registry is still this snapshot.
+    Write(Arc<Registry>, Vec<Edit>),
+}
+
+#[derive(Debug)]
+pub enum Answer {
+    Snapshot(Arc<Registry>),
+    Written,
+    Conflict,
+}
+
+/// An edit copies the registry while anybody has a snapshot. So a snapshot is current if it is the same allocation.
+#[derive(Debug, Default)]
+pub struct Schemas(Arc<Registry>);
+
+impl Service for Schemas {
+    type Request = Request;
+    type Answer = Answer;
+    type Key = Box<[u8]>;
+
+    fn describe(request: &Request) -> Option<(&'static str, &str)> {
+        Some((if matches!(request, Request::Read) { "ReadSchemas" } else { "WriteSchemas" }, ""))
+    }
+
+    fn apply(&mut self, key: &[u8], value: Option<&[u8]>) {
+        if let Some(edit) = edit_of(key, value) {
+            Arc::make_mut(&mut self.0).apply(edit);
+        }
+    }
+
+    fn encoded(&self, _: &[u8], stored: &Bytes) -> Option<Bytes> {
+        Some(stored.clone())
+    }
+
+    fn lead(&mut self, _: Moment) {}
+
+    fn handle(&mut self, ticket: Ticket, request: Request, _: Moment) -> Step<Answer> {
+        let is_ignored = is_injected(InjectedBug::IgnoreSchemaConflicts);
+        let (changes, answer) = match request {
+            Request::Read => (Vec::new(), Answer::Snapshot(Arc::clone(&self.0))),
+            Request::Write(seen, edits) if Arc::ptr_eq(&seen, &self.0) || is_ignored => {
+                drop(seen);
+                let (changes, registry) =
+                    (edits.iter().map(change_of).collect(), Arc::make_mut(&mut self.0));
+                edits.into_iter().for_each(|edit| registry.apply(edit));
+                (changes, Answer::Written)
+            }
+            Request::Write(..) => (Vec::new(), Answer::Conflict),
+        };
+        Step { changes, answers: vec![(ticket, answer)] }
+    }
+
+    fn next_tick(&self) -> Option<Duration> {
+        None
+    }
+
+    fn tick(&mut self, _: Moment) -> Step<Answer> {
+        Step::default()
+    }
+}
+
+fn change_of(edit: &Edit) -> Change {
+    fn json(value: impl Serialize) -> Bytes {
+        serde_json::to_vec(&value).expect("its keys are texts").into()
+    }
+    let (key, value) = match edit {
+        Edit::Schema(id, stored) => (format!("schema/{id}"), stored.as_deref().map(json)),
+        Edit::Version(subject, number, version) => {
+            (format!("version/{number}/{subject}"), version.map(json))
+        }
+        Edit::Config(subject, config) => (format!("config/{subject}"), config.map(json)),
+        Edit::Counter(counter) => ("counter/".into(), Some(json(counter))),
+    };
+    Change { key: key.into(), value }
+}
+
+/// Reads a record of the registry's topic. `None` for a record that this version does not know.
+pub fn edit_of(key: &[u8], value: Option<&[u8]>) -> Option<Edit> {
+    fn read<T: DeserializeOwned>(value: Option<&[u8]>) -> Option<Option<T>> {
+        value.map(serde_json::from_slice).transpose().ok()
+    }
+    Some(match str::from_utf8(key).ok()?.split_once('/')? {
+        ("schema", id) => Edit::Schema(id.parse().ok()?, read(value)?),
+        ("version", rest) => {
+            let (number, subject) = rest.split_once('/')?;
+            Edit::Version(subject.into(), number.parse().ok()?, read(value)?)
+        }
+        ("config", subject) => Edit::Config(subject.into(), read(value)?),
+        ("counter", _) => Edit::Counter(read(value)??),
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use duramen_api::schemas::{Counter, Mode, Version};
+    use duramen_model::Timestamp;
+    use duramen_model::schema::Level;
+
+    const NOW: Moment = Moment { monotonic: Duration::ZERO, wall: Timestamp(0) };
+
+    /// Later versions must read these.
+    const RECORDS: [(&str, &str); 4] = [
+        (
+            "schema/7",
+            r#"{"schemaType":"JSON","schema":"{}","references":[{"name":"n","subject":"s","version":1}],"digest":"d"}"#,
+        ),
+        ("version/2/a/b", r#"{"id":7,"deleted":true}"#),
+        ("config/", r#"{"level":"FULL_TRANSITIVE","mode":"READONLY_OVERRIDE"}"#),
+        ("counter/", r#"{"last_id":7,"restores":1}"#),
+    ];
+
+    #[test]
+    fn records_are_read_and_written_as_the_format_says() {
+        let mut service = Schemas::default();
+        for (key, value) in RECORDS {
+            let change = change_of(&edit_of(key.as_bytes(), Some(value.as_bytes())).unwrap());
+            assert_eq!(change, Change { key: key.into(), value: Some(value.into()) });
+            service.apply(key.as_bytes(), Some(value.as_bytes()));
+        }
+        let registry = Arc::clone(&service.0);
+        assert_eq!(registry.version("a/b", 2), Some(Version { id: 7, deleted: true }));
+        assert_eq!(
+            (registry.level("a"), registry.mode("a")),
+            (Level::FullTransitive, Mode::ReadOnlyOverride)
+        );
+        assert!(registry.referrers("s", 1).eq([7]) && registry.ids(&"d".into()).eq([7]));
+        RECORDS.iter().for_each(|(key, _)| service.apply(key.as_bytes(), None));
+        assert_eq!(
+            (service.0.size(), service.0.uses(7).count(), service.0.referrers("s", 1).count()),
+            ((0, 0), 0, 0)
+        );
+    }
+
+    #[test]
+    fn edits_are_stored_only_on_the_snapshot_that_they_were_made_for() {
+        let mut service = Schemas::default();
+        let seen = Arc::clone(&service.0);
+        let mut write = |last_id| {
+            let edits = vec![Edit::Counter(Counter { last_id, restores: 0 })];
+            service.handle(Ticket(1), Request::Write(Arc::clone(&seen), edits), NOW).changes.len()
+        };
+        assert_eq!((write(1), write(2)), (1, 0));
+        assert_eq!((seen.counter().last_id, service.0.counter().last_id), (0, 1));
+    }
+}

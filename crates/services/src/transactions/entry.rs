@@ -1,0 +1,305 @@
+//! One transactional id: its producer, and its open or last transaction. A request that is refused changes nothing.
+
+use super::{Delivery, stored};
+use crate::fold::Change;
+use duramen_api::groups::GROUP_ID_BYTES_MAX;
+use duramen_api::transactions::{
+    Described, End, EndGuard, Enlist, GROUPS_MAX, PARTITIONS_MAX, Participant, Phase, Producer,
+    Requester, TIMEOUT_MAX, TransactionError,
+};
+use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_model::Timestamp;
+use duramen_model::batch::Marker;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The highest number that a marker can carry.
+const NUMBER_MAX: u32 = i32::MAX as u32;
+/// From this number on, a new epoch comes with a new producer id, whose transactions count from 1.
+const NUMBER_RENEWED_FROM: u32 = 1 << 30;
+/// A client's name for itself is cut to this length.
+const CLIENT_CHARS_MAX: usize = 255;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Entry {
+    pub producer: Producer,
+    /// What the same client was before its epoch was raised. It may have missed that, until it opens a transaction.
+    pub previous: Option<Producer>,
+    /// The producer in the markers of the open or last transaction.
+    pub marked_as: Producer,
+    /// The number of that transaction, among those of that producer id.
+    pub number: u32,
+    pub phase: Phase,
+    /// The transaction is being aborted for a new producer, which begins with [`Phase::Empty`].
+    pub is_replaced: bool,
+    pub timeout: Duration,
+    pub began: Timestamp,
+    /// When the record was made.
+    pub changed: Timestamp,
+    pub participants: BTreeSet<Participant>,
+    pub owner: String,
+    pub client: String,
+    pub host: String,
+    /// Its timer (monotonic). It is not stored.
+    pub wakes: Option<Duration>,
+    /// Since when this coordinator knows that the transaction is open (monotonic). It is not stored.
+    pub open_since: Duration,
+}
+
+/// What a request did.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Effect {
+    Changed,
+    /// It was done before.
+    Repeated,
+    /// Nothing: the markers of the last transaction come first.
+    Blocked,
+}
+
+type Outcome = Result<Effect, TransactionError>;
+
+pub(super) fn check_timeout(timeout: Duration) -> Result<(), TransactionError> {
+    let is_valid = !timeout.is_zero() && timeout <= TIMEOUT_MAX;
+    if is_valid { Ok(()) } else { Err(TransactionError::InvalidTimeout) }
+}
+
+impl Entry {
+    pub fn new(producer_id: i64) -> Self {
+        let producer = Producer { id: producer_id, epoch: 0 };
+        Self {
+            producer,
+            previous: None,
+            marked_as: producer,
+            number: 0,
+            phase: Phase::Empty,
+            is_replaced: false,
+            timeout: Duration::ZERO,
+            began: Timestamp(0),
+            changed: Timestamp(0),
+            participants: BTreeSet::new(),
+            owner: String::new(),
+            client: String::new(),
+            host: String::new(),
+            wakes: None,
+            open_since: Duration::MAX,
+        }
+    }
+
+    pub fn check_owner(&self, by: &Requester) -> Result<(), TransactionError> {
+        let is_free = by.is_granted || by.subject.is_empty() || self.owner.is_empty();
+        if is_free || self.owner == by.subject { Ok(()) } else { Err(TransactionError::NotOwner) }
+    }
+
+    /// `fresh`, here and below, is a producer id in case the epochs of the present one are used up.
+    pub fn init(
+        &mut self,
+        timeout: Duration,
+        current: Option<Producer>,
+        is_new: bool,
+        by: &Requester,
+        fresh: i64,
+    ) -> Outcome {
+        match current {
+            _ if is_new => {}
+            // Nobody has used the raised epoch: this is a retry, or the producer recovers from a timeout.
+            Some(_) if current == self.previous => return Ok(Effect::Repeated),
+            Some(current) if current != self.producer => return Err(TransactionError::Fenced),
+            _ if self.phase.is_ending() => return Ok(Effect::Blocked),
+            _ => self.raise(fresh),
+        }
+        self.is_replaced = self.phase == Phase::Open;
+        self.phase = if self.is_replaced { Phase::Aborting } else { Phase::Empty };
+        (self.previous, self.timeout) = (current, timeout);
+        self.client = by.client.chars().take(CLIENT_CHARS_MAX).collect();
+        self.host.clone_from(&by.host);
+        Ok(Effect::Changed)
+    }
+
+    pub fn enlist(&mut self, enlist: Enlist, now: Timestamp) -> Outcome {
+        let Enlist { producer, participants, adds } = enlist;
+        self.check_producer(producer)?;
+        let is_open = self.phase == Phase::Open;
+        if is_open && participants.iter().all(|one| self.participants.contains(one)) {
+            return Ok(Effect::Repeated);
+        }
+        if !adds {
+            return Err(TransactionError::NotOpen);
+        }
+        if self.phase.is_ending() {
+            return Ok(Effect::Blocked);
+        }
+        let mut all = self.participants.clone();
+        all.extend(participants);
+        check_participants(&all)?;
+        if !is_open {
+            let last = if self.marked_as.id == producer.id { self.number } else { 0 };
+            if last >= NUMBER_MAX {
+                // Clients answer this by asking for a new epoch.
+                return Err(TransactionError::UnknownProducer);
+            }
+            (self.number, self.marked_as, self.previous) = (last + 1, producer, None);
+            (self.phase, self.began) = (Phase::Open, now);
+        }
+        self.participants = all;
+        Ok(Effect::Changed)
+    }
+
+    pub fn end(&mut self, end: End, fresh: i64) -> Outcome {
+        let End { producer, is_commit, guard } = end;
+        let outcome = match self.phase {
+            Phase::Committing | Phase::Committed => Some(true),
+            Phase::Aborting | Phase::Aborted => Some(false),
+            Phase::Empty | Phase::Open => None,
+        };
+        if Some(producer) == self.previous {
+            // A client that gets no new epoch must learn from the abort that its own is over.
+            let may_repeat = is_commit || guard == EndGuard::NewEpoch;
+            return match outcome {
+                Some(true) if !is_commit => Err(TransactionError::NotOpen),
+                Some(outcome) if outcome == is_commit && may_repeat => Ok(Effect::Repeated),
+                _ => Err(TransactionError::Fenced),
+            };
+        }
+        self.check_producer(producer)?;
+        let keeps_epoch = guard != EndGuard::NewEpoch;
+        match self.phase {
+            Phase::Open if self.may_be_late(guard) && !is_injected(InjectedBug::AcceptLateEnds) => {
+                return Err(TransactionError::Unconfirmed(self.number));
+            }
+            Phase::Open => {}
+            _ if keeps_epoch && outcome == Some(is_commit) => return Ok(Effect::Repeated),
+            _ if keeps_epoch => return Err(TransactionError::NotOpen),
+            Phase::Committing | Phase::Aborting => return Ok(Effect::Blocked),
+            // The transaction of this epoch is aborted, so the commit is not that of an empty one.
+            Phase::Aborted if is_commit && self.previous.is_none() => {
+                return Err(TransactionError::NotOpen);
+            }
+            _ => {}
+        }
+        if !keeps_epoch {
+            self.raise(fresh);
+        }
+        self.phase = match (self.phase == Phase::Open, is_commit) {
+            (true, true) => Phase::Committing,
+            (true, false) => Phase::Aborting,
+            (false, true) => Phase::Committed,
+            (false, false) => Phase::Aborted,
+        };
+        Ok(Effect::Changed)
+    }
+
+    /// Whether a request to end the open transaction may be meant for an earlier one.
+    fn may_be_late(&self, guard: EndGuard) -> bool {
+        match guard {
+            EndGuard::NewEpoch | EndGuard::Off => false,
+            EndGuard::Number(number) => number != self.number,
+            EndGuard::NumberOrTime(number, at) => number != self.number && at <= self.open_since,
+        }
+    }
+
+    /// Aborts the transaction without its producer, whose later requests for it are fenced.
+    pub fn abort(&mut self, number: Option<u32>, fresh: i64) -> Outcome {
+        match self.phase {
+            _ if number.is_some_and(|number| number != self.number) => {
+                Err(TransactionError::NotOpen)
+            }
+            Phase::Open => {
+                self.raise(fresh);
+                self.phase = Phase::Aborting;
+                Ok(Effect::Changed)
+            }
+            Phase::Aborting => Ok(Effect::Repeated),
+            _ => Err(TransactionError::NotOpen),
+        }
+    }
+
+    /// All participants have this marker. Returns whether that ends the transaction.
+    pub fn finish(&mut self, marker: Marker) -> bool {
+        let is_its = self.marker() == Some(marker);
+        if is_its {
+            self.phase = match marker.is_commit {
+                true => Phase::Committed,
+                false if self.is_replaced => Phase::Empty,
+                false => Phase::Aborted,
+            };
+            self.is_replaced = false;
+            self.participants.clear();
+        }
+        is_its
+    }
+
+    fn check_producer(&self, producer: Producer) -> Result<(), TransactionError> {
+        let known = [Some(self.producer), self.previous, Some(self.marked_as)];
+        match known.iter().flatten().any(|known| known.id == producer.id) {
+            true if producer == self.producer || is_injected(InjectedBug::IgnoreEpochs) => Ok(()),
+            true => Err(TransactionError::Fenced),
+            false => Err(TransactionError::UnknownProducer),
+        }
+    }
+
+    /// Raises the epoch, also in the markers of an open transaction. The last epoch is left for those.
+    fn raise(&mut self, fresh: i64) {
+        let raised = Producer { epoch: self.producer.epoch.saturating_add(1), ..self.producer };
+        if self.phase == Phase::Open {
+            self.marked_as = raised;
+        }
+        let has_high_number = self.marked_as.id == raised.id && self.number >= NUMBER_RENEWED_FROM;
+        let is_used_up = raised.epoch == i16::MAX || has_high_number;
+        self.previous = Some(self.producer);
+        self.producer = if is_used_up { Producer { id: fresh, epoch: 0 } } else { raised };
+    }
+
+    fn marker(&self) -> Option<Marker> {
+        let (Producer { id: producer_id, epoch }, number) = (self.marked_as, self.number);
+        let is_commit = self.phase == Phase::Committing;
+        self.phase.is_ending().then_some(Marker { producer_id, epoch, number, is_commit })
+    }
+
+    /// The markers that are to be delivered.
+    pub fn delivery(&self, id: &Arc<str>) -> Option<Delivery> {
+        let marker = self.marker()?;
+        let participants = self.participants.iter().cloned().collect();
+        Some(Delivery { id: Arc::clone(id), marker, participants })
+    }
+
+    /// Its record.
+    pub fn change(&mut self, id: &str, now: Timestamp) -> Change {
+        self.changed = now;
+        Change { key: stored::key(id), value: Some(stored::value(self)) }
+    }
+
+    /// How long ago its transaction began. Only the wall clock is shared with earlier coordinators.
+    pub fn age(&self, now: Timestamp) -> Duration {
+        Duration::from_millis(u64::try_from(now.0.saturating_sub(self.began.0)).unwrap_or(0))
+    }
+
+    pub fn described(&self, id: &str, now: Timestamp) -> Described {
+        Described {
+            id: id.into(),
+            phase: self.phase,
+            producer: if self.phase.is_ending() { self.marked_as } else { self.producer },
+            number: self.number,
+            timeout: self.timeout,
+            began: Phase::UNFINISHED.contains(&self.phase).then(|| (self.began, self.age(now))),
+            participants: self.participants.iter().cloned().collect(),
+            owner: self.owner.clone(),
+            client: self.client.clone(),
+            host: self.host.clone(),
+        }
+    }
+}
+
+fn check_participants(all: &BTreeSet<Participant>) -> Result<(), TransactionError> {
+    let mut groups = 0;
+    for participant in all {
+        if let Participant::Group(group) = participant {
+            if group.is_empty() || group.len() > GROUP_ID_BYTES_MAX {
+                return Err(TransactionError::InvalidGroup);
+            }
+            groups += 1;
+        }
+    }
+    let fits = groups <= GROUPS_MAX && all.len() - groups <= PARTITIONS_MAX;
+    if fits { Ok(()) } else { Err(TransactionError::TooLarge) }
+}

@@ -1,0 +1,383 @@
+//! The coordinator of transactions: a pure state machine on one partition of an internal topic, with one record for
+//! each transactional id (`stored.rs`).
+//!
+//! ```text
+//!              enlist         commit                  all markers are committed
+//!  Empty ─────────────▶ Open ─────────▶ Committing ────────────────────────────▶ Committed
+//!  Committed, Aborted    └────────────▶ Aborting ──────────────────────────────▶ Aborted
+//!                         abort, timeout, a new producer
+//! ```
+//!
+//! The node delivers the markers. That they are all there is stored later, or with the next transaction: a new
+//! coordinator that does not know it delivers them again, and participants ignore a marker that they have.
+
+mod entry;
+mod stored;
+#[cfg(test)]
+mod tests;
+
+pub use stored::reencode;
+
+use super::fold::{Change, Moment, Service, Step, Ticket};
+use bytes::Bytes;
+use duramen_api::transactions::{
+    Described, Filter, Granted, ID_BYTES_MAX, IDLE_MAX, IDS_MAX, Participant, Phase, Requester,
+    TransactionError, TransactionRequest,
+};
+use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_model::batch::Marker;
+use duramen_model::{Chance, Timestamp};
+use duramen_observe::metrics::Counter;
+use entry::{Effect, Entry};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Marks the internal topic.
+pub const SERVICE: &str = duramen_metadata::cluster::TRANSACTIONS_SERVICE;
+
+/// Replaces [`IDLE_MAX`] while more than half of [`IDS_MAX`] are in use.
+const CROWDED_IDLE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+/// Time between two searches for expired ids.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(10 * 60);
+/// When the end of a transaction is stored, unless the next one begins before.
+const SAVED_AFTER: Duration = Duration::from_secs(1);
+/// The request that ends a transaction delivers its markers. After this time the node's task does too.
+const OVERDUE_AFTER: Duration = Duration::from_secs(1);
+/// Changes in one step of timers …
+const TICK_CHANGES_MAX: usize = 1_000;
+/// … and about how many bytes they have.
+const TICK_BYTES_MAX: usize = 1 << 20;
+
+/// A request to a coordinator.
+#[derive(Debug, Clone)]
+pub enum Request {
+    /// About one transactional id.
+    Id(String, TransactionRequest, Requester),
+    /// All participants have this marker.
+    Marked(Arc<str>, Marker),
+    List(Filter),
+    /// For the markers that are overdue, and for metrics.
+    Poll,
+}
+
+/// The answer to a [`Request`].
+#[derive(Debug)]
+pub enum Answer {
+    /// The client's answer. It may be given once the markers, if any, are delivered.
+    Granted(Granted, Option<Delivery>),
+    /// The request can be repeated once these markers are delivered.
+    After(Delivery),
+    Refused(TransactionError),
+    Listed(Vec<Described>),
+    Polled(Vec<Delivery>, Summary),
+    /// To [`Request::Marked`].
+    Noted,
+}
+
+/// The markers of one transaction.
+#[derive(Debug, Clone)]
+pub struct Delivery {
+    pub id: Arc<str>,
+    pub marker: Marker,
+    pub participants: Vec<Participant>,
+}
+
+/// What a coordinator holds.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Summary {
+    pub ids: usize,
+    pub unfinished: usize,
+    /// The age of the oldest unfinished transaction.
+    pub oldest: Duration,
+}
+
+/// Transactions that were decided, by outcome.
+#[derive(Debug, Default)]
+pub struct Outcomes {
+    pub committed: Counter,
+    /// By their producer, or by an operator.
+    pub aborted: Counter,
+    pub timed_out: Counter,
+    /// Aborted for a new producer.
+    pub fenced: Counter,
+}
+
+/// All transactional ids on one partition of the internal topic.
+#[derive(Debug)]
+pub struct Transactions {
+    chance: Chance,
+    entries: BTreeMap<Arc<str>, Entry>,
+    /// When open transactions time out, and when the ends of finished ones are stored (monotonic).
+    timers: BTreeSet<(Duration, Arc<str>)>,
+    /// The ids with an unfinished transaction, and from when on its markers are overdue (monotonic).
+    unfinished: BTreeMap<Arc<str>, Duration>,
+    /// When expired ids are next looked for (monotonic).
+    expiry_due: Duration,
+    /// Records of a newer program. They are kept as they are.
+    unreadable: BTreeMap<Bytes, Bytes>,
+    outcomes: Arc<Outcomes>,
+}
+
+impl Transactions {
+    /// Without ids. Every coordinator needs a seed of its own: producer ids are drawn from it.
+    pub fn new(seed: u64, outcomes: Arc<Outcomes>) -> Self {
+        let (entries, timers, unfinished, unreadable) = Default::default();
+        let (chance, expiry_due) = (Chance::new(seed), Duration::ZERO);
+        Self { chance, entries, timers, unfinished, expiry_due, unreadable, outcomes }
+    }
+
+    fn ask(
+        &mut self,
+        id: &str,
+        request: TransactionRequest,
+        by: &Requester,
+        now: Moment,
+        changes: &mut Vec<Change>,
+    ) -> Result<Answer, TransactionError> {
+        let (id, is_new) = self.find_or_add(id, &request)?;
+        let fresh = self.fresh_producer_id();
+        let entry = self.entries.get_mut(&id).ok_or(TransactionError::UnknownId)?;
+        entry.check_owner(by)?;
+        let (was_open, is_init) =
+            (entry.phase == Phase::Open, matches!(request, TransactionRequest::Init { .. }));
+        let effect = match request {
+            TransactionRequest::Init { timeout, current } => {
+                entry.init(timeout, current, is_new, by, fresh)
+            }
+            TransactionRequest::Enlist(enlist) => entry.enlist(enlist, now.wall),
+            TransactionRequest::End(end) => entry.end(end, fresh),
+            TransactionRequest::Abort(number) => entry.abort(number, fresh),
+        }?;
+        let granted = Granted { producer: entry.producer, number: entry.number };
+        let answer = match (effect, entry.delivery(&id)) {
+            (Effect::Blocked, Some(delivery)) => Answer::After(delivery),
+            (_, delivery) => Answer::Granted(granted, delivery),
+        };
+        if effect == Effect::Changed {
+            if !by.subject.is_empty() {
+                entry.owner.clone_from(&by.subject);
+            }
+            match entry.phase {
+                Phase::Committing => self.outcomes.committed.add(1),
+                Phase::Aborting if is_init => self.outcomes.fenced.add(1),
+                Phase::Aborting => self.outcomes.aborted.add(1),
+                _ => {}
+            }
+            // Further participants do not move the deadline.
+            let keeps_timer = was_open && entry.phase == Phase::Open;
+            changes.push(entry.change(&id, now.wall));
+            if !keeps_timer {
+                self.plan(&id, now, OVERDUE_AFTER);
+            }
+        }
+        Ok(answer)
+    }
+
+    /// The key of an id, and whether it was added now. Only a valid request for a producer adds one.
+    fn find_or_add(
+        &mut self,
+        id: &str,
+        request: &TransactionRequest,
+    ) -> Result<(Arc<str>, bool), TransactionError> {
+        if id.is_empty() || id.len() > ID_BYTES_MAX {
+            return Err(TransactionError::InvalidId);
+        }
+        if let TransactionRequest::Init { timeout, .. } = request {
+            entry::check_timeout(*timeout)?;
+        }
+        if let Some((known, _)) = self.entries.get_key_value(id) {
+            return Ok((Arc::clone(known), false));
+        }
+        match request {
+            _ if self.unreadable.contains_key(&stored::key(id)) => Err(TransactionError::Newer),
+            TransactionRequest::Init { .. } if self.entries.len() >= IDS_MAX => {
+                Err(TransactionError::TooManyIds)
+            }
+            TransactionRequest::Init { .. } => {
+                let (id, entry) = (Arc::from(id), Entry::new(self.fresh_producer_id()));
+                self.entries.insert(Arc::clone(&id), entry);
+                Ok((id, true))
+            }
+            TransactionRequest::Abort(_) => Err(TransactionError::UnknownId),
+            _ => Err(TransactionError::UnknownProducer),
+        }
+    }
+
+    /// 63 random bits, as for idempotent producers: no two ever get the same.
+    fn fresh_producer_id(&mut self) -> i64 {
+        (self.chance.next_u64() >> 1).cast_signed()
+    }
+
+    /// Sets the timers of an id for the phase that it has entered.
+    fn plan(&mut self, id: &Arc<str>, now: Moment, overdue_after: Duration) {
+        let Some(entry) = self.entries.get_mut(id) else { return };
+        if entry.phase == Phase::Open {
+            entry.open_since = now.monotonic;
+        }
+        let left = entry.timeout.saturating_sub(entry.age(now.wall));
+        let due = (entry.phase == Phase::Open).then(|| now.monotonic + left);
+        if Phase::UNFINISHED.contains(&entry.phase) {
+            self.unfinished.insert(Arc::clone(id), now.monotonic + overdue_after);
+        }
+        self.set_timer(id, due);
+    }
+
+    fn set_timer(&mut self, id: &Arc<str>, due: Option<Duration>) {
+        let Some(entry) = self.entries.get_mut(id) else { return };
+        if let Some(before) = std::mem::replace(&mut entry.wakes, due) {
+            self.timers.remove(&(before, Arc::clone(id)));
+        }
+        self.timers.extend(due.map(|due| (due, Arc::clone(id))));
+    }
+
+    fn marked(&mut self, id: &Arc<str>, marker: Marker, now: Moment) {
+        if self.entries.get_mut(id).is_some_and(|entry| entry.finish(marker)) {
+            self.unfinished.remove(id);
+            self.set_timer(id, Some(now.monotonic + SAVED_AFTER));
+        }
+    }
+
+    fn list(&self, filter: &Filter, now: Timestamp) -> Vec<Described> {
+        let only = filter.id.as_deref().map_or(Bound::Unbounded, Bound::Included);
+        let found = self.entries.range::<str, _>((only, only)).filter(|(_, entry)| {
+            let is_its = |id: &i64| [entry.producer.id, entry.marked_as.id].contains(id);
+            (filter.phases.is_empty() || filter.phases.contains(&entry.phase))
+                && (filter.producers.is_empty() || filter.producers.iter().any(is_its))
+        });
+        let found = found.take(filter.limit.unwrap_or(IDS_MAX));
+        found.map(|(id, entry)| entry.described(id, now)).collect()
+    }
+
+    fn poll(&self, now: Moment) -> Answer {
+        let (ids, unfinished) = (self.entries.len(), self.unfinished.len());
+        let (mut summary, mut due) =
+            (Summary { ids, unfinished, ..Summary::default() }, Vec::new());
+        for (id, overdue) in &self.unfinished {
+            let Some(entry) = self.entries.get(id) else { continue };
+            summary.oldest = summary.oldest.max(entry.age(now.wall));
+            if *overdue <= now.monotonic {
+                due.extend(entry.delivery(id));
+            }
+        }
+        Answer::Polled(due, summary)
+    }
+
+    /// Removes some of the ids that have been idle for too long.
+    fn expire(&mut self, now: Moment, changes: &mut Vec<Change>) {
+        let idle_max = if self.entries.len() > IDS_MAX / 2 { CROWDED_IDLE_MAX } else { IDLE_MAX };
+        let oldest = Timestamp(now.wall.0.saturating_sub(idle_max.as_millis() as i64));
+        let expired = self.entries.iter().filter(|(_, entry)| {
+            entry.changed <= oldest
+                && entry.wakes.is_none()
+                && !Phase::UNFINISHED.contains(&entry.phase)
+        });
+        let expired: Vec<_> =
+            expired.take(TICK_CHANGES_MAX).map(|(id, _)| Arc::clone(id)).collect();
+        if expired.len() < TICK_CHANGES_MAX {
+            self.expiry_due = now.monotonic + EXPIRY_INTERVAL;
+        }
+        for id in expired {
+            self.entries.remove(&id);
+            changes.push(Change { key: stored::key(&id), value: None });
+        }
+    }
+}
+
+impl Service for Transactions {
+    type Request = Request;
+    type Answer = Answer;
+    type Key = Box<[u8]>;
+
+    /// Without the id: taps need only the permission `observe`, which lists no transactions.
+    fn describe(request: &Request) -> Option<(&'static str, &str)> {
+        let name = match request {
+            Request::Id(_, TransactionRequest::Init { .. }, _) => "InitProducer",
+            Request::Id(_, TransactionRequest::Enlist(_), _) => "Enlist",
+            Request::Id(_, TransactionRequest::End(end), _) if end.is_commit => "CommitTransaction",
+            Request::Id(..) => "AbortTransaction",
+            Request::Marked(..) => "MarkersStored",
+            Request::List(_) => "ListTransactions",
+            Request::Poll => return None,
+        };
+        Some((name, ""))
+    }
+
+    fn apply(&mut self, key: &[u8], value: Option<&[u8]>) {
+        self.unreadable.remove(key);
+        let id = stored::read_key(key);
+        if let Some((id, entry)) = id.zip(value.and_then(stored::read)) {
+            self.entries.insert(id.into(), entry);
+            return;
+        }
+        id.and_then(|id| self.entries.remove(id));
+        if let Some(value) = value {
+            self.unreadable.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+        }
+    }
+
+    fn encoded(&self, key: &[u8], _: &Bytes) -> Option<Bytes> {
+        let entry = stored::read_key(key).and_then(|id| self.entries.get(id));
+        entry.map(stored::value).or_else(|| self.unreadable.get(key).cloned())
+    }
+
+    fn lead(&mut self, now: Moment) {
+        self.expiry_due = now.monotonic;
+        if is_injected(InjectedBug::ForgetTransactions) {
+            return;
+        }
+        let all = self.entries.iter().filter(|(_, entry)| Phase::UNFINISHED.contains(&entry.phase));
+        let ids: Vec<_> = all.map(|(id, _)| Arc::clone(id)).collect();
+        ids.iter().for_each(|id| self.plan(id, now, Duration::ZERO));
+    }
+
+    fn handle(&mut self, ticket: Ticket, request: Request, now: Moment) -> Step<Answer> {
+        let mut changes = Vec::new();
+        let answer = match request {
+            Request::Id(id, request, by) => {
+                self.ask(&id, request, &by, now, &mut changes).unwrap_or_else(Answer::Refused)
+            }
+            Request::Marked(id, marker) => {
+                self.marked(&id, marker, now);
+                Answer::Noted
+            }
+            Request::List(filter) => Answer::Listed(self.list(&filter, now.wall)),
+            Request::Poll => self.poll(now),
+        };
+        Step { changes, answers: vec![(ticket, answer)] }
+    }
+
+    fn next_tick(&self) -> Option<Duration> {
+        let expiry = (!self.entries.is_empty()).then_some(self.expiry_due);
+        self.timers.first().map(|(due, _)| *due).into_iter().chain(expiry).min()
+    }
+
+    fn tick(&mut self, now: Moment) -> Step<Answer> {
+        let (mut changes, mut bytes) = (Vec::new(), 0);
+        while changes.len() < TICK_CHANGES_MAX
+            && bytes < TICK_BYTES_MAX
+            && self.timers.first().is_some_and(|(due, _)| *due <= now.monotonic)
+            && let Some((_, id)) = self.timers.pop_first()
+        {
+            let fresh = self.fresh_producer_id();
+            let Some(entry) = self.entries.get_mut(&id) else { continue };
+            if entry.phase == Phase::Open && entry.abort(None, fresh).is_ok() {
+                self.outcomes.timed_out.add(1);
+            }
+            let change = entry.change(&id, now.wall);
+            bytes += change.key.len() + change.value.as_ref().map_or(0, Bytes::len);
+            changes.push(change);
+            self.plan(&id, now, Duration::ZERO);
+        }
+        if changes.is_empty() && self.expiry_due <= now.monotonic {
+            self.expire(now, &mut changes);
+        }
+        Step { changes, answers: Vec::new() }
+    }
+
+    /// Markers are delivered only for decisions that are committed, and those hold whoever leads.
+    fn is_hint(answer: &Answer) -> bool {
+        matches!(answer, Answer::Polled(..) | Answer::Noted | Answer::After(_))
+    }
+}

@@ -1,0 +1,106 @@
+//! The record of a transactional id; `docs/formats/transactions.md` has it byte by byte. A key begins with its kind, a
+//! value with its version. A change of any field takes the next version.
+
+use super::entry::Entry;
+use bytes::{Buf, BufMut, Bytes};
+use duramen_api::transactions::{Participant, Phase, Producer};
+use duramen_model::{Timestamp, TopicId};
+use std::time::Duration;
+
+/// The only kind of key.
+const ID: u8 = 1;
+const VERSION: u8 = 1;
+const PARTITION: u8 = 1;
+const GROUP: u8 = 2;
+const NO_PRODUCER: Producer = Producer { id: -1, epoch: -1 };
+
+pub(super) fn key(id: &str) -> Bytes {
+    [&[ID], id.as_bytes()].concat().into()
+}
+
+pub(super) fn read_key(key: &[u8]) -> Option<&str> {
+    std::str::from_utf8(key.strip_prefix(&[ID])?).ok()
+}
+
+pub(super) fn value(entry: &Entry) -> Bytes {
+    let mut value = Vec::with_capacity(128);
+    value.put_slice(&[VERSION, entry.phase as u8, entry.is_replaced.into()]);
+    for producer in [entry.producer, entry.previous.unwrap_or(NO_PRODUCER), entry.marked_as] {
+        value.put_i64(producer.id);
+        value.put_i16(producer.epoch);
+    }
+    value.put_u32(entry.number);
+    value.put_u32(u32::try_from(entry.timeout.as_millis()).unwrap_or(u32::MAX));
+    value.put_i64(entry.began.0);
+    value.put_i64(entry.changed.0);
+    for text in [&entry.owner, &entry.client, &entry.host] {
+        put_text(&mut value, text);
+    }
+    for participant in &entry.participants {
+        match participant {
+            Participant::Partition(topic, partition) => {
+                value.put_u8(PARTITION);
+                value.put_u32(topic.0);
+                value.put_u32(*partition);
+            }
+            Participant::Group(group) => {
+                value.put_u8(GROUP);
+                put_text(&mut value, group);
+            }
+        }
+    }
+    value.into()
+}
+
+/// `None`: a newer program has written this, or it is damaged.
+pub(super) fn read(value: &[u8]) -> Option<Entry> {
+    let ([VERSION, phase, is_replaced @ (0 | 1)], mut rest) = value.split_first_chunk()? else {
+        return None;
+    };
+    let rest = &mut rest;
+    let mut entry = Entry {
+        phase: *Phase::ALL.get(usize::from(*phase))?,
+        is_replaced: *is_replaced == 1,
+        producer: producer(rest)?,
+        previous: Some(producer(rest)?).filter(|previous| *previous != NO_PRODUCER),
+        marked_as: producer(rest)?,
+        number: rest.try_get_u32().ok()?,
+        timeout: Duration::from_millis(rest.try_get_u32().ok()?.into()),
+        began: Timestamp(rest.try_get_i64().ok()?),
+        changed: Timestamp(rest.try_get_i64().ok()?),
+        owner: text(rest)?,
+        client: text(rest)?,
+        host: text(rest)?,
+        ..Entry::new(0)
+    };
+    while let Ok(kind) = rest.try_get_u8() {
+        entry.participants.insert(match kind {
+            PARTITION => {
+                Participant::Partition(TopicId(rest.try_get_u32().ok()?), rest.try_get_u32().ok()?)
+            }
+            GROUP => Participant::Group(text(rest)?),
+            _ => return None,
+        });
+    }
+    Some(entry)
+}
+
+/// A value as it is written again after it was read; `None` if it cannot be read. For the fuzz target.
+#[doc(hidden)]
+pub fn reencode(stored: &[u8]) -> Option<Bytes> {
+    read(stored).as_ref().map(value)
+}
+
+fn put_text(value: &mut Vec<u8>, text: &str) {
+    value.put_u32(u32::try_from(text.len()).unwrap_or(u32::MAX));
+    value.put_slice(text.as_bytes());
+}
+
+fn producer(rest: &mut &[u8]) -> Option<Producer> {
+    Some(Producer { id: rest.try_get_i64().ok()?, epoch: rest.try_get_i16().ok()? })
+}
+
+fn text(rest: &mut &[u8]) -> Option<String> {
+    let length = rest.try_get_u32().ok()? as usize;
+    String::from_utf8(rest.split_off(..length)?.to_vec()).ok()
+}

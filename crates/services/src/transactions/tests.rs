@@ -1,0 +1,409 @@
+//! The coordinator with its log and a clock that is moved by hand.
+
+use super::*;
+use TransactionError::{Fenced, NotOpen, Unconfirmed, UnknownProducer};
+use duramen_api::transactions::{End, EndGuard, Enlist, PARTITIONS_MAX, Producer, TIMEOUT_MAX};
+use duramen_model::TopicId;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+type Asked = Result<Granted, TransactionError>;
+
+struct World {
+    service: Transactions,
+    now: Duration,
+    /// The newest value of each key.
+    log: BTreeMap<Bytes, Bytes>,
+    appends: usize,
+    /// The markers that were delivered, with their participants.
+    delivered: Vec<(Marker, Vec<Participant>)>,
+    seed: u64,
+}
+
+impl World {
+    fn new(seed: u64) -> Self {
+        let (service, now) = (Transactions::new(seed, Arc::default()), Duration::ZERO);
+        Self { service, now, log: BTreeMap::new(), appends: 0, delivered: Vec::new(), seed }
+    }
+
+    fn moment(&self) -> Moment {
+        Moment { monotonic: self.now, wall: Timestamp(1_000 + self.now.as_millis() as i64) }
+    }
+
+    fn store(&mut self, changes: Vec<Change>) {
+        assert!(changes.len() <= TICK_CHANGES_MAX);
+        self.appends += usize::from(!changes.is_empty());
+        for Change { key, value } in changes {
+            assert_eq!(self.service.encoded(&key, &Bytes::new()), value);
+            match value {
+                Some(value) => self.log.insert(key, value),
+                None => self.log.remove(&key),
+            };
+        }
+    }
+
+    fn send(&mut self, request: Request) -> Answer {
+        let mut step = self.service.handle(Ticket(1), request, self.moment());
+        self.store(step.changes);
+        step.answers.remove(0).1
+    }
+
+    fn deliver(&mut self, delivery: Delivery) {
+        self.delivered.push((delivery.marker, delivery.participants));
+        self.send(Request::Marked(delivery.id, delivery.marker));
+    }
+
+    /// Asks as the node does.
+    fn ask_as(&mut self, id: &str, request: TransactionRequest, by: &Requester) -> Asked {
+        loop {
+            match self.send(Request::Id(id.into(), request.clone(), by.clone())) {
+                Answer::Granted(granted, delivery) => {
+                    delivery.into_iter().for_each(|delivery| self.deliver(delivery));
+                    return Ok(granted);
+                }
+                Answer::After(delivery) => self.deliver(delivery),
+                Answer::Refused(error) => return Err(error),
+                other => panic!("{other:?}"),
+            }
+        }
+    }
+
+    fn ask(&mut self, request: TransactionRequest) -> Asked {
+        self.ask_as("a", request, &Requester::default())
+    }
+
+    /// A new producer with an open transaction.
+    fn begin(&mut self) -> Producer {
+        let producer = self.ask(init(None)).unwrap().producer;
+        self.ask(enlist(producer, 0, true)).unwrap();
+        producer
+    }
+
+    /// Runs the timers, and delivers overdue markers.
+    fn pass(&mut self, time: Duration) {
+        self.now += time;
+        loop {
+            while self.service.next_tick().is_some_and(|due| due <= self.now) {
+                let step = self.service.tick(self.moment());
+                self.store(step.changes);
+            }
+            match self.send(Request::Poll) {
+                Answer::Polled(due, _) if due.is_empty() => return,
+                Answer::Polled(due, _) => due.into_iter().for_each(|one| self.deliver(one)),
+                other => panic!("{other:?}"),
+            }
+        }
+    }
+
+    fn fail_over(&mut self) {
+        self.seed = Chance::new(self.seed).next_u64();
+        self.service = Transactions::new(self.seed, Arc::default());
+        self.log.iter().for_each(|(key, value)| self.service.apply(key, Some(value)));
+        self.service.lead(self.moment());
+    }
+
+    fn entry(&mut self) -> &mut Entry {
+        self.service.entries.get_mut("a").unwrap()
+    }
+
+    /// The epoch, number and outcome of each marker.
+    fn markers(&self) -> Vec<(i16, u32, bool)> {
+        self.delivered.iter().map(|(one, _)| (one.epoch, one.number, one.is_commit)).collect()
+    }
+}
+
+fn init(current: Option<Producer>) -> TransactionRequest {
+    TransactionRequest::Init { timeout: TIMEOUT, current }
+}
+
+fn partition(number: u32) -> Participant {
+    Participant::Partition(TopicId(1), number)
+}
+
+fn enlist(producer: Producer, number: u32, adds: bool) -> TransactionRequest {
+    TransactionRequest::Enlist(Enlist { producer, participants: vec![partition(number)], adds })
+}
+
+fn end(producer: Producer, is_commit: bool, guard: EndGuard) -> TransactionRequest {
+    TransactionRequest::End(End { producer, is_commit, guard })
+}
+
+#[test]
+fn a_transaction_costs_the_coordinator_two_appends_and_its_end_can_be_repeated() {
+    let mut world = World::new(1);
+    let first = world.begin();
+    let next = world.ask(end(first, true, EndGuard::NewEpoch)).unwrap();
+    assert_eq!((next.producer.epoch, world.appends), (1, 3), "one is for the producer");
+    world.fail_over();
+    assert_eq!(world.ask(end(first, true, EndGuard::NewEpoch)), Ok(next));
+    assert_eq!(world.ask(end(first, true, EndGuard::Number(0))), Ok(next), "as Flink resumes");
+    assert_eq!(world.ask(end(first, false, EndGuard::NewEpoch)), Err(NotOpen));
+    assert_eq!(world.markers(), [(1, 1, true); 2], "the new coordinator delivers them again");
+    assert_eq!(world.ask(enlist(next.producer, 0, true)).unwrap().number, 2);
+    assert_eq!(world.ask(end(first, true, EndGuard::NewEpoch)), Err(Fenced), "it is late");
+}
+
+#[test]
+fn a_time_counts_only_if_the_coordinator_knows_that_the_transaction_was_open_then() {
+    let (mut world, second) = (World::new(1), Duration::from_secs(1));
+    world.pass(second);
+    let producer = world.begin();
+    let end_at = |time| end(producer, true, EndGuard::NumberOrTime(0, time));
+    assert_eq!(world.ask(end_at(second)), Err(Unconfirmed(1)));
+    world.pass(2 * second);
+    world.ask(enlist(producer, 1, true)).unwrap();
+    world.ask(end_at(2 * second)).unwrap();
+    world.ask(enlist(producer, 0, true)).unwrap();
+    world.fail_over();
+    assert_eq!(world.ask(end_at(2 * second)), Err(Unconfirmed(2)));
+    world.pass(2 * second);
+    world.ask(end_at(4 * second)).unwrap();
+}
+
+#[test]
+fn an_older_client_ends_only_the_transaction_that_its_connection_was_used_in() {
+    let mut world = World::new(1);
+    let producer = world.begin();
+    assert_eq!(world.ask(enlist(producer, 1, false)), Err(NotOpen), "it was not added");
+    assert_eq!(world.ask(end(producer, false, EndGuard::Number(1))).unwrap().producer, producer);
+    assert_eq!(world.ask(enlist(producer, 0, false)), Err(NotOpen), "a late batch");
+    for guard in [EndGuard::Number(1), EndGuard::NewEpoch] {
+        assert_eq!(world.ask(end(producer, true, guard)), Err(NotOpen), "it is aborted");
+    }
+    world.ask(enlist(producer, 0, true)).unwrap();
+    assert_eq!(world.ask(end(producer, false, EndGuard::Number(1))), Err(Unconfirmed(2)));
+    world.ask(end(producer, true, EndGuard::Number(2))).unwrap();
+    assert_eq!(world.markers(), [(0, 1, false), (0, 2, true)]);
+}
+
+#[test]
+fn a_new_producer_aborts_and_fences_and_a_retry_is_recognised() {
+    let mut world = World::new(1);
+    let old = world.begin();
+    let new = world.ask(init(None)).unwrap().producer;
+    assert_eq!((world.markers(), world.entry().phase), (vec![(1, 1, false)], Phase::Empty));
+    for request in [enlist(old, 0, true), end(old, true, EndGuard::Number(1)), init(Some(old))] {
+        assert_eq!(world.ask(request), Err(Fenced));
+    }
+    let raised = world.ask(init(Some(new))).unwrap();
+    assert_eq!((raised.producer.epoch, world.ask(init(Some(new)))), (2, Ok(raised)));
+    assert_eq!(world.ask(enlist(Producer { id: 7, epoch: 2 }, 0, true)), Err(UnknownProducer));
+}
+
+#[test]
+fn a_timeout_counts_from_the_first_participant_across_a_failover() {
+    let mut world = World::new(1);
+    let producer = world.begin();
+    world.pass(TIMEOUT / 2);
+    world.ask(enlist(producer, 1, true)).unwrap();
+    world.fail_over();
+    world.pass(TIMEOUT / 2 - Duration::from_millis(1));
+    assert_eq!(world.markers(), []);
+    world.pass(Duration::from_millis(1));
+    assert_eq!((world.markers(), world.delivered[0].1.len()), (vec![(1, 1, false)], 2));
+    assert_eq!(world.ask(end(producer, true, EndGuard::NewEpoch)), Err(Fenced));
+    assert_eq!(world.ask(end(producer, false, EndGuard::Number(1))), Err(Fenced));
+    assert_eq!(world.ask(init(Some(producer))).unwrap().producer.epoch, 1, "it recovers");
+}
+
+#[test]
+fn used_up_epochs_and_numbers_give_a_new_producer_id() {
+    for (epoch, number) in [(i16::MAX - 1, 5), (3, 1 << 30)] {
+        let mut world = World::new(1);
+        let old = Producer { epoch, ..world.begin() };
+        let entry = world.entry();
+        (entry.producer, entry.marked_as, entry.number) = (old, old, number);
+        let new = world.ask(end(old, true, EndGuard::NewEpoch)).unwrap().producer;
+        assert_eq!(world.markers(), [(epoch + 1, number, true)]);
+        assert!(world.delivered[0].0.producer_id == old.id && new.id != old.id && new.epoch == 0);
+        assert_eq!(world.ask(end(old, true, EndGuard::NewEpoch)).unwrap().producer, new);
+        assert_eq!(world.ask(enlist(new, 0, true)).unwrap().number, 1);
+    }
+}
+
+#[test]
+fn an_id_belongs_to_its_first_subject_unless_a_rule_gives_it_to_another() {
+    let mut world = World::new(1);
+    let by = |name: &str| Requester { subject: name.into(), ..Requester::default() };
+    let producer = world.ask_as("a", init(None), &by("alice")).unwrap().producer;
+    for request in [init(None), enlist(producer, 0, true), end(producer, false, EndGuard::NewEpoch)]
+    {
+        assert_eq!(world.ask_as("a", request, &by("bob")), Err(TransactionError::NotOwner));
+    }
+    world.ask_as("a", init(None), &Requester { is_granted: true, ..by("bob") }).unwrap();
+}
+
+#[test]
+fn what_is_beyond_a_limit_is_refused_and_stores_nothing() {
+    let mut world = World::new(1);
+    let long = TransactionRequest::Init { timeout: 2 * TIMEOUT_MAX, current: None };
+    assert_eq!(world.ask(long), Err(TransactionError::InvalidTimeout));
+    let id = "x".repeat(ID_BYTES_MAX + 1);
+    assert!(world.ask_as(&id, init(None), &Requester::default()).is_err());
+    assert!(world.log.is_empty() && world.service.entries.is_empty());
+    let producer = world.begin();
+    let many = (0..=PARTITIONS_MAX as u32).map(partition).collect();
+    for participants in [many, vec![Participant::Group(String::new())]] {
+        let request = TransactionRequest::Enlist(Enlist { producer, participants, adds: true });
+        assert!(world.ask(request).is_err());
+    }
+    assert_eq!((world.appends, world.entry().participants.len()), (2, 1));
+}
+
+#[test]
+fn idle_ids_expire_in_steps_and_leave_nothing() {
+    let mut world = World::new(1);
+    for number in 0..2 * TICK_CHANGES_MAX + 1 {
+        world.ask_as(&number.to_string(), init(None), &Requester::default()).unwrap();
+    }
+    world.pass(IDLE_MAX / 2);
+    let producer = world.begin();
+    world.pass(IDLE_MAX / 2);
+    assert_eq!((world.log.len(), world.service.entries.len()), (1, 1));
+    world.pass(SAVED_AFTER);
+    world.pass(IDLE_MAX);
+    assert!(world.log.is_empty() && world.service.next_tick().is_none());
+    assert_eq!(world.ask(enlist(producer, 0, true)), Err(UnknownProducer));
+}
+
+#[test]
+fn a_damaged_record_is_read_consistently_and_a_newer_one_is_kept() {
+    let mut world = World::new(1);
+    world.begin();
+    world.entry().participants.insert(Participant::Group("billing".into()));
+    let (key, value) = (stored::key("a"), stored::value(world.entry()));
+    assert_eq!(
+        stored::read(&value),
+        Some(Entry { wakes: None, open_since: Duration::MAX, ..world.entry().clone() })
+    );
+    let mut chance = Chance::new(5);
+    for _ in 0..5_000 {
+        let mut damaged = value[..=chance.below(value.len() as u64) as usize].to_vec();
+        let at = chance.below(damaged.len() as u64) as usize;
+        damaged[at] = chance.next_u64() as u8;
+        let again = reencode(&damaged);
+        assert_eq!(again.as_deref().and_then(stored::read), stored::read(&damaged));
+    }
+    world.log.insert(key.clone(), Bytes::from_static(&[2]));
+    world.fail_over();
+    assert_eq!(world.ask(init(None)), Err(TransactionError::Newer));
+    assert_eq!(world.service.encoded(&key, &Bytes::new()).as_deref(), Some(&[2][..]));
+}
+
+/// A producer id and a number.
+type Transaction = (i64, u32);
+
+/// What clients have done and seen.
+#[derive(Default)]
+struct History {
+    enlisted: BTreeMap<Transaction, BTreeSet<Participant>>,
+    /// The outcome that its client asked for, and whether that was answered with success.
+    ends: BTreeMap<Transaction, (bool, bool)>,
+    /// Ends that may arrive once more, at any time.
+    sent: Vec<TransactionRequest>,
+}
+
+/// A client of the one id. It repeats a request until it is answered.
+#[derive(Default, Clone, Copy)]
+struct Client {
+    producer: Option<Producer>,
+    open: Option<u32>,
+    ends_with: Option<bool>,
+}
+
+/// Asks while the coordinator may fail before it stores, or before it answers.
+fn ask_unreliably(
+    world: &mut World,
+    chance: &mut Chance,
+    asked: TransactionRequest,
+) -> Option<Asked> {
+    let request = Request::Id("a".into(), asked.clone(), Requester::default());
+    match chance.below(12) {
+        0 => drop(world.service.handle(Ticket(1), request, world.moment())),
+        1 => drop(world.send(request)),
+        // Its markers are left to the task of the node.
+        2 => {
+            world.send(request);
+            return None;
+        }
+        _ => return Some(world.ask(asked)),
+    }
+    world.fail_over();
+    None
+}
+
+impl Client {
+    fn step(&mut self, raises: bool, world: &mut World, chance: &mut Chance, seen: &mut History) {
+        let Some(producer) = self.producer else {
+            // Each new producer fences the other client, which should get some work done.
+            let answer = (chance.below(8) == 0).then(|| ask_unreliably(world, chance, init(None)));
+            self.producer = answer.flatten().map(|granted| granted.unwrap().producer);
+            return;
+        };
+        if self.open.is_some() && chance.coin() {
+            self.ends_with = self.ends_with.or(Some(chance.coin()));
+        }
+        let Some((number, is_commit)) = self.open.zip(self.ends_with) else {
+            let at = chance.below(4) as u32;
+            match ask_unreliably(world, chance, enlist(producer, at, true)) {
+                Some(Ok(Granted { number, .. })) => {
+                    assert_eq!(*self.open.get_or_insert(number), number, "it is torn");
+                    seen.enlisted.entry((producer.id, number)).or_default().insert(partition(at));
+                }
+                Some(Err(Fenced)) => *self = Self::default(),
+                Some(Err(error)) => panic!("{error:?}"),
+                None => {}
+            }
+            return;
+        };
+        let guard = if raises { EndGuard::NewEpoch } else { EndGuard::Number(number) };
+        let request = end(producer, is_commit, guard);
+        seen.sent.push(request.clone());
+        let answer = ask_unreliably(world, chance, request);
+        seen.ends.insert((producer.id, number), (is_commit, matches!(answer, Some(Ok(_)))));
+        if let Some(answer) = answer {
+            *self = Self { producer: answer.ok().map(|next| next.producer), ..Self::default() };
+        }
+    }
+}
+
+#[test]
+fn under_failovers_and_late_requests_each_transaction_ends_once_and_as_its_client_said() {
+    let mut committed = 0;
+    for seed in 0..100 {
+        let (mut world, mut chance) = (World::new(seed), Chance::new(seed));
+        let (mut seen, mut clients) = (History::default(), [Client::default(); 2]);
+        for _ in 0..300 {
+            match chance.below(20) {
+                0 => world.pass(Duration::from_secs(chance.below(45))),
+                1..4 if !seen.sent.is_empty() => {
+                    let late = seen.sent
+                        [seen.sent.len().saturating_sub(1 + chance.below(4) as usize)]
+                    .clone();
+                    ask_unreliably(&mut world, &mut chance, late);
+                }
+                turn => {
+                    let which = turn as usize % 2;
+                    clients[which].step(which == 0, &mut world, &mut chance, &mut seen);
+                }
+            }
+        }
+        world.pass(TIMEOUT);
+        assert!(world.service.unfinished.is_empty(), "seed {seed}");
+        let mut outcomes = BTreeMap::new();
+        for (Marker { producer_id, number, is_commit, .. }, participants) in &world.delivered {
+            let transaction = (*producer_id, *number);
+            assert_eq!(outcomes.entry(transaction).or_insert(*is_commit), is_commit, "seed {seed}");
+            let mut enlisted = seen.enlisted.get(&transaction).into_iter().flatten();
+            assert!(enlisted.all(|one| participants.contains(one)), "seed {seed}");
+            let is_wanted = seen.ends.get(&transaction).is_some_and(|(commits, _)| *commits);
+            assert!(!is_commit || is_wanted, "seed {seed}: {transaction:?} was not to commit");
+        }
+        assert!(seen.enlisted.keys().all(|one| outcomes.contains_key(one)), "seed {seed}");
+        for (transaction, (is_commit, _)) in seen.ends.iter().filter(|(_, (_, is_ok))| *is_ok) {
+            assert_eq!(outcomes[transaction], *is_commit, "seed {seed}");
+            committed += usize::from(*is_commit);
+        }
+    }
+    assert!(committed > 500, "only {committed} commits were answered");
+}

@@ -1,9 +1,0 @@
-//! Replicated services: state machines whose input is the committed records of a partition.
-
-pub mod directory;
-pub mod fold;
-pub mod groups;
-pub mod host;
-pub mod queue;
-pub mod schemas;
-pub mod transactions;
