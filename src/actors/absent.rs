@@ -1,9 +1,9 @@
 //! Takes the place of a replica that must not start. The actor quarantines itself with the
 //! reason, so that the tree, `explain` and the node's health show it until an operator acts.
 
-use crate::model::Disposition;
-use crate::supervision::{ActorEnv, ChildSpec};
 use actix::prelude::*;
+use duramen_model::Disposition;
+use duramen_supervision::{ActorEnv, ChildSpec};
 use std::time::Duration;
 
 /// Restart policy: none. When an operator releases the actor, it quarantines itself again.

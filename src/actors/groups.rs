@@ -1,11 +1,11 @@
 //! The replicas of this node by group, to deliver messages from peers.
 
-pub use crate::api::replicas::Undelivered;
+pub use duramen_api::replicas::Undelivered;
 
 use super::raft::{Committed, FromPeer, RaftActor, TargetMembersChanged};
-use crate::model::{CommitNotice, GroupId, PeerMessage, ReplicaId};
-use crate::supervision::ActorRef;
 use arc_swap::ArcSwap;
+use duramen_model::{CommitNotice, GroupId, PeerMessage, ReplicaId};
+use duramen_supervision::ActorRef;
 use parking_lot::RwLock;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -5,9 +5,9 @@
 use super::log::{IoPool, JournalHost, LogActor, SyncSegment, Work};
 use crate::log::LogError;
 use crate::log::journal::{JournalTrouble, LogKey};
-use crate::model::with_causes;
-use crate::supervision::{ActorEnv, ActorRef, ChildSpec, ExitReason, Restart, receives};
 use actix::prelude::*;
+use duramen_model::with_causes;
+use duramen_supervision::{ActorEnv, ActorRef, ChildSpec, ExitReason, Restart, receives};
 use slog::{debug, warn};
 use std::mem::{Discriminant, discriminant};
 use std::sync::Arc;
@@ -152,7 +152,7 @@ impl Drop for JournalActor {
 
 receives!(JournalActor: SyncsDue, RoundPanicked);
 
-impl crate::observe::Mail for SyncsDue {
+impl duramen_observe::Mail for SyncsDue {
     const NAME: &'static str = "SyncsDue";
 }
 
@@ -171,7 +171,7 @@ impl Handler<SyncsDue> for JournalActor {
     }
 }
 
-impl crate::observe::Mail for RoundPanicked {
+impl duramen_observe::Mail for RoundPanicked {
     const NAME: &'static str = "RoundPanicked";
 }
 

@@ -2,13 +2,13 @@
 //! on purpose: pure cores such as `raft` make the decisions, and a pool of threads does the work that blocks.
 //!
 //! A partition has a `log` actor and a [`raft`] actor, and the state that both publish
-//! ([`published`]). Front ends use it by its handle ([`handle`]), through the traits of [`crate::api`].
+//! ([`published`]). Front ends use it by its handle ([`handle`]), through the traits of [`duramen_api`].
 
 /// As `mail!`, for a message whose name in taps, metrics and fault injection is not that of its type.
 /// Also implements `Debug` under that name, because taps show it.
 macro_rules! mail_named {
     ($name:literal, $message:ident $({ $($field:ident),+ })?) => {
-        impl $crate::observe::Mail for $message {
+        impl duramen_observe::Mail for $message {
             const NAME: &'static str = $name;
         }
 
@@ -44,6 +44,6 @@ pub(crate) mod task;
 pub mod tier;
 
 // Programs written for 0.1.0 use these paths.
-pub use crate::api::{
+pub use duramen_api::{
     addresses, control, leadership, partition, presence, readers, readiness, topics,
 };

@@ -1,11 +1,11 @@
 //! The interface by which a replica sends messages to its peers on other nodes.
 
-use crate::api::presence::Connections;
 use crate::log::LogView;
-use crate::model::{CommitNotice, NodeId, PeerMessage};
+use duramen_api::presence::Connections;
+use duramen_model::{CommitNotice, NodeId, PeerMessage};
 use std::sync::Arc;
 
-/// A message for a peer. If entries are [`crate::model::PeerPayload::Stored`], the replicator
+/// A message for a peer. If entries are [`duramen_model::PeerPayload::Stored`], the replicator
 /// reads them from the log, because that may wait for the disk, and a replica must not.
 #[derive(Debug)]
 pub struct Outgoing {

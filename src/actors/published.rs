@@ -6,14 +6,14 @@ use super::raft::EntryLimits;
 use super::settled::PublishedTransactions;
 use super::table::Table;
 use super::tier::{Tier, TierConfig};
-use crate::api::partition::{ReplicaProgress, ReplicaRole};
-use crate::api::readers::{Gone, Readers};
 use crate::log::scrub::DamageSink;
 use crate::log::{LogView, SpaceWait};
-use crate::model::{Offset, RaftIndex, ReplicaId, Term};
-use crate::observe::WaitCell;
 use crate::raft::Membership;
 use arc_swap::ArcSwapOption;
+use duramen_api::partition::{ReplicaProgress, ReplicaRole};
+use duramen_api::readers::{Gone, Readers};
+use duramen_model::{Offset, RaftIndex, ReplicaId, Term};
+use duramen_observe::WaitCell;
 use parking_lot::RwLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -420,8 +420,8 @@ mod tests {
 
     #[test]
     fn each_change_that_a_fetch_could_see_is_marked_and_no_other() {
-        use crate::api::changes::ChangeSet;
-        use crate::model::{Clock, ManualClock};
+        use duramen_api::changes::ChangeSet;
+        use duramen_model::{Clock, ManualClock};
         let (published, changes) = (Published::default(), Arc::<ChangeSet>::default());
         let clock: Arc<dyn Clock> = Arc::<ManualClock>::default();
         let reader = published.readers().open(None, Offset(0), &clock);

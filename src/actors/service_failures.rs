@@ -1,6 +1,6 @@
 //! The latest series of failures of the service on a partition, for the log and for `explain`.
 
-use crate::model::LogThrottle;
+use duramen_model::LogThrottle;
 use parking_lot::{Mutex, MutexGuard};
 use slog::{Logger, warn};
 use std::time::Duration;

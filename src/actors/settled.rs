@@ -2,7 +2,7 @@
 
 use super::published::Published;
 use crate::log::producers::{Aborted, TransactionView};
-use crate::model::Offset;
+use duramen_model::Offset;
 use parking_lot::RwLock;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

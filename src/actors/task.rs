@@ -4,10 +4,10 @@
 //! A front end's listening socket outlives the actor, so a restart loses no client in its backlog. A panic in a connection
 //! ends only that connection. A crash of this actor closes them all, and clients reconnect to its successor.
 
-use crate::model::Disposition;
-use crate::observe::{Answer, MailLoad, Receipt, Recorder, Stamp};
-use crate::supervision::{ActorEnv, Backoff, ChildSpec, Restart};
 use actix::prelude::*;
+use duramen_model::Disposition;
+use duramen_observe::{Answer, MailLoad, Receipt, Recorder, Stamp};
+use duramen_supervision::{ActorEnv, Backoff, ChildSpec, Restart};
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;

@@ -1,8 +1,8 @@
 //! Why a backup was not made, read or deleted.
 
 use super::kafka::KafkaError;
-use crate::model::TopicName;
-use crate::wire::client::ClientError;
+use duramen_client::ClientError;
+use duramen_model::TopicName;
 use duramen_store::StoreError;
 
 /// Why a backup was not made, read or deleted.

@@ -9,9 +9,9 @@ use super::{BackupError, Partition, StoredFile, load};
 use crate::log::batch::{self, BatchLimits};
 use crate::log::cold::ColdReader;
 use crate::log::{ReadMode, ReadOutcome};
-use crate::model::{Offset, Payload};
-use crate::wire::client::Admin;
 use bytes::Bytes;
+use duramen_client::Admin;
+use duramen_model::{Offset, Payload};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
 

@@ -4,8 +4,8 @@
 use super::BackupError;
 use super::error::failed;
 use super::layout::LEASES;
-use crate::model::{Clock, SystemClock};
 use bytes::Bytes;
+use duramen_model::{Clock, SystemClock};
 use duramen_store::Store;
 use std::cell::Cell;
 use std::collections::BTreeSet;

@@ -1,9 +1,9 @@
 //! The manifest of a backup: the catalogue, and each partition's offsets and files.
 
 use super::layout::{DATA, is_file_name, is_name};
-use crate::cluster::{Catalogue, CatalogueRecord, Users};
-use crate::model::{Offset, TopicId, TopicName};
 use bytes::Bytes;
+use duramen_metadata::cluster::{Catalogue, CatalogueRecord, Users};
+use duramen_model::{Offset, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 

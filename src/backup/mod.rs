@@ -29,11 +29,11 @@ mod tests;
 pub(crate) mod unfinished;
 mod writer;
 
-pub use crate::frontends::http::serve_metrics;
 pub use check::{Depth, check, load};
 pub use clusters::{OtherCluster, other_clusters};
 pub use create::create;
 pub use delete::{Collected, collect, delete, surplus};
+pub use duramen_frontends::http::serve_metrics;
 pub use error::BackupError;
 pub use follow::Follower;
 pub use into_cluster::{ClusterTarget, RestoredTopic, RestoredTopics, restore_into_cluster};

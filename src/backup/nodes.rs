@@ -3,10 +3,10 @@
 use super::BackupError;
 use super::error::{failed, interrupted};
 use super::manifest::snapshot_in;
-use crate::cluster::NodeState;
-use crate::model::with_causes;
-use crate::wire::client::{Admin, Client, ClientError, ClientOptions, Hold};
-use crate::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{Admin, Client, ClientError, ClientOptions, Hold};
+use duramen_metadata::cluster::NodeState;
+use duramen_model::with_causes;
 use futures_util::future::join_all;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};

@@ -1,7 +1,7 @@
 //! Decides which files of an earlier backup a later one shares.
 
 use super::{Partition, StoredFile};
-use crate::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::injected::{InjectedBug, is_injected};
 
 /// A file is closed once it has this size. It is built in memory, because its header depends on all its bytes.

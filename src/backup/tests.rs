@@ -2,9 +2,9 @@ use super::layout::{is_name, new_name};
 use super::manifest::Unreadable;
 use super::reuse::{FILE_BYTES, reusable};
 use super::{Manifest, Partition, StoredFile};
-use crate::model::{Chance, Offset};
 use crate::testing::fuzz::backup::sample;
-use crate::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::{Chance, Offset};
 
 fn file(base: u64, end: u64, bytes: u64) -> StoredFile {
     let (name, records) = (format!("{base:020}-{end:020}-7-0123abcd.cold"), end - base);

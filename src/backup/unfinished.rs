@@ -5,8 +5,8 @@
 
 use super::layout::{DELETIONS_MAX, UNFINISHED, is_name};
 use super::{BackupError, Partition};
-use crate::model::TopicId;
 use bytes::Bytes;
+use duramen_model::TopicId;
 use duramen_store::{Store, StoreError};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;

@@ -4,7 +4,7 @@ pub use here::{give_back, keep_little};
 
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod here {
-    use duramen::ops::telemetry::process::resident_bytes;
+    use duramen_ops::telemetry::process::resident_bytes;
     use std::convert::Infallible;
     use std::time::Duration;
 

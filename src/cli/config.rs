@@ -3,9 +3,9 @@
 use super::path::path;
 use super::{Failure, stdout};
 use clap::{Args, Subcommand};
-use duramen::model::escape::one_line;
-use duramen::ops::settings::fields::{self, FIELDS};
-use duramen::ops::settings::{CLIENTS_VARIABLE, Loaded, SERVERS_VARIABLE, Sources, sample_file};
+use duramen_model::escape::one_line;
+use duramen_ops::settings::fields::{self, FIELDS};
+use duramen_ops::settings::{CLIENTS_VARIABLE, Loaded, SERVERS_VARIABLE, Sources, sample_file};
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 

@@ -5,8 +5,8 @@ use super::path::path;
 use super::secure::TokenArgs;
 use super::serve::{self, ServeArgs};
 use clap::Args;
-use duramen::model::TopicName;
 use duramen::node::MirrorPlan;
+use duramen_model::TopicName;
 use std::path::PathBuf;
 
 /// Arguments of `duramen mirror`.

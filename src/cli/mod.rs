@@ -20,8 +20,8 @@ mod tests;
 mod version;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use duramen::model::escape;
 use duramen_commands::*;
+use duramen_model::escape;
 use std::borrow::Cow;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -29,7 +29,7 @@ use std::process::ExitCode;
 
 /// A durable commit log in one binary. Without a command it runs `duramen serve`.
 #[derive(Debug, Parser)]
-#[command(name = "duramen", version = duramen::ops::build_info::VERSION_AND_COMMIT)]
+#[command(name = "duramen", version = duramen_ops::build_info::VERSION_AND_COMMIT)]
 #[command(args_conflicts_with_subcommands = true, args_override_self = true)]
 #[command(override_usage = "duramen [COMMAND] [--help] [--version]")]
 #[command(
@@ -217,7 +217,7 @@ pub fn run() -> ExitCode {
         Err(failure) => {
             // Other commands wait for a slow reader, such as a pager. A signal must end a process in any case.
             if is_server || matches!(failure.class, Class::Signal(_)) {
-                duramen::ops::output::print_last_error(failure.to_string());
+                duramen_ops::output::print_last_error(failure.to_string());
             } else {
                 eprintln!("{failure}");
             }

@@ -2,7 +2,7 @@
 
 use super::exit::{Class, Failure};
 use super::path;
-use duramen::model::escape;
+use duramen_model::escape;
 use duramen_store::{Location, Patience, Secret, Store, StoreError, StoreOptions};
 use std::io::IsTerminal;
 use std::path::PathBuf;

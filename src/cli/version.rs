@@ -2,8 +2,8 @@
 
 use super::{Failure, stdout};
 use clap::Args;
-use duramen::ops::build_info::{COMMIT, RUSTC, TARGET, VERSION};
-use duramen::ops::data_dir::FORMAT_VERSION;
+use duramen_ops::build_info::{COMMIT, RUSTC, TARGET, VERSION};
+use duramen_ops::data_dir::FORMAT_VERSION;
 use serde::Serialize;
 
 /// Arguments of `duramen version`.

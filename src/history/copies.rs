@@ -2,9 +2,9 @@
 //! of them are here, and the leader sends it again and again.
 
 use super::{Command, Facts, History, Trouble};
-use crate::api::compaction::CompactionState;
 use crate::log::cold::ColdList;
-use crate::model::{GroupId, NodeId};
+use duramen_api::compaction::CompactionState;
+use duramen_model::{GroupId, NodeId};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,11 +4,11 @@ use super::{
     ColdSource, CopyOutcome, ExpiryLimit, Housekept, Note, PassOutcome, Policy, StoreAnswer,
     StoreRequest, TierSettings,
 };
-use crate::api::compaction::CompactionState;
-use crate::api::names::Names;
 use crate::log::cold::ColdList;
 use crate::log::{Local, LogError};
-use crate::model::{Offset, ReplicaId, Term, Timestamp, with_causes};
+use duramen_api::compaction::CompactionState;
+use duramen_api::names::Names;
+use duramen_model::{Offset, ReplicaId, Term, Timestamp, with_causes};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

@@ -3,7 +3,7 @@
 //!
 //! A replica asks when its own tombstones are old enough. A task of the node answers, from the others' reports.
 
-use crate::model::{Offset, ReplicaId};
+use duramen_model::{Offset, ReplicaId};
 use std::time::Duration;
 
 /// How long a replica waits for its answer. Then it goes on, and keeps all tombstones.
@@ -84,7 +84,7 @@ impl Expiry {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::NodeId;
+    use duramen_model::NodeId;
 
     #[test]
     fn tombstones_stay_without_an_answer_and_after_a_replica_has_left() {

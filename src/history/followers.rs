@@ -1,7 +1,7 @@
 //! How far a leader's followers are. What one of them lacks stays in the log, so that it needs no cold files.
 
-use crate::api::partition::ReplicaProgress;
-use crate::model::{NodeId, RaftIndex, ReplicaId};
+use duramen_api::partition::ReplicaProgress;
+use duramen_model::{NodeId, RaftIndex, ReplicaId};
 use std::time::Duration;
 
 /// For how long after its last answer a follower holds passes back.

@@ -20,9 +20,9 @@ pub use followers::Followers;
 pub use passes::{Housekeeping, Housekept, Measure, Measured, PassOutcome, Removal};
 pub use tier::{Note, StoreAnswer, StoreRequest, TierSettings, TierState};
 
-use crate::api::compaction::{CompactionState, CompactionStatus};
 use crate::log::cold::ColdList;
 use copies::Wanted;
+use duramen_api::compaction::{CompactionState, CompactionStatus};
 use duramen_metadata::injected;
 use passes::{Measuring, PassState, Request};
 use std::time::Duration;

@@ -1,9 +1,9 @@
 //! What a housekeeping may remove, whether a replica needs a pass, and why it gets none.
 
 use super::{Command, ExpiryLimit, Facts, Followers, History, TierState, Trouble};
-use crate::api::compaction::CompactionState as State;
 use crate::log::compact::{Backlog, Verdict, Wait};
-use crate::model::{NodeId, Offset, RaftIndex};
+use duramen_api::compaction::CompactionState as State;
+use duramen_model::{NodeId, Offset, RaftIndex};
 use std::time::Duration;
 
 /// The pause after a pass that changed nothing.

@@ -5,7 +5,7 @@ use super::*;
 use crate::log::LogError;
 use crate::log::compact::{Backlog, Verdict, Wait};
 use crate::log::tier::{Listing, Object, Retention};
-use crate::model::{Chance, GroupId, NodeId, Offset, Term, Timestamp};
+use duramen_model::{Chance, GroupId, NodeId, Offset, Term, Timestamp};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
@@ -87,7 +87,7 @@ impl World {
             wall: Timestamp(0),
             instant: self.began + self.now,
             is_held: self.is_held,
-            names: &crate::api::names::Names::default(),
+            names: &duramen_api::names::Names::default(),
             is_current: true,
             has_current_settings: self.has_current_settings,
             requests: self.requests,

@@ -4,7 +4,7 @@
 use super::disk::Disk;
 use super::error::LogError;
 use super::stable;
-use crate::model::{Offset, RaftIndex, Term, Timestamp};
+use duramen_model::{Offset, RaftIndex, Term, Timestamp};
 use std::path::{Path, PathBuf};
 
 const MAGIC: [u8; 4] = *b"DRcp";

@@ -6,7 +6,7 @@ use super::batch::BatchHeader;
 use super::buffer::Buffer;
 use super::entry::Chunk;
 use super::frame::{self, FrameFault, FrameKind, HEADER_BYTES};
-use crate::model::{Offset, RaftIndex, Timestamp};
+use duramen_model::{Offset, RaftIndex, Timestamp};
 
 /// What a run of frames must hold, and which part of it to return.
 #[derive(Debug, Clone, Copy)]

@@ -19,7 +19,7 @@ use super::space::{Priority, SpaceAccount};
 use super::spare::Spare;
 use super::view::LogView;
 use super::zeros;
-use crate::model::{Clock, Offset, RaftIndex, Term, Timestamp};
+use duramen_model::{Clock, Offset, RaftIndex, Term, Timestamp};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

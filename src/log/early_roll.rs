@@ -4,7 +4,7 @@
 
 use super::commit_log::Log;
 use super::view::LogView;
-use crate::model::Offset;
+use duramen_model::Offset;
 use std::sync::Arc;
 
 /// Retention by size removes whole files, so it needs at least this many.

@@ -10,8 +10,8 @@ use super::error::LogError;
 use super::frame::{self, FrameHeader, FrameKind, HEADER_BYTES};
 use super::segment::Segment;
 use super::view::LogView;
-use crate::model::{Offset, RaftIndex};
 use bytes::Bytes;
+use duramen_model::{Offset, RaftIndex};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 

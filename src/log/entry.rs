@@ -1,8 +1,8 @@
 //! What goes into the log and what comes back out of it: plain values, no behaviour.
 
 use super::batch::ValidBatches;
-use crate::model::{Offset, RaftIndex, Term};
 use bytes::Bytes;
+use duramen_model::{Offset, RaftIndex, Term};
 use std::fmt;
 
 /// One Raft entry that will be written to disk.

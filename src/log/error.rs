@@ -1,7 +1,7 @@
 //! What can go wrong in the commit log, with the facts that a person on call needs.
 
 use super::batch::BatchError;
-use crate::model::{Disposition, Offset, RaftIndex, Term};
+use duramen_model::{Disposition, Offset, RaftIndex, Term};
 use rustix::io::Errno;
 use std::io;
 

@@ -7,9 +7,9 @@
 use super::batch::{self, PREFIX_BYTES};
 use super::control::{InjectedBug, is_injected};
 use super::entry::{Entry, EntryPayload};
-use crate::model::{Offset, RaftIndex, Term, Timestamp};
 use bytes::Bytes;
 use crc32c::{crc32c, crc32c_append};
+use duramen_model::{Offset, RaftIndex, Term, Timestamp};
 use std::fmt;
 
 /// Bytes of a frame's header.

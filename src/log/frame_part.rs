@@ -10,7 +10,7 @@ use super::entry::{Chunk, ReadMode, ReadOutcome};
 use super::frame::{self, FrameHeader, HEADER_BYTES};
 use super::segment::Segment;
 use super::view::{TRUSTED_BYTES_MAX, fill};
-use crate::model::Offset;
+use duramen_model::Offset;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 /// Frames up to this size are read whole: that costs less than further calls of the disk.

@@ -305,7 +305,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("index");
         let mut index = Index::open(path.clone(), RealDisk.create_new(&path).unwrap()).unwrap();
-        let (mut chance, mut expected) = (crate::model::Chance::new(7), Vec::new());
+        let (mut chance, mut expected) = (duramen_model::Chance::new(7), Vec::new());
         let mut writes = 0;
         for position_bytes in 0..2_000 {
             if chance.below(50) == 0 {

@@ -9,8 +9,8 @@ use super::options::{INDEX_ENTRY_BYTES, LogOptions};
 use super::scan::{self, Scan};
 use super::segment::Part;
 use super::survey::Surveyor;
-use crate::model::{Offset, RaftIndex, Term, Timestamp};
 use bytes::Bytes;
+use duramen_model::{Offset, RaftIndex, Term, Timestamp};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

@@ -4,8 +4,8 @@
 use super::batch::{self, BatchHeader};
 use super::cold::ColdView;
 use super::{LogError, LogView, ReadMode, ReadOutcome};
-use crate::model::Offset;
 use bytes::Bytes;
+use duramen_model::Offset;
 use std::ops::Range;
 use std::sync::Arc;
 

@@ -13,7 +13,7 @@ use super::segment::{Extent, Part, Segment, StoreFile, TIME_MAGIC, TIME_VERSION}
 use super::spare::Spare;
 use super::stable;
 use super::time_index::TimeIndex;
-use crate::model::{Offset, RaftIndex, Timestamp};
+use duramen_model::{Offset, RaftIndex, Timestamp};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;

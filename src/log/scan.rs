@@ -10,7 +10,7 @@ use super::chunk::batch_facts;
 use super::control::{InjectedBug, is_injected};
 use super::disk::DiskFile;
 use super::frame::{self, FrameFault, FrameHeader, FrameKind, HEADER_BYTES};
-use crate::model::{Offset, RaftIndex, Term, Timestamp};
+use duramen_model::{Offset, RaftIndex, Term, Timestamp};
 use std::io;
 
 const READ_BYTES: usize = 1 << 20;

@@ -9,7 +9,7 @@ use super::segment::{Part, Segment, TIME_MAGIC, TIME_VERSION};
 use super::stable;
 use super::time_index::TimeIndex;
 use super::view::LogView;
-use crate::model::{Offset, Timestamp};
+use duramen_model::{Offset, Timestamp};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::Ordering;

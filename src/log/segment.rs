@@ -9,7 +9,7 @@ use super::frame::{FrameHeader, HEADER_BYTES};
 use super::frame_part::ReadEnds;
 use super::index::{Entries, Index, IndexEntry};
 use super::time_index::TimeIndex;
-use crate::model::{Offset, RaftIndex};
+use duramen_model::{Offset, RaftIndex};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

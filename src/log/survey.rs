@@ -13,7 +13,7 @@ use super::scan::{self, Found, Scan, Tail};
 use super::segment::{Extent, Part, StoreFile};
 use super::spare;
 use super::time_index::TimeIndex;
-use crate::model::{Offset, RaftIndex, Term, Timestamp};
+use duramen_model::{Offset, RaftIndex, Term, Timestamp};
 use std::io;
 use std::path::{Path, PathBuf};
 

@@ -6,7 +6,7 @@
 //! Readers and the one writer share it without a lock: raising the count publishes a slot.
 
 use super::index::partition;
-use crate::model::Timestamp;
+use duramen_model::Timestamp;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 

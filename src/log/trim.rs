@@ -17,7 +17,7 @@ use super::seek::{former_newest, times_of};
 use super::segment::{Extent, Part, Segment};
 use super::space::Priority;
 use super::time_index::TimeIndex;
-use crate::model::{Offset, RaftIndex, Timestamp};
+use duramen_model::{Offset, RaftIndex, Timestamp};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 

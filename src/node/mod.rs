@@ -49,8 +49,8 @@ mod shards;
 mod start;
 mod task;
 
-pub use crate::frontends::cluster::ClusterView;
 pub use cluster::{controller, peers};
+pub use duramen_frontends::cluster::ClusterView;
 pub use mirror::MirrorPlan;
 #[doc(hidden)]
 pub use partitions::ReconcileError as PlantError;
@@ -59,24 +59,24 @@ pub use partitions::{Partitions, ReconcileError};
 pub use start::offline;
 
 use crate::actors::replicator::Peers;
-use crate::api::observe::ObserveApi;
-use crate::guards::tls::TlsError;
 use crate::log::disk::{Disk, PatientDisk, RealDisk};
-use crate::model::{Clock, SystemClock};
-use crate::observe::Hub;
-use crate::ops::audit::AuditLog;
-use crate::ops::crash::CrashStore;
-use crate::ops::data_dir::{DataDir, DataDirError};
-use crate::ops::logger::LogControl;
-use crate::ops::settings::{Loaded, Settings};
-use crate::ops::telemetry::{Telemetry, TelemetryError};
-use crate::supervision::{
-    Exhausted, Intensity, ShardThreads, Strategy, SupervisorSpec, TreeHandle,
-};
 use access::certificates::Certificates;
 use arc_swap::ArcSwapOption;
 use cluster::ClusterHome;
 use cluster::handover::HandOver;
+use duramen_api::observe::ObserveApi;
+use duramen_guards::tls::TlsError;
+use duramen_model::{Clock, SystemClock};
+use duramen_observe::Hub;
+use duramen_ops::audit::AuditLog;
+use duramen_ops::crash::CrashStore;
+use duramen_ops::data_dir::{DataDir, DataDirError};
+use duramen_ops::logger::LogControl;
+use duramen_ops::settings::{Loaded, Settings};
+use duramen_ops::telemetry::{Telemetry, TelemetryError};
+use duramen_supervision::{
+    Exhausted, Intensity, ShardThreads, Strategy, SupervisorSpec, TreeHandle,
+};
 use slog::Logger;
 use std::any::Any;
 use std::net::SocketAddr;

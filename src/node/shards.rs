@@ -4,14 +4,14 @@ use super::partitions::Registry;
 use super::partitions::partition::PartitionPlan;
 use super::task::until_stopped;
 use super::{CLOSE_GRACE, supervisor};
-use crate::access::AUDIT_TOPIC;
 use crate::actors::task::{self as task_actor, Serve, TaskActor};
-use crate::api::observe::ShardReport;
-use crate::cluster::INTERNAL;
-use crate::net::shards::{ShardConnections, ShardPool};
-use crate::ops::settings::Settings;
-use crate::ops::telemetry::process::thread_cpu_seconds;
-use crate::supervision::{
+use duramen_api::observe::ShardReport;
+use duramen_frontends::net::shards::{ShardConnections, ShardPool};
+use duramen_metadata::access::AUDIT_TOPIC;
+use duramen_metadata::cluster::INTERNAL;
+use duramen_ops::settings::Settings;
+use duramen_ops::telemetry::process::thread_cpu_seconds;
+use duramen_supervision::{
     ActorThread, ChildSpec, Exhausted, Order, Shard, ShardThreads, Strategy, Supervisor,
     SupervisorSpec,
 };

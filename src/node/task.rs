@@ -3,7 +3,7 @@
 
 use super::CLOSE_GRACE;
 use crate::actors::task::{self as task_actor, Draining, Serve, Serving, TaskActor};
-use crate::supervision::{ActorThread, Supervisor, TreeError};
+use duramen_supervision::{ActorThread, Supervisor, TreeError};
 use std::future::Future;
 
 pub(super) use crate::actors::task::{Step, blocking};

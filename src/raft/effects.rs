@@ -4,8 +4,8 @@ use super::hard_state::HardState;
 use super::membership::{ChangeError, Membership};
 use super::messages::PeerFault;
 use super::term_runs::TermRuns;
-use crate::model::{Disposition, GroupId, PeerMessage, RaftIndex, ReplicaId, Term};
 use bytes::Bytes;
+use duramen_model::{Disposition, GroupId, PeerMessage, RaftIndex, ReplicaId, Term};
 
 /// Identity and limits of a replica.
 #[derive(Debug, Clone, Copy)]
@@ -121,7 +121,7 @@ pub struct Effects {
     /// All entries up to here are committed and durable on this replica: their
     /// proposers may be answered. After a restart, entries may be reported again.
     pub committed: Option<RaftIndex>,
-    /// To be sent. All entries in them are [`crate::model::PeerPayload::Stored`].
+    /// To be sent. All entries in them are [`duramen_model::PeerPayload::Stored`].
     pub messages: Vec<PeerMessage>,
     /// Answers to reads.
     pub reads: Vec<ReadReady>,

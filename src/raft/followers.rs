@@ -4,7 +4,7 @@
 //! entries and their answers flow, because these show the same.
 
 use super::partition::PartitionRaft;
-use crate::model::{CommitNotice, RaftIndex, ReplicaId, Term};
+use duramen_model::{CommitNotice, RaftIndex, ReplicaId, Term};
 use raft::StateRole;
 use raft::prelude::{Message, MessageType};
 

@@ -3,8 +3,8 @@
 
 use super::membership::{Membership, MembershipChange, RaftMembership, get_count, put_count};
 use super::term_runs::TermRuns;
-use crate::model::{Disposition, RaftIndex, ReplicaId, Term};
 use bytes::{Buf, BufMut, Bytes};
+use duramen_model::{Disposition, RaftIndex, ReplicaId, Term};
 
 /// The file that holds it, in the partition's directory.
 pub const HARD_STATE_FILE: &str = "vote";
@@ -197,7 +197,7 @@ impl HardState {
 mod tests {
     use super::super::membership::MemberStep;
     use super::*;
-    use crate::model::NodeId;
+    use duramen_model::NodeId;
     use proptest::prelude::*;
 
     fn replica(node: u32) -> ReplicaId {

@@ -1,10 +1,10 @@
 //! Changes of a group's members (Raft's configuration). The result of a change is computed
 //! here as the engine computes it, so that an invalid change is rejected before it is in the log.
 
-pub use crate::model::Membership;
+pub use duramen_model::Membership;
 
-use crate::model::{RaftIndex, ReplicaId};
 use bytes::{Buf, BufMut, Bytes};
+use duramen_model::{RaftIndex, ReplicaId};
 use raft::prelude::{ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState};
 use std::collections::BTreeSet;
 
@@ -289,7 +289,7 @@ pub(super) fn get_count(reader: &mut &[u8], max: usize) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::NodeId;
+    use duramen_model::NodeId;
     use proptest::prelude::*;
 
     fn steps() -> impl Strategy<Value = MembershipChange> {

@@ -4,11 +4,11 @@
 use super::effects::{Content, Handle};
 use super::membership::RaftMembership;
 use super::membership::{Membership, MembershipChange, decode_with_index, encode_with_index};
-use crate::model::{
+use bytes::Bytes;
+use duramen_model::{
     GroupId, PeerEntry, PeerKind, PeerMessage, PeerPayload, PeerSnapshot, RaftIndex, ReplicaId,
     Term,
 };
-use bytes::Bytes;
 use protobuf::Message as _;
 use raft::prelude::{ConfChangeV2, Entry, EntryType, Message, MessageType, Snapshot};
 

@@ -1,6 +1,6 @@
 //! Outgoing messages. Those that claim that something is durable are held back until it is.
 
-use crate::model::{PeerKind, PeerMessage};
+use duramen_model::{PeerKind, PeerMessage};
 use std::collections::VecDeque;
 
 /// Messages held back for the disk. Beyond this limit they

@@ -4,7 +4,7 @@ use super::effects::{ReplicaProgress, Role};
 use super::membership::Membership;
 use super::partition::PartitionRaft;
 use super::term_runs::TermRuns;
-use crate::model::{RaftIndex, ReplicaId, Term};
+use duramen_model::{RaftIndex, ReplicaId, Term};
 use raft::{ProgressState, StateRole};
 use std::cell::Ref;
 

@@ -4,8 +4,8 @@
 use super::effects::ReplicaProgress;
 use super::membership::RaftMembership;
 use super::membership::{MemberStep, Membership, MembershipChange};
-use crate::model::{RaftIndex, ReplicaId};
 use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_model::{RaftIndex, ReplicaId};
 use std::collections::BTreeSet;
 
 /// Entries that a replica may be behind and still count as caught up.

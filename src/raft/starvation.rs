@@ -5,7 +5,7 @@
 //! Safety does not depend on this, because no read relies on a lease.
 
 use super::partition::PartitionRaft;
-use crate::model::ReplicaId;
+use duramen_model::ReplicaId;
 use raft::StateRole;
 
 impl PartitionRaft {

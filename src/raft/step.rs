@@ -7,7 +7,7 @@ use super::membership::{Membership, MembershipChange};
 use super::messages;
 use super::partition::PartitionRaft;
 use super::term_runs::TermRuns;
-use crate::model::{RaftIndex, ReplicaId, Term};
+use duramen_model::{RaftIndex, ReplicaId, Term};
 use raft::Ready;
 use raft::prelude::{Entry, EntryType, Message};
 

@@ -7,7 +7,7 @@ use super::hard_state::HardState;
 use super::membership::RaftMembership;
 use super::membership::encode_with_index;
 use super::term_runs::TermRuns;
-use crate::model::{RaftIndex, ReplicaId, Term};
+use duramen_model::{RaftIndex, ReplicaId, Term};
 use raft::prelude::{Entry, EntryType, HardState as EngineHardState, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, StorageError};
 use std::cell::RefCell;

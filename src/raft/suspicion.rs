@@ -8,7 +8,7 @@
 
 use super::effects::Role;
 use super::partition::PartitionRaft;
-use crate::model::{Chance, PeerKind, PeerMessage, RaftIndex, ReplicaId, Term};
+use duramen_model::{Chance, PeerKind, PeerMessage, RaftIndex, ReplicaId, Term};
 
 /// Ticks between the elections of two replicas: time for two round trips and a slow flush.
 const APART_TICKS: usize = 3;

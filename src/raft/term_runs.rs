@@ -1,7 +1,7 @@
 //! Which term each entry of a Raft log has, kept as runs: terms change at elections only, so a log
 //! of millions of entries needs a handful of pairs.
 
-use crate::model::{RaftIndex, Term};
+use duramen_model::{RaftIndex, Term};
 
 /// The terms of the entries `first..=last`.
 ///

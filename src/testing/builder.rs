@@ -7,11 +7,11 @@ use super::machine::Machine;
 use super::node::{Running, TestNode};
 use super::story::Story;
 use super::wait::{PATIENCE, until_or};
-use crate::api::partition::{PartitionApi, PartitionState};
 use crate::log::disk::{Disk, RealDisk, SimDisk};
 use crate::node::{NodeError, Surroundings};
-use crate::ops::logger::LogControl;
-use crate::ops::settings::{KafkaAddr, Settings};
+use duramen_api::partition::{PartitionApi, PartitionState};
+use duramen_ops::logger::LogControl;
+use duramen_ops::settings::{KafkaAddr, Settings};
 use slog::{Logger, o};
 use std::io::ErrorKind;
 use std::net::Ipv4Addr;
@@ -39,7 +39,7 @@ impl TestNodeBuilder {
         settings.gossip.addr = (Ipv4Addr::LOCALHOST, 0).into();
         settings.kafka.addr = KafkaAddr::At((Ipv4Addr::LOCALHOST, 0).into());
         settings.node.shards = Some(shards());
-        settings.node.ballast_bytes = crate::ops::settings::ByteSize(0);
+        settings.node.ballast_bytes = duramen_ops::settings::ByteSize(0);
         settings.shutdown.grace = Duration::from_secs(2);
         Self {
             settings,

@@ -8,10 +8,10 @@ use super::node::TestNode;
 use super::settle;
 use super::stopped::Stopped;
 use super::wait::{PATIENCE, block_on, until_or};
-use crate::model::{GroupId, NodeId, TopicName};
-use crate::ops::settings::{HostPort, Settings};
-use crate::wire::client::{Admin, Client, ClientOptions};
-use crate::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{Admin, Client, ClientOptions};
+use duramen_model::{GroupId, NodeId, TopicName};
+use duramen_ops::settings::{HostPort, Settings};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -157,7 +157,7 @@ impl Cluster {
         self.until("every node sees a cluster that is well", |cluster| {
             cluster.nodes().all(|(_, node)| {
                 let catalogue = node.cluster().control.catalogue();
-                let goal = crate::cluster::controller_group(&catalogue).len();
+                let goal = duramen_metadata::cluster::controller_group(&catalogue).len();
                 let count = cluster.nodes().count();
                 node.cluster().status().healthy
                     && catalogue.controller.voters.len() == goal

@@ -1,6 +1,6 @@
 //! Records all events of a node's supervision tree in order.
 
-use crate::supervision::{ActorPath, Event, EventKind};
+use duramen_supervision::{ActorPath, Event, EventKind};
 use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::broadcast;

@@ -3,8 +3,8 @@
 
 use super::control::Handles;
 use crate::log::disk::SimDisk;
-use crate::observe::Hub;
-use crate::supervision::ShardThreads;
+use duramen_observe::Hub;
+use duramen_supervision::ShardThreads;
 use std::any::Any;
 use std::collections::BTreeSet;
 use std::fmt;

@@ -55,11 +55,11 @@ mod tests;
 #[doc = include_str!("../../docs/testing.md")]
 struct Guide;
 
-pub use crate::model::Chance;
 pub use address::{Subnet, free_port};
 pub use builder::TestNodeBuilder;
 pub use chance::{SEED_VARIABLE, seed};
 pub use cluster::Cluster;
+pub use duramen_model::Chance;
 pub use history::{Mark, What};
 pub use leaks::Leak;
 pub use load::{Ledger, Load, LoadPlan, Violation};

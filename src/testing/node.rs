@@ -12,14 +12,14 @@ use super::story;
 use super::wait::{block_on, until_or};
 use crate::actors::handle::PartitionHandle;
 use crate::actors::replicator::Peers;
-use crate::api::partition::{Ack, PartitionApi, PartitionState, ProduceError, ReadError};
 use crate::log::disk::SimDisk;
 use crate::log::disk::sim::CrashMode;
-use crate::model::{Record, Timestamp};
 use crate::node::{ClusterView, Partitions};
-use crate::observe::{Entry, Hub, MessageFault, Outcome, Recorder};
-use crate::ops::settings::Settings;
-use crate::supervision::{
+use duramen_api::partition::{Ack, PartitionApi, PartitionState, ProduceError, ReadError};
+use duramen_model::{Record, Timestamp};
+use duramen_observe::{Entry, Hub, MessageFault, Outcome, Recorder};
+use duramen_ops::settings::Settings;
+use duramen_supervision::{
     ActorPath, Event, ExitReason, Fault, Kind, State, TreeError, TreeHandle, TreeStatus,
 };
 use std::fmt;

@@ -2,10 +2,10 @@
 
 use super::node::{TestNode, places};
 use super::wait::eventually;
-use crate::api::partition::{PartitionApi, PartitionState};
-use crate::cluster::{Catalogue, NodeState, PROTOCOL, Placement, ReplicaState, Topic};
-use crate::model::{FIRST_TOPIC, GroupId, NodeId, TopicName};
-use crate::supervision::State;
+use duramen_api::partition::{PartitionApi, PartitionState};
+use duramen_metadata::cluster::{Catalogue, NodeState, PROTOCOL, Placement, ReplicaState, Topic};
+use duramen_model::{FIRST_TOPIC, GroupId, NodeId, TopicName};
+use duramen_supervision::State;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! What a failing test prints: the seeds, and the last messages of all its nodes in the order in which they were
 //! sent. Message numbers are unique within the process, so the flight recorders of several nodes can be merged.
 
-use crate::observe::{Entry, Hub};
+use duramen_observe::{Entry, Hub};
 use std::cell::{Cell, RefCell};
 use std::fmt::Write;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -67,7 +67,7 @@ impl Story {
 }
 
 fn entries(hub: &Hub) -> Vec<(Arc<str>, Entry)> {
-    let of_one = |recorder: Arc<crate::observe::Recorder>| {
+    let of_one = |recorder: Arc<duramen_observe::Recorder>| {
         let path = Arc::clone(recorder.path_text());
         recorder.ring().into_iter().map(move |entry| (Arc::clone(&path), entry))
     };

@@ -1,11 +1,11 @@
 #![allow(clippy::disallowed_methods, reason = "tests look at real files")]
 
 use super::*;
-use crate::api::partition::{PartitionApi, ProduceError};
 use crate::log::disk::sim::{CrashMode, DiskCall, Errno, Fault as DiskFault, SimDisk};
-use crate::model::{Record, Timestamp};
-use crate::observe::{MessageFault, Outcome};
-use crate::supervision::{Fault, Load as Bound, State};
+use duramen_api::partition::{PartitionApi, ProduceError};
+use duramen_model::{Record, Timestamp};
+use duramen_observe::{MessageFault, Outcome};
+use duramen_supervision::{Fault, Load as Bound, State};
 use std::time::Duration;
 
 const LOG: &str = "log/0/log";
@@ -90,7 +90,7 @@ fn a_crash_loses_nothing_acknowledged_and_closes_nothing_in_order() {
 fn was_closed(stopped: &Stopped) -> bool {
     use crate::log::disk::RealDisk;
     use crate::log::{Log, LogOptions};
-    use crate::model::SystemClock;
+    use duramen_model::SystemClock;
     use std::sync::Arc;
     let copy = tempfile::tempdir().unwrap();
     for file in std::fs::read_dir(stopped.data_dir().join("partitions/log/0")).unwrap() {
@@ -105,7 +105,7 @@ fn was_closed(stopped: &Stopped) -> bool {
 
 #[test]
 fn queue_shards_and_group_coordinators_answer_the_first_request_after_a_restart() {
-    use crate::wire::pb::duramen::v1 as pb;
+    use duramen_client::wire::pb::duramen::v1 as pb;
     let mut cluster = Cluster::start(1);
     let namespace = pb::CreateNamespaceRequest { name: "jobs".into(), shards: 2 };
     block_on(cluster.client(1).queue().create_namespace(namespace)).unwrap();
@@ -189,8 +189,8 @@ fn a_full_actor_refuses_with_nothing_done_and_takes_requests_again_afterwards() 
     }
     node.inject(RAFT, Fault::Fill { what: Bound::Mailbox, time: Duration::from_secs(1) });
     let refused = node.until_some("a burst is refused", |node| {
-        use crate::api::partition::PartitionApi;
-        use crate::model::{Record, Timestamp};
+        use duramen_api::partition::PartitionApi;
+        use duramen_model::{Record, Timestamp};
         let record = || vec![Record::of_value("z", Timestamp(1))];
         (0..20).find_map(|_| node.log().propose_records(record()).err())
     });
@@ -200,7 +200,7 @@ fn a_full_actor_refuses_with_nothing_done_and_takes_requests_again_afterwards() 
 
 #[test]
 fn a_hang_is_found_and_its_thread_replaced() {
-    let settings = |settings: &mut crate::ops::settings::Settings| {
+    let settings = |settings: &mut duramen_ops::settings::Settings| {
         settings.supervision.hang_after = Duration::from_secs(1);
     };
     let node = TestNode::builder().settings(settings).start();

@@ -1,6 +1,6 @@
 //! Waits in tests for conditions and futures, never for a fixed time.
 
-use crate::model::{Clock, SystemClock};
+use duramen_model::{Clock, SystemClock};
 use std::fmt::Debug;
 use std::future::Future;
 use std::pin::pin;

@@ -1,15 +1,15 @@
 //! The interfaces that the controller needs: to other nodes, and to the groups of this node.
 
-pub use crate::api::replicas::ReplicaControl;
+pub use duramen_api::replicas::ReplicaControl;
 
-use crate::api::control::{Answered, Answering, Joined, NodeJoinRequest};
-use crate::model::NodeId;
 use bytes::Bytes;
+use duramen_api::control::{Answered, Answering, Joined, NodeJoinRequest};
+use duramen_model::NodeId;
 use std::fmt;
 
 /// Calls to other nodes. The caller limits the time of each.
 pub trait PeerCalls: Send + Sync + fmt::Debug {
-    /// Sends a command to the node at an address; see [`crate::api::control::ControlApi::change_here`].
+    /// Sends a command to the node at an address; see [`duramen_api::control::ControlApi::change_here`].
     fn change(
         &self,
         addr: String,

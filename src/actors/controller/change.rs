@@ -3,18 +3,18 @@
 use super::calls::{PeerCalls, ReplicaControl};
 use super::confirmations::Confirmations;
 use crate::actors::handle::PartitionHandle;
-use crate::api::control::{
+use bytes::Bytes;
+use duramen_api::control::{
     Answered, Answering, ControlApi, ControlError, Joined, Joining, NodeJoinRequest,
 };
-use crate::api::leadership::Leadership;
-use crate::api::partition::{PartitionApi, PendingAck, ProduceError, ReadError};
-use crate::api::presence::{PresenceBoard, Seen};
-use crate::cluster::{
+use duramen_api::leadership::Leadership;
+use duramen_api::partition::{PartitionApi, PendingAck, ProduceError, ReadError};
+use duramen_api::presence::{PresenceBoard, Seen};
+use duramen_metadata::cluster::{
     Answer, Catalogue, CatalogueRecord, Command, NodeState, OnBehalf, Outcome, QuotaChange,
     Rejection, Replay, UserChange, Users, controller_group,
 };
-use crate::model::{Clock, GroupId, NodeId, Offset, Record, with_causes};
-use bytes::Bytes;
+use duramen_model::{Clock, GroupId, NodeId, Offset, Record, with_causes};
 use parking_lot::Mutex;
 use slog::{Logger, debug, warn};
 use std::borrow::Cow;
@@ -403,7 +403,7 @@ impl ControlApi for Control {
         known.and_then(|known| known.leader).map(|leader| leader.node())
     }
 
-    fn status(&self) -> Option<crate::api::partition::PartitionStatus> {
+    fn status(&self) -> Option<duramen_api::partition::PartitionStatus> {
         self.0.replica.borrow().as_ref().map(|(_, group)| group.describe())
     }
 

@@ -1,7 +1,7 @@
 //! Lets concurrent requests share confirmations of the catalogue. Every read of a table needs one, and each costs a
 //! round trip to a majority.
 
-use crate::api::control::{Answering, ControlError};
+use duramen_api::control::{Answering, ControlError};
 use futures_util::FutureExt;
 use futures_util::future::{Shared, WeakShared};
 use parking_lot::Mutex;

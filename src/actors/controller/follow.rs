@@ -2,9 +2,9 @@
 
 use super::change::Control;
 use crate::actors::handle::PartitionHandle;
-use crate::api::partition::{PartitionApi, ReadError};
-use crate::cluster::{Folded, Replay, ReplayError};
-use crate::model::{Offset, Record};
+use duramen_api::partition::{PartitionApi, ReadError};
+use duramen_metadata::cluster::{Folded, Replay, ReplayError};
+use duramen_model::{Offset, Record};
 use std::time::Duration;
 
 /// Records taken from the log at a time, before the catalogue is published again.

@@ -3,10 +3,12 @@
 
 use super::change::Control;
 use crate::actors::handle::PartitionHandle;
-use crate::api::control::{Answered, ControlApi, ControlError, Joined, Joining, NodeJoinRequest};
-use crate::api::presence::{Presence, Seen};
-use crate::cluster::{Catalogue, Command, DAMAGED_LABEL, NodeReport, NodeState, SLOW_DISK_LABEL};
-use crate::model::{Clock, Disposition, LogThrottle, NodeId, ReplicaId};
+use duramen_api::control::{Answered, ControlApi, ControlError, Joined, Joining, NodeJoinRequest};
+use duramen_api::presence::{Presence, Seen};
+use duramen_metadata::cluster::{
+    Catalogue, Command, DAMAGED_LABEL, NodeReport, NodeState, SLOW_DISK_LABEL,
+};
+use duramen_model::{Clock, Disposition, LogThrottle, NodeId, ReplicaId};
 use slog::{Logger, info, warn};
 use std::fmt;
 use std::sync::Arc;
@@ -412,7 +414,7 @@ fn entry_is(catalogue: &Catalogue, me: &NodeReport) -> EntryState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::presence::{Present, ReportVersion};
+    use duramen_api::presence::{Present, ReportVersion};
 
     fn present(name: &str, node: Option<u32>, seen: Seen) -> (String, Present) {
         let present = Present {

@@ -2,14 +2,14 @@
 //! it leads the controller, it also plans the placement of replicas, and sets the members of group 0.
 
 use super::change::Control;
-use crate::api::control::{ControlApi, ControlError};
-use crate::api::presence::Seen;
-use crate::cluster::{
+use crate::raft::Membership;
+use duramen_api::control::{ControlApi, ControlError};
+use duramen_api::presence::Seen;
+use duramen_metadata::cluster::{
     Balance, Balancer, Catalogue, Command, GroupReport, Liveness, Placement, Replica, ReplicaState,
     Scope, controller_group, plan_with,
 };
-use crate::model::{Clock, GroupId, NodeId, ReplicaId, Term};
-use crate::raft::Membership;
+use duramen_model::{Clock, GroupId, NodeId, ReplicaId, Term};
 use slog::{Logger, debug, info, warn};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -24,8 +24,8 @@ pub use {
     maintenance::MaintenanceOptions as DutyOptions,
 };
 
-use crate::supervision::{ActorEnv, Backoff, ChildSpec, Restart};
 use actix::prelude::*;
+use duramen_supervision::{ActorEnv, Backoff, ChildSpec, Restart};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,13 +1,13 @@
 //! Takes a change to the node that leads the controller, and makes there the changes of other nodes.
 
 use super::change::{Control, LOOK_EVERY, unavailable};
-use crate::api::control::{Answered, ControlApi, ControlError, Joined, NodeJoinRequest};
-use crate::cluster::{
+use bytes::Bytes;
+use duramen_api::control::{Answered, ControlApi, ControlError, Joined, NodeJoinRequest};
+use duramen_client::wire::notes::two_replicas_warning;
+use duramen_metadata::cluster::{
     Answer, CatalogueRecord, Command, NodeState, Outcome, Rejection, RejectionKind,
 };
-use crate::model::{NodeId, Offset};
-use crate::wire::notes::two_replicas_warning;
-use bytes::Bytes;
+use duramen_model::{NodeId, Offset};
 use slog::{debug, warn};
 use std::time::Duration;
 

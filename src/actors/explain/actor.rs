@@ -4,7 +4,7 @@ use super::cluster::joining;
 use super::partition::{disk, partition};
 use super::wording::{blank, time, waiting};
 use super::{Explanation, Facts, PartitionFacts, Reason};
-use crate::supervision::{ExitReason, Kind, State, TreeStatus};
+use duramen_supervision::{ExitReason, Kind, State, TreeStatus};
 use std::time::Duration;
 
 /// A handler that runs longer is reported.

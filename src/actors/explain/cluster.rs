@@ -2,8 +2,8 @@
 
 use super::wording::blank;
 use super::{ElsewhereFacts, Explanation, Facts, PortFacts, Reason, ResultFacts};
-use crate::api::control::Joining;
-use crate::api::presence::Duplicate;
+use duramen_api::control::Joining;
+use duramen_api::presence::Duplicate;
 
 /// The actor that brings a node into its cluster, by its path below the node.
 const FORMATION: &str = "/controller/formation";

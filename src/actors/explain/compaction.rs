@@ -2,7 +2,7 @@
 
 use super::wording::blank;
 use super::{Explanation, PartitionFacts, Reason};
-use crate::api::compaction::CompactionState as State;
+use duramen_api::compaction::CompactionState as State;
 
 /// What compaction does or waits for. The reason is a good one unless an operator must act.
 pub(super) fn compaction(known: &PartitionFacts) -> Option<Explanation> {

@@ -1,14 +1,14 @@
 //! The values that explanations are made from. They are gathered without asking an actor.
 
-use crate::api::control::Joining;
-use crate::api::observe::ShardsReport;
-use crate::api::partition::PartitionStatus;
-use crate::api::presence::Duplicate;
-use crate::api::readers::ReaderStatus;
 use crate::log::journal::JournalStatus;
-use crate::model::{NodeId, Offset, Timestamp};
-use crate::observe::{InvalidRequests, Reading, Wait};
-use crate::supervision::{Load, TreeStatus};
+use duramen_api::control::Joining;
+use duramen_api::observe::ShardsReport;
+use duramen_api::partition::PartitionStatus;
+use duramen_api::presence::Duplicate;
+use duramen_api::readers::ReaderStatus;
+use duramen_model::{NodeId, Offset, Timestamp};
+use duramen_observe::{InvalidRequests, Reading, Wait};
+use duramen_supervision::{Load, TreeStatus};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
@@ -182,15 +182,15 @@ pub struct PartitionFacts {
     /// What happens to records, and why, if a plugin of the topic has failed lately.
     pub plugins: Option<String>,
     /// Set if it has cold files or makes them.
-    pub compaction: Option<crate::api::compaction::CompactionStatus>,
+    pub compaction: Option<duramen_api::compaction::CompactionStatus>,
     /// Set if its topic is a table.
     pub key_index: Option<crate::actors::table::IndexStatus>,
     /// The offsets of a segment that cannot expire, and its timestamp in the future.
     pub future_timestamp: Option<(Range<Offset>, Timestamp)>,
     /// Set if its topic is tiered.
-    pub tiering: Option<crate::api::tiering::TieringStatus>,
+    pub tiering: Option<duramen_api::tiering::TieringStatus>,
     /// The open transaction that holds readers back.
-    pub oldest_transaction: Option<crate::api::producers::OpenTransaction>,
+    pub oldest_transaction: Option<duramen_api::producers::OpenTransaction>,
 }
 
 /// A series of requests that were refused for load, shortly one after another.

@@ -3,9 +3,9 @@
 use super::partition::SLOW_FLUSH;
 use super::wording::{blank, plural, waiting};
 use super::{Explanation, Facts, GroupFacts, PartitionFacts, Reason};
-use crate::api::partition::{ReplicaProgress, ReplicaRole};
-use crate::model::NodeId;
-use crate::observe::Wait;
+use duramen_api::partition::{ReplicaProgress, ReplicaRole};
+use duramen_model::NodeId;
+use duramen_observe::Wait;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

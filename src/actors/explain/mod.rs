@@ -1,7 +1,7 @@
 //! Explains why something makes no progress: in one sentence, with a reason from a closed list.
 //!
 //! Pure: [`Facts`] in, an [`Explanation`] out. Nothing is guessed: the code that waits records
-//! what it waits for ([`crate::observe::Wait`], [`crate::api::readers`], the tree's states).
+//! what it waits for ([`duramen_observe::Wait`], [`duramen_api::readers`], the tree's states).
 
 mod actor;
 mod cluster;
@@ -24,7 +24,7 @@ mod tiering;
 mod transactions;
 mod wording;
 
-pub use crate::api::observe::{Explanation, Reason, Subject};
+pub use duramen_api::observe::{Explanation, Reason, Subject};
 pub use facts::{
     ClusterFacts, DamageFacts, ElsewhereFacts, Facts, GroupFacts, MarkerFacts, OverloadFacts,
     PartitionFacts, PortFacts, ResultFacts, TransactionNames,

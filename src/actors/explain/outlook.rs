@@ -3,8 +3,8 @@
 use super::partition::FULL_DISK_ADVICE;
 use super::wording::{blank, size, time};
 use super::{Explanation, Facts, Reason};
-use crate::model::Timestamp;
-use crate::observe::alerts::kinds::{
+use duramen_model::Timestamp;
+use duramen_observe::alerts::kinds::{
     BACKUPS_STOPPED, CERTIFICATE_DUE, CERTIFICATE_EXPIRING, CERTIFICATE_REJECTED, DISK_FILLING,
     DISK_FULL, Kind,
 };

@@ -5,10 +5,10 @@ use super::group::{GroupTrouble, group_trouble, slow_replica, spare_replicas};
 use super::rules::ALSO_MAX;
 use super::wording::{blank, plural, time, waiting};
 use super::{Explanation, Facts, PartitionFacts, Reason};
-use crate::api::partition::PartitionState;
-use crate::api::readers::ReaderWait;
-use crate::observe::Wait;
-use crate::supervision::{Load, TreeStatus};
+use duramen_api::partition::PartitionState;
+use duramen_api::readers::ReaderWait;
+use duramen_observe::Wait;
+use duramen_supervision::{Load, TreeStatus};
 use std::time::Duration;
 
 /// A flush that takes longer is a slow one.

@@ -7,7 +7,7 @@ use super::shards::{silent_shards, with_shard};
 use super::wording::{blank, plural, time};
 use super::{Explanation, Facts, Reason, Subject, damage, journal, outlook};
 use crate::actors::log::{SlowFlush, Work};
-use crate::observe::InvalidRequests;
+use duramen_observe::InvalidRequests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

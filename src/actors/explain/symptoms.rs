@@ -4,8 +4,8 @@ use super::rules::findings;
 use super::{
     Explanation, Facts, PartitionFacts, Reason, outlook, partition, tiering, transactions,
 };
-use crate::observe::alerts::kinds::{self, Kind};
-use crate::observe::alerts::{Part, Symptom};
+use duramen_observe::alerts::kinds::{self, Kind};
+use duramen_observe::alerts::{Part, Symptom};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 
 use super::wording::blank;
 use super::{Explanation, PartitionFacts, Reason};
-use crate::api::tiering::TieringState as State;
+use duramen_api::tiering::TieringState as State;
 
 const MEANWHILE: &str = "appends and reads of local records go on, and no local record is removed; \
                          readers of older ones are told to try again";

@@ -3,12 +3,12 @@
 use super::{PartitionHandle, RETRY_AFTER};
 use crate::actors::explain::OverloadFacts;
 use crate::actors::raft::RaftActor;
-use crate::api::partition::{LeaderHint, ProduceError};
-use crate::api::readers::Gone;
-use crate::model::ReplicaId;
-use crate::observe::Mail;
-use crate::observe::metrics::RefusedFor;
-use crate::supervision::{Load, Permit, Receives, Refused};
+use duramen_api::partition::{LeaderHint, ProduceError};
+use duramen_api::readers::Gone;
+use duramen_model::ReplicaId;
+use duramen_observe::Mail;
+use duramen_observe::metrics::RefusedFor;
+use duramen_supervision::{Load, Permit, Receives, Refused};
 use slog::warn;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -1,9 +1,9 @@
 //! Checks a produce request against the limits of its partition.
 
-use crate::api::partition::ProduceError;
 use crate::log::batch::{self, BatchError, BatchLimits, HEADERS_MAX, ValidBatches};
-use crate::model::Record;
 use bytes::Bytes;
+use duramen_api::partition::ProduceError;
+use duramen_model::Record;
 
 /// Returns the most bytes that the records can take in a batch.
 pub(super) fn check_records(
@@ -80,7 +80,7 @@ pub(in crate::actors) fn invalid(error: BatchError) -> ProduceError {
 pub(super) fn encoded_bytes_max(record: &Record) -> usize {
     const FRAMING: usize = 48;
     const PART: usize = 10;
-    let part = |payload: &Option<crate::model::Payload>| payload.as_deref().map_or(0, <[u8]>::len);
+    let part = |payload: &Option<duramen_model::Payload>| payload.as_deref().map_or(0, <[u8]>::len);
     let headers: usize =
         record.headers.iter().map(|h| 2 * PART + h.key.len() + part(&h.value)).sum();
     FRAMING + part(&record.key) + part(&record.value) + headers

@@ -3,8 +3,8 @@
 use super::PartitionHandle;
 use super::isolation::visible;
 use crate::actors::settled::Settled;
-use crate::api::partition::{Chunk, PartitionApi, ReadError};
-use crate::model::Offset;
+use duramen_api::partition::{Chunk, PartitionApi, ReadError};
+use duramen_model::Offset;
 
 impl PartitionHandle {
     /// The same partition, with the records that clients have deleted and that are still on disk.

@@ -1,9 +1,9 @@
 //! Decodes stored batches for readers that want single records.
 
 use super::PartitionHandle;
-use crate::api::partition::{Chunk, Page, PartitionApi, ReadError};
 use crate::log::batch::{self, BatchLimits};
-use crate::model::{Header, Offset, Record};
+use duramen_api::partition::{Chunk, Page, PartitionApi, ReadError};
+use duramen_model::{Header, Offset, Record};
 
 impl PartitionHandle {
     /// Reads on over holes, until it finds a record or reaches the stable offset.
@@ -52,7 +52,7 @@ pub(super) fn decode(
 }
 
 fn payload_bytes(record: &Record) -> usize {
-    let part = |payload: &Option<crate::model::Payload>| payload.as_deref().map_or(0, <[u8]>::len);
+    let part = |payload: &Option<duramen_model::Payload>| payload.as_deref().map_or(0, <[u8]>::len);
     // A header without content takes memory all the same.
     let header = |h: &Header| size_of::<Header>() + h.key.len() + part(&h.value);
     let headers: usize = record.headers.iter().map(header).sum();
@@ -63,7 +63,7 @@ fn payload_bytes(record: &Record) -> usize {
 mod tests {
     use super::*;
     use crate::log::batch::{BatchBuilder, Compression};
-    use crate::model::Timestamp;
+    use duramen_model::Timestamp;
 
     fn chunk(batches: &bytes::Bytes, next: u64) -> Chunk {
         Chunk { batches: batches.clone(), base: Offset(0), next: Offset(next), records: 0 }

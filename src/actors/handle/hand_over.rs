@@ -2,8 +2,8 @@
 
 use super::PartitionHandle;
 use crate::actors::raft::Transfer;
-use crate::api::partition::PartitionApi;
-use crate::model::ReplicaId;
+use duramen_api::partition::PartitionApi;
+use duramen_model::ReplicaId;
 
 impl PartitionHandle {
     /// Hands over if this replica leads and the other one has all entries: appends pause until it has.

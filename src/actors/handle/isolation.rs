@@ -2,10 +2,10 @@
 
 use super::PartitionHandle;
 use crate::actors::settled::Settled;
-use crate::api::confirm::catch_up_to;
-use crate::api::partition::{Chunk, Isolation, PartitionApi, ReadError};
 use crate::log::batch::BatchHeader;
-use crate::model::Offset;
+use duramen_api::confirm::catch_up_to;
+use duramen_api::partition::{Chunk, Isolation, PartitionApi, ReadError};
+use duramen_model::Offset;
 use std::ops::Range;
 
 impl PartitionHandle {

@@ -21,24 +21,24 @@ use super::plugins::PluginQueue;
 use super::published::{Phase, Published};
 use super::raft::{Body, Claim, Propose, RaftActor, ReadIndex};
 use super::service_failures::ServiceFailures;
-use crate::api::current_topic::{CurrentTopic, TopicToRead};
-use crate::api::keys::{KeyError, KeyWrite, Written};
-use crate::api::partition::{
-    AckSender, Chunk, Isolation, Page, PartitionApi, PartitionState, PartitionStatus, PendingAck,
-    ProduceError, ReadError, RecordFault,
-};
-use crate::api::producers::{Marker, OpenTransaction, ProducerState};
-use crate::api::readers::Reader;
-use crate::api::tiering::TieringStatus;
-use crate::cluster::RecordRules;
 use crate::log::batch::{self, BatchBuilder, BatchLimits, Compression, ValidBatches};
-use crate::model::{Clock, Durability, LogThrottle, Offset, Record, Term, Timestamp};
-use crate::observe::Instruments;
-use crate::supervision::{ActorRef, State};
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use check::{check_batches, check_records, check_request};
 use decode::decode;
+use duramen_api::current_topic::{CurrentTopic, TopicToRead};
+use duramen_api::keys::{KeyError, KeyWrite, Written};
+use duramen_api::partition::{
+    AckSender, Chunk, Isolation, Page, PartitionApi, PartitionState, PartitionStatus, PendingAck,
+    ProduceError, ReadError, RecordFault,
+};
+use duramen_api::producers::{Marker, OpenTransaction, ProducerState};
+use duramen_api::readers::Reader;
+use duramen_api::tiering::TieringStatus;
+use duramen_metadata::cluster::RecordRules;
+use duramen_model::{Clock, Durability, LogThrottle, Offset, Record, Term, Timestamp};
+use duramen_observe::Instruments;
+use duramen_supervision::{ActorRef, State};
 use parking_lot::Mutex;
 use slog::Logger;
 use std::net::SocketAddr;

@@ -2,9 +2,9 @@
 
 use super::{PartitionHandle, RETRY_AFTER};
 use crate::actors::published::Phase;
-use crate::api::partition::{PartitionApi, ReadError};
 use crate::log::{LogError, LogView};
-use crate::model::{Offset, with_causes};
+use duramen_api::partition::{PartitionApi, ReadError};
+use duramen_model::{Offset, with_causes};
 use std::sync::Arc;
 use std::time::Duration;
 

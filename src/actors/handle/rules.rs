@@ -4,13 +4,13 @@ use super::PartitionHandle;
 use super::check::{encoded_bytes_max, invalid};
 use crate::actors::raft::Body;
 use crate::actors::table::Placement;
-use crate::api::partition::{FaultKind, ProduceError, RECORD_FAULTS_MAX, RecordFault};
-use crate::cluster::RecordRules;
 use crate::log::batch::{
     self, BatchBuilder, BatchError, BatchLimits, RecordShape, Unpacked, ValidBatches,
 };
-use crate::model::{Offset, Record, Timestamp};
 use bytes::Bytes;
+use duramen_api::partition::{FaultKind, ProduceError, RECORD_FAULTS_MAX, RecordFault};
+use duramen_metadata::cluster::RecordRules;
+use duramen_model::{Offset, Record, Timestamp};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

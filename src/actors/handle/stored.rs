@@ -1,12 +1,12 @@
 //! Reads stored batches from the log, or from the cold files before its start.
 
 use super::{PartitionHandle, RETRY_AFTER};
-use crate::api::compaction::CompactionStatus;
-use crate::api::partition::{Chunk, PartitionApi, ReadError};
 use crate::history::Event;
 use crate::log::{LogView, ReadMode, ReadOutcome};
-use crate::model::{Offset, Timestamp};
 use bytes::Bytes;
+use duramen_api::compaction::CompactionStatus;
+use duramen_api::partition::{Chunk, PartitionApi, ReadError};
+use duramen_model::{Offset, Timestamp};
 use std::sync::Arc;
 
 impl PartitionHandle {

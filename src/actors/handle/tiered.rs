@@ -2,13 +2,13 @@
 
 use super::PartitionHandle;
 use crate::actors::tier::{Cache, Load, Piece, Tier};
-use crate::api::partition::{Chunk, PartitionApi, ReadError};
 use crate::history::Event;
 use crate::log::cold::first_since;
 use crate::log::tier::Object;
 use crate::log::{LogView, ReadMode, ReadOutcome};
-use crate::model::{Offset, Timestamp, with_causes};
 use bytes::Bytes;
+use duramen_api::partition::{Chunk, PartitionApi, ReadError};
+use duramen_model::{Offset, Timestamp, with_causes};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;

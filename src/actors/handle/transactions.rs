@@ -3,10 +3,10 @@
 use super::check::{check_request, invalid};
 use super::{PartitionHandle, RETRY_AFTER};
 use crate::actors::raft::{Body, Claim, ListProducers};
-use crate::api::partition::{PartitionApi, PendingAck, ProduceError, ReadError};
-use crate::api::producers::{Marker, OpenTransaction, ProducerState};
 use crate::log::batch::validate_transactional;
 use bytes::Bytes;
+use duramen_api::partition::{PartitionApi, PendingAck, ProduceError, ReadError};
+use duramen_api::producers::{Marker, OpenTransaction, ProducerState};
 use tokio::sync::oneshot;
 
 impl PartitionHandle {

@@ -11,10 +11,10 @@ use super::{Append, Install, bytes_of};
 use crate::actors::explain::SLOW_FLUSH;
 use crate::actors::raft::{AppendRefused, AppendResult, Flushed, Persisted};
 use crate::log::{Appended, Entry, LogError, Synced, Written, producers};
-use crate::model::{Disposition, Durability, RaftIndex, with_causes};
-use crate::observe::Wait;
 use crate::raft::HardState;
 use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_model::{Disposition, Durability, RaftIndex, with_causes};
+use duramen_observe::Wait;
 use slog::{info, warn};
 use std::time::Duration;
 

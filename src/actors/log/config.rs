@@ -11,9 +11,9 @@ use crate::actors::tier::TierConfig;
 use crate::history::{Event, Policy, TierSettings};
 use crate::log::LogOptions;
 use crate::log::compact::{Mode, Rules};
-use crate::model::Durability;
 use actix::Context;
 use arc_swap::ArcSwap;
+use duramen_model::Durability;
 use std::sync::Arc;
 
 /// One version of a log's configuration.

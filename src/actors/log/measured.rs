@@ -4,8 +4,8 @@ use super::background::STALL;
 use super::plan::LogPlan;
 use crate::actors::raft::AppendResult;
 use crate::log::{Entry, LogError};
-use crate::model::{Durability, with_causes};
-use crate::observe::TraceContext;
+use duramen_model::{Durability, with_causes};
+use duramen_observe::TraceContext;
 use std::time::Duration;
 
 pub(super) struct Measured {

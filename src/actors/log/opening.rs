@@ -7,9 +7,9 @@ use super::queue::{self, Jobs, Queue};
 use super::worker::{Reports, Shortage, Worker};
 use super::{LogActor, LogConfig};
 use crate::actors::published::Phase;
-use crate::guards::OpenFiles;
-use crate::observe::Wait;
-use crate::supervision::{ActorEnv, FencePass};
+use duramen_guards::OpenFiles;
+use duramen_observe::Wait;
+use duramen_supervision::{ActorEnv, FencePass};
 use slog::warn;
 use std::sync::Arc;
 

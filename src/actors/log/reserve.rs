@@ -7,8 +7,8 @@ use super::open_log::OpenLog;
 use crate::actors::published::Phase;
 use crate::log::producers::ProducerTable;
 use crate::log::{Appended, Entry, EntryPayload, LogError, Priority, stable};
-use crate::model::RaftIndex;
 use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState};
+use duramen_model::RaftIndex;
 use std::sync::Arc;
 
 impl OpenLog {

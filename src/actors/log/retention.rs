@@ -8,8 +8,8 @@ use crate::history::{Housekeeping, Housekept, Removal};
 use crate::log::cold::ColdList;
 use crate::log::producers::ProducerTable;
 use crate::log::{LogError, Priority, Removed};
-use crate::model::{Disposition, Offset, RaftIndex, with_causes};
-use crate::observe::Wait;
+use duramen_model::{Disposition, Offset, RaftIndex, with_causes};
+use duramen_observe::Wait;
 use slog::{info, warn};
 
 /// When a service needs none of its records any more, a log of at least so many is removed as a whole. Otherwise its

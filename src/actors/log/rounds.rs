@@ -7,9 +7,9 @@ use super::queue::Queue;
 use super::timers;
 use crate::actors::journal::{JournalActor, RoundPanicked, SyncsDue};
 use crate::log::journal::Journal;
-use crate::observe::{MailLoad, Recorder, Stamp};
-use crate::supervision::{ExitReason, InstanceAddr};
 use arc_swap::ArcSwapOption;
+use duramen_observe::{MailLoad, Recorder, Stamp};
+use duramen_supervision::{ExitReason, InstanceAddr};
 use slog::error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
@@ -78,7 +78,7 @@ impl Rounds {
             recorder.begin(&Stamp::now(&**recorder.clock()), "Sync", load, show)
         });
         let (began, files) = (timers::now(), journal.files_begun());
-        let due = match crate::supervision::contain(|| journal.sync()) {
+        let due = match duramen_supervision::contain(|| journal.sync()) {
             Ok(due) => due,
             // No log is covered, so each syncs its own segment.
             Err(exit) => return self.report_panic(exit, logs),

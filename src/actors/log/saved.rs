@@ -6,8 +6,8 @@ use crate::actors::raft::ProducersFound;
 use crate::log::batch::{BatchKind, producer_batches};
 use crate::log::producers;
 use crate::log::{LogError, LogView, Recovered, stable};
-use crate::model::{Disposition, with_causes};
 use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState};
+use duramen_model::{Disposition, with_causes};
 use slog::warn;
 
 /// How much is read at a time of the entries after the saved table of producers.

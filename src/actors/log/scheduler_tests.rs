@@ -1,7 +1,7 @@
 //! The pool's scheduler under seeded schedules of threads that work, hang, sleep, and fail to start.
 
 use super::scheduler::*;
-use crate::model::Chance;
+use duramen_model::Chance;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 

@@ -3,7 +3,7 @@
 use super::open_log::OpenLog;
 use crate::log::producers::{self, ProducerTable};
 use crate::log::{Entry, EntryPayload, LogError};
-use crate::model::{Durability, Offset, RaftIndex};
+use duramen_model::{Durability, Offset, RaftIndex};
 
 impl OpenLog {
     /// How safe these entries must be. Transactions are synced at every durability: a power cut must take neither

@@ -5,9 +5,9 @@ use super::plan::LogPlan;
 use super::{LogActor, LogConfig, ToRaft};
 use crate::actors::raft::RaftActor;
 use crate::log::LogError;
-use crate::model::{Disposition, with_causes};
-use crate::observe::{self, Mail, Recorder, Scope};
-use crate::supervision::{ActorEnv, FenceError, InstanceAddr, Receives};
+use duramen_model::{Disposition, with_causes};
+use duramen_observe::{Mail, Recorder, Scope};
+use duramen_supervision::{ActorEnv, FenceError, InstanceAddr, Receives};
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,8 +15,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 impl Worker {
     /// Runs work for the log actor, and reports to the actor if it fails.
     pub fn run(&self, work: impl FnOnce() -> Result<(), Stop>) {
-        let _scope = observe::enter(Scope::of_actor(self.recorder.path()));
-        let ended = crate::supervision::contain(work).unwrap_or_else(|exit| {
+        let _scope = duramen_observe::enter(Scope::of_actor(self.recorder.path()));
+        let ended = duramen_supervision::contain(work).unwrap_or_else(|exit| {
             let reason = format!("thread of the pool {exit}");
             // The report below carries only text, so the panic's location and backtrace are noted here.
             self.env.worker_died("thread of the pool", exit);

@@ -4,7 +4,7 @@
 //! the node answers probes at both.
 
 use super::gossip::Gossip;
-use crate::api::presence::{Duplicate, PresenceBoard};
+use duramen_api::presence::{Duplicate, PresenceBoard};
 use futures_util::future::{join, join_all};
 use slog::{Logger, error, info};
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! A node's report about itself in gossip: at most 512 bytes, of which the first is
 //! the version. It is checked on arrival, because without a key anybody can gossip.
 
-use crate::api::presence::ReportVersion;
+use duramen_api::presence::ReportVersion;
 use std::collections::BTreeMap;
 
 /// The most that memberlist carries.

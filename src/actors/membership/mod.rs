@@ -21,11 +21,11 @@ mod transport;
 #[cfg(test)]
 mod tests;
 
-use crate::api::presence::{PresenceBoard, Seen};
-use crate::cluster::{Catalogue, NodeState};
-use crate::supervision::{ActorEnv, Backoff, ChildSpec, Restart, mail, receives};
 use actix::prelude::*;
 use discovery::Found;
+use duramen_api::presence::{PresenceBoard, Seen};
+use duramen_metadata::cluster::{Catalogue, NodeState};
+use duramen_supervision::{ActorEnv, Backoff, ChildSpec, Restart, mail, receives};
 use gate::Gate;
 use gossip::Gossip;
 pub use gossip::Pace;

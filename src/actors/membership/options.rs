@@ -1,8 +1,8 @@
 //! What the membership actor is started with.
 
 use super::Pace;
-use crate::model::NodeId;
-use crate::observe::metrics::Metrics;
+use duramen_model::NodeId;
+use duramen_observe::metrics::Metrics;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -2,10 +2,10 @@
 
 use super::discovery::Found;
 use super::{Announced, Attempt, Ending, MembershipActor, discovery};
-use crate::api::presence::Seen;
-use crate::cluster::NodeState;
-use crate::model::Disposition;
 use actix::prelude::*;
+use duramen_api::presence::Seen;
+use duramen_metadata::cluster::NodeState;
+use duramen_model::Disposition;
 use slog::{debug, info, warn};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

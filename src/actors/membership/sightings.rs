@@ -3,9 +3,9 @@
 use super::gossip::Sighting;
 use super::meta::Meta;
 use super::{Ending, MembershipActor};
-use crate::api::presence::{Presence, Present, ReportVersion, Seen, view};
-use crate::model::NodeId;
 use actix::prelude::*;
+use duramen_api::presence::{Presence, Present, ReportVersion, Seen, view};
+use duramen_model::NodeId;
 use slog::{info, warn};
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -5,11 +5,11 @@
 mod skip;
 
 use super::*;
-use crate::api::presence::view;
-use crate::cluster::Node;
-use crate::model::{Clock, NodeId, SystemClock, Timestamp};
-use crate::observe::{Hub, HubLimits};
-use crate::supervision::{
+use duramen_api::presence::view;
+use duramen_metadata::cluster::Node;
+use duramen_model::{Clock, NodeId, SystemClock, Timestamp};
+use duramen_observe::{Hub, HubLimits};
+use duramen_supervision::{
     ActorThread, Environment, Exhausted, Intensity, Strategy, Supervisor, SupervisorSpec,
 };
 use parking_lot::Mutex;

@@ -7,7 +7,7 @@
 use super::MembershipOptions;
 use super::gate::{Channel, Gate, Id};
 use super::rounds::Rounds;
-use crate::observe::metrics::GossipRefused;
+use duramen_observe::metrics::GossipRefused;
 use futures_util::future::OptionFuture;
 use memberlist::agnostic::tokio::TokioRuntime;
 use memberlist::bytes::{Buf, Bytes, BytesMut};

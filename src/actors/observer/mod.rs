@@ -5,20 +5,20 @@
 mod report;
 mod resolve;
 
-pub use crate::api::observe::{
+pub use duramen_api::observe::{
     Acted, Acting, Action, Explainer, InHand, LogLevelControl, LogLevels, ObserveApi, ObserveError,
     OpenTap, PartKind, PartReport, PlaceKind, PlaceReport, TreeReport,
 };
 
 use super::plugins::Plugins;
-use crate::api::observe::{Explanation, ShardsReport, Subject, Usage};
-use crate::api::plugins::PluginsApi;
-use crate::model::Clock;
-use crate::observe::alerts::{Alert, Alerts, ServiceAlert};
-use crate::observe::{Hub, Pattern, TapFilter};
-use crate::ops::suggest::nearest;
-use crate::supervision::{ActorPath, State, TreeError, TreeHandle, TreeStatus};
 use arc_swap::ArcSwap;
+use duramen_api::observe::{Explanation, ShardsReport, Subject, Usage};
+use duramen_api::plugins::PluginsApi;
+use duramen_model::Clock;
+use duramen_observe::alerts::{Alert, Alerts, ServiceAlert};
+use duramen_observe::{Hub, Pattern, TapFilter};
+use duramen_ops::suggest::nearest;
+use duramen_supervision::{ActorPath, State, TreeError, TreeHandle, TreeStatus};
 use report::{report, state_name};
 use slog::{Logger, info};
 use std::fmt;
@@ -302,7 +302,7 @@ fn what_next(action: Action, path: &str, affected: &[(String, &'static str)]) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::supervision::Kind;
+    use duramen_supervision::Kind;
 
     fn status(path: &str, kind: Kind, state: State, children: Vec<TreeStatus>) -> TreeStatus {
         TreeStatus {

@@ -1,8 +1,8 @@
 //! Joins the status of each part in the supervision tree with the counters of its recorder.
 
-use crate::api::observe::{CurrentMessage, PartKind, PartReport};
-use crate::observe::{Reading, Recorder};
-use crate::supervision::{Kind, State, TreeStatus};
+use duramen_api::observe::{CurrentMessage, PartKind, PartReport};
+use duramen_observe::{Reading, Recorder};
+use duramen_supervision::{Kind, State, TreeStatus};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -112,8 +112,8 @@ fn current_message(reading: &Reading, now: Duration) -> Option<CurrentMessage> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{Clock, ManualClock, Timestamp};
-    use crate::observe::{Hub, HubLimits, MailLoad, Stamp};
+    use duramen_model::{Clock, ManualClock, Timestamp};
+    use duramen_observe::{Hub, HubLimits, MailLoad, Stamp};
 
     fn status(path: &str, kind: Kind, children: Vec<TreeStatus>) -> TreeStatus {
         TreeStatus {

@@ -1,8 +1,8 @@
 //! Finds the path that an operator means by a full path or the end of one, and suggests a similar one. Pure.
 
-use crate::api::observe::ObserveError;
-use crate::observe::Pattern;
-use crate::ops::suggest::nearest;
+use duramen_api::observe::ObserveError;
+use duramen_observe::Pattern;
+use duramen_ops::suggest::nearest;
 
 /// The least similarity for a suggestion.
 pub const LIKENESS_MIN: f64 = 0.75;

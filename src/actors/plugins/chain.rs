@@ -3,11 +3,11 @@
 use super::{Plugin, Plugins};
 use crate::actors::handle::invalid;
 use crate::actors::raft::{Body, Claim};
-use crate::api::partition::ProduceError;
-use crate::api::plugins::PluginError;
 use crate::log::batch::{self, BatchBuilder, BatchError, BatchLimits, ValidBatches};
-use crate::model::{Record, TopicName};
-use crate::wire::plugin::{PluginConnection, Verdict};
+use duramen_api::partition::ProduceError;
+use duramen_api::plugins::PluginError;
+use duramen_client::wire::plugin::{PluginConnection, Verdict};
+use duramen_model::{Record, TopicName};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::sync::Arc;

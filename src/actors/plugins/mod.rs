@@ -9,9 +9,9 @@ pub use chain::Chain;
 pub use program::Program;
 pub use queue::PluginQueue;
 
-use crate::api::plugins::{PluginError, PluginRequest, PluginStatus, PluginsApi};
-use crate::observe::metrics::{Counter, Snapshot, catalogue};
-use crate::wire::plugin::PluginConnection;
+use duramen_api::plugins::{PluginError, PluginRequest, PluginStatus, PluginsApi};
+use duramen_client::wire::plugin::PluginConnection;
+use duramen_observe::metrics::{Counter, Snapshot, catalogue};
 use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -5,7 +5,7 @@
 
 use super::Plugin;
 use crate::actors::task::{self as task_actor, Draining};
-use crate::supervision::ChildSpec;
+use duramen_supervision::ChildSpec;
 use futures_util::{Stream, StreamExt, stream};
 use rustix::process::{Pid, Signal, kill_process_group};
 use slog::{Logger, info};

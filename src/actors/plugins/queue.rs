@@ -3,9 +3,9 @@
 use super::chain::{Chain, PAUSE};
 use crate::actors::handle::PartitionHandle;
 use crate::actors::raft::Body;
-use crate::api::partition::{AckSender, PendingAck, ProduceError};
-use crate::supervision::Admission;
 use arc_swap::ArcSwapOption;
+use duramen_api::partition::{AckSender, PendingAck, ProduceError};
+use duramen_supervision::Admission;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};

@@ -2,8 +2,8 @@
 
 use super::reads::ReadAnswer;
 use super::{RaftActor, ReadIndex};
-use crate::api::partition::ProduceError;
 use actix::prelude::*;
+use duramen_api::partition::ProduceError;
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use tokio::sync::oneshot;
 

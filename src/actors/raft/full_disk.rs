@@ -3,8 +3,8 @@
 
 use super::RaftActor;
 use crate::log::batch;
-use crate::model::{PeerEntry, PeerKind, PeerMessage, PeerPayload, ReplicaId};
 use crate::raft::Role;
+use duramen_model::{PeerEntry, PeerKind, PeerMessage, PeerPayload, ReplicaId};
 use slog::info;
 
 /// How many times longer than the others a full replica waits before it stands for election.
@@ -96,8 +96,8 @@ fn has_client_records(entry: &PeerEntry) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{GroupId, NodeId, RaftIndex, ReplicaId, Term};
     use bytes::Bytes;
+    use duramen_model::{GroupId, NodeId, RaftIndex, ReplicaId, Term};
 
     fn message(kind: PeerKind) -> PeerMessage {
         let from = ReplicaId::new(NodeId(1), 1);

@@ -11,9 +11,9 @@ use super::{
 };
 use crate::actors::log::{RetentionDone, SaveAndRetain};
 use crate::actors::published::Phase;
-use crate::api::partition::ProduceError;
 use crate::raft::Recovered;
-use crate::supervision::receives;
+use duramen_api::partition::ProduceError;
+use duramen_supervision::receives;
 use slog::info;
 use std::time::Duration;
 

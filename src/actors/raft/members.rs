@@ -2,9 +2,9 @@
 //! to the replicas and the leader that it should have.
 
 use super::{PeerFound, PeerLost, RaftActor, TargetMembersChanged, Transfer};
-use crate::model::{GroupId, NodeId, ReplicaId};
 use crate::raft::MemberStep::{self, AddLearner, AddVoter, Remove};
 use crate::raft::{ReplicaProgress as RaftProgress, Role, Step, reconcile};
+use duramen_model::{GroupId, NodeId, ReplicaId};
 use slog::{debug, info, warn};
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering;

@@ -2,18 +2,18 @@
 
 use super::sequences::{Claim, ProducersFound};
 use crate::actors::table::{KeyHash, Lookup};
-use crate::api::keys::Condition;
-use crate::api::partition::{AckSender, ReadError};
-use crate::api::producers::ProducerState;
 use crate::log::batch::ValidBatches;
 use crate::log::{LogView, Placed};
-use crate::model::{
+use crate::raft::{HardState, TermRuns};
+use actix::Message;
+use duramen_api::keys::Condition;
+use duramen_api::partition::{AckSender, ReadError};
+use duramen_api::producers::ProducerState;
+use duramen_model::{
     CommitNotice, Durability, NodeId, Offset, PeerMessage, Record, ReplicaId, Term,
 };
-use crate::observe::{Mail, MailLoad};
-use crate::raft::{HardState, TermRuns};
-use crate::supervision::{Permit, mail};
-use actix::Message;
+use duramen_observe::{Mail, MailLoad};
+use duramen_supervision::{Permit, mail};
 use std::fmt;
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -302,7 +302,7 @@ impl fmt::Debug for Propose {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::Timestamp;
+    use duramen_model::Timestamp;
 
     #[test]
     fn a_payload_is_shown_by_count_length_and_checksum_only() {

@@ -46,16 +46,16 @@ use super::gather::Verdict;
 use super::log::{Append, Attach, AwaitSpace, Install, LogActor, WaitAwhile};
 use super::partition::ProduceError;
 use super::published::Phase;
-use crate::api::leadership::ElectionPermit;
 use crate::history::Followers;
 use crate::log::{Entry, EntryPayload, LogView, Placed, ResetTo};
-use crate::model::{Disposition, Durability, RaftIndex, ReplicaId, Term};
-use crate::observe::{Mail, Wait};
 use crate::raft::{
     Content, Effects, HardState, LogStart, NewEntry, PartitionRaft, RaftError, Role,
 };
-use crate::supervision::{ActorEnv, ActorRef, ChildSpec, Receives};
 use actix::prelude::*;
+use duramen_api::leadership::ElectionPermit;
+use duramen_model::{Disposition, Durability, RaftIndex, ReplicaId, Term};
+use duramen_observe::{Mail, Wait};
+use duramen_supervision::{ActorEnv, ActorRef, ChildSpec, Receives};
 use proposals::{Answers, Gathered, Proposals};
 use reads::Reads;
 use replica::PublishedRole;

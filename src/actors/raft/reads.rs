@@ -1,9 +1,9 @@
 //! Linearizable reads. Before each read, the leader confirms with a
 //! majority that it still leads. (Ongaro's dissertation, section 6.4.)
 
-use crate::api::partition::ReadError;
-use crate::model::{Offset, RaftIndex};
 use crate::raft::ReadReady;
+use duramen_api::partition::ReadError;
+use duramen_model::{Offset, RaftIndex};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::oneshot;

@@ -4,7 +4,7 @@ use super::RaftActor;
 use super::full_disk::admit_while_full;
 use crate::log::EntryPayload;
 use crate::log::batch;
-use crate::model::{PeerKind, PeerMessage, PeerPayload};
+use duramen_model::{PeerKind, PeerMessage, PeerPayload};
 use slog::warn;
 
 impl RaftActor {

@@ -2,9 +2,9 @@
 
 use super::{Answers, RaftActor};
 use crate::actors::published::{Phase, ReplicaView};
-use crate::api::partition::{LeaderHint, ProduceError, ReplicaProgress, ReplicaRole};
-use crate::model::{Offset, ReplicaId, Term};
 use crate::raft::{Membership, PartitionRaft, Role};
+use duramen_api::partition::{LeaderHint, ProduceError, ReplicaProgress, ReplicaRole};
+use duramen_model::{Offset, ReplicaId, Term};
 use slog::{debug, info};
 use std::sync::Arc;
 

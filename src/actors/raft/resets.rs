@@ -3,8 +3,8 @@
 
 use super::sequences::Sequences;
 use crate::log::Placed;
-use crate::model::RaftIndex;
 use crate::raft::TermRuns;
+use duramen_model::RaftIndex;
 use std::collections::VecDeque;
 
 #[derive(Debug, Default)]

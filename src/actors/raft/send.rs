@@ -3,7 +3,7 @@
 use super::RaftActor;
 use crate::actors::peers::Outgoing;
 use crate::log::producers::snapshot_state;
-use crate::model::{PeerKind, PeerMessage};
+use duramen_model::{PeerKind, PeerMessage};
 
 /// For how many ticks a hand-over waits for entries to be committed. A leader with a slow disk must still hand over.
 const SETTLE_TICKS_MAX: u64 = 2;

@@ -4,10 +4,10 @@
 //! and the old leader's votes and acknowledgements stay held back until its disk has them.
 
 use super::{ConditionsChanged, RaftActor};
-use crate::api::conditions::NodeCondition;
-use crate::model::{GroupId, RaftIndex, ReplicaId};
 use crate::raft::{Membership, ReplicaProgress, Role};
-use crate::supervision::receives;
+use duramen_api::conditions::NodeCondition;
+use duramen_model::{GroupId, RaftIndex, ReplicaId};
+use duramen_supervision::receives;
 use slog::info;
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -187,7 +187,7 @@ impl actix::Handler<ConditionsChanged> for RaftActor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::NodeId;
+    use duramen_model::NodeId;
 
     const LAST: u64 = 1_000;
 

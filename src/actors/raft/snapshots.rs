@@ -3,12 +3,12 @@
 
 use super::RaftActor;
 use crate::actors::log::HistoryEvent;
-use crate::api::partition::ReplicaProgress;
 use crate::history::{ColdSource, Event};
 use crate::log::cold::ColdList;
 use crate::log::producers::{ProducerTable, read_snapshot_state};
-use crate::model::{Offset, PeerMessage, PeerSnapshot};
 use bytes::{Buf, BufMut, Bytes};
+use duramen_api::partition::ReplicaProgress;
+use duramen_model::{Offset, PeerMessage, PeerSnapshot};
 use std::sync::Arc;
 
 /// Begins a state with cold files: the length of their list (u32) and the list follow, then the CRC-32C of both, then
@@ -96,7 +96,7 @@ fn take_list(state: &mut Bytes) -> Result<ColdList, &'static str> {
 mod tests {
     use super::*;
     use crate::log::producers::snapshot_state;
-    use crate::model::Chance;
+    use duramen_model::Chance;
 
     #[test]
     fn a_state_is_read_back_and_no_damaged_one_is_accepted() {

@@ -3,9 +3,9 @@
 use super::tail::{Sizes, Tail};
 use super::writes::Writes;
 use super::{RaftActor, RaftPlan};
-use crate::api::conditions::Handicap;
-use crate::model::RaftIndex;
 use crate::raft::{PartitionRaft, RaftConfig, RaftError, Recovered, Role};
+use duramen_api::conditions::Handicap;
+use duramen_model::RaftIndex;
 use slog::{Drain, Level, LevelFilter, Logger, o};
 use std::rc::Rc;
 

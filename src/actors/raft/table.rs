@@ -2,8 +2,8 @@
 
 use super::RaftActor;
 use super::messages::{IndexChanged, ProposeIf};
-use crate::supervision::receives;
 use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_supervision::receives;
 
 receives!(RaftActor: ProposeIf, IndexChanged);
 

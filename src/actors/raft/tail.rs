@@ -2,9 +2,9 @@
 //! on this node's disk and without reading them back. Older entries are read from the log.
 
 use crate::log::{EntryPayload, LogView};
-use crate::model::{PeerEntry, PeerPayload, RaftIndex, Term};
 use crate::raft::EntrySizes;
 use bytes::Bytes;
+use duramen_model::{PeerEntry, PeerPayload, RaftIndex, Term};
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::fmt;

@@ -1,11 +1,11 @@
 //! A replica's ticks, and the quiet state of an idle group, in which they stop.
 
 use super::{RaftActor, RaftOptions, RaftPlan};
-use crate::api::conditions::Handicap;
-use crate::model::{PeerKind, PeerMessage, RaftIndex, ReplicaId, Term};
 use crate::raft::{PartitionRaft, Role};
 use actix::prelude::*;
+use duramen_api::conditions::Handicap;
 use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_model::{PeerKind, PeerMessage, RaftIndex, ReplicaId, Term};
 use std::time::Duration;
 use tokio::time::Instant;
 

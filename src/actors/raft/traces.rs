@@ -3,8 +3,8 @@
 //! that are sampled.
 
 use super::proposals::InFlight;
-use crate::model::Offset;
-use crate::observe::{TraceContext, Tracer, current};
+use duramen_model::Offset;
+use duramen_observe::{TraceContext, Tracer, current};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -2,11 +2,11 @@
 //! saved, and lets markers pass a full disk.
 
 use super::{AppendRefused, ListProducers, RaftActor};
-use crate::api::partition::ProduceError;
-use crate::api::producers::ProducerState;
 use crate::log::producers::ProducerTable;
-use crate::model::{Disposition, RaftIndex};
 use actix::prelude::*;
+use duramen_api::partition::ProduceError;
+use duramen_api::producers::ProducerState;
+use duramen_model::{Disposition, RaftIndex};
 
 impl RaftActor {
     /// Applies committed entries to the table of producers. Call it before the high watermark passes them.

@@ -2,9 +2,9 @@
 
 use crate::actors::log::Install;
 use crate::log::Entry;
-use crate::model::RaftIndex;
 use crate::raft::HardState;
 use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_model::RaftIndex;
 
 #[derive(Debug, Default)]
 pub struct Writes {
@@ -70,7 +70,7 @@ impl Writes {
 mod tests {
     use super::*;
     use crate::log::EntryPayload;
-    use crate::model::Term;
+    use duramen_model::Term;
 
     fn entries(term: u64, indexes: std::ops::Range<u64>) -> Vec<Entry> {
         let payload = || EntryPayload::Internal(bytes::Bytes::new());
@@ -113,7 +113,7 @@ mod tests {
         let start = crate::log::ResetTo {
             index: RaftIndex(90),
             term: Term(3),
-            offset: crate::model::Offset(80),
+            offset: duramen_model::Offset(80),
         };
         let mut writes = Writes::default();
         let install = Install {

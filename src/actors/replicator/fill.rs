@@ -3,7 +3,7 @@
 
 use super::super::peers::Outgoing;
 use crate::log::LogView;
-use crate::model::{GroupId, PeerEntry, PeerKind, PeerPayload, with_causes};
+use duramen_model::{GroupId, PeerEntry, PeerKind, PeerPayload, with_causes};
 use std::collections::{BTreeMap, VecDeque};
 use tokio::task::JoinHandle;
 
@@ -152,7 +152,7 @@ fn read(log: &LogView, meant: &PeerEntry) -> Result<PeerPayload, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{NodeId, PeerMessage, RaftIndex, ReplicaId, Term};
+    use duramen_model::{NodeId, PeerMessage, RaftIndex, ReplicaId, Term};
 
     fn append_after(index: u64) -> Held {
         let (one, two) = (ReplicaId::new(NodeId(1), 1), ReplicaId::new(NodeId(2), 2));

@@ -5,18 +5,18 @@
 use super::fill::{Filling, Held, Unread};
 use super::outbox::Outbox;
 use super::{Connected, ConnectionLost, PeersParts, ReplicatorActor};
-use crate::api::addresses::NodeLocation;
-use crate::api::conditions::NodeCondition;
-use crate::api::leadership::Leadership;
-use crate::guards::tls::ExpectedServer;
-use crate::model::{Chance, Clock, CommitNotice, GroupId, NodeId, ReplicaId, Term, with_causes};
-use crate::supervision::InstanceAddr;
-use crate::wire::client::ClientError;
-use crate::wire::pb::duramen::v1 as pb;
-use crate::wire::peer::{
+use duramen_api::addresses::NodeLocation;
+use duramen_api::conditions::NodeCondition;
+use duramen_api::leadership::Leadership;
+use duramen_client::ClientError;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::peer::{
     CONDITION_REPLICAS_MAX, Denial, Notices, PROTOCOL_MAX, PROTOCOL_MIN, PeerClient, commit_to_pb,
     message_to_pb, wire_bytes,
 };
+use duramen_guards::tls::ExpectedServer;
+use duramen_model::{Chance, Clock, CommitNotice, GroupId, NodeId, ReplicaId, Term, with_causes};
+use duramen_supervision::InstanceAddr;
 use slog::{Logger, warn};
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;

@@ -10,7 +10,7 @@ mod link;
 mod outbox;
 mod registry;
 
-pub use crate::api::replicas::Inbox;
+pub use duramen_api::replicas::Inbox;
 #[doc(hidden)]
 pub use outbox::OutboxReservation as Room;
 pub use outbox::{Outbox, OutboxLimits, OutboxReservation, PeerCounters};
@@ -18,11 +18,11 @@ pub use registry::{PeerEvents, Peers, PeersParts};
 
 use super::groups::{Groups, Undelivered};
 use super::peers::Outgoing;
-use crate::model::{CommitNotice, NodeId, PeerMessage};
-use crate::observe::{Mail, MailLoad};
-use crate::supervision::{ActorEnv, Backoff, ChildSpec, Restart, mail, receives};
-use crate::wire::peer::PeerProof;
 use actix::prelude::*;
+use duramen_client::wire::peer::PeerProof;
+use duramen_model::{CommitNotice, NodeId, PeerMessage};
+use duramen_observe::{Mail, MailLoad};
+use duramen_supervision::{ActorEnv, Backoff, ChildSpec, Restart, mail, receives};
 use link::Link;
 use slog::{debug, info, warn};
 use std::fmt;
@@ -230,7 +230,7 @@ impl fmt::Debug for ReplicatorActor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{GroupId, PeerKind, ReplicaId, Term};
+    use duramen_model::{GroupId, PeerKind, ReplicaId, Term};
 
     #[test]
     fn an_election_can_be_read_from_the_tapped_messages() {

@@ -1,9 +1,9 @@
 //! The messages that wait for one peer: limited in number and bytes, and dropped when the connection is lost.
 
 use super::super::peers::Outgoing;
-use crate::model::{CommitNotice, GroupId, PeerKind};
-use crate::observe::metrics::Counter;
-use crate::wire::peer::wire_bytes;
+use duramen_client::wire::peer::wire_bytes;
+use duramen_model::{CommitNotice, GroupId, PeerKind};
+use duramen_observe::metrics::Counter;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -271,8 +271,8 @@ impl Outbox {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{NodeId, PeerEntry, PeerMessage, PeerPayload};
-    use crate::model::{RaftIndex, ReplicaId, Term};
+    use duramen_model::{NodeId, PeerEntry, PeerMessage, PeerPayload};
+    use duramen_model::{RaftIndex, ReplicaId, Term};
 
     fn message(kind: PeerKind, bytes: usize) -> Outgoing {
         let (from, to) = (ReplicaId::FIRST, ReplicaId::new(NodeId(2), 2));

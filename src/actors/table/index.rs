@@ -5,8 +5,8 @@
 
 use crate::log::batch::{self, BatchError, Unpacked};
 use crate::log::compact::key_hash;
-use crate::model::Offset;
 use bytes::Bytes;
+use duramen_model::Offset;
 use std::collections::HashMap;
 use std::fmt;
 
@@ -167,7 +167,7 @@ fn bytes_of<V>(map: &HashMap<KeyHash, V>) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::Chance;
+    use duramen_model::Chance;
 
     fn record(key: u64, offset: u64) -> KeyedRecord {
         let key = KeyHash::of(&key.to_le_bytes());

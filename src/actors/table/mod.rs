@@ -9,7 +9,7 @@ pub(crate) use follow::follow;
 pub(crate) use index::{KeyHash, Lookup};
 pub use memory::IndexMemory;
 
-use crate::model::{Offset, partition_of_key};
+use duramen_model::{Offset, partition_of_key};
 use index::{KeyIndex, KeyedRecord, Part};
 use parking_lot::RwLock;
 use std::sync::Arc;

@@ -4,7 +4,7 @@ use super::Cache;
 use crate::actors::log::{HistoryEvent, LogActor};
 use crate::actors::published::Published;
 use crate::history::{Event, StoreAnswer, StoreRequest};
-use crate::supervision::InstanceAddr;
+use duramen_supervision::InstanceAddr;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};

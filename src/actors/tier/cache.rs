@@ -1,10 +1,10 @@
 //! The node's one cache of parts of objects, and the queue of those that readers wait for.
 
 use crate::actors::published::Published;
-use crate::api::partition::ReadError;
 use crate::log::cold::{ColdIndex, ColdPart, ColdReader};
 use crate::log::tier::Object;
-use crate::model::{GroupId, Offset, Timestamp};
+use duramen_api::partition::ReadError;
+use duramen_model::{GroupId, Offset, Timestamp};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};

@@ -2,9 +2,9 @@
 
 use super::task::{LONG_REQUEST_MAX, REQUEST_MAX, Tiering, request};
 use crate::actors::task::Step;
-use crate::cluster::Catalogue;
-use crate::model::Timestamp;
 use bytes::Bytes;
+use duramen_metadata::cluster::Catalogue;
+use duramen_model::Timestamp;
 use duramen_store::Store;
 use slog::{info, warn};
 use std::time::Duration;
@@ -93,8 +93,8 @@ fn last_number<N: std::str::FromStr>(key: &str) -> Option<N> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::{Topic, TopicSettings};
-    use crate::model::{TopicId, TopicName};
+    use duramen_metadata::cluster::{Topic, TopicSettings};
+    use duramen_model::{TopicId, TopicName};
 
     #[tokio::test]
     async fn only_the_objects_of_a_deleted_topic_go_and_only_after_a_week() {

@@ -4,13 +4,13 @@
 
 use super::task::{LONG_REQUEST_MAX, REQUEST_MAX, Tiering, request};
 use super::{Marker, list_objects};
-use crate::api::partition::PartitionState;
-use crate::cluster::{Command, STORE_MARKER_SINCE};
-use crate::guards::RetryPolicy;
 use crate::history::TierState;
 use crate::log::tier::Listing;
-use crate::model::{TIERING_SINCE, with_causes};
 use bytes::Bytes;
+use duramen_api::partition::PartitionState;
+use duramen_guards::RetryPolicy;
+use duramen_metadata::cluster::{Command, STORE_MARKER_SINCE};
+use duramen_model::{TIERING_SINCE, with_causes};
 use slog::{info, warn};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};

@@ -1,8 +1,8 @@
 //! Lists a partition's objects, and copies them to another cluster's prefix.
 
 use crate::log::tier::{Listing, partition_prefix, start_name};
-use crate::model::{GroupId, Offset};
 use bytes::Bytes;
+use duramen_model::{GroupId, Offset};
 use duramen_store::{Store, StoreError};
 
 /// What the store has of a partition.

@@ -2,14 +2,14 @@
 
 use super::StoreAccess;
 use crate::actors::published::Published;
-use crate::api::partition::ReadError;
-use crate::api::tiering::TieringStatus;
-use crate::cluster::TopicSettings;
 use crate::history::{Event, LocalRecords};
 use crate::log::tier::{Object, Retention};
-use crate::model::{GroupId, Offset, TopicName};
-use crate::wire::client::Refusal;
 use arc_swap::ArcSwap;
+use duramen_api::partition::ReadError;
+use duramen_api::tiering::TieringStatus;
+use duramen_client::Refusal;
+use duramen_metadata::cluster::TopicSettings;
+use duramen_model::{GroupId, Offset, TopicName};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -4,8 +4,8 @@ use super::Run;
 use super::calls::Node;
 use crate::backup::error::interrupted;
 use crate::backup::{BackupError, Partition, StoredFile, load};
-use crate::cluster::Topic;
-use crate::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_metadata::cluster::Topic;
 use std::collections::BTreeSet;
 use tokio::time::Instant;
 

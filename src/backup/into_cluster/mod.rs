@@ -10,11 +10,11 @@ mod schemas;
 use super::error::{failed, interrupted};
 use super::run::COPIES_MAX;
 use super::{BackupError, Depth, LoweredPosition, Manifest, Meter, Partition, check};
-use crate::cluster::{Catalogue, Topic};
-use crate::model::{Term, TopicName};
-use crate::wire::client::ClientOptions;
-use crate::wire::pb::duramen::v1 as pb;
 use calls::{Nodes, again};
+use duramen_client::ClientOptions;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_metadata::cluster::{Catalogue, Topic};
+use duramen_model::{Term, TopicName};
 use duramen_store::Store;
 use futures_util::{StreamExt, stream};
 use positions::Positions;
@@ -297,7 +297,10 @@ impl Run<'_> {
                 Some(topic) if topic.origin == beginning.origin => {}
                 Some(topic) if topic.origin.is_empty() => taken.push(topic.name.clone()),
                 Some(topic) => {
-                    return Err(failed(crate::cluster::being_restored(wanted.name, &topic.origin)));
+                    return Err(failed(duramen_metadata::cluster::being_restored(
+                        wanted.name,
+                        &topic.origin,
+                    )));
                 }
             }
         }

@@ -3,7 +3,7 @@
 use crate::backup::history::read_file;
 use crate::backup::{BackupError, Partition, StoredFile, load};
 use crate::log::batch::{self, BatchLimits};
-use crate::model::{Offset, Record};
+use duramen_model::{Offset, Record};
 use duramen_store::Store;
 
 /// Loads a file, and calls `visit` with each of its records from `start` on.

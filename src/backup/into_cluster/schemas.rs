@@ -6,18 +6,18 @@
 use super::calls::Node;
 use super::records::visit_records;
 use super::{Run, partitions_of};
-use crate::api::schemas::{
-    BackupVersion, RESTORE_PATH, Registry, RestoreRequest, RestoreResponse, SERVICE,
-};
 use crate::backup::error::{failed, interrupted};
 use crate::backup::run::COPIES_MAX;
 use crate::backup::{BackupError, Manifest};
-use crate::cluster::Catalogue;
-use crate::model::escape::one_line;
-use crate::model::{Offset, Record};
-use crate::services::schemas::edit_of;
-use crate::wire::pb::duramen::v1 as pb;
+use duramen_api::schemas::{
+    BackupVersion, RESTORE_PATH, Registry, RestoreRequest, RestoreResponse, SERVICE,
+};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_metadata::cluster::Catalogue;
+use duramen_model::escape::one_line;
+use duramen_model::{Offset, Record};
 use duramen_schemas::schema_id;
+use duramen_services::schemas::edit_of;
 use duramen_store::Store;
 use futures_util::{StreamExt, stream};
 use serde_json::{Value, json};

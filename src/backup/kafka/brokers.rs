@@ -6,7 +6,7 @@ use super::selection::unmatched;
 use super::throttle::{FetchSize, ThrottleTime};
 use super::{KafkaError, KafkaFault, KafkaSource};
 use crate::backup::Meter;
-use crate::model::TopicName;
+use duramen_model::TopicName;
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;

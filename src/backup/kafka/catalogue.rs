@@ -10,15 +10,15 @@ use crate::backup::run::Destination;
 use crate::backup::unfinished::Stored;
 use crate::backup::writer::Writer;
 use crate::backup::{BackupError, Manifest, Partition};
-use crate::cluster::{
+use crate::log::batch::BatchBuilder;
+use bytes::Bytes;
+use duramen_frontends::kafka::imported_settings;
+use duramen_metadata::cluster::{
     Catalogue, CatalogueRecord, Command, INTERNAL, NodeReport, PROTOCOL, PROTOCOL_MIN,
     REPLICATION_MAX, TopicSettings, Users,
 };
-use crate::frontends::kafka::imported_settings;
-use crate::log::batch::BatchBuilder;
-use crate::model::{FIRST_TOPIC, Offset, Term, Timestamp, TopicId, TopicName};
-use crate::services::groups::{self, StoredPosition, partition_of_group};
-use bytes::Bytes;
+use duramen_model::{FIRST_TOPIC, Offset, Term, Timestamp, TopicId, TopicName};
+use duramen_services::groups::{self, StoredPosition, partition_of_group};
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::DescribeConfigsRequest;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;

@@ -1,8 +1,8 @@
 //! Picks the committed batches out of the answer to a fetch. Pure.
 
 use crate::log::batch::{self, BatchError, BatchHeader, BatchLimits};
-use crate::model::Offset;
 use bytes::Bytes;
+use duramen_model::Offset;
 use std::collections::BTreeSet;
 use std::ops::Range;
 

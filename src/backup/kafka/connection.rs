@@ -3,9 +3,9 @@
 use super::error::check;
 use super::security::{Login, Security};
 use super::{KafkaError, KafkaFault};
-use crate::access::scram::ScramClient;
-use crate::guards::tls::{failed_handshake, in_words, is_final};
 use bytes::{BufMut, Bytes, BytesMut};
+use duramen_guards::tls::{failed_handshake, in_words, is_final};
+use duramen_metadata::access::scram::ScramClient;
 use duramen_store::outdated_certificate;
 use kafka_protocol::messages::{
     ApiVersionsRequest, RequestHeader, ResponseHeader, SaslAuthenticateRequest,

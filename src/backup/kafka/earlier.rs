@@ -8,8 +8,8 @@ use crate::backup::base::EARLIER_MAX;
 use crate::backup::history::read_file;
 use crate::backup::{BackupError, Manifest, load, names, open};
 use crate::log::batch::{self, BatchLimits};
-use crate::model::{FIRST_TOPIC, TopicId, TopicName};
-use crate::services::groups::StoredPosition;
+use duramen_model::{FIRST_TOPIC, TopicId, TopicName};
+use duramen_services::groups::StoredPosition;
 use duramen_store::Store;
 use std::collections::BTreeSet;
 

@@ -1,6 +1,6 @@
 //! Reads the files of properties that Kafka's tools take, and the JAAS entries in them. No error quotes a value.
 
-use crate::model::{lines_of, unmarked};
+use duramen_model::{lines_of, unmarked};
 use std::collections::BTreeMap;
 
 /// Values by key. They may be passwords.

@@ -3,8 +3,8 @@
 use super::encrypted_key;
 use super::properties::{self, Properties, jaas_options};
 use super::{KafkaError, KafkaFault};
-use crate::access::scram::Scram;
-use crate::model::unmarked;
+use duramen_metadata::access::scram::Scram;
+use duramen_model::unmarked;
 use duramen_store::{Trusted, outdated_certificate};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

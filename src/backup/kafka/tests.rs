@@ -2,8 +2,8 @@ use super::committed::committed;
 use super::properties::{jaas_options, parse};
 use super::security::Security;
 use crate::log::batch::{self, BatchBuilder, BatchError, BatchLimits, Marker};
-use crate::model::{Chance, Offset, Record, Timestamp};
 use bytes::Bytes;
+use duramen_model::{Chance, Offset, Record, Timestamp};
 
 const TRANSACTIONAL: u8 = 0x10;
 const DELETE_HORIZON: u8 = 0x40;

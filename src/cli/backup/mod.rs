@@ -10,7 +10,7 @@ use super::store_flags::{StoreFlags, note};
 use super::{Failure, block_on};
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 use duramen::backup::{self, BackupError, Depth, LEASE, Meter};
-use duramen::model::TopicName;
+use duramen_model::TopicName;
 use duramen_store::{Patience, Store};
 use report::{Deleted, Listed, Summary, Verdict, Verified};
 use std::io::IsTerminal;

@@ -2,8 +2,8 @@
 
 use crate::cli::table::align;
 use duramen::backup::Manifest;
-use duramen::model::escape::one_line;
-use duramen::model::{Clock, SystemClock, TopicName};
+use duramen_model::escape::one_line;
+use duramen_model::{Clock, SystemClock, TopicName};
 use serde::Serialize;
 
 #[derive(Serialize)]

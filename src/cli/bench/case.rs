@@ -2,7 +2,7 @@
 
 use super::connects;
 use super::steady::{STAMP_BYTES, Steady};
-use duramen::model::FIRST_TOPIC;
+use duramen_model::FIRST_TOPIC;
 
 /// What a user may name on the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]

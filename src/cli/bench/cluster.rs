@@ -3,8 +3,8 @@
 
 use super::BenchError;
 use super::process::{Gossip, READY_MAX, Target};
-use duramen::model::{Clock, SystemClock};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::{Clock, SystemClock};
 use std::net::TcpListener;
 use std::path::Path;
 use std::time::Duration;

@@ -10,7 +10,7 @@ use super::process::{LogGrpc, Target};
 use super::route::Route;
 use super::spread::{self, Requests};
 use super::steady;
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use pb::fetch_request::Position;
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! The floor of the disk: write some bytes and sync, again and again; no server, no log, no other thread.
 
 use super::{BenchError, load};
-use duramen::model::{Clock, SystemClock};
+use duramen_model::{Clock, SystemClock};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;

@@ -3,7 +3,7 @@
 
 use super::BenchError;
 use bytes::Bytes;
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use pb::fetch_request::Position;
 use pb::log_server::{Log, LogServer};
 use std::io::Write;

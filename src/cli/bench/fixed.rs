@@ -3,10 +3,10 @@
 use super::BenchError;
 use super::load;
 use super::process::{LogGrpc, Target};
-use duramen::guards::chance_of_machine;
-use duramen::model::{Clock, SystemClock};
-use duramen::wire::client::{Admin, Client, ClientError, ClientOptions};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{Admin, Client, ClientError, ClientOptions};
+use duramen_guards::chance_of_machine;
+use duramen_model::{Clock, SystemClock};
 use pb::fetch_request::Position;
 use serde_json::json;
 use std::path::PathBuf;

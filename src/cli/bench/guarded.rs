@@ -3,13 +3,13 @@
 
 use super::BenchError;
 use super::process::{Extra, READY_MAX, ServerAccess, Target, connect, empty_home};
-use duramen::access::{
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{Bearer, Client, ClientError, ClientOptions};
+use duramen_guards::tls::{Authority, CertificateOwner, ClientTls, Host, TlsFiles};
+use duramen_metadata::access::{
     Effect, KeyKind, Membership, Policy, RULES_MAX, Rule, Secret, TokenTerms, new_token,
 };
-use duramen::guards::tls::{Authority, CertificateOwner, ClientTls, Host, TlsFiles};
-use duramen::model::{Clock, SystemClock};
-use duramen::wire::client::{Bearer, Client, ClientError, ClientOptions};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_model::{Clock, SystemClock};
 use pb::change_access_request::Change;
 use std::ffi::OsString;
 use std::os::unix::fs::OpenOptionsExt;
@@ -201,7 +201,7 @@ async fn ask(reach: &ServerAccess, change: Change) -> Result<(), ClientError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use duramen::access::{Action, Evaluator};
+    use duramen_metadata::access::{Action, Evaluator};
 
     #[test]
     fn the_policy_is_as_large_as_one_may_be_and_lets_the_benchmark_in_by_a_prefix() {

@@ -3,11 +3,11 @@
 use super::process::Target;
 use super::{BenchError, load};
 use bytes::Bytes;
-use duramen::guards::chance_of_machine;
 use duramen::log::batch::BatchBuilder;
-use duramen::model::{Clock, Record, SystemClock, Timestamp};
-use duramen::wire::client::{self, Client, ClientError, ClientOptions};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{self as client, Client, ClientError, ClientOptions};
+use duramen_guards::chance_of_machine;
+use duramen_model::{Clock, Record, SystemClock, Timestamp};
 use futures_util::future::try_join_all;
 use pb::put_key_request::Condition::{IfAbsent, IfVersion};
 use serde_json::{Value, json};

@@ -30,7 +30,7 @@ use super::path::path;
 use super::secure::ClientArgs;
 use case::{Case, Mode};
 use cluster::Cluster;
-use duramen::wire::client::ClientOptions;
+use duramen_client::ClientOptions;
 use guarded::Guarded;
 use process::{ServerAccess, Target};
 use std::error::Error;

@@ -3,9 +3,9 @@
 use super::BenchError;
 use super::process::{LogGrpc, Target};
 use crate::cli::path::path;
-use duramen::model::{Clock, SystemClock};
-use duramen::wire::client::{Client, ClientError, ClientOptions};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{Client, ClientError, ClientOptions};
+use duramen_model::{Clock, SystemClock};
 use serde_json::json;
 use std::path::PathBuf;
 use std::time::Duration;

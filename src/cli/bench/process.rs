@@ -1,12 +1,12 @@
 //! The processes that are measured: started or attached to, watched through `/proc`, killed.
 
 use super::BenchError;
-use duramen::guards::tls::ClientTls;
 use duramen::log::disk::{Disk, RealDisk};
-use duramen::model::{Clock, SystemClock};
-use duramen::wire::client::{Bearer, with_large_windows};
-use duramen::wire::dial;
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::dial;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{Bearer, with_large_windows};
+use duramen_guards::tls::ClientTls;
+use duramen_model::{Clock, SystemClock};
 use pb::log_client::LogClient;
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader};

@@ -3,8 +3,8 @@
 use super::BenchError;
 use super::load::{self, Until};
 use super::process::Target;
-use duramen::model::{Clock, SystemClock};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::{Clock, SystemClock};
 use pb::fetch_request::Position;
 use serde_json::json;
 use std::path::PathBuf;

@@ -3,9 +3,9 @@
 use super::BenchError;
 use super::case::Case;
 use super::process::{READY_MAX, ServerAccess, Target};
-use duramen::model::{Clock, SystemClock};
-use duramen::wire::client::{Client, ClientError, ClientOptions};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{Client, ClientError, ClientOptions};
+use duramen_model::{Clock, SystemClock};
 use std::time::Duration;
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);

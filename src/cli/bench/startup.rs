@@ -4,8 +4,8 @@
 use super::BenchError;
 use super::process::Target;
 use super::report::Spread;
-use duramen::model::{Clock, SystemClock};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::{Clock, SystemClock};
 use serde_json::json;
 use std::path::PathBuf;
 use std::time::Duration;

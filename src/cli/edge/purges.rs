@@ -3,14 +3,14 @@
 use crate::cli::{Class, ClusterAddress, Failure, stdout};
 use bytes::Bytes;
 use clap::Args;
-use duramen::edge::Edge;
 use duramen::log::batch::{BatchBuilder, BatchLimits, records};
-use duramen::model::{Clock, Offset, Record, SystemClock, TopicName};
-use duramen::wire::client::{
+use duramen_client::wire::pb::duramen::v1::{CreateTopicRequest, TopicSettings};
+use duramen_client::{
     ClusterChunks, ClusterClient, Consistency, FetchOptions, Partitioning, Position,
     ProducerOptions, Target,
 };
-use duramen::wire::pb::duramen::v1::{CreateTopicRequest, TopicSettings};
+use duramen_frontends::edge::Edge;
+use duramen_model::{Clock, Offset, Record, SystemClock, TopicName};
 use http::Uri;
 use slog::{Logger, info, warn};
 use std::sync::Arc;

@@ -15,13 +15,13 @@ use super::store_flags::StoreFlags;
 use super::{Class, ClusterAddress, Failure, block_on, path, stdout};
 use clap::ArgGroup;
 use duramen::backup::{self, Manifest, other_clusters};
-use duramen::model::escape::one_line;
-use duramen::model::{Timestamp, TopicName, with_causes};
 use duramen::node::restore::{
     LoweredPosition, OnProgress, RestoreError, Restored, RestoredAccess, check_target,
     end_retention, restore,
 };
-use duramen::ops::data_dir::STANDBY;
+use duramen_model::escape::one_line;
+use duramen_model::{Timestamp, TopicName, with_causes};
+use duramen_ops::data_dir::STANDBY;
 use duramen_store::Store;
 use serde_json::json;
 use std::net::SocketAddr;

@@ -2,11 +2,11 @@
 
 use crate::cli::store_flags::note;
 use crate::cli::{Class, Failure};
-use duramen::access::AUDIT_TOPIC;
 use duramen::backup::kafka::{CopyKind, SCHEMAS_TOPIC};
 use duramen::backup::{self, Manifest};
-use duramen::model::{Timestamp, TopicName};
-use duramen::wire::notes::two_replicas_warning;
+use duramen_client::wire::notes::two_replicas_warning;
+use duramen_metadata::access::AUDIT_TOPIC;
+use duramen_model::{Timestamp, TopicName};
 use duramen_store::Store;
 
 /// Warns if the newest backup is not the last one that was begun.

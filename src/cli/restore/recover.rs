@@ -5,8 +5,8 @@ use crate::cli::cluster::consent::Consent;
 use crate::cli::progress::Progress;
 use crate::cli::store_flags::StoreFlags;
 use crate::cli::{Class, Failure, path, stdout, table};
-use duramen::model::escape::one_line;
 use duramen::node::restore::{Findings, FoundPartition, Survivor, check_target};
+use duramen_model::escape::one_line;
 use serde_json::json;
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -48,7 +48,7 @@ pub fn run_recover(args: RecoverArgs) -> Result<(), Failure> {
         match args.json {
             false => stdout::write_text(&findings_text(found))?,
             true if args.yes => {}
-            true if can_ask => eprint!("{}", duramen::model::escape::lines(&findings_text(found))),
+            true if can_ask => eprint!("{}", duramen_model::escape::lines(&findings_text(found))),
             true => print_json(&json!({"found": found, "restored": null}))?,
         }
         if !args.yes && !can_ask {

@@ -3,7 +3,7 @@
 use crate::cli::backup::report::size;
 use crate::cli::store_flags::note;
 use duramen::backup::{Manifest, Partition};
-use duramen::model::TopicName;
+use duramen_model::TopicName;
 
 /// Prints a note for each topic that has a partition over its `retention_bytes`. `topics` has the name in the backup and
 /// the new name of each.

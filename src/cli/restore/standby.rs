@@ -7,9 +7,9 @@ use crate::cli::backup::report::{age_ms, behind, size};
 use crate::cli::store_flags::note;
 use crate::cli::{Class, Failure, stdout};
 use duramen::backup::{self, BackupError, Follower, Manifest, Meter, serve_metrics};
-use duramen::model::Timestamp;
 use duramen::node::restore::Standby;
-use duramen::ops::signals::stopped;
+use duramen_model::Timestamp;
+use duramen_ops::signals::stopped;
 use duramen_store::Store;
 use serde_json::json;
 use std::cell::Cell;
@@ -79,7 +79,7 @@ pub(super) async fn follow(
             Failure::new(Class::Unavailable, format!("cannot listen on {address}"))
                 .cause(error.to_string())
         };
-        let bound = duramen::net::listener::listen(address).map_err(taken)?;
+        let bound = duramen_frontends::net::listener::listen(address).map_err(taken)?;
         bound.set_nonblocking(true).map_err(taken)?;
         let listener = socket.insert(TcpListener::from_std(bound).map_err(taken)?);
         note(&format!("metrics are at http://{}/metrics", listener.local_addr().map_err(taken)?));

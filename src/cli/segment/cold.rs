@@ -6,7 +6,7 @@ use duramen::log::batch;
 use duramen::log::cold::{ColdFile, ColdList, ColdReader};
 use duramen::log::disk::RealDisk;
 use duramen::log::{LogError, ReadMode, ReadOutcome};
-use duramen::model::{Offset, with_causes};
+use duramen_model::{Offset, with_causes};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 

@@ -3,7 +3,7 @@
 use crate::cli::{Class, Failure, stdout};
 use duramen::log::disk::RealDisk;
 use duramen::log::journal::JournalFiles;
-use duramen::model::with_causes;
+use duramen_model::with_causes;
 use serde_json::json;
 use std::path::Path;
 

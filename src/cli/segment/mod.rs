@@ -15,7 +15,7 @@ use duramen::log::batch::{BatchLimits, records};
 use duramen::log::disk::RealDisk;
 use duramen::log::frame::FrameKind;
 use duramen::log::inspect::{self, DumpedFrame};
-use duramen::model::{Offset, Record};
+use duramen_model::{Offset, Record};
 use serde_json::json;
 use std::error::Error;
 use std::io::{IsTerminal, Write};

@@ -7,8 +7,8 @@ use crate::cli::{Class, Failure};
 use duramen::log::disk::RealDisk;
 use duramen::log::inspect::{self, StoreReport, Tail};
 use duramen::log::{LogError, producers};
-use duramen::model::{RaftIndex, with_causes};
 use duramen::node::offline::{CONTROLLER, PARTITIONS, check_vote, expected_logs};
+use duramen_model::{RaftIndex, with_causes};
 use serde_json::json;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -237,7 +237,7 @@ fn verdict(reports: &[StoreReport]) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use duramen::model::Offset;
+    use duramen_model::Offset;
 
     fn report(tail: Tail) -> StoreReport {
         StoreReport {

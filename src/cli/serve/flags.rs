@@ -2,7 +2,7 @@
 
 use super::ServeArgs;
 use crate::cli::Failure;
-use duramen::ops::settings::Flag;
+use duramen_ops::settings::Flag;
 use std::path::Path;
 
 /// The multicast group of --discover.
@@ -67,7 +67,7 @@ impl ServeArgs {
 #[allow(clippy::disallowed_methods, reason = "the edge where the file of the key is read")]
 fn read_key(file: &Path) -> Result<String, Failure> {
     let what = format!("cannot read the gossip key from {}", file.display());
-    let text = std::fs::read(file).and_then(duramen::model::text_of);
+    let text = std::fs::read(file).and_then(duramen_model::text_of);
     text.map_err(|error| Failure::io(&what, &error))
 }
 
@@ -76,7 +76,7 @@ fn read_key(file: &Path) -> Result<String, Failure> {
 mod tests {
     use super::*;
     use clap::Parser;
-    use duramen::ops::settings::{GossipKey, HostPort, Settings, Sources};
+    use duramen_ops::settings::{GossipKey, HostPort, Settings, Sources};
     use std::path::PathBuf;
 
     #[derive(Debug, Parser)]

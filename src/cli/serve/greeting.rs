@@ -2,7 +2,7 @@
 
 use crate::cli::stdout;
 use duramen::node::Node;
-use duramen::ops::settings::{KafkaAddr, Settings};
+use duramen_ops::settings::{KafkaAddr, Settings};
 use std::io::{self, IsTerminal};
 use std::net::{IpAddr, SocketAddr};
 

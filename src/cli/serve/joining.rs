@@ -2,7 +2,7 @@
 
 use crate::cli::{Failure, misdirected};
 use duramen::node::Node;
-use duramen::ops::settings::GossipSettings;
+use duramen_ops::settings::GossipSettings;
 use std::time::Duration;
 
 /// How long a node tries to join before the ports are checked; doubles with each check.

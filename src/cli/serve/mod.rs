@@ -11,11 +11,11 @@ mod temporary;
 use super::path::path;
 use super::{Class, Failure};
 use clap::Args;
-use duramen::model::SystemClock;
 use duramen::node::{MirrorPlan, Node};
-use duramen::ops::logger;
-use duramen::ops::settings::fields::addresses;
-use duramen::ops::settings::{Loaded, Settings, Sources};
+use duramen_model::SystemClock;
+use duramen_ops::logger;
+use duramen_ops::settings::fields::addresses;
+use duramen_ops::settings::{Loaded, Settings, Sources};
 use reload::Reloader;
 use running::serve;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -203,7 +203,7 @@ fn first_lines(logger: &Logger, loaded: &Loaded) {
     let Settings { data_dir, rpc, http, gossip, log, .. } = &loaded.settings;
     let config = loaded.file.as_ref().map_or("none".into(), |file| file.display().to_string());
     info!(logger, "duramen starts"; "version" => env!("CARGO_PKG_VERSION"),
-        "commit" => duramen::ops::build_info::COMMIT, "config" => config, "data_dir" => %data_dir.display(),
+        "commit" => duramen_ops::build_info::COMMIT, "config" => config, "data_dir" => %data_dir.display(),
         "rpc" => %rpc.addr, "http" => %http.addr, "gossip" => %gossip.addr,
         "durability" => %log.durability);
     warnings(logger, loaded);

@@ -1,8 +1,8 @@
 //! Handles SIGHUP: reads the configuration again, applies what can change while the node runs, and names the rest.
 
-use duramen::ops::logger::LoggerHandle;
-use duramen::ops::settings::fields::{self, Applies};
-use duramen::ops::settings::{Flag, Loaded, Settings, SettingsError, Sources};
+use duramen_ops::logger::LoggerHandle;
+use duramen_ops::settings::fields::{self, Applies};
+use duramen_ops::settings::{Flag, Loaded, Settings, SettingsError, Sources};
 use slog::{Logger, error, info, warn};
 use std::path::PathBuf;
 
@@ -66,9 +66,9 @@ impl Reloader {
 #[allow(clippy::disallowed_methods, reason = "tests write the configuration file")]
 mod tests {
     use super::*;
-    use duramen::model::{ManualClock, Timestamp};
-    use duramen::ops::logger;
-    use duramen::ops::settings::LogFormat;
+    use duramen_model::{ManualClock, Timestamp};
+    use duramen_ops::logger;
+    use duramen_ops::settings::LogFormat;
     use std::sync::Arc;
 
     #[test]

@@ -9,7 +9,7 @@ pub use turn::{StoreAnswer, StoreRequest};
 
 use super::{Command, Facts};
 use crate::log::tier::{Listing, Retention};
-use crate::model::{Offset, Term};
+use duramen_model::{Offset, Term};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

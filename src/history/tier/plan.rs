@@ -2,7 +2,7 @@
 
 use super::{PAUSE_MIN, TierState};
 use crate::history::{Command, Facts};
-use crate::model::Offset;
+use duramen_model::Offset;
 use std::ops::Range;
 use std::time::Duration;
 

@@ -1,10 +1,10 @@
 //! What readers, `describe`, `explain` and metrics learn of a replica's objects.
 
 use super::TierState;
-use crate::api::tiering::{TieringState as State, TieringStatus};
 use crate::history::{Event, LocalRecords};
 use crate::log::tier::Object;
-use crate::model::Offset;
+use duramen_api::tiering::{TieringState as State, TieringStatus};
+use duramen_model::Offset;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 

@@ -1,10 +1,10 @@
 //! One turn of a replica: it lists its objects, and if it leads, moves the start, deletes, and uploads one object.
 
 use super::{Note, PAUSE_MIN, TierState};
-use crate::guards::RetryPolicy;
 use crate::history::{Command, Facts};
 use crate::log::tier::{Listing, Object};
-use crate::model::{Offset, Term};
+use duramen_guards::RetryPolicy;
+use duramen_model::{Offset, Term};
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;

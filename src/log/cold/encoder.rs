@@ -5,7 +5,7 @@ use super::table::{self, Block};
 use super::writer::BLOCK_BYTES;
 use crate::log::LogError;
 use crate::log::batch::BatchHeader;
-use crate::model::{Offset, Timestamp};
+use duramen_model::{Offset, Timestamp};
 
 /// Takes stored batches in the order of their offsets. The header comes first in the file, and like the name it
 /// depends on all that follows. So the file is whole only at the end, and the caller bounds its size.

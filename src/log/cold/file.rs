@@ -2,8 +2,8 @@
 
 use super::rows::Rows;
 use super::table::ENTRY_BYTES;
-use crate::model::{Offset, Timestamp};
 use bytes::{Buf, BufMut};
+use duramen_model::{Offset, Timestamp};
 
 pub(super) const HEADER_BYTES: usize = 64;
 pub(super) const MAGIC: [u8; 4] = *b"DCLD";

@@ -4,8 +4,8 @@ use super::file::{ColdFile, HEADER_BYTES, NUMBER_MAX};
 use crate::log::commit_log::write_failed;
 use crate::log::disk::Disk;
 use crate::log::{LogError, stable};
-use crate::model::{Offset, Timestamp};
 use bytes::{Buf, BufMut};
+use duramen_model::{Offset, Timestamp};
 use std::path::Path;
 use std::time::Duration;
 

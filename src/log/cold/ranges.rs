@@ -4,8 +4,8 @@ use super::file::{ColdFile, HEADER_BYTES, Layout};
 use super::table::{self, Block, ENTRY_BYTES};
 use super::{ColdReader, corrupt};
 use crate::log::LogError;
-use crate::model::{Offset, Timestamp};
 use bytes::Bytes;
+use duramen_model::{Offset, Timestamp};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 

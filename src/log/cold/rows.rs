@@ -3,8 +3,8 @@
 use super::file::HEADER_BYTES;
 use crate::log::Chunk;
 use crate::log::batch::{BatchBuilder, BatchLimits};
-use crate::model::{Offset, Timestamp};
 use bytes::{Buf, Bytes};
+use duramen_model::{Offset, Timestamp};
 use std::ops::Range;
 
 /// After the rows of a block: the file's newest timestamp so far, and a checksum.

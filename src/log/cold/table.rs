@@ -1,8 +1,8 @@
 //! The table at the end of a cold file of batches: where each block is, and what it holds.
 
 use super::file::{ColdFile, HEADER_BYTES};
-use crate::model::{Offset, Timestamp};
 use bytes::{Buf, BufMut};
+use duramen_model::{Offset, Timestamp};
 
 pub(super) const ENTRY_BYTES: usize = 24;
 

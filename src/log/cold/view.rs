@@ -6,8 +6,8 @@ use super::{Change, ColdList, is_older};
 use crate::log::batch::{self, Unpacked};
 use crate::log::disk::Disk;
 use crate::log::{LogError, ReadMode, ReadOutcome};
-use crate::model::{Offset, Timestamp};
 use bytes::Bytes;
+use duramen_model::{Offset, Timestamp};
 use std::sync::Arc;
 use std::time::Duration;
 

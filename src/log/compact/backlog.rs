@@ -6,7 +6,7 @@ use crate::log::cold::{ColdView, is_older};
 use crate::log::local::bytes_from;
 use crate::log::seek::times_of;
 use crate::log::{LocalReader, LogError, LogView};
-use crate::model::{Offset, Timestamp};
+use duramen_model::{Offset, Timestamp};
 use std::fmt;
 
 /// The bytes of a replica, by what a pass may do with them. They lie in the order of the fields.

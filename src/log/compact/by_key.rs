@@ -8,8 +8,8 @@ use super::source::{Source, Stop, undecodable};
 use crate::log::LogError;
 use crate::log::batch::{BatchHeader, RawRecord, Unpacked};
 use crate::log::cold::{ColdFile, ColdList, ColdStore};
-use crate::model::{Offset, Timestamp};
 use bytes::Bytes;
+use duramen_model::{Offset, Timestamp};
 use std::ops::Range;
 
 pub(super) struct Round {

@@ -7,8 +7,8 @@ use super::{Mode, Rules};
 use crate::log::LogError;
 use crate::log::batch::{BatchHeader, Unpacked};
 use crate::log::cold::Writer;
-use crate::model::{Offset, Timestamp};
 use bytes::Bytes;
+use duramen_model::{Offset, Timestamp};
 use std::ops::Range;
 
 /// Writes the start of `range`, up to the end of its segment at most.

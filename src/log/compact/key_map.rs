@@ -4,7 +4,7 @@
 //! stays, so that the dirty records are hashed only once.
 
 use crate::log::batch::{BatchError, BatchHeader, Unpacked};
-use crate::model::{Chance, Offset};
+use duramen_model::{Chance, Offset};
 use std::hint::black_box;
 use std::ops::Range;
 

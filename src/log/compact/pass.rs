@@ -7,7 +7,7 @@ use super::{Mode, Rules};
 use crate::log::batch::BatchHeader;
 use crate::log::cold::{Change, ColdList, ColdStore, Finished, is_older};
 use crate::log::{LogError, LogView};
-use crate::model::{Offset, Timestamp};
+use duramen_model::{Offset, Timestamp};
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;

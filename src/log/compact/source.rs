@@ -5,8 +5,8 @@ use crate::log::batch::{BatchError, BatchHeader};
 use crate::log::cold::ColdView;
 use crate::log::local::bytes_from;
 use crate::log::{LocalReader, LogError, LogView};
-use crate::model::Offset;
 use bytes::Bytes;
+use duramen_model::Offset;
 use std::ops::Range;
 
 /// How much is read at a time, and between two reports of progress.

@@ -3,7 +3,7 @@
 
 use super::write_behind::WriteBehind;
 use super::{Disk, DiskFile, Map, page_cache};
-use crate::model::{offers_no_directory_sync, sync_all, sync_data};
+use duramen_model::{offers_no_directory_sync, sync_all, sync_data};
 use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, OFlags};
 use rustix::io::Errno;

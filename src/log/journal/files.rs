@@ -7,7 +7,7 @@ use super::round::{self, ALIGN_BYTES, EntryCopy, HEADER_BYTES, Header};
 use super::{FILES_MAX, LogKey, file_path};
 use crate::log::disk::{Disk, DiskFile};
 use crate::log::{Entry, LogError};
-use crate::model::RaftIndex;
+use duramen_model::RaftIndex;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

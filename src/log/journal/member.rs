@@ -7,7 +7,7 @@ use super::writer::Ticket;
 use super::{Journal, JournalFiles, LogKey};
 use crate::log::control::{InjectedBug, is_injected};
 use crate::log::{Entry, Log, LogError, Priority, Recovered, Synced, stable};
-use crate::model::{RaftIndex, Term};
+use duramen_model::{RaftIndex, Term};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 

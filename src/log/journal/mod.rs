@@ -18,7 +18,7 @@ pub use files::JournalFiles;
 pub(super) use member::Member;
 pub use writer::{Journal, JournalStatus, JournalTrouble};
 
-use crate::model::{GroupId, ReplicaId};
+use duramen_model::{GroupId, ReplicaId};
 use std::path::{Path, PathBuf};
 
 /// The files that the journal has at most.

@@ -1,8 +1,8 @@
 //! Which logs need which of the journal's files, and when each should sync its segment. Pure.
 
 use super::LogKey;
-use crate::model::RaftIndex;
 use duramen_metadata::injected;
+use duramen_model::RaftIndex;
 use std::collections::{BTreeSet, HashMap};
 
 /// A log is due when the journal has taken between these shares of its size since the log's first copy, in percent.

@@ -3,9 +3,9 @@
 use super::LogKey;
 use crate::log::batch::{self, BatchLimits};
 use crate::log::{Entry, EntryPayload};
-use crate::model::{RaftIndex, Term};
 use bytes::{Buf, BufMut, Bytes};
 use crc32c::crc32c;
+use duramen_model::{RaftIndex, Term};
 
 /// A round begins at a multiple of this, so that writing it touches no sector of the round before.
 pub(super) const ALIGN_BYTES: u64 = 512;

@@ -11,7 +11,7 @@ use crate::log::control::{InjectedBug, is_injected};
 use crate::log::disk::Disk;
 use crate::log::error::is_full;
 use crate::log::{Entry, LogError, Priority, SpaceAccount, zeros};
-use crate::model::{RaftIndex, with_causes};
+use duramen_model::{RaftIndex, with_causes};
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! The offsets of aborted transactions, as an immutable value that is cheap to copy and to extend.
 
 use crate::log::batch::BatchHeader;
-use crate::model::Offset;
+use duramen_model::Offset;
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;

@@ -8,8 +8,8 @@
 use super::table::{BATCHES_KEPT, Producer, ProducerTable, RecentBatch};
 use super::transactions::Transactions;
 use crate::log::stable;
-use crate::model::{Offset, Timestamp};
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
+use duramen_model::{Offset, Timestamp};
 use std::collections::VecDeque;
 
 const SNAPSHOT_MAGIC: [u8; 4] = *b"DPST";

@@ -11,8 +11,8 @@ use super::table::ProducerTable;
 use crate::log::disk::Disk;
 use crate::log::error::LogError;
 use crate::log::stable;
-use crate::model::RaftIndex;
 use bytes::{Buf, BufMut};
+use duramen_model::RaftIndex;
 use std::path::Path;
 
 const MAGIC: [u8; 4] = *b"DPRD";

@@ -2,7 +2,7 @@
 
 use super::transactions::Transactions;
 use crate::log::batch::{BatchFacts, sequence_after};
-use crate::model::{Offset, Timestamp};
+use duramen_model::{Offset, Timestamp};
 use std::collections::{BTreeMap, VecDeque};
 
 /// How many producers are remembered by default.

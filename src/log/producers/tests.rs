@@ -5,7 +5,7 @@ use crate::log::batch::{self, BatchBuilder, BatchFacts, ValidBatches, sequence_a
 use crate::log::disk::sim::CrashMode;
 use crate::log::disk::{Disk, SimDisk};
 use crate::log::{Entry, EntryPayload, Log, LogError, LogOptions, ResetTo};
-use crate::model::{ManualClock, Offset, RaftIndex, Record, Term, Timestamp};
+use duramen_model::{ManualClock, Offset, RaftIndex, Record, Term, Timestamp};
 use proptest::prelude::*;
 use std::path::Path;
 use std::sync::Arc;

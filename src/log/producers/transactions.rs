@@ -4,7 +4,7 @@
 use super::aborted::{Aborted, AbortedRange};
 use super::table::ProducerTable;
 use crate::log::batch::{BatchFacts, BatchKind, OpenTransaction, ProducerBatch};
-use crate::model::{Offset, Timestamp};
+use duramen_model::{Offset, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -8,8 +8,8 @@ use super::aborted::AbortedRange;
 use super::codec::{ProducersError, damaged};
 use super::transactions::{Transactions, Transactor};
 use crate::log::batch::OpenTransaction;
-use crate::model::{Offset, Timestamp};
 use bytes::{Buf, BufMut, BytesMut};
+use duramen_model::{Offset, Timestamp};
 use std::sync::Arc;
 
 impl Transactions {

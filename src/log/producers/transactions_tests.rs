@@ -6,7 +6,7 @@ use super::*;
 use crate::log::batch::{BatchBuilder, BatchFacts, BatchKind, ProducerBatch};
 use crate::log::disk::{Disk, SimDisk};
 use crate::log::{LogError, stable};
-use crate::model::{Chance, Offset, RaftIndex, Record, Timestamp};
+use duramen_model::{Chance, Offset, RaftIndex, Record, Timestamp};
 use std::path::Path;
 
 const ABORT: BatchKind = BatchKind::Marker { number: 1, is_commit: false };

@@ -4,7 +4,7 @@ use super::uncached::Uncached;
 use super::{STEP_BYTES, Step, Verdict};
 use crate::log::cold::{ColdFile, ColdReader, ColdStore};
 use crate::log::{LogError, LogView, ReadMode, ReadOutcome};
-use crate::model::Offset;
+use duramen_model::Offset;
 use std::sync::Arc;
 
 #[derive(Debug)]

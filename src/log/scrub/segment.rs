@@ -9,7 +9,7 @@ use crate::log::index::IndexEntry;
 use crate::log::options::INDEX_ENTRY_BYTES;
 use crate::log::segment::{Extent, Part, Segment, TIME_MAGIC, TIME_VERSION};
 use crate::log::{LogError, LogView, seek, stable};
-use crate::model::Offset;
+use duramen_model::Offset;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 

@@ -4,7 +4,7 @@ use super::harness::*;
 use crate::log::batch::BatchBuilder;
 use crate::log::disk::SimDisk;
 use crate::log::{Entry, EntryPayload, Log, LogError, LogOptions, ReadMode, ReadOutcome};
-use crate::model::{Chance, Disposition, Offset, RaftIndex, Record, Term, Timestamp};
+use duramen_model::{Chance, Disposition, Offset, RaftIndex, Record, Term, Timestamp};
 use std::time::Duration;
 
 fn filled(entries: u64) -> (SimDisk, Log, Model) {

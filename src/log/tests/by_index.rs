@@ -4,7 +4,7 @@ use super::harness::*;
 use crate::log::disk::SimDisk;
 use crate::log::frame::HEADER_BYTES;
 use crate::log::{EntryPayload, Log, LogError, LogOptions, ResetTo};
-use crate::model::{Chance, Offset, RaftIndex, Term};
+use duramen_model::{Chance, Offset, RaftIndex, Term};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Compares all answers by index with the plain list of entries.

@@ -4,7 +4,7 @@
 use super::harness::*;
 use crate::log::disk::sim::{CrashMode, DiskCall, Fault, SimDisk};
 use crate::log::{Log, LogError, LogOptions};
-use crate::model::Offset;
+use duramen_model::Offset;
 
 /// Appends until the disk is full.
 fn fill(log: &mut Log, model: &mut Model) -> LogError {

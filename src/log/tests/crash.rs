@@ -6,7 +6,7 @@ use super::harness::*;
 use crate::log::disk::SimDisk;
 use crate::log::disk::sim::{CrashMode, DiskCall, Fault};
 use crate::log::{Log, LogError, LogOptions};
-use crate::model::{Chance, Offset, RaftIndex};
+use duramen_model::{Chance, Offset, RaftIndex};
 
 /// How a workload ends: normally, or as the machine stops.
 pub type Ended = Result<(), LogError>;

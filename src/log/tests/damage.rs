@@ -5,7 +5,7 @@ use crate::log::LogOptions;
 use crate::log::control::{InjectedBug, with_injected};
 use crate::log::disk::SimDisk;
 use crate::log::segment::Part;
-use crate::model::{Chance, ManualClock, Offset, Timestamp};
+use duramen_model::{Chance, ManualClock, Offset, Timestamp};
 
 /// One segment of entries, each synced by itself, as a crash leaves it.
 fn one_segment(entries: u64) -> (Files, Model, LogOptions) {

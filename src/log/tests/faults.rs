@@ -6,7 +6,7 @@ use crate::log::disk::sim::{CrashMode, DiskCall, Errno, Fault, ReadDamage};
 use crate::log::disk::{Disk, SimDisk};
 use crate::log::segment::Part;
 use crate::log::{Log, LogError, LogOptions, ReadMode, ReadOutcome};
-use crate::model::{Disposition, Offset, RaftIndex};
+use duramen_model::{Disposition, Offset, RaftIndex};
 use std::time::Duration;
 
 /// Appends, rolls, checkpoints, truncates at both ends, works ahead. Ends at the first error

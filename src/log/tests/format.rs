@@ -7,7 +7,7 @@ use crate::log::disk::{Disk, SimDisk};
 use crate::log::inspect::{self, Tail};
 use crate::log::stable;
 use crate::log::{Entry, EntryPayload, LogError};
-use crate::model::{Offset, RaftIndex, Record, Term, Timestamp};
+use duramen_model::{Offset, RaftIndex, Record, Term, Timestamp};
 use std::fmt::Write;
 use std::path::Path;
 use std::sync::Arc;

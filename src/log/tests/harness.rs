@@ -7,8 +7,8 @@ use crate::log::{
     Entry, EntryPayload, Log, LogError, LogOptions, LogView, ReadMode, ReadOutcome, Recovered,
     ResetTo,
 };
-use crate::model::{Clock, ManualClock, Offset, RaftIndex, Record, Term, Timestamp};
 use bytes::Bytes;
+use duramen_model::{Clock, ManualClock, Offset, RaftIndex, Record, Term, Timestamp};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

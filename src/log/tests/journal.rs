@@ -6,7 +6,7 @@ use crate::log::disk::sim::{CrashMode, DiskCall, Errno, Fault};
 use crate::log::disk::{Disk, SimDisk};
 use crate::log::journal::{Journal, JournalFiles, JournalOptions, JournalTrouble, LogKey};
 use crate::log::{Entry, EntryPayload, Log, LogError, ResetTo, batch};
-use crate::model::{Offset, RaftIndex, Term};
+use duramen_model::{Offset, RaftIndex, Term};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

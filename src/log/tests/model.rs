@@ -6,7 +6,7 @@ use super::harness::*;
 use crate::log::disk::SimDisk;
 use crate::log::disk::sim::CrashMode;
 use crate::log::{Log, LogOptions, ResetTo};
-use crate::model::{Offset, RaftIndex, Term};
+use duramen_model::{Offset, RaftIndex, Term};
 use proptest::prelude::*;
 
 #[derive(Debug, Clone)]

@@ -6,7 +6,7 @@ use crate::log::disk::SimDisk;
 use crate::log::disk::sim::DiskCall;
 use crate::log::frame::HEADER_BYTES;
 use crate::log::{Chunk, Entry, EntryPayload, Log, LogError, LogOptions, ReadMode, ReadOutcome};
-use crate::model::{Chance, Offset, RaftIndex, Term};
+use duramen_model::{Chance, Offset, RaftIndex, Term};
 
 /// A log with one frame for each list, and one batch of two records for each size.
 fn log_of(disk: &SimDisk, frames: &[Vec<usize>]) -> Log {

@@ -6,7 +6,7 @@ use crate::log::control::{InjectedBug, with_injected};
 use crate::log::disk::SimDisk;
 use crate::log::disk::sim::{CrashMode, DiskCall, Fault};
 use crate::log::{Log, LogError, LogOptions, ResetTo};
-use crate::model::{Offset, RaftIndex, Term};
+use duramen_model::{Offset, RaftIndex, Term};
 
 fn to(index: u64, term: u64, offset: u64) -> ResetTo {
     ResetTo { index: RaftIndex(index), term: Term(term), offset: Offset(offset) }

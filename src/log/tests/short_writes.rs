@@ -6,7 +6,7 @@ use crate::log::Log;
 use crate::log::disk::sim::DiskCall;
 use crate::log::disk::sim::{CrashMode, Errno, Fault};
 use crate::log::disk::{Disk, DiskFile, Map, SimDisk, write_all};
-use crate::model::Chance;
+use duramen_model::Chance;
 use parking_lot::Mutex;
 use std::io::{self, IoSlice};
 use std::path::Path;

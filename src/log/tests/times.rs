@@ -7,8 +7,8 @@ use crate::log::disk::sim::DiskCall;
 use crate::log::disk::{Disk, SimDisk};
 use crate::log::segment::{Part, TIME_MAGIC, TIME_VERSION};
 use crate::log::{Entry, EntryPayload, Log, LogOptions, stable};
-use crate::model::{ManualClock, Offset, RaftIndex, Term, Timestamp};
 use bytes::Bytes;
+use duramen_model::{ManualClock, Offset, RaftIndex, Term, Timestamp};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use std::time::Duration;
 fn unset(at: Timestamp) -> Bytes {
     let mut builder = batch::BatchBuilder::new();
     for time in [at, Timestamp(at.0 + 60_000)] {
-        builder.push(&crate::model::Record::of_value("value", time)).unwrap();
+        builder.push(&duramen_model::Record::of_value("value", time)).unwrap();
     }
     let mut batch = builder.finish().unwrap().into_bytes().to_vec();
     batch[35..43].copy_from_slice(&(-1i64).to_be_bytes());

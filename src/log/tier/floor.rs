@@ -3,7 +3,7 @@
 
 use crate::log::disk::Disk;
 use crate::log::{LogError, stable};
-use crate::model::Offset;
+use duramen_model::Offset;
 use std::path::Path;
 
 const NAME: &str = "tiered";

@@ -3,7 +3,7 @@
 use super::object::{Object, conflict_name, parse_conflict, parse_start, start_name};
 use crate::log::cold::is_older;
 use crate::log::segment_bytes_for;
-use crate::model::{Offset, Timestamp};
+use duramen_model::{Offset, Timestamp};
 use std::cmp::Reverse;
 use std::ops::Range;
 use std::time::Duration;

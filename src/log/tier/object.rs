@@ -1,7 +1,7 @@
 //! The names of a partition's objects.
 
 use crate::log::cold::ColdFile;
-use crate::model::{GroupId, Offset, Timestamp};
+use duramen_model::{GroupId, Offset, Timestamp};
 
 const START: &str = "start-";
 const CONFLICT: &str = "conflict-";

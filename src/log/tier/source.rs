@@ -3,7 +3,7 @@
 use crate::log::cold::{ColdEncoder, ColdFile};
 use crate::log::producers::Aborted;
 use crate::log::{Local, LogError};
-use crate::model::{Offset, Timestamp};
+use duramen_model::{Offset, Timestamp};
 use std::ops::Range;
 
 /// How much is read at a time.

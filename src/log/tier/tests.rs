@@ -4,8 +4,8 @@ use super::*;
 use crate::log::batch::BatchBuilder;
 use crate::log::cold::{ColdEncoder, ColdIndex, ColdReader};
 use crate::log::{ReadMode, ReadOutcome};
-use crate::model::{Chance, Offset, Record, Timestamp};
 use bytes::Bytes;
+use duramen_model::{Chance, Offset, Record, Timestamp};
 use std::time::Duration;
 
 /// An object of 10 bytes whose newest timestamp is its end.

@@ -2,17 +2,17 @@
 //! controls the node's disk can forge its own files, but not the copies on other nodes. After a crash
 //! a line may be copied twice; its number shows that.
 
-use crate::access::{AUDIT_TOPIC, AuditNote, AuditSink, Gate};
-use crate::api::control::ControlApi;
-use crate::api::topics::TopicError;
-use crate::cluster::{Command, TopicSettings};
-use crate::frontends::route::{NotTaken, Route, ToAppend};
-use crate::guards::RetryPolicy;
-use crate::model::{Clock, NodeId, Payload, Record, TopicName, with_causes};
 use crate::node::partitions::topics::NodeTopics;
 use crate::node::task;
-use crate::ops::audit::{AuditLog, AuditTail, copied, end, set_copied};
-use crate::supervision::Supervisor;
+use duramen_api::control::ControlApi;
+use duramen_api::topics::TopicError;
+use duramen_frontends::route::{NotTaken, Route, ToAppend};
+use duramen_guards::RetryPolicy;
+use duramen_metadata::access::{AUDIT_TOPIC, AuditNote, AuditSink, Gate};
+use duramen_metadata::cluster::{Command, TopicSettings};
+use duramen_model::{Clock, NodeId, Payload, Record, TopicName, with_causes};
+use duramen_ops::audit::{AuditLog, AuditTail, copied, end, set_copied};
+use duramen_supervision::Supervisor;
 use slog::{Logger, error, warn};
 use std::path::Path;
 use std::sync::Arc;
@@ -156,8 +156,8 @@ pub(crate) fn report_cut_off(audit: &AuditLog, data_dir: &Path, logger: &Logger)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::SystemClock;
-    use crate::ops::audit;
+    use duramen_model::SystemClock;
+    use duramen_ops::audit;
     use slog::o;
 
     const PATIENCE: Duration = Duration::from_secs(30);

@@ -2,16 +2,16 @@
 //! again when they have changed or on request.
 
 use crate::actors::explain::CERTIFICATE_NOTICE;
-use crate::cluster::{Catalogue, NodeState};
-use crate::guards::tls::{
+use crate::node::{NodeError, task};
+use duramen_guards::tls::{
     Described, Faults, Generation, NodeFiles, PeerIdentity, Reloaded, Tls, TlsFiles, describe,
 };
-use crate::model::Clock;
-use crate::node::{NodeError, task};
-use crate::observe::metrics::Counter;
-use crate::ops::data_dir::write_whole;
-use crate::ops::settings::{ClientCertificates, Settings};
-use crate::supervision::Supervisor;
+use duramen_metadata::cluster::{Catalogue, NodeState};
+use duramen_model::Clock;
+use duramen_observe::metrics::Counter;
+use duramen_ops::data_dir::write_whole;
+use duramen_ops::settings::{ClientCertificates, Settings};
+use duramen_supervision::Supervisor;
 use parking_lot::Mutex;
 use slog::{Logger, error, info, warn};
 use std::io;

@@ -1,9 +1,9 @@
 //! Tracks how long ago this node's catalogue was confirmed to be the cluster's newest. Only the controller's
 //! leader can confirm that, while a majority follows it. An open connection proves less.
 
-use crate::api::control::ControlApi;
-use crate::cluster::Catalogue;
-use crate::model::Clock;
+use duramen_api::control::ControlApi;
+use duramen_metadata::cluster::Catalogue;
+use duramen_model::Clock;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -58,10 +58,10 @@ impl<F: Fn(&Catalogue) -> bool> Freshness<F> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::control::{Answered, Answering, ControlError, Joined, NodeJoinRequest};
-    use crate::cluster::{Command, OnBehalf, Outcome};
-    use crate::model::{ManualClock, NodeId, Timestamp};
     use bytes::Bytes;
+    use duramen_api::control::{Answered, Answering, ControlError, Joined, NodeJoinRequest};
+    use duramen_metadata::cluster::{Command, OnBehalf, Outcome};
+    use duramen_model::{ManualClock, NodeId, Timestamp};
     use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
     const STALE_AFTER: Duration = Duration::from_millis(30);

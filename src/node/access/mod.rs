@@ -13,19 +13,19 @@ pub(super) mod freshness;
 
 use super::cluster::peer_proof;
 use super::task;
-use crate::access::{
+use duramen_api::control::ControlApi;
+use duramen_frontends::net::authenticator::{Authenticator, START_HOLD_MAX, TokenShelf};
+use duramen_frontends::net::quota::Quotas;
+use duramen_guards::tls::FileStamp;
+use duramen_metadata::access::{
     AuditSink, Evaluator, Gate, Policies, Policy, PolicyState, TokenKeys, TokenTerms,
 };
-use crate::api::control::ControlApi;
-use crate::cluster::Catalogue;
-use crate::guards::tls::FileStamp;
-use crate::model::Clock;
-use crate::net::authenticator::{Authenticator, START_HOLD_MAX, TokenShelf};
-use crate::net::quota::Quotas;
-use crate::ops::audit::AuditLog;
-use crate::ops::data_dir::{DataDir, sync_directory};
-use crate::ops::settings::{AccessSettings, ClientCertificates, Settings};
-use crate::supervision::Supervisor;
+use duramen_metadata::cluster::Catalogue;
+use duramen_model::Clock;
+use duramen_ops::audit::AuditLog;
+use duramen_ops::data_dir::{DataDir, sync_directory};
+use duramen_ops::settings::{AccessSettings, ClientCertificates, Settings};
+use duramen_supervision::Supervisor;
 use freshness::Freshness;
 use slog::{Logger, error, info, warn};
 use std::fs;
@@ -322,7 +322,7 @@ pub(super) fn set_mark(directory: &Path, is_on: bool) -> io::Result<()> {
         return Ok(());
     }
     if is_on {
-        crate::model::sync_all(&fs::File::create(&mark)?)?;
+        duramen_model::sync_all(&fs::File::create(&mark)?)?;
     } else {
         fs::remove_file(&mark)?;
     }
@@ -408,6 +408,6 @@ fn keys_of_tokens(settings: &AccessSettings) -> Option<Result<TokenKeys, String>
 /// Reads a file of the operator's. Errors do not show its content.
 #[allow(clippy::disallowed_methods, reason = "the edge where files of policies and keys are read")]
 fn read(file: &Path) -> Result<String, String> {
-    let text = fs::read(file).and_then(crate::model::text_of);
+    let text = fs::read(file).and_then(duramen_model::text_of);
     text.map_err(|error| format!("{}: {error}", file.display()))
 }

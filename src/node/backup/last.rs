@@ -3,10 +3,10 @@
 use crate::actors::log::Holds;
 use crate::log::disk::Disk;
 use crate::log::{LogError, stable};
-use crate::model::{Clock, Timestamp};
 use crate::node::partitions::partition::PartitionContext;
-use crate::observe::metrics::Snapshot;
-use crate::observe::metrics::catalogue as of;
+use duramen_model::{Clock, Timestamp};
+use duramen_observe::metrics::Snapshot;
+use duramen_observe::metrics::catalogue as of;
 use parking_lot::Mutex;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 
 use crate::log::disk::Disk;
 use crate::log::{LogError, stable};
-use crate::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use parking_lot::Mutex;
 use std::path::Path;
 

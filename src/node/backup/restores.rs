@@ -1,11 +1,11 @@
 //! A node's part in restoring a topic into its cluster: it takes the files of partitions that no node has yet.
 
-use crate::api::control::ControlApi;
-use crate::frontends::backup::{Refusal, RestoreApi};
-use crate::model::{GroupId, Offset, Term, TopicId, TopicName, with_causes};
 use crate::node::restore::uploads::{PartitionUploads, UploadError, Uploads};
 use crate::node::task::blocking;
-use crate::wire::pb::duramen::v1 as pb;
+use duramen_api::control::ControlApi;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_frontends::backup::{Refusal, RestoreApi};
+use duramen_model::{GroupId, Offset, Term, TopicId, TopicName, with_causes};
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
 

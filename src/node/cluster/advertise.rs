@@ -2,9 +2,9 @@
 //! or `[::]`. It is taken from the machine's routes to the hosts in the settings; nothing is sent to those.
 
 use super::membership::advertised_rpc;
-use crate::frontends::kafka::{self, KAFKA_ADVERTISED_LABEL, KAFKA_LABEL, listener_label};
-use crate::ops::lookup::{self, HostAddresses};
-use crate::ops::settings::{HostPort, Settings};
+use duramen_frontends::kafka::{self, KAFKA_ADVERTISED_LABEL, KAFKA_LABEL, listener_label};
+use duramen_ops::lookup::{self, HostAddresses};
+use duramen_ops::settings::{HostPort, Settings};
 use slog::{Logger, info, warn};
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -199,7 +199,7 @@ impl Routes for Machine {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ops::settings::Value;
+    use duramen_ops::settings::Value;
 
     /// A machine with these addresses, the last of which leads to 10.1.0.0/16.
     struct Has(&'static [&'static str]);
@@ -321,6 +321,6 @@ mod tests {
         let ports = keys.iter().map(String::as_str).chain(["kafka"]).map(|key| (key, addr));
         let logger = Logger::root(slog::Discard, slog::o!());
         let labels = settled(&settings, addr, &ports.collect(), &logger).node.labels.0;
-        assert_eq!(labels.len() + 2, crate::cluster::LABELS_MAX);
+        assert_eq!(labels.len() + 2, duramen_metadata::cluster::LABELS_MAX);
     }
 }

@@ -1,14 +1,14 @@
 //! The controller's calls to other nodes: joins, and changes of the catalogue at its leader.
 
 use crate::actors::controller::PeerCalls;
-use crate::api::control::{Answered, Answering, ControlError, Joined, NodeJoinRequest};
-use crate::cluster::{NodeReport, Rejection, RejectionKind};
-use crate::guards::tls::ClientTls;
-use crate::model::{NodeId, with_causes};
-use crate::wire::client::ClientError;
-use crate::wire::pb::duramen::v1 as pb;
-use crate::wire::peer::{Denial, PeerClient, PeerProof};
 use bytes::Bytes;
+use duramen_api::control::{Answered, Answering, ControlError, Joined, NodeJoinRequest};
+use duramen_client::ClientError;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::peer::{Denial, PeerClient, PeerProof};
+use duramen_guards::tls::ClientTls;
+use duramen_metadata::cluster::{NodeReport, Rejection, RejectionKind};
+use duramen_model::{NodeId, with_causes};
 use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
 use std::time::Duration;

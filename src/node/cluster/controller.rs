@@ -12,7 +12,7 @@ use crate::actors::controller::{
     Control, ControllerActor, FormationActor, FormationHost, FormationOptions, MaintenanceOptions,
     formation_spec, spec,
 };
-use crate::supervision::{ActorThread, Supervisor};
+use duramen_supervision::{ActorThread, Supervisor};
 use std::sync::Arc;
 
 #[doc(hidden)]

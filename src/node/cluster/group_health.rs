@@ -3,10 +3,10 @@
 
 use crate::actors::explain::{GroupFacts, GroupTrouble, group_trouble};
 use crate::actors::handle::PartitionHandle;
-use crate::cluster::Catalogue;
-use crate::frontends::cluster::ClusterView;
-use crate::model::{Clock, GroupId, NodeId, ReplicaId};
 use crate::node::partitions::LocalReplica;
+use duramen_frontends::cluster::ClusterView;
+use duramen_metadata::cluster::Catalogue;
+use duramen_model::{Clock, GroupId, NodeId, ReplicaId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 

@@ -2,9 +2,9 @@
 
 use crate::actors::groups::Groups;
 use crate::actors::raft::Transfer;
-use crate::api::leadership::Leadership;
-use crate::model::GroupId;
-use crate::net::listener::ConnectionCounters;
+use duramen_api::leadership::Leadership;
+use duramen_frontends::net::listener::ConnectionCounters;
+use duramen_model::GroupId;
 use slog::{Logger, info, warn};
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub(crate) struct HandOver {
 impl HandOver {
     /// Groups that this node leads and another one could lead.
     fn led(&self) -> Vec<GroupId> {
-        let has_others = |known: &crate::api::leadership::KnownLeader| {
+        let has_others = |known: &duramen_api::leadership::KnownLeader| {
             known.led_here.as_ref().is_some_and(|members| members.voters.len() > 1)
         };
         let led = self.leadership.led_here().into_iter();
@@ -95,8 +95,8 @@ impl HandOver {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{NodeId, ReplicaId, Term};
     use crate::raft::Membership;
+    use duramen_model::{NodeId, ReplicaId, Term};
     use slog::o;
     use std::collections::BTreeSet;
 

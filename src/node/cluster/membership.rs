@@ -1,12 +1,12 @@
 //! Gossip has its own supervisor below the root, so that no number of its crashes ends the node.
 
 use crate::actors::membership::{self, Me, MembershipActor, MembershipOptions, Pace};
-use crate::api::presence::PresenceBoard;
-use crate::cluster::{Catalogue, PROTOCOL};
-use crate::observe::metrics::Metrics;
-use crate::ops::data_dir::DataDir;
-use crate::ops::settings::{HostPort, Settings};
-use crate::supervision::{
+use duramen_api::presence::PresenceBoard;
+use duramen_metadata::cluster::{Catalogue, PROTOCOL};
+use duramen_observe::metrics::Metrics;
+use duramen_ops::data_dir::DataDir;
+use duramen_ops::settings::{HostPort, Settings};
+use duramen_supervision::{
     ActorRef, ActorThread, Exhausted, Intensity, Strategy, Supervisor, SupervisorSpec,
 };
 use std::net::SocketAddr;

@@ -23,17 +23,19 @@ use crate::actors::handle::PartitionHandle;
 use crate::actors::membership::Me;
 use crate::actors::raft::Transfer;
 use crate::actors::replicator::{OutboxLimits, Peers, PeersParts, ReplicatorOptions};
-use crate::api::addresses::{Addresses, LocalIdentity, NodeLocation};
-use crate::api::control::{Answering, ControlApi};
-use crate::api::presence::PresenceBoard;
-use crate::cluster::{AccessChange, Command, NodeReport, PROTOCOL_MIN, TopicSettings, Usage};
-use crate::model::{GroupId, NodeId, ReplicaId, with_causes};
-use crate::ops::data_dir::{Cluster as ClusterRecord, DataDir};
-use crate::ops::settings::Settings;
-use crate::supervision::{Exhausted, Strategy, Supervisor};
-use crate::wire::peer::PeerProof;
 use calls::Calls;
+use duramen_api::addresses::{Addresses, LocalIdentity, NodeLocation};
+use duramen_api::control::{Answering, ControlApi};
+use duramen_api::presence::PresenceBoard;
+use duramen_client::wire::peer::PeerProof;
+use duramen_metadata::cluster::{
+    AccessChange, Command, NodeReport, PROTOCOL_MIN, TopicSettings, Usage,
+};
 use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_model::{GroupId, NodeId, ReplicaId, with_causes};
+use duramen_ops::data_dir::{Cluster as ClusterRecord, DataDir};
+use duramen_ops::settings::Settings;
+use duramen_supervision::{Exhausted, Strategy, Supervisor};
 use parking_lot::Mutex;
 use peers::{KnownMembers, TellReplicas, follow_members, spawn_replicators};
 use slog::{o, warn};

@@ -3,11 +3,11 @@
 use crate::actors::groups::Groups;
 use crate::actors::raft::{PeerFound, PeerLost};
 use crate::actors::replicator::{PeerEvents, Peers, PeersParts};
-use crate::api::addresses::{Addresses, NodeLocation};
-use crate::model::NodeId;
 use crate::node::task::{Step, blocking};
-use crate::ops::data_dir::write_whole;
-use crate::supervision::{
+use duramen_api::addresses::{Addresses, NodeLocation};
+use duramen_model::NodeId;
+use duramen_ops::data_dir::write_whole;
+use duramen_supervision::{
     ActorThread, Exhausted, Intensity, Order, Strategy, Supervisor, SupervisorSpec, TreeError,
 };
 use slog::{Logger, debug, warn};

@@ -1,12 +1,12 @@
 //! How large and how busy the partitions of the cluster are, so that balancing moves those that disturb least.
 
-use crate::api::control::ControlApi;
-use crate::api::ends::{EndsApi, Extent};
-use crate::api::groups::TopicPartition;
-use crate::api::partition::PartitionApi;
-use crate::cluster::Usage;
-use crate::model::{Clock, GroupId, Offset};
 use crate::node::partitions::Registry;
+use duramen_api::control::ControlApi;
+use duramen_api::ends::{EndsApi, Extent};
+use duramen_api::groups::TopicPartition;
+use duramen_api::partition::PartitionApi;
+use duramen_metadata::cluster::Usage;
+use duramen_model::{Clock, GroupId, Offset};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 

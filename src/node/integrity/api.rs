@@ -1,13 +1,13 @@
 //! Requests for checks, and their results, from clients and between nodes.
 
 use super::{Checker, Request, Target};
-use crate::api::partition::{PartitionApi, PartitionState};
-use crate::api::topics::TopicsApi;
-use crate::frontends::integrity::IntegrityApi;
-use crate::frontends::links::{NodeLinks, OWN};
-use crate::model::NodeId;
 use crate::node::partitions::topics::NodeTopics;
-use crate::wire::pb::duramen::v1 as pb;
+use duramen_api::partition::{PartitionApi, PartitionState};
+use duramen_api::topics::TopicsApi;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_frontends::integrity::IntegrityApi;
+use duramen_frontends::links::{NodeLinks, OWN};
+use duramen_model::NodeId;
 use futures_util::future::BoxFuture;
 use pb::peer_client::PeerClient;
 use prost::Message;

@@ -3,10 +3,10 @@
 use super::record::Finding;
 use super::{Checker, Target};
 use crate::actors::log::Work;
-use crate::api::partition::PartitionState;
 use crate::log::scrub::{FileCheck, Files, Listed, Step, Verdict};
 use crate::node::task::{self, blocking};
-use crate::ops::settings::ByteSize;
+use duramen_api::partition::PartitionState;
+use duramen_ops::settings::ByteSize;
 use futures_util::future::LocalBoxFuture;
 use slog::{error, info, warn};
 use std::sync::Arc;

@@ -3,8 +3,8 @@
 use super::{Checker, Key};
 use crate::log::disk::Disk;
 use crate::log::{LogError, stable};
-use crate::model::{Offset, with_causes};
 use crate::node::task::blocking;
+use duramen_model::{Offset, with_causes};
 use serde::{Deserialize, Serialize};
 use slog::{Logger, warn};
 use std::path::Path;

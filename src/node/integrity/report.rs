@@ -2,13 +2,13 @@
 
 use super::{Checker, Target};
 use crate::actors::explain::DamageFacts;
-use crate::api::partition::PartitionState;
-use crate::cluster::{Catalogue, Placement, damaged_label};
-use crate::model::{GroupId, ReplicaId};
-use crate::observe::alerts::{Condition, Culprit, DAMAGE};
-use crate::observe::metrics::Snapshot;
-use crate::observe::metrics::catalogue as of;
-use crate::wire::pb::duramen::v1 as pb;
+use duramen_api::partition::PartitionState;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_metadata::cluster::{Catalogue, Placement, damaged_label};
+use duramen_model::{GroupId, ReplicaId};
+use duramen_observe::alerts::{Condition, Culprit, DAMAGE};
+use duramen_observe::metrics::Snapshot;
+use duramen_observe::metrics::catalogue as of;
 
 /// So many files are named in one sentence.
 const NAMED_MAX: usize = 3;

@@ -3,7 +3,7 @@
 use super::record::{Cursor, Record};
 use super::{Checker, Target};
 use crate::log::scrub::Listed;
-use crate::model::{Offset, Timestamp};
+use duramen_model::{Offset, Timestamp};
 use slog::{info, warn};
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! Metrics that name the queue. Clients choose the names, so only a bounded number of queues get them.
 
-use crate::api::queue::{DEAD_SUFFIX, QueueStatus};
-use crate::model::{TopicName, escape};
-use crate::observe::metrics::Snapshot;
-use crate::observe::metrics::catalogue as of;
+use duramen_api::queue::{DEAD_SUFFIX, QueueStatus};
+use duramen_model::{TopicName, escape};
+use duramen_observe::metrics::Snapshot;
+use duramen_observe::metrics::catalogue as of;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;

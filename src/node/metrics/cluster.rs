@@ -1,11 +1,11 @@
 //! Metrics of the whole cluster as this node sees it: which members it reaches, and which partitions lack a leader or
 //! replicas. Every node reports them, so they are there while the node that is at fault is not.
 
-use crate::cluster::{Catalogue, NodeState, Placement, ReplicaState};
-use crate::frontends::cluster::ClusterView;
-use crate::model::{GroupId, NodeId, ReplicaId};
-use crate::observe::metrics::Snapshot;
-use crate::observe::metrics::catalogue::{self as of, Family};
+use duramen_frontends::cluster::ClusterView;
+use duramen_metadata::cluster::{Catalogue, NodeState, Placement, ReplicaState};
+use duramen_model::{GroupId, NodeId, ReplicaId};
+use duramen_observe::metrics::Snapshot;
+use duramen_observe::metrics::catalogue::{self as of, Family};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,9 +1,9 @@
 //! The metrics of compaction. Partitions without it have no such series.
 
-use crate::api::compaction::CompactionStatus;
 use crate::node::partitions::LocalReplica;
-use crate::observe::metrics::Snapshot;
-use crate::observe::metrics::catalogue as of;
+use duramen_api::compaction::CompactionStatus;
+use duramen_observe::metrics::Snapshot;
+use duramen_observe::metrics::catalogue as of;
 use std::sync::Arc;
 
 /// Adds the sums over these replicas.

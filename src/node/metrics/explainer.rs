@@ -10,14 +10,7 @@ use crate::actors::explain::{
     SlowedFacts, Subject, explain, symptoms,
 };
 use crate::actors::log::{Excess, IoPool};
-use crate::api::observe::{Explainer, LogLevelControl, ShardsReport, Usage};
-use crate::api::partition::PartitionState;
-use crate::cluster::{Catalogue, INTERNAL, NodeState};
-use crate::frontends::cluster::progress;
-use crate::frontends::kafka::{KAFKA_ADVERTISED_LABEL, KAFKA_LABEL, listener_label};
 use crate::log::journal::LogKey;
-use crate::model::GroupId;
-use crate::net::quota::{QuotaClient, Quotas, SlowedClient};
 use crate::node::access::certificates::Certificates;
 use crate::node::backup::LastBackup;
 use crate::node::cluster::advertise::is_loopback;
@@ -27,11 +20,18 @@ use crate::node::partitions::Registry;
 use crate::node::ports::{PortState, Ports};
 use crate::node::services::queue_failures::ResultFailures;
 use crate::node::shards::ShardView;
-use crate::observe::alerts::Symptom;
-use crate::observe::{Hub, InvalidRequestLog};
-use crate::ops::logger::{LevelSpec, LogControl};
-use crate::ops::settings::Settings;
-use crate::supervision::TreeHandle;
+use duramen_api::observe::{Explainer, LogLevelControl, ShardsReport, Usage};
+use duramen_api::partition::PartitionState;
+use duramen_frontends::cluster::progress;
+use duramen_frontends::kafka::{KAFKA_ADVERTISED_LABEL, KAFKA_LABEL, listener_label};
+use duramen_frontends::net::quota::{QuotaClient, Quotas, SlowedClient};
+use duramen_metadata::cluster::{Catalogue, INTERNAL, NodeState};
+use duramen_model::GroupId;
+use duramen_observe::alerts::Symptom;
+use duramen_observe::{Hub, InvalidRequestLog};
+use duramen_ops::logger::{LevelSpec, LogControl};
+use duramen_ops::settings::Settings;
+use duramen_supervision::TreeHandle;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +46,7 @@ impl LogLevelControl for OwnLogger {
 
     fn set_spec(&self, spec: &str) -> Result<(), String> {
         let spec: LevelSpec =
-            spec.parse().map_err(|error: crate::ops::logger::LevelSpecError| error.to_string())?;
+            spec.parse().map_err(|error: duramen_ops::logger::LevelSpecError| error.to_string())?;
         self.0.set_spec(spec);
         Ok(())
     }

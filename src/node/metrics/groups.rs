@@ -2,15 +2,15 @@
 //! be asked for them, so they are gathered now and then, in ways that wake no Raft group.
 
 use super::alerts::stuck_group::{LastActivity, StuckAlert};
-use crate::api::ends::EndsApi;
-use crate::api::groups::share::{PROTOCOL_TYPE, ShareAnswer, ShareGroup, ShareRequest};
-use crate::api::groups::{DescribedGroup, GroupAnswer, GroupState, GroupsApi, ListedGroup};
-use crate::api::lag::{self, Finding, History, HistoryApi, Kind, LOOK_INTERVAL, Progress, Times};
-use crate::model::{Clock, Timestamp, TopicName};
-use crate::observe::alerts::Condition;
-use crate::observe::metrics::catalogue as of;
-use crate::observe::metrics::{Counter, Snapshot};
 use arc_swap::ArcSwap;
+use duramen_api::ends::EndsApi;
+use duramen_api::groups::share::{PROTOCOL_TYPE, ShareAnswer, ShareGroup, ShareRequest};
+use duramen_api::groups::{DescribedGroup, GroupAnswer, GroupState, GroupsApi, ListedGroup};
+use duramen_api::lag::{self, Finding, History, HistoryApi, Kind, LOOK_INTERVAL, Progress, Times};
+use duramen_model::{Clock, Timestamp, TopicName};
+use duramen_observe::alerts::Condition;
+use duramen_observe::metrics::catalogue as of;
+use duramen_observe::metrics::{Counter, Snapshot};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -335,12 +335,12 @@ async fn describe(
 mod tests {
     use super::super::alerts::stuck_group::ALERT_AFTER;
     use super::*;
-    use crate::api::ends::{Extent, PendingEnds};
-    use crate::api::groups::{
+    use duramen_api::ends::{Extent, PendingEnds};
+    use duramen_api::groups::{
         Answering, CallerPermissions, DescribedMember, GroupRequest, Position, TopicPartition,
         consumer,
     };
-    use crate::model::{ManualClock, NodeId, Offset};
+    use duramen_model::{ManualClock, NodeId, Offset};
     use std::future::ready;
     use std::sync::atomic::{AtomicUsize, Ordering};
 

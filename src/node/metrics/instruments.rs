@@ -1,10 +1,10 @@
 //! The metrics and the tracer that all parts of a node share, with an exporter if the settings ask for one.
 
-use crate::model::Clock;
-use crate::observe::{Instruments, Tracer};
-use crate::ops::data_dir::DataDir;
-use crate::ops::settings::Settings;
-use crate::ops::telemetry::{Telemetry, TelemetryError, TelemetryOptions};
+use duramen_model::Clock;
+use duramen_observe::{Instruments, Tracer};
+use duramen_ops::data_dir::DataDir;
+use duramen_ops::settings::Settings;
+use duramen_ops::telemetry::{Telemetry, TelemetryError, TelemetryOptions};
 use slog::{Logger, o};
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
 //! The metrics of the journal, of the threads that write it, and of slow flushes.
 
 use crate::actors::log::IoPool;
-use crate::observe::metrics::Snapshot;
-use crate::observe::metrics::catalogue as of;
+use duramen_observe::metrics::Snapshot;
+use duramen_observe::metrics::catalogue as of;
 
 pub(super) fn read(snapshot: &mut Snapshot, io_pool: &IoPool) {
     let status = io_pool.journal().map(|journal| journal.status()).unwrap_or_default();

@@ -1,8 +1,8 @@
 //! Metrics of the transactions in partitions.
 
 use crate::actors::handle::PartitionHandle;
-use crate::api::partition::PartitionApi;
-use crate::observe::metrics::{Snapshot, catalogue as of};
+use duramen_api::partition::PartitionApi;
+use duramen_observe::metrics::{Snapshot, catalogue as of};
 
 /// The series of one partition, or of several together. Unless `whole`, only partitions that have seen a
 /// transaction have any.

@@ -28,18 +28,18 @@ use super::shards::ShardView;
 use crate::actors::log::IoPool;
 use crate::actors::plugins::Plugins;
 use crate::actors::replicator::Peers;
-use crate::api::partition::{PartitionState, PartitionStatus};
-use crate::model::{Timestamp, TopicName};
-use crate::net::authenticator::Authenticator;
-use crate::observe::alerts::Alerts;
-use crate::observe::metrics::catalogue as of;
-use crate::observe::metrics::{LogMetrics, Measure, Snapshot};
-use crate::observe::{Hub, Instruments};
-use crate::ops::crash::{CrashCounts, CrashStore};
-use crate::ops::logger::LogControl;
-use crate::ops::telemetry::process;
-use crate::supervision::{ExitReason, Kind, State, TreeHandle, TreeStatus};
 use arc_swap::ArcSwap;
+use duramen_api::partition::{PartitionState, PartitionStatus};
+use duramen_frontends::net::authenticator::Authenticator;
+use duramen_model::{Timestamp, TopicName};
+use duramen_observe::alerts::Alerts;
+use duramen_observe::metrics::catalogue as of;
+use duramen_observe::metrics::{LogMetrics, Measure, Snapshot};
+use duramen_observe::{Hub, Instruments};
+use duramen_ops::crash::{CrashCounts, CrashStore};
+use duramen_ops::logger::LogControl;
+use duramen_ops::telemetry::process;
+use duramen_supervision::{ExitReason, Kind, State, TreeHandle, TreeStatus};
 use groups::GroupMetrics;
 use queues::QueueMetrics;
 use std::collections::BTreeMap;
@@ -73,8 +73,8 @@ pub(super) struct NodeMetrics {
     pub io_pool: Arc<IoPool>,
     pub crashes: Arc<CrashStore>,
     pub peers: Arc<Peers>,
-    pub names: crate::api::names::Names,
-    pub cluster: crate::frontends::cluster::ClusterView,
+    pub names: duramen_api::names::Names,
+    pub cluster: duramen_frontends::cluster::ClusterView,
     pub copies: Option<Arc<Copies>>,
     /// Set once the tree runs.
     pub tree: OnceLock<TreeHandle>,
@@ -105,7 +105,7 @@ impl NodeMetrics {
     }
 
     fn read_process(&self, snapshot: &mut Snapshot) {
-        let built = [env!("CARGO_PKG_VERSION"), crate::ops::build_info::COMMIT];
+        let built = [env!("CARGO_PKG_VERSION"), duramen_ops::build_info::COMMIT];
         snapshot.number(&of::BUILD_INFO, &built, 1.0);
         for (node, name) in self.names.members() {
             snapshot.number(&of::NODE_INFO, &[&node.label(), &name], 1.0);
@@ -314,11 +314,11 @@ fn last_step(path: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::TopicSettings;
-    use crate::model::{GroupId, NodeId, ReplicaId, TopicId};
     use crate::node::partitions::ReplicaSlot;
     use crate::node::partitions::partition::PartitionPlan;
-    use crate::observe::metrics::Value;
+    use duramen_metadata::cluster::TopicSettings;
+    use duramen_model::{GroupId, NodeId, ReplicaId, TopicId};
+    use duramen_observe::metrics::Value;
 
     fn absent(partition: u32) -> (TopicName, u32, Arc<LocalReplica>) {
         let topic = TopicName::new("orders").unwrap();

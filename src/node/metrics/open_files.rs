@@ -1,8 +1,8 @@
 //! The process's open files: the count, the limit, and whether the settings fit the limit.
 
-use crate::guards::Usage;
 use crate::node::ports::Ports;
-use crate::ops::settings::Settings;
+use duramen_guards::Usage;
+use duramen_ops::settings::Settings;
 use rustix::process::{Resource, getrlimit};
 use slog::{Logger, warn};
 

@@ -1,11 +1,11 @@
 //! Measures the free space of the node's disk, also while nobody appends.
 
-use crate::api::observe::DiskUsage;
 use crate::log::disk::Disk;
 use crate::node::partitions::partition::PartitionContext;
 use crate::node::task;
-use crate::observe::alerts::SpaceTrend;
-use crate::observe::metrics::{Snapshot, catalogue};
+use duramen_api::observe::DiskUsage;
+use duramen_observe::alerts::SpaceTrend;
+use duramen_observe::metrics::{Snapshot, catalogue};
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

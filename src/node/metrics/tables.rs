@@ -2,8 +2,8 @@
 
 use crate::actors::table::IndexStatus;
 use crate::node::partitions::LocalReplica;
-use crate::observe::metrics::Snapshot;
-use crate::observe::metrics::catalogue as of;
+use duramen_observe::metrics::Snapshot;
+use duramen_observe::metrics::catalogue as of;
 use std::sync::Arc;
 
 /// Adds the sums over these replicas.

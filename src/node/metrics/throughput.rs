@@ -4,9 +4,9 @@
 //! The count advances when it is read, which keeps it off the path of a record. What was appended between two readings
 //! counts by the replica's role at the second one.
 
-use crate::cluster::INTERNAL;
-use crate::model::ReplicaId;
 use crate::node::partitions::Registry;
+use duramen_metadata::cluster::INTERNAL;
+use duramen_model::ReplicaId;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 
@@ -75,7 +75,7 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::NodeId;
+    use duramen_model::NodeId;
 
     #[test]
     fn only_what_a_replica_appends_as_leader_counts() {

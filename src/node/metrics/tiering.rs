@@ -1,10 +1,10 @@
 //! The metrics of tiering. Partitions without it have no such series.
 
 use crate::actors::handle::PartitionHandle;
-use crate::api::partition::PartitionApi;
-use crate::api::tiering::TieringStatus;
-use crate::observe::metrics::Snapshot;
-use crate::observe::metrics::catalogue as of;
+use duramen_api::partition::PartitionApi;
+use duramen_api::tiering::TieringStatus;
+use duramen_observe::metrics::Snapshot;
+use duramen_observe::metrics::catalogue as of;
 
 /// Adds the sums over these replicas.
 pub(super) fn read(snapshot: &mut Snapshot, place: [&str; 2], handles: &[&PartitionHandle]) {

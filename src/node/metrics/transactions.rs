@@ -1,9 +1,9 @@
 //! What metrics and `explain` show of the transactions that this node coordinates. The node's task keeps it current.
 
 use crate::actors::explain::{MarkerFacts, TransactionNames};
-use crate::observe::metrics::Snapshot;
-use crate::observe::metrics::catalogue as of;
-use crate::services::transactions::{Outcomes, Summary};
+use duramen_observe::metrics::Snapshot;
+use duramen_observe::metrics::catalogue as of;
+use duramen_services::transactions::{Outcomes, Summary};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,14 +1,16 @@
 //! The catalogue of a mirror: read from its source, and changed by nobody here.
 
 use super::{ME, MirrorPlan};
-use crate::api::control::{Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest};
-use crate::cluster::{
+use bytes::Bytes;
+use duramen_api::control::{
+    Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest,
+};
+use duramen_metadata::cluster::{
     Catalogue, Command, Node, NodeState, OnBehalf, Outcome, PROTOCOL, Placement, Rejection,
     RejectionKind, Replica, ReplicaState, Topic, TopicSettings,
 };
-use crate::model::{NodeId, ReplicaId, TopicId};
-use crate::ops::data_dir::MirrorOf;
-use bytes::Bytes;
+use duramen_model::{NodeId, ReplicaId, TopicId};
+use duramen_ops::data_dir::MirrorOf;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::watch;

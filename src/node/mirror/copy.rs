@@ -5,15 +5,15 @@
 use super::holes::filled;
 use super::{Mirror, MirrorError, blocking};
 use crate::actors::handle::PartitionHandle;
-use crate::api::partition::{Ack, PartitionApi, PartitionState, ProduceError};
-use crate::guards::{RetryPolicy, chance_of_machine};
 use crate::log::batch;
-use crate::model::{Chance, Offset, with_causes};
-use crate::ops::data_dir::FORMAT_VERSION;
-use crate::wire::client::{
+use bytes::Bytes;
+use duramen_api::partition::{Ack, PartitionApi, PartitionState, ProduceError};
+use duramen_client::{
     Chunk, ClientError, ClusterClient, Consistency, FetchOptions, Position, Target,
 };
-use bytes::Bytes;
+use duramen_guards::{RetryPolicy, chance_of_machine};
+use duramen_model::{Chance, Offset, with_causes};
+use duramen_ops::data_dir::FORMAT_VERSION;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use slog::warn;

@@ -2,9 +2,9 @@
 //! that ends no transaction, which no consumer sees.
 
 use crate::log::batch::{self, Marker};
-use crate::model::{Offset, Timestamp};
-use crate::wire::client::Chunk;
 use bytes::Bytes;
+use duramen_client::Chunk;
+use duramen_model::{Offset, Timestamp};
 
 /// No producer gets this id.
 const FILLER: Marker = Marker { producer_id: i64::MAX, epoch: 0, number: 1, is_commit: false };

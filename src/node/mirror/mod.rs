@@ -17,18 +17,18 @@ use super::partitions::{Registry, plan_from};
 use super::task::{blocking, until_stopped};
 use super::{CLOSE_GRACE, supervisor};
 use crate::actors::task::{self as task_actor, Serve, TaskActor};
-use crate::guards::tls::ExpectedServer;
-use crate::guards::{
-    Breaker, BreakerOptions, Classify, ErrorClass, Guarded, GuardedError, RetryPolicy,
-};
 use crate::log::{Log, ResetTo};
-use crate::model::{Clock, NodeId, Offset, RaftIndex, Term, TopicName, with_causes};
-use crate::observe::metrics::{Snapshot, catalogue as of};
-use crate::ops::data_dir::{DataDir, DataDirError, MirrorOf};
-use crate::supervision::{ActorThread, Exhausted, Strategy, Supervisor};
-use crate::wire::client::{
+use duramen_client::{
     Bearer, BreakerListener, ClientError, ClientOptions, ClusterClient, ClusterOptions,
 };
+use duramen_guards::tls::ExpectedServer;
+use duramen_guards::{
+    Breaker, BreakerOptions, Classify, ErrorClass, Guarded, GuardedError, RetryPolicy,
+};
+use duramen_model::{Clock, NodeId, Offset, RaftIndex, Term, TopicName, with_causes};
+use duramen_observe::metrics::{Snapshot, catalogue as of};
+use duramen_ops::data_dir::{DataDir, DataDirError, MirrorOf};
+use duramen_supervision::{ActorThread, Exhausted, Strategy, Supervisor};
 use parking_lot::{Mutex, MutexGuard};
 use slog::{Logger, info, o, warn};
 use std::collections::BTreeMap;
@@ -489,7 +489,7 @@ pub(super) fn check(data_dir: &DataDir, plan: Option<&MirrorPlan>) -> Result<(),
 
 /// The start of a tiered partition is too low until its node has listed the objects.
 fn starts_known(
-    described: &crate::wire::pb::duramen::v1::DescribeResponse,
+    described: &duramen_client::wire::pb::duramen::v1::DescribeResponse,
 ) -> Result<(), MirrorError> {
     let mut tiered = described.partitions.iter().filter_map(|one| one.tiering.as_ref());
     tiered.find(|tiering| !tiering.start_known).map_or(Ok(()), |unknown| {

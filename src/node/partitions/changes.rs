@@ -1,7 +1,7 @@
 //! Finds the topics whose replicas may have to change, so that a new topic costs no work on the others.
 
-use crate::cluster::{Catalogue, Hosted, Placement};
-use crate::model::{GroupId, NodeId, ReplicaId, TopicName};
+use duramen_metadata::cluster::{Catalogue, Hosted, Placement};
+use duramen_model::{GroupId, NodeId, ReplicaId, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What a catalogue says of some topics.
@@ -64,8 +64,8 @@ pub(super) fn changed_topics(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::{Topic, TopicSettings};
-    use crate::model::TopicId;
+    use duramen_metadata::cluster::{Topic, TopicSettings};
+    use duramen_model::TopicId;
 
     fn catalogue(topics: impl IntoIterator<Item = (u32, u32)>) -> Catalogue {
         let topics = topics.into_iter().map(|(name, id)| {

@@ -2,15 +2,15 @@
 
 use super::topics::NodeTopics;
 use crate::actors::handle::PartitionHandle;
-use crate::api::current_topic::partition_by_id;
-use crate::api::ends::{EndsApi, Extent, PendingEnds, PendingExtents, Sought, TIMES_MAX};
-use crate::api::groups::TopicPartition;
-use crate::api::partition::PartitionApi;
-use crate::api::topics::{Found, TopicsApi};
-use crate::frontends::links::{NodeLinks, OWN};
-use crate::model::{NodeId, Offset, Timestamp, TopicId, TopicName};
-use crate::wire::pb::duramen::v1 as pb;
-use crate::wire::peer::ENDS_MAX;
+use duramen_api::current_topic::partition_by_id;
+use duramen_api::ends::{EndsApi, Extent, PendingEnds, PendingExtents, Sought, TIMES_MAX};
+use duramen_api::groups::TopicPartition;
+use duramen_api::partition::PartitionApi;
+use duramen_api::topics::{Found, TopicsApi};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::peer::ENDS_MAX;
+use duramen_frontends::links::{NodeLinks, OWN};
+use duramen_model::{NodeId, Offset, Timestamp, TopicId, TopicName};
 use futures_util::future::join_all;
 use pb::peer_client::PeerClient;
 use std::collections::BTreeMap;

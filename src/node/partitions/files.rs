@@ -2,7 +2,7 @@
 //! vote too, and must never vote again under its id.
 
 use crate::log::disk::Disk;
-use crate::model::{GroupId, ReplicaId};
+use duramen_model::{GroupId, ReplicaId};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::Path;
@@ -130,7 +130,7 @@ pub(crate) fn wipe(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::log::disk::SimDisk;
-    use crate::model::NodeId;
+    use duramen_model::NodeId;
 
     #[test]
     fn a_mark_is_read_back_until_the_directory_is_wiped() {

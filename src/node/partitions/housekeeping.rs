@@ -4,7 +4,7 @@ use super::Registry;
 use crate::actors::housekeeping::{self, HousekeepingActor, WatchedPartition};
 use crate::log::SpaceAccount;
 use crate::node::cluster::ClusterHome;
-use crate::supervision::{ActorThread, Supervisor};
+use duramen_supervision::{ActorThread, Supervisor};
 use std::sync::Arc;
 use std::time::Duration;
 

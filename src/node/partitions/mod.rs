@@ -25,16 +25,16 @@ mod twins;
 use super::supervisor;
 use super::task::blocking;
 use crate::actors::handle::PartitionHandle;
-use crate::cluster::{CLEANUP_SINCE, Catalogue, Hosted, Placement};
 use crate::log::Priority;
-use crate::model::{
+use changes::{Planned, changed_topics};
+use duramen_metadata::cluster::{CLEANUP_SINCE, Catalogue, Hosted, Placement};
+use duramen_model::{
     Disposition, FIRST_TOPIC, GroupId, NodeId, RESTORES_SINCE, ReplicaId, TopicName,
 };
-use crate::ops::data_dir::{DataDir, DataDirError, FORMAT_VERSION, ReplicaRecord, ReplicasChange};
-use crate::supervision::{
+use duramen_ops::data_dir::{DataDir, DataDirError, FORMAT_VERSION, ReplicaRecord, ReplicasChange};
+use duramen_supervision::{
     Exhausted, Order, Strategy, Supervisor, SupervisorSpec, TreeError, TreeHandle,
 };
-use changes::{Planned, changed_topics};
 use files::Mark;
 use futures_util::future::join_all;
 use partition::{PartitionContext, PartitionPlan};
@@ -243,7 +243,7 @@ impl Partitions {
             self.0.data_dir.raise_format(FORMAT_VERSION)?;
             self.0.context.io_pool.journal().inspect(|journal| journal.allow());
         }
-        if catalogue.protocol >= crate::model::COLD_FILES_SINCE {
+        if catalogue.protocol >= duramen_model::COLD_FILES_SINCE {
             self.0.context.history.allow();
         }
         let reconfigured = self.reconfigure(changed).await;

@@ -17,25 +17,25 @@ use crate::actors::published::Published;
 use crate::actors::raft::{self as raft_actor, EntryLimits, RaftActor, RaftOptions, RaftPlan};
 use crate::actors::table::IndexMemory;
 use crate::actors::tier::StoreAccess;
-use crate::api::leadership::Leadership;
-use crate::cluster::{INTERNAL, TopicSettings};
-use crate::guards::tls::ClientTls;
 use crate::history::{History, TierState};
 use crate::log::batch::BatchLimits;
 use crate::log::disk::Disk;
 use crate::log::journal::LogKey;
 use crate::log::scrub::Suspects;
 use crate::log::{LogOptions, Priority, SpaceAccount, frame};
-use crate::model::{Clock, Durability, GroupId, ReplicaId, TopicName};
 use crate::node::restore::uploads::Uploads;
 use crate::node::services::transactions;
 use crate::node::shards::Shards;
 use crate::node::supervisor;
-use crate::observe::Instruments;
-use crate::observe::metrics::LogMetrics;
-use crate::ops::data_dir::remove_empty;
-use crate::ops::settings::{ByteSize, LogSettings, Settings};
-use crate::supervision::{
+use duramen_api::leadership::Leadership;
+use duramen_guards::tls::ClientTls;
+use duramen_metadata::cluster::{INTERNAL, TopicSettings};
+use duramen_model::{Clock, Durability, GroupId, ReplicaId, TopicName};
+use duramen_observe::Instruments;
+use duramen_observe::metrics::LogMetrics;
+use duramen_ops::data_dir::remove_empty;
+use duramen_ops::settings::{ByteSize, LogSettings, Settings};
+use duramen_supervision::{
     ActorPath, ActorRef, ActorThread, Admission, ChildSpec, Exhausted, Strategy, Supervisor,
     TreeError,
 };

@@ -1,8 +1,8 @@
 //! Converts between a replica's plan, its record in the data directory, and its entry in the catalogue.
 
 use super::partition::PartitionPlan;
-use crate::cluster::{Catalogue, Hosted, ReplicaState, TopicSettings};
-use crate::ops::data_dir::ReplicaRecord;
+use duramen_metadata::cluster::{Catalogue, Hosted, ReplicaState, TopicSettings};
+use duramen_ops::data_dir::ReplicaRecord;
 
 /// The plan that a recorded replica is restarted from.
 pub(super) fn plan_of(known: &ReplicaRecord) -> PartitionPlan {

@@ -1,15 +1,15 @@
 //! The plugins in the tree: an actor for each one of the settings, and one in each partition that uses any.
 
 use super::partition::{PartitionContext, PartitionPlan, admission, batch_limits};
-use crate::access::AUDIT_TOPIC;
 use crate::actors::handle::PartitionHandle;
 use crate::actors::plugins::{Chain, PluginQueue, Plugins, Program};
 use crate::actors::task::{self as task_actor, Serve, TaskActor};
-use crate::api::partition::PartitionState;
 use crate::node::task::until_stopped;
 use crate::node::{CLOSE_GRACE, supervisor};
-use crate::ops::settings::{LogSettings, Settings, WhenUnavailable};
-use crate::supervision::{ActorThread, Exhausted, Order, Strategy, Supervisor, TreeError};
+use duramen_api::partition::PartitionState;
+use duramen_metadata::access::AUDIT_TOPIC;
+use duramen_ops::settings::{LogSettings, Settings, WhenUnavailable};
+use duramen_supervision::{ActorThread, Exhausted, Order, Strategy, Supervisor, TreeError};
 use futures_util::FutureExt;
 use parking_lot::Mutex;
 use slog::{Logger, o};

@@ -2,8 +2,8 @@
 //! reader that waits for the next one would wait for ever.
 
 use super::LocalReplica;
-use crate::api::readers::Gone;
-use crate::cluster::Catalogue;
+use duramen_api::readers::Gone;
+use duramen_metadata::cluster::Catalogue;
 
 /// Ends the reads with a reason. If `catalogue` no longer lists the group, the topic was deleted;
 /// otherwise clients can go on at another replica.

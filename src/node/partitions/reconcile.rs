@@ -1,11 +1,11 @@
 //! Keeps the node's replicas in line with the catalogue: a task on the control thread, supervised like a front end.
 
 use super::{Partitions, ReconcileError};
-use crate::api::control::ControlApi;
-use crate::cluster::Catalogue;
-use crate::model::with_causes;
 use crate::node::task;
-use crate::supervision::Supervisor;
+use duramen_api::control::ControlApi;
+use duramen_metadata::cluster::Catalogue;
+use duramen_model::with_causes;
+use duramen_supervision::Supervisor;
 use slog::{Logger, warn};
 use std::sync::Arc;
 use std::time::Duration;

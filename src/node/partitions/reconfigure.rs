@@ -3,8 +3,8 @@
 use super::partition::{Partition, PartitionPlan};
 use super::plans::record_of;
 use super::{LocalReplica, Partitions, ReconcileError, RegistryEntry, ReplicaSlot};
-use crate::cluster::{LOCAL_RETENTION, LOCAL_RETENTION_BYTES, TopicSettings};
-use crate::ops::data_dir::ReplicasChange;
+use duramen_metadata::cluster::{LOCAL_RETENTION, LOCAL_RETENTION_BYTES, TopicSettings};
+use duramen_ops::data_dir::ReplicasChange;
 use slog::info;
 use std::sync::Arc;
 

@@ -2,11 +2,11 @@
 
 use super::partition::{Partition, PartitionPlan};
 use crate::actors::handle::PartitionHandle;
-use crate::api::partition::PartitionState;
-use crate::cluster::INTERNAL;
-use crate::model::{GroupId, TopicName};
-use crate::supervision::ActorPath;
 use arc_swap::ArcSwap;
+use duramen_api::partition::PartitionState;
+use duramen_metadata::cluster::INTERNAL;
+use duramen_model::{GroupId, TopicName};
+use duramen_supervision::ActorPath;
 use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

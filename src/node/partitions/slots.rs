@@ -5,7 +5,7 @@ use super::partition::{Partition, PartitionContext, PartitionPlan};
 use super::{LocalReplica, ReplicaSlot};
 use crate::actors::absent::{self, AbsentActor};
 use crate::node::supervisor;
-use crate::supervision::{ActorPath, ActorThread, Exhausted, Strategy, Supervisor};
+use duramen_supervision::{ActorPath, ActorThread, Exhausted, Strategy, Supervisor};
 use slog::warn;
 use std::sync::Arc;
 

@@ -4,7 +4,7 @@ use super::partition::{PartitionContext, PartitionPlan};
 use crate::actors::handle::PartitionHandle;
 use crate::actors::table::{Placement, Table, follow};
 use crate::node::task::try_spawn;
-use crate::supervision::{Supervisor, TreeError};
+use duramen_supervision::{Supervisor, TreeError};
 use std::sync::Arc;
 
 const ACTOR: &str = "index";

@@ -2,12 +2,12 @@
 //! that declaration: once before a client's values are proposed, and again when a replica gets them.
 
 use super::partition::log_options;
-use crate::cluster::{
+use duramen_metadata::cluster::{
     INTERNAL, LOCAL_RENAMED, LOCAL_RETENTION, LOCAL_RETENTION_BYTES, NO_STORE, REMOTE_STORAGE,
     TopicSettings, UNLIMITED, is_storable, is_topic_only, renamed, topic_setting_names,
 };
-use crate::ops::settings::fields::{self, Field};
-use crate::ops::settings::{LogSettings, Settings};
+use duramen_ops::settings::fields::{self, Field};
+use duramen_ops::settings::{LogSettings, Settings};
 use slog::{Logger, warn};
 
 /// Released versions gave these settings of a topic no limits, so they keep every value with which a log works.
@@ -120,7 +120,7 @@ mod tests {
     fn a_retention_that_cannot_be_read_is_not_replaced_by_the_nodes_own() {
         let mut own = Settings::default();
         own.log.retention_age = Some(std::time::Duration::from_secs(60));
-        own.log.retention_bytes = Some(crate::ops::settings::ByteSize(1 << 20));
+        own.log.retention_bytes = Some(duramen_ops::settings::ByteSize(1 << 20));
         let unreadable =
             ["retention_age", "retention_bytes"].map(|it| (it.into(), "7 eons".into()));
         let logger = Logger::root(slog::Discard, slog::o!());

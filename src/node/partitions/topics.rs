@@ -3,22 +3,22 @@
 
 use super::{LocalReplica, Registry, ReplicaSlot};
 use crate::actors::handle::PartitionHandle;
-use crate::api::compaction::CompactionStatus;
-use crate::api::conditions::NodeCondition;
-use crate::api::control::{Answering, ControlApi};
-use crate::api::keys::KeyedTopic;
-use crate::api::partition::{
+use crate::node::cluster::group_health::GroupHealth;
+use duramen_api::compaction::CompactionStatus;
+use duramen_api::conditions::NodeCondition;
+use duramen_api::control::{Answering, ControlApi};
+use duramen_api::keys::KeyedTopic;
+use duramen_api::partition::{
     LeaderHint, PartitionApi, PartitionState, PartitionStatus, ReplicaRole,
 };
-use crate::api::presence::Seen;
-use crate::api::topics::{
+use duramen_api::presence::Seen;
+use duramen_api::topics::{
     ClusterView, Elsewhere, Found, NodeAt, PartitionView, TopicError, TopicView, TopicsApi,
 };
-use crate::cluster::{Catalogue, NodeState, Topic};
-use crate::frontends::links::NodeLinks;
-use crate::frontends::peer_calls::OtherNode;
-use crate::model::{Durability, GroupId, NodeId, Offset, ReplicaId, Term, TopicName};
-use crate::node::cluster::group_health::GroupHealth;
+use duramen_frontends::links::NodeLinks;
+use duramen_frontends::peer_calls::OtherNode;
+use duramen_metadata::cluster::{Catalogue, NodeState, Topic};
+use duramen_model::{Durability, GroupId, NodeId, Offset, ReplicaId, Term, TopicName};
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,7 +5,7 @@
 use super::Registry;
 use super::files::Mark;
 use super::partition::{PartitionContext, PartitionPlan};
-use crate::model::TopicName;
+use duramen_model::TopicName;
 
 /// Whether one of the names differs from that of the replica's topic only in case.
 pub(super) fn has_twin(plan: &PartitionPlan, names: &[TopicName]) -> bool {

@@ -1,12 +1,12 @@
 //! The DNS port and its record file. The file is read at the start, and again when it has changed.
 
 use super::{FrontendContext, NodeBackend, NodeError, NodeTopics, Port, Socket};
-use crate::frontends::dns::{DnsFrontend, DnsLimits, PROTOCOL, Records};
-use crate::guards::tls::FileStamp;
-use crate::net::listener;
 use crate::node::task;
-use crate::ops::settings::{DnsSettings, Settings};
 use arc_swap::ArcSwap;
+use duramen_frontends::dns::{DnsFrontend, DnsLimits, PROTOCOL, Records};
+use duramen_frontends::net::listener;
+use duramen_guards::tls::FileStamp;
+use duramen_ops::settings::{DnsSettings, Settings};
 use slog::{Logger, error, info, o, warn};
 use std::fs;
 use std::io;
@@ -117,7 +117,8 @@ fn log_warnings(records: &Records, path: &Path, logger: &Logger) {
 
 #[allow(clippy::disallowed_methods, reason = "the edge where the record file is read")]
 fn read(path: &Path) -> Result<Records, String> {
-    let text = fs::read(path).and_then(crate::model::text_of).map_err(|error| error.to_string())?;
+    let text =
+        fs::read(path).and_then(duramen_model::text_of).map_err(|error| error.to_string())?;
     Records::parse(&text).map_err(|error| error.to_string())
 }
 

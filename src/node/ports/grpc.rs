@@ -1,8 +1,8 @@
 //! The gRPC port, for clients and other nodes.
 
 use super::{FrontendContext, NodeBackend, NodeError, NodeTopics, Port, Socket, port_limits};
-use crate::frontends::grpc::{GrpcFrontend, PROTOCOL, RpcLimits};
-use crate::ops::settings::Settings;
+use duramen_frontends::grpc::{GrpcFrontend, PROTOCOL, RpcLimits};
+use duramen_ops::settings::Settings;
 
 pub(super) static PORT: Port = Port {
     section: "rpc",

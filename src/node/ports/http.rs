@@ -2,9 +2,9 @@
 
 use super::reports::NodeReports;
 use super::{FrontendContext, NodeBackend, NodeError, NodeTopics, Port, Socket, grpc, port_limits};
-use crate::frontends::http::{HostNames, HttpFrontend, HttpLimits, PROTOCOL};
-use crate::observe::metrics::Measure;
-use crate::ops::settings::Settings;
+use duramen_frontends::http::{HostNames, HttpFrontend, HttpLimits, PROTOCOL};
+use duramen_observe::metrics::Measure;
+use duramen_ops::settings::Settings;
 use std::sync::Arc;
 
 pub(super) static PORT: Port = Port {

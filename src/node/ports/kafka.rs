@@ -1,11 +1,11 @@
 //! The port for Kafka's clients.
 
 use super::{FrontendContext, NodeBackend, NodeError, NodeTopics, Port, Socket, port_limits};
-use crate::frontends::kafka::{
+use duramen_frontends::kafka::{
     KafkaFrontend, KafkaLimits, NamedListener, PROTOCOL, listener_label,
 };
-use crate::net::bound_socket::BoundSocket;
-use crate::ops::settings::{KafkaAddr, KafkaListener, Settings};
+use duramen_frontends::net::bound_socket::BoundSocket;
+use duramen_ops::settings::{KafkaAddr, KafkaListener, Settings};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 

@@ -1,10 +1,10 @@
 //! The limits that all ports of a node share. Front ends enforce them, and metrics and alerts read them.
 
-use crate::model::Clock;
-use crate::net::call_limit::CallLimit;
-use crate::net::quota::{QuotaLimits, Quotas};
-use crate::net::request_body::RequestBudget;
-use crate::ops::settings::Settings;
+use duramen_frontends::net::call_limit::CallLimit;
+use duramen_frontends::net::quota::{QuotaLimits, Quotas};
+use duramen_frontends::net::request_body::RequestBudget;
+use duramen_model::Clock;
+use duramen_ops::settings::Settings;
 use std::sync::Arc;
 
 /// Clones share what is counted.

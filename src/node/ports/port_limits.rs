@@ -1,13 +1,13 @@
 //! The limits of each port, as the settings give them. A node replaces the parts that its ports share; tests of a
 //! front end alone use them as they are.
 
-use crate::frontends::grpc::RpcLimits;
-use crate::frontends::http::{HEADER_READ_MAX, HostNames, HttpLimits};
-use crate::frontends::kafka::{KafkaLimits, TopicDefaults};
-use crate::net::call_limit::CallLimit;
-use crate::net::handshake::HANDSHAKE_MAX;
-use crate::net::request_body::RequestBudget;
-use crate::ops::settings::{ByteSize, Settings};
+use duramen_frontends::grpc::RpcLimits;
+use duramen_frontends::http::{HEADER_READ_MAX, HostNames, HttpLimits};
+use duramen_frontends::kafka::{KafkaLimits, TopicDefaults};
+use duramen_frontends::net::call_limit::CallLimit;
+use duramen_frontends::net::handshake::HANDSHAKE_MAX;
+use duramen_frontends::net::request_body::RequestBudget;
+use duramen_ops::settings::{ByteSize, Settings};
 use std::sync::Arc;
 
 /// With a request budget and a call limit of its own.

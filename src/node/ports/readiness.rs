@@ -1,12 +1,12 @@
 //! The node's readiness, for probes. Asks no actor, so it answers even while a shard hangs.
 
-use crate::api::partition::PartitionState;
-use crate::api::readiness::{Condition, Readiness, SubsystemStatus};
-use crate::cluster::NodeState;
-use crate::model::GroupId;
 use crate::node::cluster::group_health::GroupHealth;
 use crate::node::partitions::{LocalReplica, Registry};
-use crate::supervision::{State, TreeHandle, TreeStatus};
+use duramen_api::partition::PartitionState;
+use duramen_api::readiness::{Condition, Readiness, SubsystemStatus};
+use duramen_metadata::cluster::NodeState;
+use duramen_model::GroupId;
+use duramen_supervision::{State, TreeHandle, TreeStatus};
 use std::time::Duration;
 
 /// How long after its start a node is not ready because it lacks the cluster's catalogue. It gets that from a

@@ -1,13 +1,13 @@
 //! The node's settings, crash reports and registered services as JSON, for the HTTP port.
 
-use crate::api::directory::{DirectoryApi, Registration};
-use crate::frontends::http::{Report, Reports};
-use crate::model::with_causes;
 use crate::node::Node;
-use crate::ops::crash::{self, CrashFileError};
-use crate::ops::settings::fields::FIELDS;
-use crate::ops::settings::{Loaded, Settings};
 use arc_swap::ArcSwapOption;
+use duramen_api::directory::{DirectoryApi, Registration};
+use duramen_frontends::http::{Report, Reports};
+use duramen_model::with_causes;
+use duramen_ops::crash::{self, CrashFileError};
+use duramen_ops::settings::fields::FIELDS;
+use duramen_ops::settings::{Loaded, Settings};
 use serde_json::{Value, json};
 use std::io;
 use std::sync::Arc;

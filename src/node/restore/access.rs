@@ -1,8 +1,8 @@
 //! Whether the clients of the new cluster need a permission. Pure.
 
-use crate::access::Policy;
 use crate::backup::SettingsAccess;
-use crate::cluster::{Catalogue, Users};
+use duramen_metadata::access::Policy;
+use duramen_metadata::cluster::{Catalogue, Users};
 
 /// Access control in the new cluster, compared with the old one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,14 +1,14 @@
 //! The catalogue of the new cluster. Pure.
 
 use super::RestoreError;
-use crate::api::schemas;
-use crate::cluster::{
+use crate::node::services::{groups, transactions};
+use duramen_api::schemas;
+use duramen_metadata::cluster::{
     Catalogue, Command, GroupMembers, Node, NodeState, PROTOCOL, Placement, Replica, ReplicaState,
     Topic,
 };
-use crate::model::{FIRST_TOPIC, NodeId, Offset, ReplicaId, Term, TopicName};
-use crate::node::services::{groups, transactions};
-use crate::ops::build_info;
+use duramen_model::{FIRST_TOPIC, NodeId, Offset, ReplicaId, Term, TopicName};
+use duramen_ops::build_info;
 use std::collections::BTreeMap;
 
 /// The only node of the new cluster.

@@ -2,7 +2,7 @@
 
 use crate::backup::BackupError;
 use crate::log::LogError;
-use crate::ops::data_dir::DataDirError;
+use duramen_ops::data_dir::DataDirError;
 use duramen_store::StoreError;
 use std::path::PathBuf;
 

@@ -20,16 +20,16 @@ mod target;
 pub(super) mod uploads;
 
 pub use crate::backup::LoweredPosition;
-#[doc(hidden)]
-pub use crate::model::TERM_STEP;
 pub use access::RestoredAccess;
+#[doc(hidden)]
+pub use duramen_model::TERM_STEP;
 pub use error::RestoreError;
 pub use from_backup::{end_retention, restore};
 pub use from_survivor::{Findings, FoundPartition, Survivor, Tier};
 pub use standby::Standby;
 pub use target::check_target;
 
-use crate::model::TopicName;
+use duramen_model::TopicName;
 use serde::Serialize;
 
 /// Called after each step with the bytes done and all bytes, from any thread.

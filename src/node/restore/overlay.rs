@@ -240,7 +240,7 @@ impl Map for OverlayFile {
 #[allow(clippy::disallowed_methods, reason = "the test compares with real files")]
 mod tests {
     use super::*;
-    use crate::model::Chance;
+    use duramen_model::Chance;
 
     #[test]
     fn a_file_shows_its_changes_and_the_real_one_has_none() {

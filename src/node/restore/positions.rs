@@ -3,10 +3,10 @@
 use super::LoweredPosition;
 use crate::log::LogError;
 use crate::log::batch::{self, BatchLimits};
-use crate::model::{Clock, Offset, Record, SystemClock, TopicId, TopicName};
-use crate::services::fold::Change;
-use crate::services::groups::{Correction, correction};
 use bytes::Bytes;
+use duramen_model::{Clock, Offset, Record, SystemClock, TopicId, TopicName};
+use duramen_services::fold::Change;
+use duramen_services::groups::{Correction, correction};
 use std::collections::BTreeMap;
 
 /// The number of each topic, and the ends of its partitions.

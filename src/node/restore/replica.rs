@@ -8,11 +8,11 @@ use crate::log::disk::Disk;
 use crate::log::{
     Entry, EntryPayload, Log, LogError, LogOptions, ReadMode, ReadOutcome, ResetTo, stable,
 };
-use crate::model::{Clock, Offset, RaftIndex, Record, ReplicaId, SystemClock, Term};
 use crate::node::partitions::files::Mark;
-use crate::ops::data_dir::ReplicaRecord;
 use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState, Membership};
 use bytes::Bytes;
+use duramen_model::{Clock, Offset, RaftIndex, Record, ReplicaId, SystemClock, Term};
+use duramen_ops::data_dir::ReplicaRecord;
 use parking_lot::Mutex;
 use std::ops::Range;
 use std::path::{Path, PathBuf};

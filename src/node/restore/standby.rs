@@ -8,8 +8,8 @@ use super::target::{LOCK, VERSION, at, check_entries, create_own, create_target}
 use super::{OnProgress, RestoreError, Restored};
 use crate::backup::Manifest;
 use crate::log::disk::{Disk, RealDisk};
-use crate::model::TopicName;
-use crate::ops::data_dir::STANDBY;
+use duramen_model::TopicName;
+use duramen_ops::data_dir::STANDBY;
 use duramen_store::{Location, Store, StoreOptions};
 use rustix::fs::{FlockOperation, flock};
 use std::fs::{self, File, OpenOptions};

@@ -1,15 +1,15 @@
 //! The services of users on this node. The registrations are in an internal topic, which most nodes have a copy of.
 
 use super::hosts::{Hosts, LOOK_INTERVAL, NotCreated, Place};
-use crate::api::directory::{
-    DIRECTORY_TOPIC, DirectoryAnswer, DirectoryApi, DirectoryError, DirectoryRequest, Registration,
-};
-use crate::api::topics::TopicsApi;
-use crate::model::{Clock, TopicId, TopicName};
 use crate::node::partitions::topics::NodeTopics;
 use crate::node::task;
-use crate::services::directory::{Directory, Registrations};
-use crate::supervision::Supervisor;
+use duramen_api::directory::{
+    DIRECTORY_TOPIC, DirectoryAnswer, DirectoryApi, DirectoryError, DirectoryRequest, Registration,
+};
+use duramen_api::topics::TopicsApi;
+use duramen_model::{Clock, TopicId, TopicName};
+use duramen_services::directory::{Directory, Registrations};
+use duramen_supervision::Supervisor;
 use std::fmt;
 use std::net::SocketAddr;
 use std::pin::Pin;

@@ -1,10 +1,10 @@
 //! Stops enqueueing before the disk is full. Acknowledgements are records too: without room for them, a queue that
 //! has filled the disk could never be emptied.
 
-use crate::api::queue::{NewMessage, QueueError};
 use crate::log::disk::Disk;
 use crate::node::partitions::partition::PartitionContext;
 use crate::node::task;
+use duramen_api::queue::{NewMessage, QueueError};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

@@ -4,17 +4,17 @@
 //! runs: taking the task out of service takes all its hosts out.
 
 use crate::actors::task::recorder;
-use crate::api::control::ControlError;
-use crate::cluster::{
-    Catalogue, Command, INTERNAL, INTERNAL_SINCE, OnBehalf, RejectionKind, Topic, TopicSettings,
-};
-use crate::model::{Clock, GroupId, TopicId, TopicName, with_causes};
 use crate::node::partitions::topics::NodeTopics;
 use crate::node::task::{self, Step};
-use crate::services::fold::Service;
-use crate::services::host::{self, ServiceHandle};
-use crate::supervision::{ActorPath, ActorThread, Shard, Supervisor};
 use arc_swap::ArcSwap;
+use duramen_api::control::ControlError;
+use duramen_metadata::cluster::{
+    Catalogue, Command, INTERNAL, INTERNAL_SINCE, OnBehalf, RejectionKind, Topic, TopicSettings,
+};
+use duramen_model::{Clock, GroupId, TopicId, TopicName, with_causes};
+use duramen_services::fold::Service;
+use duramen_services::host::{self, ServiceHandle};
+use duramen_supervision::{ActorPath, ActorThread, Shard, Supervisor};
 use parking_lot::Mutex;
 use slog::{Logger, warn};
 use std::collections::BTreeMap;

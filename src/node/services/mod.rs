@@ -1,5 +1,5 @@
 //! Runs the replicated services on this node: consumer groups, transactions, the work queue and the directory of users' services.
-//! Their logic is in `crate::services`; these modules connect it to internal topics and to the front ends.
+//! Their logic is in `duramen_services`; these modules connect it to internal topics and to the front ends.
 
 pub(super) mod directory;
 pub(super) mod groups;

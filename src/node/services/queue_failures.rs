@@ -1,8 +1,8 @@
 //! The partitions to which results of the work queue keep failing to be appended, for the log and for `explain`.
 
 use crate::actors::explain::ResultFacts;
-use crate::model::LogThrottle;
-use crate::services::queue::Target;
+use duramen_model::LogThrottle;
+use duramen_services::queue::Target;
 use parking_lot::{Mutex, MutexGuard};
 use slog::{Logger, warn};
 use std::collections::BTreeMap;

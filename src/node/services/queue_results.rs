@@ -5,15 +5,15 @@
 
 use super::hosts::Hosts;
 use super::queue_failures::{ResultFailures, Series};
-use crate::api::partition::{PendingAck, ProduceError, SequenceFault};
-use crate::api::queue::Xid;
-use crate::cluster::Catalogue;
-use crate::frontends::route::{NotTaken, Route, ToAppend};
 use crate::log::batch::BatchBuilder;
-use crate::model::{Chance, Clock, Record, TopicName, with_causes};
 use crate::node::partitions::topics::NodeTopics;
-use crate::services::host::ServiceHandle;
-use crate::services::queue::{
+use duramen_api::partition::{PendingAck, ProduceError, SequenceFault};
+use duramen_api::queue::Xid;
+use duramen_frontends::route::{NotTaken, Route, ToAppend};
+use duramen_metadata::cluster::Catalogue;
+use duramen_model::{Chance, Clock, Record, TopicName, with_causes};
+use duramen_services::host::ServiceHandle;
+use duramen_services::queue::{
     Answer, Cause, Outgoing, Progress, QueueShard, Refused, Request, Target,
 };
 use futures_util::future::join_all;

@@ -1,16 +1,16 @@
 //! The schema registry on this node. Its internal topic is created with the first change.
 
 use super::hosts::{Hosts, NotCreated, Place};
-use crate::api::control::ControlError;
-use crate::api::schemas::{Answering, Edit, Registry, SERVICE, SchemasApi, SchemasError};
-use crate::api::topics::TopicsApi;
-use crate::model::{Clock, SCHEMAS_SINCE, TopicId, TopicName};
 use crate::node::partitions::topics::NodeTopics;
 use crate::node::restore::TERM_STEP;
 use crate::node::task;
-use crate::services::host::{NotServed, ServiceHandle};
-use crate::services::schemas::{Answer, Request, Schemas};
-use crate::supervision::Supervisor;
+use duramen_api::control::ControlError;
+use duramen_api::schemas::{Answering, Edit, Registry, SERVICE, SchemasApi, SchemasError};
+use duramen_api::topics::TopicsApi;
+use duramen_model::{Clock, SCHEMAS_SINCE, TopicId, TopicName};
+use duramen_services::host::{NotServed, ServiceHandle};
+use duramen_services::schemas::{Answer, Request, Schemas};
+use duramen_supervision::Supervisor;
 use std::fmt;
 use std::sync::Arc;
 

@@ -2,13 +2,13 @@
 
 use super::has_controller;
 use crate::log::disk::RealDisk;
-use crate::model::{Clock, SystemClock};
 use crate::node::access::certificates::Certificates;
 use crate::node::partitions::partition::log_options;
 use crate::node::ports::dns;
 use crate::node::{Node, NodeError, access};
-use crate::ops::data_dir::{DataDirError, inspect, inspect_ignoring_lock};
-use crate::ops::settings::Settings;
+use duramen_model::{Clock, SystemClock};
+use duramen_ops::data_dir::{DataDirError, inspect, inspect_ignoring_lock};
+use duramen_ops::settings::Settings;
 use slog::{Logger, o, warn};
 use std::sync::Arc;
 
@@ -45,9 +45,9 @@ impl Node {
 #[allow(clippy::disallowed_methods, reason = "tests write files of access control")]
 mod tests {
     use super::*;
-    use crate::access::{KeyKind, Secret};
-    use crate::model::NodeId;
-    use crate::ops::data_dir::{Cluster, DataDir};
+    use duramen_metadata::access::{KeyKind, Secret};
+    use duramen_model::NodeId;
+    use duramen_ops::data_dir::{Cluster, DataDir};
     use std::fs;
     use std::path::Path;
 

@@ -1,14 +1,6 @@
 //! Builds the APIs that front ends call, and starts the front ends.
 
 use super::Base;
-use crate::api::ends::EndsApi;
-use crate::api::readiness::NodeInfo;
-use crate::frontends::compaction::CompactionApi;
-use crate::frontends::forward::Forwarder;
-use crate::frontends::grpc::{AdminService, PeerParts, PeerService};
-use crate::frontends::integrity::IntegrityApi;
-use crate::frontends::route::Route;
-use crate::net::quota::Quotas;
 use crate::node::cluster::Cluster;
 use crate::node::cluster::health::HealthCheck;
 use crate::node::cluster::membership::advertised_rpc;
@@ -22,7 +14,15 @@ use crate::node::partitions::{tombstones, topic_settings};
 use crate::node::ports::{FrontendContext, Sockets};
 use crate::node::services::transactions::NodeTransactions;
 use crate::node::supervisor;
-use crate::supervision::{Exhausted, Order, Strategy, SupervisorSpec};
+use duramen_api::ends::EndsApi;
+use duramen_api::readiness::NodeInfo;
+use duramen_frontends::compaction::CompactionApi;
+use duramen_frontends::forward::Forwarder;
+use duramen_frontends::grpc::{AdminService, PeerParts, PeerService};
+use duramen_frontends::integrity::IntegrityApi;
+use duramen_frontends::net::quota::Quotas;
+use duramen_frontends::route::Route;
+use duramen_supervision::{Exhausted, Order, Strategy, SupervisorSpec};
 use std::sync::Arc;
 
 impl Base {
@@ -65,7 +65,7 @@ impl Base {
         &self,
         cluster: &Cluster,
         compaction: &Arc<dyn CompactionApi>,
-        groups: &crate::frontends::grpc::GroupParts,
+        groups: &duramen_frontends::grpc::GroupParts,
         transactions: &NodeTransactions,
         integrity: &Arc<dyn IntegrityApi>,
     ) -> PeerService {

@@ -3,10 +3,10 @@
 use super::has_controller;
 use crate::log::disk::RealDisk;
 use crate::log::{LogError, stable};
-use crate::model::ReplicaId;
 use crate::node::partitions::files::Mark;
-use crate::ops::data_dir::{DataDirError, recorded};
 use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState};
+use duramen_model::ReplicaId;
+use duramen_ops::data_dir::{DataDirError, recorded};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 

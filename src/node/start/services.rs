@@ -2,14 +2,7 @@
 
 use super::Base;
 use crate::actors::tier::Tiering;
-use crate::api::control::ControlApi;
-use crate::api::directory::DirectoryApi;
-use crate::api::ends::EndsApi;
-use crate::api::queue::QueueApi;
-use crate::frontends::grpc::{Backups, GroupParts};
-use crate::frontends::schemas::SchemaRegistry;
 use crate::log::LogError;
-use crate::model::with_causes;
 use crate::node::backup::{NodeBackups, NodeRestores};
 use crate::node::metrics::NodeMetrics;
 use crate::node::partitions::Registry;
@@ -24,10 +17,17 @@ use crate::node::services::schemas::NodeSchemas;
 use crate::node::services::transactions::NodeTransactions;
 use crate::node::supervisor;
 use crate::node::task;
-use crate::ops::settings::Settings;
-use crate::services::groups::Options;
-use crate::supervision::{ActorThread, Exhausted, Order, Shard, Strategy, SupervisorSpec};
+use duramen_api::control::ControlApi;
+use duramen_api::directory::DirectoryApi;
+use duramen_api::ends::EndsApi;
+use duramen_api::queue::QueueApi;
+use duramen_frontends::grpc::{Backups, GroupParts};
+use duramen_frontends::schemas::SchemaRegistry;
+use duramen_model::with_causes;
+use duramen_ops::settings::Settings;
+use duramen_services::groups::Options;
 use duramen_store::{Location, Store};
+use duramen_supervision::{ActorThread, Exhausted, Order, Shard, Strategy, SupervisorSpec};
 use std::sync::Arc;
 
 /// The store of `store.url`. Makes no request.

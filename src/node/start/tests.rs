@@ -1,9 +1,9 @@
 //! Tests of what a start decides before any actor runs.
 
 use super::Base;
-use crate::model::{ManualClock, Timestamp};
 use crate::node::Surroundings;
-use crate::ops::settings::{KafkaAddr, Settings};
+use duramen_model::{ManualClock, Timestamp};
+use duramen_ops::settings::{KafkaAddr, Settings};
 use slog::{Logger, o};
 use std::net::Ipv4Addr;
 use std::path::Path;

@@ -2,7 +2,7 @@
 
 use super::world::InjectedRaftBug;
 use super::*;
-use crate::model::PeerPayload;
+use duramen_model::PeerPayload;
 use std::collections::VecDeque;
 
 #[derive(Clone)]

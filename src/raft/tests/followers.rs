@@ -1,7 +1,7 @@
 //! Notices of commits, and heartbeats that are left out.
 
 use super::*;
-use crate::model::{CommitNotice, PeerEntry, PeerPayload};
+use duramen_model::{CommitNotice, PeerEntry, PeerPayload};
 
 fn propose(raft: &mut PartitionRaft) {
     raft.propose(Handle { records: 1, bytes: 8 }).expect("it leads");

@@ -1,8 +1,8 @@
 //! No message from a peer can crash a replica: it is handled or rejected.
 
 use super::*;
-use crate::model::{PeerEntry, PeerPayload, PeerSnapshot};
 use bytes::Bytes;
+use duramen_model::{PeerEntry, PeerPayload, PeerSnapshot};
 use proptest::prelude::*;
 
 fn number() -> impl Strategy<Value = u64> {

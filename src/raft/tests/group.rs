@@ -1,8 +1,8 @@
 //! Single replicas of a group; the test plays their peers.
 
 use super::*;
-use crate::model::{PeerEntry, PeerPayload, PeerSnapshot};
 use bytes::Bytes;
+use duramen_model::{PeerEntry, PeerPayload, PeerSnapshot};
 
 fn member_of(voters: std::ops::RangeInclusive<u32>, term: u64) -> Option<HardState> {
     let membership = Membership { voters: voters.map(replica).collect(), ..Membership::default() };

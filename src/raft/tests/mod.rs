@@ -10,7 +10,7 @@ mod suspicion;
 mod world;
 
 use super::*;
-use crate::model::{GroupId, NodeId, PeerKind, PeerMessage, RaftIndex, ReplicaId, Term};
+use duramen_model::{GroupId, NodeId, PeerKind, PeerMessage, RaftIndex, ReplicaId, Term};
 use slog::Logger;
 use std::rc::Rc;
 

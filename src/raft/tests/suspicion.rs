@@ -97,8 +97,8 @@ fn of_two_simultaneous_candidates_only_the_second_withdraws() {
 fn a_candidate_that_lacks_entries_is_replaced_at_once() {
     let mut misses = follower_of_two();
     let mut append = message(PeerKind::Append, 2, 1, 1);
-    let payload = crate::model::PeerPayload::Data(vec![bytes::Bytes::from_static(b"record")]);
-    append.entries = vec![crate::model::PeerEntry { term: Term(1), index: RaftIndex(1), payload }];
+    let payload = duramen_model::PeerPayload::Data(vec![bytes::Bytes::from_static(b"record")]);
+    append.entries = vec![duramen_model::PeerEntry { term: Term(1), index: RaftIndex(1), payload }];
     misses.receive(&append).expect("fine");
     settle(&mut misses);
     misses.suspect_leader(in_turn(&[3, 1]), true);

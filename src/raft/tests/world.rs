@@ -3,8 +3,8 @@
 
 use super::disk::{Disk, Write};
 use super::*;
-use crate::model::{Chance, CommitNotice, PeerEntry, PeerPayload};
 use bytes::Bytes;
+use duramen_model::{Chance, CommitNotice, PeerEntry, PeerPayload};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// A bug that is injected on purpose: the checker must notice.

@@ -5,9 +5,11 @@ use crate::backup::kafka::committed::committed;
 use crate::backup::kafka::properties;
 use crate::backup::unfinished::{Change, Note};
 use crate::backup::{Manifest, Partition, StoredFile};
-use crate::cluster::{Catalogue, CatalogueRecord, Command, NodeReport, PROTOCOL, PROTOCOL_MIN};
 use crate::log::batch::{self, BatchBuilder, BatchHeader, BatchLimits};
-use crate::model::{Offset, Record, Timestamp, TopicId};
+use duramen_metadata::cluster::{
+    Catalogue, CatalogueRecord, Command, NodeReport, PROTOCOL, PROTOCOL_MIN,
+};
+use duramen_model::{Offset, Record, Timestamp, TopicId};
 use std::path::{Component, Path};
 
 /// Decodes a manifest as it is, or behind a first line that vouches for it; or a note; or a page; or what a copy

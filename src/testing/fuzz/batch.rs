@@ -5,8 +5,8 @@ use crate::log::batch::{
     BatchBuilder, BatchError, BatchLimits, Compression, HEADER_BYTES, PREFIX_BYTES, ValidBatches,
     batches, receive, records, validate, verify_crc,
 };
-use crate::model::{Header, Offset, Record, Timestamp};
 use bytes::Bytes;
+use duramen_model::{Header, Offset, Record, Timestamp};
 
 /// Small, so that a decompression bomb exceeds them.
 const LIMITS: BatchLimits = BatchLimits {

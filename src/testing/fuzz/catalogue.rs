@@ -1,11 +1,11 @@
 //! The records of the controller's group, which every node applies to its catalogue.
 
-use crate::cluster::{
+use duramen_metadata::cluster::{
     Answer, Catalogue, CatalogueRecord, Command, Folded, Liveness, NodeReport, PROTOCOL,
     PROTOCOL_MIN, Replay, TopicSettings, plan,
 };
-use crate::model::{NodeId, Offset, ReplicaId, Term, TopicName};
-use crate::ops::settings::{ByteSize, Value};
+use duramen_model::{NodeId, Offset, ReplicaId, Term, TopicName};
+use duramen_ops::settings::{ByteSize, Value};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -211,13 +211,15 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     seeds.push([line(found()), snapshot_at(1)].join(&b'\n'));
     let mut policy = b"p, root, *, *\np, alice, orders-*, produce\ng, alice, role:w".to_vec();
     if let Ok(policy) = String::from_utf8(std::mem::take(&mut policy)).expect("text").parse() {
-        use crate::cluster::AccessChange;
+        use duramen_metadata::cluster::AccessChange;
         let load = Command::Access(AccessChange::Load(policy));
         let on = Command::Access(AccessChange::Switch { on: true });
         seeds.push([line(found()), line(load), line(on)].join(&b'\n'));
     }
-    let answer =
-        Answer { offset: Offset(9), outcome: Ok(crate::cluster::Outcome::Node(NodeId(3))) };
+    let answer = Answer {
+        offset: Offset(9),
+        outcome: Ok(duramen_metadata::cluster::Outcome::Node(NodeId(3))),
+    };
     seeds.push(answer.encode().to_vec());
     seeds.push(br#"{"v":2,"command":{}}"#.to_vec());
     seeds

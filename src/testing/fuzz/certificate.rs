@@ -1,11 +1,11 @@
 //! Certificates and revocation lists, as they arrive in a handshake or a file.
 
-use crate::guards::tls::{
-    Authority, CertificateOwner, Described, Host, Identity, describe, revoked_in,
-};
-use crate::model::Timestamp;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use duramen_guards::tls::{
+    Authority, CertificateOwner, Described, Host, Identity, describe, revoked_in,
+};
+use duramen_model::Timestamp;
 
 const KINDS: u8 = 2;
 const NOW: Timestamp = Timestamp(1_700_000_000_000);

@@ -5,8 +5,8 @@ use crate::log::cold::{ColdIndex, ColdList, ColdReader};
 use crate::log::disk::{Disk, SimDisk};
 use crate::log::tier::Listing;
 use crate::log::{LogError, ReadMode, ReadOutcome};
-use crate::model::{Offset, Timestamp};
 use bytes::{BufMut, Bytes};
+use duramen_model::{Offset, Timestamp};
 use std::path::Path;
 
 const HEADER_BYTES: usize = 64;

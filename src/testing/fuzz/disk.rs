@@ -3,8 +3,8 @@
 use crate::log::batch::BatchBuilder;
 use crate::log::disk::{Disk, SimDisk};
 use crate::log::{Entry, EntryPayload, Log, LogError, LogOptions, Recovered, stable};
-use crate::model::{ManualClock, Offset, RaftIndex, Record, Term, Timestamp};
 use bytes::Bytes;
+use duramen_model::{ManualClock, Offset, RaftIndex, Record, Term, Timestamp};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};

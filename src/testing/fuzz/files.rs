@@ -1,13 +1,13 @@
 //! Small files of a node: votes, the producers' checkpoint, the marks of its data directory, the
 //! audit log's lines.
 
-use crate::access::{AuditEntry, Chain, verify_line};
 use crate::log::disk::{Disk, SimDisk};
 use crate::log::producers::{self, ProducerTable};
 use crate::log::{LogError, stable};
-use crate::model::{NodeId, RaftIndex, ReplicaId, Term};
-use crate::ops::data_dir::{Cluster, MirrorOf, Replicas};
 use crate::raft::{HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState, Membership};
+use duramen_metadata::access::{AuditEntry, Chain, verify_line};
+use duramen_model::{NodeId, RaftIndex, ReplicaId, Term};
+use duramen_ops::data_dir::{Cluster, MirrorOf, Replicas};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::path::Path;

@@ -1,9 +1,9 @@
 //! The headers that the edge reads: a client's `Forwarded` and `X-Forwarded-`, and the origin's `Location`.
 
-use crate::edge::fuzz::{forward, redirect};
 use ::http::header::{FORWARDED, HOST, HeaderName, HeaderValue};
 use ::http::request::Parts;
 use ::http::{Request, Uri};
+use duramen_frontends::edge::fuzz::{forward, redirect};
 use std::net::{IpAddr, Ipv4Addr};
 
 const KINDS: u8 = 3;

@@ -2,9 +2,9 @@
 
 use crate::log::batch::{BatchBuilder, PREFIX_BYTES, batches, stamp};
 use crate::log::frame::{FrameFault, FrameHeader, FrameKind, HEADER_BYTES, VERSION, verify};
-use crate::model::{Offset, Record, Timestamp};
 use bytes::Bytes;
 use crc32c::{crc32c, crc32c_append};
+use duramen_model::{Offset, Record, Timestamp};
 
 pub(super) fn run(bytes: &[u8]) {
     looked_at(bytes);

@@ -1,8 +1,8 @@
 //! Bodies and queries of the HTTP port.
 
-use crate::frontends::http::fuzz::{log_v1, queries, queue, records, shown};
-use crate::model::{Offset, Timestamp};
 use ::http::Uri;
+use duramen_frontends::http::fuzz::{log_v1, queries, queue, records, shown};
+use duramen_model::{Offset, Timestamp};
 use serde_json::{Value, json};
 
 const KINDS: u8 = 3;

@@ -1,6 +1,6 @@
 //! The files of `duramen produce --input`: CSV, JSON Lines and exported records.
 
-use crate::ops::input::{Entry, Escapes, Format, InputError, Options, Quote, Reader, Sink};
+use duramen_ops::input::{Entry, Escapes, Format, InputError, Options, Quote, Reader, Sink};
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
 

@@ -5,8 +5,8 @@ use crate::log::batch::BatchBuilder;
 use crate::log::disk::{Disk, SimDisk};
 use crate::log::journal::{Journal, JournalFiles, JournalOptions, LogKey};
 use crate::log::{Entry, EntryPayload, Log, LogOptions, stable};
-use crate::model::{ManualClock, RaftIndex, Record, Term, Timestamp};
 use crc32c::crc32c;
+use duramen_model::{ManualClock, RaftIndex, Record, Term, Timestamp};
 use std::path::Path;
 use std::sync::Arc;
 

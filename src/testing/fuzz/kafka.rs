@@ -1,19 +1,21 @@
 //! Requests on a connection of the Kafka port, answered by a node that has one empty partition.
 
-use crate::api::control::{Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest};
-use crate::api::groups::{self, GroupAnswer, GroupError, GroupRequest, GroupsApi, ListedGroup};
-use crate::api::partition::{
+use crate::node::ports::port_limits;
+use bytes::Bytes;
+use duramen_api::control::{
+    Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest,
+};
+use duramen_api::groups::{self, GroupAnswer, GroupError, GroupRequest, GroupsApi, ListedGroup};
+use duramen_api::partition::{
     Ack, Chunk, LeaderHint, PartitionApi, PartitionStatus, PendingAck, ProduceError, ReadError,
 };
-use crate::api::topics::{
+use duramen_api::topics::{
     ClusterView, Found, NodeAt, PartitionView, TopicError, TopicView, TopicsApi,
 };
-use crate::cluster::{Catalogue, Command, OnBehalf, Outcome};
-use crate::frontends::kafka::fuzz::converse;
-use crate::model::{Durability, NodeId, Offset, Record, Term, Timestamp};
-use crate::node::ports::port_limits;
-use crate::ops::settings::Settings;
-use bytes::Bytes;
+use duramen_frontends::kafka::fuzz::converse;
+use duramen_metadata::cluster::{Catalogue, Command, OnBehalf, Outcome};
+use duramen_model::{Durability, NodeId, Offset, Record, Term, Timestamp};
+use duramen_ops::settings::Settings;
 use std::sync::Arc;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;

@@ -8,7 +8,7 @@ use crate::log::batch::{BatchLimits, records};
 use crate::log::disk::SimDisk;
 use crate::log::frame::{FrameKind, HEADER_BYTES, verify};
 use crate::log::{Log, LogError, LogView, ReadMode, ReadOutcome, inspect};
-use crate::model::{Offset, RaftIndex, Record, Timestamp};
+use duramen_model::{Offset, RaftIndex, Record, Timestamp};
 use std::sync::Arc;
 
 /// Changes or removes index and time files. The log must still open and return

@@ -1,6 +1,6 @@
 //! The patterns with which consumers subscribe to topics.
 
-use crate::services::groups::compile_pattern;
+use duramen_services::groups::compile_pattern;
 
 const NAME: &[u8] = b"Shop.orders-eu_1";
 

@@ -5,15 +5,15 @@ use crate::actors::raft::snapshots;
 use crate::log::batch::{BatchFacts, BatchKind, ProducerBatch};
 use crate::log::cold::ColdList;
 use crate::log::producers::{ProducerTable, read_snapshot_state, snapshot_state};
-use crate::model::{
+use bytes::Bytes;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::peer::{
+    Bounded, Unbounded, commit_from_pb, commit_to_pb, message_from_pb, message_to_pb, wire_bytes,
+};
+use duramen_model::{
     GroupId, NodeId, Offset, PeerEntry, PeerKind, PeerMessage, PeerPayload, PeerSnapshot,
     RaftIndex, ReplicaId, Term, Timestamp,
 };
-use crate::wire::pb::duramen::v1 as pb;
-use crate::wire::peer::{
-    Bounded, Unbounded, commit_from_pb, commit_to_pb, message_from_pb, message_to_pb, wire_bytes,
-};
-use bytes::Bytes;
 use prost::Message;
 
 const KINDS: u8 = 7;

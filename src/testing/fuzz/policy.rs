@@ -1,7 +1,9 @@
 //! Policies, and models in casbin's format. Whatever they contain, only a rule can permit anything.
 
-use crate::access::{Action, Effect, Evaluator, Gate, Policies, Policy, PolicyState, is_subject};
-use crate::model::{Caller, Proof, lines_of};
+use duramen_metadata::access::{
+    Action, Effect, Evaluator, Gate, Policies, Policy, PolicyState, is_subject,
+};
+use duramen_model::{Caller, Proof, lines_of};
 
 const MODEL: &str = "[request_definition]\nr = sub, obj, act\n[policy_definition]\n\
     p = sub, obj, act\n[policy_effect]\ne = some(where (p.eft == allow))\n[matchers]\n\

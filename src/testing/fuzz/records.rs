@@ -1,7 +1,7 @@
 //! The record file of the DNS port.
 
-use crate::frontends::dns::Records;
-use crate::model::lines_of;
+use duramen_frontends::dns::Records;
+use duramen_model::lines_of;
 
 /// An error names a line of the file, and is safe to show in a terminal.
 pub(super) fn run(bytes: &[u8]) {

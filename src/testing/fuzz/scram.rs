@@ -1,8 +1,8 @@
 //! The two messages of a SCRAM client, with a line break between them. Only those of RFC 7677's example have a proof.
 
-use crate::access::scram::{ClientFirst, SaltedKeys, Scram};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use duramen_metadata::access::scram::{ClientFirst, SaltedKeys, Scram};
 use std::sync::LazyLock;
 
 const BARE: &str = "n=user,r=rOprNGfwEbeRWgbNEkqO";

@@ -1,7 +1,7 @@
 //! The configuration of a node: files, environment variables, flags, single values.
 
-use crate::ops::settings::fields::FIELDS;
-use crate::ops::settings::{Flag, Loaded, Settings, Sources, parse_duration, show_duration};
+use duramen_ops::settings::fields::FIELDS;
+use duramen_ops::settings::{Flag, Loaded, Settings, Sources, parse_duration, show_duration};
 use std::path::PathBuf;
 
 const KINDS: u8 = 4;

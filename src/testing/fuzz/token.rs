@@ -1,11 +1,11 @@
 //! Tokens, and the key files that verify them.
 
-use crate::access::{
-    Secret, TokenError, TokenKeys, TokenTerms, VerifiedToken, is_subject, new_token,
-};
-use crate::model::Timestamp;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use duramen_metadata::access::{
+    Secret, TokenError, TokenKeys, TokenTerms, VerifiedToken, is_subject, new_token,
+};
+use duramen_model::Timestamp;
 use ring::hmac;
 use serde_json::Value;
 use std::sync::OnceLock;

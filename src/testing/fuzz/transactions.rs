@@ -1,7 +1,7 @@
 //! The records of transactional ids, of the members that a group's coordinator assigns partitions to, and of share groups.
 
-use crate::services::groups::{reencode_member, reencode_share};
-use crate::services::transactions::reencode;
+use duramen_services::groups::{reencode_member, reencode_share};
+use duramen_services::transactions::reencode;
 
 /// What can be read is written in a form that reads the same.
 pub(super) fn run(bytes: &[u8]) {

@@ -3,11 +3,11 @@
 use super::ledger::{Ledger, Name};
 use super::{Aim, LoadPlan};
 use crate::log::batch::{self, BatchBuilder, BatchLimits};
-use crate::model::{Clock, Offset, SystemClock, Timestamp};
-use crate::wire::client::{
+use bytes::Bytes;
+use duramen_client::{
     Client, ClientError, ClientOptions, Consistency, FetchOptions, Position, Refusal, Target,
 };
-use bytes::Bytes;
+use duramen_model::{Clock, Offset, SystemClock, Timestamp};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -7,8 +7,8 @@ mod ledger;
 pub use ledger::{Ledger, Violation};
 
 use super::wait::until_or;
-use crate::model::FIRST_TOPIC;
 use clients::Shared;
+use duramen_model::FIRST_TOPIC;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;

@@ -302,7 +302,7 @@ mod tests {
         ];
         let frames = functions.map(|name| Frame { function: name.into(), at: String::new() });
         let text = backtrace(&frames);
-        assert!(text.contains("3 others") && text.contains("duramen_state::"), "{text}");
+        assert!(text.contains("3 others") && text.contains("duramen_services::"), "{text}");
     }
 
     #[test]

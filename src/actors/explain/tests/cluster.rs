@@ -1,8 +1,8 @@
 //! Explanations of what delays a produce, a read or a change of members in a cluster of several nodes.
 
 use super::*;
-use crate::api::partition::ReplicaProgress;
-use crate::model::{NodeId, RaftIndex, ReplicaId};
+use duramen_api::partition::ReplicaProgress;
+use duramen_model::{NodeId, RaftIndex, ReplicaId};
 
 fn replica(node: u32) -> ReplicaId {
     ReplicaId::new(NodeId(node), 1)

@@ -4,11 +4,11 @@ mod cluster;
 mod symptoms;
 
 use super::*;
-use crate::api::partition::{PartitionState, PartitionStatus, ReplicaRole};
-use crate::api::readers::{ReaderStatus, ReaderWait};
-use crate::model::{Durability, Offset, Term, Timestamp};
-use crate::observe::{InvalidRequests, MessageId, Reading, Wait};
-use crate::supervision::{ExitReason, Kind, Load, State, TreeStatus};
+use duramen_api::partition::{PartitionState, PartitionStatus, ReplicaRole};
+use duramen_api::readers::{ReaderStatus, ReaderWait};
+use duramen_model::{Durability, Offset, Term, Timestamp};
+use duramen_observe::{InvalidRequests, MessageId, Reading, Wait};
+use duramen_supervision::{ExitReason, Kind, Load, State, TreeStatus};
 use std::time::Duration;
 
 const NOW: Duration = Duration::from_secs(100);
@@ -358,7 +358,7 @@ fn a_start_says_what_is_read_and_a_fence_names_the_earlier_thread() {
 
 #[test]
 fn a_node_that_cannot_join_names_the_addresses_the_time_and_the_last_answer() {
-    use crate::api::control::Joining;
+    use duramen_api::control::Joining;
     let mut facts = calm();
     let answer = "10.0.0.1:8400: the controller is slow".to_owned();
     let asks = vec!["10.0.0.1:8400".to_owned(), "10.0.0.2:8400".to_owned()];

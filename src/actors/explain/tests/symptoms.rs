@@ -2,9 +2,9 @@
 
 use super::super::{Facts, symptoms};
 use super::{NOW, calm, of_node};
-use crate::model::{NodeId, Timestamp};
-use crate::observe::Wait;
-use crate::observe::alerts::Part;
+use duramen_model::{NodeId, Timestamp};
+use duramen_observe::Wait;
+use duramen_observe::alerts::Part;
 use std::time::Duration;
 
 const HOUR_MS: i64 = 3_600_000;

@@ -6,12 +6,12 @@ mod write;
 use super::stored::being_replaced;
 use super::{PartitionHandle, RETRY_AFTER};
 use crate::actors::table::{KeyHash, Lookup, Table};
-use crate::api::keys::{ANSWER_BYTES_MAX, IN_TRANSACTION, KeyError};
-use crate::api::partition::{Chunk, Isolation, PartitionApi, ReadError};
 use crate::log::LogError;
 use crate::log::batch::{self, BatchError, BatchLimits, Compression};
-use crate::model::{Header, Offset, Payload, Record};
 use bytes::Bytes;
+use duramen_api::keys::{ANSWER_BYTES_MAX, IN_TRANSACTION, KeyError};
+use duramen_api::partition::{Chunk, Isolation, PartitionApi, ReadError};
+use duramen_model::{Header, Offset, Payload, Record};
 use std::time::Duration;
 
 /// How long a request waits for an index, or for a transaction that has written its key.

@@ -1,10 +1,10 @@
 //! Finds keys without an index, by reading the partition from its end in ranges that double.
 
 use super::{IN_TRANSACTION, PartitionHandle, WAIT_MAX, try_again};
-use crate::api::partition::{Isolation, PartitionApi, ReadError, until_stable};
 use crate::log::batch::{self, BatchError, Unpacked};
-use crate::model::Offset;
 use bytes::Bytes;
+use duramen_api::partition::{Isolation, PartitionApi, ReadError, until_stable};
+use duramen_model::Offset;
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;

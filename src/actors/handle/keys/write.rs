@@ -4,10 +4,10 @@ use super::{IN_TRANSACTION, PartitionHandle, RETRY_AFTER, WAIT_MAX};
 use crate::actors::handle::check::{check_request, invalid};
 use crate::actors::raft::{Body, ConditionUnmet, IndexChanged, Precondition, Propose, ProposeIf};
 use crate::actors::table::{KeyHash, Lookup, Table};
-use crate::api::confirm::confirm_leadership;
-use crate::api::keys::{KeyError, KeyWrite, Written};
-use crate::api::partition::{PartitionApi, PendingAck, ProduceError};
 use crate::log::batch::BatchBuilder;
+use duramen_api::confirm::confirm_leadership;
+use duramen_api::keys::{KeyError, KeyWrite, Written};
+use duramen_api::partition::{PartitionApi, PendingAck, ProduceError};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 

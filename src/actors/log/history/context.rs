@@ -1,9 +1,9 @@
 //! What the old records of all replicas of a node share: the compactor, backups' holds, and the way to other nodes.
 
 use super::Compactor;
-use crate::api::names::Names;
-use crate::model::{GroupId, NodeId};
 use bytes::Bytes;
+use duramen_api::names::Names;
+use duramen_model::{GroupId, NodeId};
 use futures_util::future::BoxFuture;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

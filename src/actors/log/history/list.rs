@@ -6,8 +6,8 @@ use crate::actors::log::worker::Stop;
 use crate::history::{Event, Removal};
 use crate::log::cold::{Change, ColdList};
 use crate::log::{Local, LogError, Removed, ResetTo};
-use crate::model::{Disposition, Offset};
-use crate::observe::Wait;
+use duramen_model::{Disposition, Offset};
+use duramen_observe::Wait;
 use slog::info;
 use std::sync::Arc;
 

@@ -4,7 +4,7 @@ use crate::actors::log::open_log::OpenLog;
 use crate::history::{Housekeeping, Housekept, Measure, Measured};
 use crate::log::LogError;
 use crate::log::compact::{Backlog, Verdict, Wait};
-use crate::model::Offset;
+use duramen_model::Offset;
 
 impl OpenLog {
     /// # Errors

@@ -9,7 +9,7 @@ use crate::log::cold::Change;
 use crate::log::compact::{Pass, Rules, Step};
 use crate::log::producers::Aborted;
 use crate::log::{LogError, LogView};
-use crate::model::Offset;
+use duramen_model::Offset;
 use parking_lot::Mutex;
 use slog::info;
 use std::sync::Arc;

@@ -3,14 +3,14 @@
 use super::HistoryEvent;
 use crate::actors::log::{LogActor, LogConfig};
 use crate::actors::published::Published;
-use crate::api::compaction::{CompactionState, CompactionStatus};
 use crate::history::{Event, History};
 use crate::log::Local;
 use crate::log::cold::{ColdStore, ColdView};
 use crate::log::compact::Progress;
-use crate::model::Offset;
-use crate::supervision::ActorRef;
 use arc_swap::ArcSwapOption;
+use duramen_api::compaction::{CompactionState, CompactionStatus};
+use duramen_model::Offset;
+use duramen_supervision::ActorRef;
 use parking_lot::RwLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};

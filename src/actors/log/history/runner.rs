@@ -13,10 +13,10 @@ use crate::history::{
 use crate::log::LogError;
 use crate::log::cold::ColdList;
 use crate::log::compact::Progress;
-use crate::model::Offset;
-use crate::observe::Mail;
-use crate::supervision::{ActorEnv, ActorRef, receives};
 use actix::prelude::*;
+use duramen_model::Offset;
+use duramen_observe::Mail;
+use duramen_supervision::{ActorEnv, ActorRef, receives};
 use slog::{error, info, warn};
 use std::fmt;
 use std::sync::Arc;

@@ -7,10 +7,10 @@
 
 use super::MembershipOptions;
 use super::frame::{self, FrameError};
-use crate::cluster::{Catalogue, NodeState};
-use crate::guards::{TokenBucket, TokenBucketOptions};
-use crate::model::Clock;
-use crate::observe::metrics::{GossipRefused, Metrics};
+use duramen_guards::{TokenBucket, TokenBucketOptions};
+use duramen_metadata::cluster::{Catalogue, NodeState};
+use duramen_model::Clock;
+use duramen_observe::metrics::{GossipRefused, Metrics};
 use memberlist::agnostic::tokio::TokioRuntime;
 use memberlist::bytes::{Bytes, BytesMut};
 use memberlist::proto::{

@@ -1,8 +1,8 @@
 //! Tests of what the gate accepts and refuses, with messages as memberlist encodes them.
 
 use super::*;
-use crate::cluster::Node as Member;
-use crate::model::{NodeId as Number, SystemClock, Timestamp};
+use duramen_metadata::cluster::Node as Member;
+use duramen_model::{NodeId as Number, SystemClock, Timestamp};
 use memberlist::proto::{
     Ack, Alive, ChecksumAlgorithm, Dead, EncryptionAlgorithm, Message, Node, Ping, ProtoEncoder,
     PushPull, State as Condition, Suspect,

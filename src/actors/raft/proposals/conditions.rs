@@ -6,8 +6,8 @@ use crate::actors::raft::messages::{ConditionUnmet, Precondition, ProposeIf};
 use crate::actors::raft::sequences::Sequences;
 use crate::actors::table::{KeyHash, Lookup};
 use crate::log::producers::Verdict;
-use crate::model::Term;
-use crate::observe::Answer;
+use duramen_model::Term;
+use duramen_observe::Answer;
 use std::collections::HashSet;
 
 impl Proposals {

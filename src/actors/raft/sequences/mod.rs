@@ -7,12 +7,12 @@
 
 mod rules;
 
-use crate::api::partition::{ProduceError, SequenceFault};
 use crate::log::batch::{BatchFacts, BatchKind, ProducerBatch, sequence_after};
 use crate::log::producers::{ProducerTable, TransactionState, TransactionView, Verdict};
 use crate::log::{EntryPayload, Placed};
-use crate::model::{Offset, RaftIndex, Timestamp};
+use duramen_api::partition::{ProduceError, SequenceFault};
 use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_model::{Offset, RaftIndex, Timestamp};
 use std::collections::{BTreeMap, VecDeque};
 
 /// An empty table is saved only after this many entries. So a start has few entries

@@ -1,9 +1,9 @@
 //! Whether a batch fits the state of its producer's transactions.
 
-use crate::api::partition::ProduceError;
-use crate::api::producers::TransactionFault;
 use crate::log::batch::{BatchFacts, BatchKind, ProducerBatch};
 use crate::log::producers::TransactionState;
+use duramen_api::partition::ProduceError;
+use duramen_api::producers::TransactionFault;
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::log::batch::{BatchBuilder, ValidBatches};
-use crate::model::{Record, Timestamp};
+use duramen_model::{Record, Timestamp};
 
 fn batch(id: i64, epoch: i16, sequence: i32, records: usize) -> ValidBatches {
     let mut builder = BatchBuilder::new().with_producer(id, epoch, sequence);

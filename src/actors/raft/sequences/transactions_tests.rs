@@ -2,9 +2,9 @@
 
 use super::tests::store;
 use super::*;
-use crate::api::producers::TransactionFault::{self, Conflict, Ended, NotEnlisted};
 use crate::log::batch::{BatchBuilder, Marker, ValidBatches};
-use crate::model::{Chance, Record};
+use duramen_api::producers::TransactionFault::{self, Conflict, Ended, NotEnlisted};
+use duramen_model::{Chance, Record};
 
 fn build(mut builder: BatchBuilder) -> ValidBatches {
     builder.push(&Record::of_value("x", Timestamp(5))).unwrap();

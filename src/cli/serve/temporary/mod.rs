@@ -16,8 +16,8 @@ pub(super) use startup::Startup;
 use super::ServeArgs;
 use crate::cli::{Class, Failure};
 use clap::{Args, ValueEnum};
-use duramen::model::TopicName;
-use duramen::ops::settings::{Flag, Origin, Sources};
+use duramen_model::TopicName;
+use duramen_ops::settings::{Flag, Origin, Sources};
 use tempfile::TempDir;
 
 /// A free port of this machine.

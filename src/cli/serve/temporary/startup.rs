@@ -3,12 +3,12 @@
 
 use super::{Member, NewTopic, TemporaryArgs};
 use crate::cli::{Class, Failure, stdout};
-use duramen::api::control::ControlError;
-use duramen::api::partition::PartitionApi;
-use duramen::cluster::{Command, RejectionKind, ReplicaState, TopicSettings};
 use duramen::log::disk::{Disk, RealDisk};
 use duramen::node::Node;
-use duramen::ops::settings::Settings;
+use duramen_api::control::ControlError;
+use duramen_api::partition::PartitionApi;
+use duramen_metadata::cluster::{Command, RejectionKind, ReplicaState, TopicSettings};
+use duramen_ops::settings::Settings;
 use serde_json::json;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -6,7 +6,7 @@
 use super::fault::{BadPlace, DiskCall, Errno, Fault};
 use super::image::{Image, PAGE_BYTES};
 use super::{CrashMode, Operation, SECTOR_BYTES};
-use crate::model::Chance;
+use duramen_model::Chance;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::ops::Range;

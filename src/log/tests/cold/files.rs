@@ -8,7 +8,7 @@ use crate::log::disk::Disk;
 use crate::log::disk::sim::CrashMode;
 use crate::log::tests::harness::{NOW, directory};
 use crate::log::{LogError, ReadMode, ReadOutcome};
-use crate::model::{Chance, Offset, Timestamp};
+use duramen_model::{Chance, Offset, Timestamp};
 
 fn compacted(seed: u64) -> Replica {
     let mut replica = Replica::with(&history(seed, 60));

@@ -7,7 +7,7 @@ use crate::log::batch::{BatchHeader, ValidBatches};
 use crate::log::compact::{Mode, Rules};
 use crate::log::disk::SimDisk;
 use crate::log::disk::sim::CrashMode;
-use crate::model::Chance;
+use duramen_model::Chance;
 
 /// A map of about a dozen keys, so that passes take several rounds.
 fn cramped() -> Rules {

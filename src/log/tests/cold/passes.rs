@@ -5,7 +5,7 @@ use crate::log::batch::{BatchBuilder, BatchHeader, Compression};
 use crate::log::compact::{Mode, Rules, Step};
 use crate::log::disk::sim::{DiskCall, Errno, Fault};
 use crate::log::tests::harness::NOW;
-use crate::model::{Offset, Timestamp};
+use duramen_model::{Offset, Timestamp};
 
 fn by_key() -> Rules {
     rules(Mode::ByKey)

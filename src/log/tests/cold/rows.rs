@@ -5,7 +5,7 @@ use crate::log::batch::{self, BatchBuilder, ValidBatches};
 use crate::log::compact::{Mode, Rules};
 use crate::log::tests::harness::NOW;
 use crate::log::{ReadMode, ReadOutcome};
-use crate::model::{Chance, Offset, Timestamp};
+use duramen_model::{Chance, Offset, Timestamp};
 
 /// Batches of 1 to 3 values whose timestamps are out of order.
 fn values(count: u64, record_bytes: usize, dice: &mut Chance) -> Vec<ValidBatches> {

@@ -3,7 +3,7 @@
 use super::replica::*;
 use crate::log::batch::BatchBuilder;
 use crate::log::compact::{Mode, Rules, Verdict, Wait};
-use crate::model::Offset;
+use duramen_model::Offset;
 
 fn verdict(replica: &Replica, rules: &Rules, hour: i64) -> Verdict {
     replica.backlog(rules, ALL, hours(hour)).verdict(rules, hours(hour))

@@ -3,7 +3,7 @@
 //! A number of entries cannot tell that, because it depends on the load. So a leader remembers where its log ended
 //! at earlier times, and a follower is behind while it lacks an entry that is older than [`LAG_MAX`].
 
-use crate::model::{RaftIndex, Term};
+use duramen_model::{RaftIndex, Term};
 use std::collections::VecDeque;
 use std::time::Duration;
 

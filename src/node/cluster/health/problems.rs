@@ -1,9 +1,9 @@
 //! Words what is known of a sick node as one problem for each cause.
 
 use super::lag::LAG_MAX;
-use crate::frontends::cluster::named;
-use crate::model::NodeId;
-use crate::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_frontends::cluster::named;
+use duramen_model::NodeId;
 
 /// What is wrong with a node that runs. Replicas are named as in `orders/0`, or `controller`.
 #[derive(Debug, Default)]

@@ -1,9 +1,9 @@
 //! Finds queues with new dead letters, by comparing their numbers from one look to the next. Pure.
 
-use crate::api::lag::quoted;
-use crate::api::queue::{DEAD_SUFFIX, QueueStatus};
-use crate::model::TopicName;
-use crate::observe::alerts::{Condition, Culprit, DEAD_LETTERS};
+use duramen_api::lag::quoted;
+use duramen_api::queue::{DEAD_SUFFIX, QueueStatus};
+use duramen_model::TopicName;
+use duramen_observe::alerts::{Condition, Culprit, DEAD_LETTERS};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -9,18 +9,18 @@ pub(super) mod stuck_group;
 
 use super::NodeMetrics;
 use super::explainer::NodeExplainer;
-use crate::api::control::ControlApi;
-use crate::model::{Clock, RaftIndex, ReplicaId};
 use crate::node::cluster::health::HealthCheck;
 use crate::node::partitions::partition::Partition;
 use crate::node::task;
-use crate::observe::Wait;
-use crate::observe::alerts::kinds::Kind;
-use crate::observe::alerts::{
+use duramen_api::control::ControlApi;
+use duramen_model::{Clock, RaftIndex, ReplicaId};
+use duramen_observe::Wait;
+use duramen_observe::alerts::kinds::Kind;
+use duramen_observe::alerts::{
     Alerts, Cause, Condition, Finding, PartitionWatch, PlannedStops, Sample, ServiceAlert, Symptoms,
 };
-use crate::ops::settings::AlertSettings;
-use crate::supervision::Supervisor;
+use duramen_ops::settings::AlertSettings;
+use duramen_supervision::Supervisor;
 use reactions::{HandOverLeadership, Reaction, ThrottleFloods};
 use slog::{Logger, info, warn};
 use std::cell::RefCell;

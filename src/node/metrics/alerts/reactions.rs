@@ -1,13 +1,13 @@
 //! What a node does about its alerts.
 
-use crate::api::control::ControlApi;
-use crate::cluster::{
+use crate::node::integrity::Checker;
+use duramen_api::control::ControlApi;
+use duramen_frontends::net::quota::Quotas;
+use duramen_metadata::cluster::{
     Command, DAMAGED_LABEL, LABELS_MAX, NodeReport, NodeState, PROTOCOL_MIN, SLOW_DISK_LABEL,
 };
-use crate::model::Clock;
-use crate::net::quota::Quotas;
-use crate::node::integrity::Checker;
-use crate::observe::alerts::{Alert, Cause};
+use duramen_model::Clock;
+use duramen_observe::alerts::{Alert, Cause};
 use futures_util::FutureExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,9 +1,9 @@
 //! The shards of the work queue that respond late to this node's requests. Dequeues leave such a shard out and succeed,
 //! so its messages starve while no client sees an error.
 
-use crate::model::TopicName;
-use crate::observe::alerts::kinds::SLOW_QUEUE_SHARD;
-use crate::observe::alerts::{Part, Symptom};
+use duramen_model::TopicName;
+use duramen_observe::alerts::kinds::SLOW_QUEUE_SHARD;
+use duramen_observe::alerts::{Part, Symptom};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! Decides when the alert `stuck_group` begins and ends. Pure.
 
-use crate::api::groups::MemberExit;
-use crate::api::lag::{self, Finding, Kind};
-use crate::observe::alerts::{Condition, Culprit, STUCK_GROUP};
+use duramen_api::groups::MemberExit;
+use duramen_api::lag::{self, Finding, Kind};
+use duramen_observe::alerts::{Condition, Culprit, STUCK_GROUP};
 use std::time::Duration;
 
 /// A member that is stuck for so long raises an alert. Some clients commit only once a minute.
@@ -79,7 +79,7 @@ impl StuckAlert {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::lag::Severity;
+    use duramen_api::lag::Severity;
 
     const LEFT: MemberExit = MemberExit::Left { poll_interval: Duration::from_secs(300) };
 

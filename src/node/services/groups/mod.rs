@@ -4,32 +4,32 @@
 mod share;
 
 use super::hosts::{Hosts, LOOK_INTERVAL, Place};
-use crate::access::{Action, Named};
-use crate::api::ends::EndsApi;
-use crate::api::groups::assigned::{ConsumerAnswering, ConsumerError, ConsumerRequest, GroupType};
-use crate::api::groups::share::{Relayed, Relaying, ShareAnswering, ShareRequest};
-use crate::api::groups::{
-    Answering, CallerPermissions, GroupAnswer, GroupError, GroupRequest, GroupsApi, ListedGroup,
-    RestoredPositions, TopicPartition,
-};
-use crate::api::partition::{LeaderHint, PartitionApi};
-use crate::api::topics::TopicsApi;
-use crate::api::transactions::PositionsRequest;
-use crate::cluster::{Catalogue, INTERNAL_SINCE, Topic};
-use crate::frontends::links::NodeLinks;
-use crate::model::{
-    ASSIGNMENT_EPOCHS_SINCE, Clock, GroupId, NodeId, Term, TopicId, TopicName, USERS_SINCE,
-};
 use crate::node::metrics::groups::GroupMetrics;
 use crate::node::partitions::topics::NodeTopics;
 use crate::node::task;
-pub(in crate::node) use crate::services::groups::SERVICE;
-use crate::services::groups::{
+use duramen_api::ends::EndsApi;
+use duramen_api::groups::assigned::{ConsumerAnswering, ConsumerError, ConsumerRequest, GroupType};
+use duramen_api::groups::share::{Relayed, Relaying, ShareAnswering, ShareRequest};
+use duramen_api::groups::{
+    Answering, CallerPermissions, GroupAnswer, GroupError, GroupRequest, GroupsApi, ListedGroup,
+    RestoredPositions, TopicPartition,
+};
+use duramen_api::partition::{LeaderHint, PartitionApi};
+use duramen_api::topics::TopicsApi;
+use duramen_api::transactions::PositionsRequest;
+use duramen_frontends::links::NodeLinks;
+use duramen_metadata::access::{Action, Named};
+use duramen_metadata::cluster::{Catalogue, INTERNAL_SINCE, Topic};
+use duramen_model::{
+    ASSIGNMENT_EPOCHS_SINCE, Clock, GroupId, NodeId, Term, TopicId, TopicName, USERS_SINCE,
+};
+pub(in crate::node) use duramen_services::groups::SERVICE;
+use duramen_services::groups::{
     Answer, Groups, NAMES, Options, PARTITIONS, Request, TopicList, Topics, TopicsVersion,
     partition_of_group,
 };
-use crate::services::host::{NotServed, ServiceHandle};
-use crate::supervision::Supervisor;
+use duramen_services::host::{NotServed, ServiceHandle};
+use duramen_supervision::Supervisor;
 use futures_util::future::join_all;
 use slog::Logger;
 use std::fmt;

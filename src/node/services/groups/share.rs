@@ -1,16 +1,16 @@
 //! Brings requests to the coordinators of share groups, on this node or on another.
 
 use super::{Confirmation, Inner, NodeGroups};
-use crate::access::{Action, Named};
-use crate::api::groups::share::{
+use duramen_api::groups::share::{
     RelayError, Relayed, RelayedAnswer, ShareAnswer, ShareError, ShareRequest,
 };
-use crate::api::groups::{CallerPermissions, GroupError, GroupsApi};
-use crate::api::topics::TopicsApi;
-use crate::model::NodeId;
-use crate::services::groups::{Answer, Request};
-use crate::services::host::NotServed;
+use duramen_api::groups::{CallerPermissions, GroupError, GroupsApi};
+use duramen_api::topics::TopicsApi;
+use duramen_metadata::access::{Action, Named};
+use duramen_model::NodeId;
 use duramen_model::SHARE_GROUPS_SINCE;
+use duramen_services::groups::{Answer, Request};
+use duramen_services::host::NotServed;
 use futures_util::future::try_join_all;
 
 impl NodeGroups {

@@ -5,24 +5,26 @@ mod reads;
 use super::headroom::Headroom;
 use super::hosts::{Hosts, LOOK_INTERVAL, NotCreated, Place};
 use super::queue_results::QueueResults;
-use crate::api::confirm::is_confirmed;
-use crate::api::control::ControlError;
-use crate::api::partition::{LeaderHint, PartitionApi};
-use crate::api::queue::{
+use crate::node::metrics::queues::QueueMetrics;
+use crate::node::partitions::topics::NodeTopics;
+use crate::node::task;
+use duramen_api::confirm::is_confirmed;
+use duramen_api::control::ControlError;
+use duramen_api::partition::{LeaderHint, PartitionApi};
+use duramen_api::queue::{
     Answering, Delivery, Dequeue, Enqueued, ListCursor, ListRequest, MessageId, MessageRef,
     Namespace, NewMessage, Offer, OfferRequest, QueueApi, QueueError, QueueStatus, SERVICE, Settle,
     Sweep,
 };
-use crate::api::topics::TopicsApi;
-use crate::cluster::{Catalogue, Command, INTERNAL_REPLICATION_MIN, OnBehalf, SHARDS_SINCE, Topic};
-use crate::frontends::route::Route;
-use crate::model::{Clock, TopicId, TopicName};
-use crate::node::metrics::queues::QueueMetrics;
-use crate::node::partitions::topics::NodeTopics;
-use crate::node::task;
-use crate::services::host::NotServed;
-use crate::services::queue::{Answer, QueueShard, Recent, Request, SweepCursor};
-use crate::supervision::Supervisor;
+use duramen_api::topics::TopicsApi;
+use duramen_frontends::route::Route;
+use duramen_metadata::cluster::{
+    Catalogue, Command, INTERNAL_REPLICATION_MIN, OnBehalf, SHARDS_SINCE, Topic,
+};
+use duramen_model::{Clock, TopicId, TopicName};
+use duramen_services::host::NotServed;
+use duramen_services::queue::{Answer, QueueShard, Recent, Request, SweepCursor};
+use duramen_supervision::Supervisor;
 use parking_lot::Mutex;
 use slog::Logger;
 use std::fmt;

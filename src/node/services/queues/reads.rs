@@ -1,10 +1,10 @@
 //! Reads the payloads of messages from a shard's log.
 
 use super::{NodeQueues, ShardAt, by_number};
-use crate::api::partition::PartitionApi;
-use crate::api::queue::{Delivery, QueueError, Xid};
-use crate::services::queue::{Leased, Request};
 use bytes::Bytes;
+use duramen_api::partition::PartitionApi;
+use duramen_api::queue::{Delivery, QueueError, Xid};
+use duramen_services::queue::{Leased, Request};
 
 /// Messages read from the log at a time, and about how many bytes of them.
 const READ_AT_ONCE: (usize, usize) = (100, 1 << 20);

@@ -1,14 +1,14 @@
 //! Delivers the markers of a transaction: to all its participants at once, and again to those that fail.
 
 use super::NodeTransactions;
-use crate::api::partition::PartitionApi;
-use crate::api::transactions::{Participant, PositionsRequest};
-use crate::frontends::peer_calls::CALL_MAX;
-use crate::guards::RetryPolicy;
 use crate::log::batch::Marker;
-use crate::model::{GroupId, NodeId, TRANSACTIONS_SINCE};
-use crate::services::host::ServiceHandle;
-use crate::services::transactions::{Delivery, Request, Transactions};
+use duramen_api::partition::PartitionApi;
+use duramen_api::transactions::{Participant, PositionsRequest};
+use duramen_frontends::peer_calls::CALL_MAX;
+use duramen_guards::RetryPolicy;
+use duramen_model::{GroupId, NodeId, TRANSACTIONS_SINCE};
+use duramen_services::host::ServiceHandle;
+use duramen_services::transactions::{Delivery, Request, Transactions};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;

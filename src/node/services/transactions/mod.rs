@@ -8,21 +8,21 @@ mod watch;
 pub(crate) use pause::Pause;
 
 use super::hosts::{Hosts, LOOK_INTERVAL};
-use crate::api::groups::GroupsApi;
-use crate::api::leadership::ELECTION_WAIT_MAX;
-use crate::api::topics::TopicsApi;
-use crate::api::transactions::{
+use crate::log::batch::Marker;
+use crate::node::metrics::transactions::TransactionMetrics;
+use crate::node::partitions::topics::NodeTopics;
+use duramen_api::groups::GroupsApi;
+use duramen_api::leadership::ELECTION_WAIT_MAX;
+use duramen_api::topics::TopicsApi;
+use duramen_api::transactions::{
     Answering, Described, Enlist, Filter, Granted, Marking, Participant, Requester, Scope,
     TransactionError, TransactionRequest, TransactionsApi,
 };
-use crate::frontends::links::NodeLinks;
-use crate::frontends::peer_calls::OtherNode;
-use crate::log::batch::Marker;
-use crate::model::{Chance, Clock, GroupId, NodeId, TRANSACTIONS_SINCE, TopicId, TopicName};
-use crate::node::metrics::transactions::TransactionMetrics;
-use crate::node::partitions::topics::NodeTopics;
-use crate::services::host::{NotServed, ServiceHandle};
-use crate::services::transactions::{Answer, Request, Transactions};
+use duramen_frontends::links::NodeLinks;
+use duramen_frontends::peer_calls::OtherNode;
+use duramen_model::{Chance, Clock, GroupId, NodeId, TRANSACTIONS_SINCE, TopicId, TopicName};
+use duramen_services::host::{NotServed, ServiceHandle};
+use duramen_services::transactions::{Answer, Request, Transactions};
 use futures_util::future::try_join_all;
 use parking_lot::Mutex;
 use slog::Logger;
@@ -32,7 +32,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, RwLock};
 use tokio::time::{Instant, sleep, timeout};
 
-pub(in crate::node) use crate::services::transactions::SERVICE;
+pub(in crate::node) use duramen_services::transactions::SERVICE;
 
 /// Partitions of the internal topic. They decide which id belongs where, so their number never changes.
 const PARTITIONS: u32 = 8;

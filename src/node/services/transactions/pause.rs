@@ -3,12 +3,12 @@
 
 use super::{Coordinator, NodeTransactions, PARTITIONS};
 use crate::actors::explain::MarkerFacts;
-use crate::api::confirm::confirm_leadership;
-use crate::api::partition::PartitionApi;
-use crate::api::transactions::{Described, Filter, Phase};
-use crate::model::escape::one_line;
-use crate::model::{Term, TopicId, TopicName};
-use crate::services::transactions::{Answer, Request};
+use duramen_api::confirm::confirm_leadership;
+use duramen_api::partition::PartitionApi;
+use duramen_api::transactions::{Described, Filter, Phase};
+use duramen_model::escape::one_line;
+use duramen_model::{Term, TopicId, TopicName};
+use duramen_services::transactions::{Answer, Request};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
 use std::sync::Arc;
