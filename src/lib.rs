@@ -39,6 +39,8 @@ pub mod backup;
 pub mod history;
 #[doc(hidden)]
 pub mod raft;
+mod tree;
+mod tree;
 #[doc(hidden)]
 pub use duramen_frontends::{self as frontends, edge, net};
 #[doc(hidden)]

@@ -47,8 +47,8 @@ mod running;
 mod services;
 mod shards;
 mod start;
-mod task;
 
+pub use crate::tree::NodeError;
 pub use cluster::{controller, peers};
 pub use duramen_frontends::cluster::ClusterView;
 pub use mirror::MirrorPlan;
@@ -65,62 +65,19 @@ use arc_swap::ArcSwapOption;
 use cluster::ClusterHome;
 use cluster::handover::HandOver;
 use duramen_api::observe::ObserveApi;
-use duramen_guards::tls::TlsError;
 use duramen_model::{Clock, SystemClock};
 use duramen_observe::Hub;
 use duramen_ops::audit::AuditLog;
 use duramen_ops::crash::CrashStore;
-use duramen_ops::data_dir::{DataDir, DataDirError};
+use duramen_ops::data_dir::DataDir;
 use duramen_ops::logger::LogControl;
 use duramen_ops::settings::{Loaded, Settings};
-use duramen_ops::telemetry::{Telemetry, TelemetryError};
-use duramen_supervision::{
-    Exhausted, Intensity, ShardThreads, Strategy, SupervisorSpec, TreeHandle,
-};
+use duramen_ops::telemetry::Telemetry;
+use duramen_supervision::{ShardThreads, TreeHandle};
 use slog::Logger;
 use std::any::Any;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
-
-/// Extra time after the clients' grace period, in which a front end closes the remaining connections.
-const CLOSE_GRACE: Duration = Duration::from_secs(1);
-
-/// Why a node does not start.
-#[derive(Debug, thiserror::Error)]
-pub enum NodeError {
-    /// The data directory cannot be used.
-    #[error(transparent)]
-    DataDir(#[from] DataDirError),
-    /// A port cannot be listened on.
-    #[error("cannot listen on {addr} for {what}")]
-    Listen {
-        /// The address asked for.
-        addr: SocketAddr,
-        /// Which front end.
-        what: &'static str,
-        /// What the system said.
-        source: std::io::Error,
-    },
-    /// The record file of the DNS port cannot be used.
-    #[error("cannot use the DNS records in {}", file.display())]
-    DnsRecords {
-        /// The file.
-        file: PathBuf,
-        /// The line, and what is wrong with it.
-        cause: String,
-    },
-    /// The log's settings contradict each other, or the journal cannot be read.
-    #[error(transparent)]
-    Options(#[from] crate::log::LogError),
-    /// Certificates or keys cannot be used.
-    #[error(transparent)]
-    Tls(#[from] TlsError),
-    /// Metrics and traces cannot be exported.
-    #[error(transparent)]
-    Telemetry(#[from] TelemetryError),
-}
 
 /// What a node is started with beside its settings.
 #[derive(Debug)]
@@ -187,17 +144,4 @@ impl Node {
     pub fn start(settings: &Settings, logger: Logger) -> Result<Self, NodeError> {
         Self::start_with(settings, Surroundings::of(logger))
     }
-}
-
-fn supervisor(
-    name: &'static str,
-    strategy: Strategy,
-    exhausted: Exhausted,
-    settings: &Settings,
-) -> SupervisorSpec {
-    let intensity = Intensity {
-        restarts_max: settings.supervision.restarts_max,
-        window: settings.supervision.window,
-    };
-    SupervisorSpec { intensity, ..SupervisorSpec::new(name, strategy, exhausted) }
 }

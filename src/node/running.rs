@@ -3,9 +3,10 @@
 use super::partitions::partition::Partition;
 use super::partitions::{Partitions, journal};
 use super::ports::readiness::CATALOGUE_PATIENCE;
-use super::{CLOSE_GRACE, ClusterView, Node};
+use super::{ClusterView, Node};
 use crate::actors::handle::PartitionHandle;
 use crate::actors::replicator::Peers;
+use crate::tree::CLOSE_GRACE;
 use duramen_api::observe::ObserveApi;
 use duramen_api::partition::PartitionState;
 use duramen_api::presence::PresenceBoard;

@@ -2,9 +2,9 @@
 
 use super::partitions::Registry;
 use super::partitions::partition::PartitionPlan;
-use super::task::until_stopped;
-use super::{CLOSE_GRACE, supervisor};
 use crate::actors::task::{self as task_actor, Serve, TaskActor};
+use crate::tree::task::until_stopped;
+use crate::tree::{CLOSE_GRACE, supervisor};
 use duramen_api::observe::ShardReport;
 use duramen_frontends::net::shards::{ShardConnections, ShardPool};
 use duramen_metadata::access::AUDIT_TOPIC;

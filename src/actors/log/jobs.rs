@@ -2,8 +2,7 @@
 
 use super::history::{CopyTask, Session, WrittenFile};
 use super::plan::Counted;
-use super::timers;
-use super::{Append, LogConfig};
+use super::{Append, LogConfig, timers};
 use crate::actors::raft::LogReady;
 use crate::history::{Housekeeping, Housekept};
 use crate::log::producers::ProducerTable;
@@ -19,7 +18,7 @@ use tokio::runtime::Handle;
 
 /// What the open log is asked to do.
 #[derive(Debug)]
-pub(in crate::actors::log) enum Job {
+pub(super) enum Job {
     Append(Append),
     Wait(Duration),
     /// Sync the segment, for the journal's sake.

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 /// The sending end of the queue. Bounded by construction: one job of each kind is in progress at a time.
 #[derive(Debug)]
-pub(in crate::actors::log) struct Jobs {
+pub(super) struct Jobs {
     queue: Arc<Queue>,
     mailbox: Arc<Mailbox>,
     /// Whether the log's appends could use the journal.

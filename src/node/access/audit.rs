@@ -3,7 +3,7 @@
 //! a line may be copied twice; its number shows that.
 
 use crate::node::partitions::topics::NodeTopics;
-use crate::node::task;
+use crate::tree::task;
 use duramen_api::control::ControlApi;
 use duramen_api::topics::TopicError;
 use duramen_frontends::route::{NotTaken, Route, ToAppend};

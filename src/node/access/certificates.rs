@@ -2,7 +2,7 @@
 //! again when they have changed or on request.
 
 use crate::actors::explain::CERTIFICATE_NOTICE;
-use crate::node::{NodeError, task};
+use crate::tree::{NodeError, task};
 use duramen_guards::tls::{
     Described, Faults, Generation, NodeFiles, PeerIdentity, Reloaded, Tls, TlsFiles, describe,
 };

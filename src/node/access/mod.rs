@@ -12,7 +12,7 @@ pub(super) mod certificates;
 pub(super) mod freshness;
 
 use super::cluster::peer_proof;
-use super::task;
+use crate::tree::task;
 use duramen_api::control::ControlApi;
 use duramen_frontends::net::authenticator::{Authenticator, START_HOLD_MAX, TokenShelf};
 use duramen_frontends::net::quota::Quotas;

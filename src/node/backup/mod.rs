@@ -6,16 +6,15 @@ mod noted;
 mod restores;
 
 pub(crate) use last::LastBackup;
-pub(in crate::node) use restores::NodeRestores;
+pub(crate) use restores::NodeRestores;
 
 use super::partitions::partition::PartitionContext;
 use super::partitions::topics::NodeTopics;
 use super::services::transactions::{NodeTransactions, Pause};
-use super::task::blocking;
 use crate::actors::handle::PartitionHandle;
-use crate::actors::log::Work;
-use crate::actors::log::{Holds, RecordsHold};
+use crate::actors::log::{Holds, RecordsHold, Work};
 use crate::log::disk::Disk;
+use crate::tree::task::blocking;
 use bytes::Bytes;
 use duramen_api::confirm::confirm_leadership;
 use duramen_api::partition::PartitionApi;

@@ -1,7 +1,7 @@
 //! A node's part in restoring a topic into its cluster: it takes the files of partitions that no node has yet.
 
 use crate::node::restore::uploads::{PartitionUploads, UploadError, Uploads};
-use crate::node::task::blocking;
+use crate::tree::task::blocking;
 use duramen_api::control::ControlApi;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::backup::{Refusal, RestoreApi};

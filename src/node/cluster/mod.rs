@@ -13,7 +13,6 @@ pub(super) mod usage;
 
 use super::offline::CONTROLLER;
 use super::partitions::partition::{Partition, PartitionContext, PartitionPlan};
-use super::{supervisor, task};
 use crate::actors::controller::{
     Control, ControlParts, Formation, FormationHost, FormationOptions, MaintenanceOptions,
     ReplicaControl,
@@ -23,6 +22,7 @@ use crate::actors::handle::PartitionHandle;
 use crate::actors::membership::Me;
 use crate::actors::raft::Transfer;
 use crate::actors::replicator::{OutboxLimits, Peers, PeersParts, ReplicatorOptions};
+use crate::tree::{supervisor, task};
 use calls::Calls;
 use duramen_api::addresses::{Addresses, LocalIdentity, NodeLocation};
 use duramen_api::control::{Answering, ControlApi};

@@ -3,7 +3,7 @@
 use crate::actors::groups::Groups;
 use crate::actors::raft::{PeerFound, PeerLost};
 use crate::actors::replicator::{PeerEvents, Peers, PeersParts};
-use crate::node::task::{Step, blocking};
+use crate::tree::task::{Step, blocking};
 use duramen_api::addresses::{Addresses, NodeLocation};
 use duramen_model::NodeId;
 use duramen_ops::data_dir::write_whole;

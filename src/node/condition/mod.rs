@@ -6,11 +6,11 @@ mod stall;
 
 use super::metrics::NodeMetrics;
 use super::partitions::partition::PartitionContext;
-use super::task::{self, Step};
 use crate::actors::handle::PartitionHandle;
 use crate::actors::published::Phase;
 use crate::actors::raft::ConditionsChanged;
 use crate::log::disk::PendingWrites;
+use crate::tree::task::{self, Step};
 use duramen_api::conditions::{Handicap, NodeCondition, NodeConditions};
 use duramen_api::control::ControlApi;
 use duramen_api::partition::PartitionState;

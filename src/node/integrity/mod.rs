@@ -9,15 +9,15 @@ mod record;
 mod report;
 mod rounds;
 
-pub(super) use api::NodeIntegrity;
+pub(crate) use api::NodeIntegrity;
 
 use super::partitions::partition::PartitionContext;
 use super::partitions::{LocalReplica, Registry};
-use super::task;
 use crate::actors::handle::PartitionHandle;
 use crate::actors::log::RunRetention;
 use crate::log::disk::Disk;
 use crate::log::scrub::{Files, Suspects};
+use crate::tree::task;
 use duramen_api::partition::PartitionState;
 use duramen_model::{Clock, GroupId};
 use duramen_observe::metrics::Counter;

@@ -4,7 +4,7 @@ use super::record::Finding;
 use super::{Checker, Target};
 use crate::actors::log::Work;
 use crate::log::scrub::{FileCheck, Files, Listed, Step, Verdict};
-use crate::node::task::{self, blocking};
+use crate::tree::task::{self, blocking};
 use duramen_api::partition::PartitionState;
 use duramen_ops::settings::ByteSize;
 use futures_util::future::LocalBoxFuture;

@@ -3,7 +3,7 @@
 use super::{Checker, Key};
 use crate::log::disk::Disk;
 use crate::log::{LogError, stable};
-use crate::node::task::blocking;
+use crate::tree::task::blocking;
 use duramen_model::{Offset, with_causes};
 use serde::{Deserialize, Serialize};
 use slog::{Logger, warn};

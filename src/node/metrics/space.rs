@@ -2,7 +2,7 @@
 
 use crate::log::disk::Disk;
 use crate::node::partitions::partition::PartitionContext;
-use crate::node::task;
+use crate::tree::task;
 use duramen_api::observe::DiskUsage;
 use duramen_observe::alerts::SpaceTrend;
 use duramen_observe::metrics::{Snapshot, catalogue};

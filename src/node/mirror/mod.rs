@@ -9,15 +9,15 @@ mod control;
 mod copy;
 mod holes;
 
-pub(super) use control::MirrorControl;
+pub(crate) use control::MirrorControl;
 
 use super::partitions::files::{self, Mark};
 use super::partitions::partition::{PartitionContext, PartitionPlan, log_options};
 use super::partitions::{Registry, plan_from};
-use super::task::{blocking, until_stopped};
-use super::{CLOSE_GRACE, supervisor};
 use crate::actors::task::{self as task_actor, Serve, TaskActor};
 use crate::log::{Log, ResetTo};
+use crate::tree::task::{blocking, until_stopped};
+use crate::tree::{CLOSE_GRACE, supervisor};
 use duramen_client::{
     Bearer, BreakerListener, ClientError, ClientOptions, ClusterClient, ClusterOptions,
 };

@@ -4,7 +4,7 @@ use super::topics::NodeTopics;
 use super::{LocalReplica, ReplicaSlot, tombstones};
 use crate::actors::log::{ColdPeers, RunRetention};
 use crate::history::ColdSource;
-use crate::node::task::blocking;
+use crate::tree::task::blocking;
 use bytes::Bytes;
 use duramen_api::partition::PartitionState;
 use duramen_api::topics::TopicsApi;

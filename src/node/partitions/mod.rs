@@ -22,10 +22,10 @@ pub(super) mod topic_settings;
 pub(super) mod topics;
 mod twins;
 
-use super::supervisor;
-use super::task::blocking;
 use crate::actors::handle::PartitionHandle;
 use crate::log::Priority;
+use crate::tree::supervisor;
+use crate::tree::task::blocking;
 use changes::{Planned, changed_topics};
 use duramen_metadata::cluster::{CLEANUP_SINCE, Catalogue, Hosted, Placement};
 use duramen_model::{
@@ -38,10 +38,10 @@ use duramen_supervision::{
 use files::Mark;
 use futures_util::future::join_all;
 use partition::{PartitionContext, PartitionPlan};
-pub(super) use plans::plan_from;
+pub(crate) use plans::plan_from;
 use plans::{plan_of, record_of};
 use reconfigure::SettingsChange;
-pub(super) use registry::{LocalReplica, Registry, RegistryEntry, ReplicaSlot};
+pub(crate) use registry::{LocalReplica, Registry, RegistryEntry, ReplicaSlot};
 use slog::{Logger, info, o};
 use slots::{recover, start};
 use std::collections::BTreeMap;

@@ -26,7 +26,7 @@ use crate::log::{LogOptions, Priority, SpaceAccount, frame};
 use crate::node::restore::uploads::Uploads;
 use crate::node::services::transactions;
 use crate::node::shards::Shards;
-use crate::node::supervisor;
+use crate::tree::supervisor;
 use duramen_api::leadership::Leadership;
 use duramen_guards::tls::ClientTls;
 use duramen_metadata::cluster::{INTERNAL, TopicSettings};

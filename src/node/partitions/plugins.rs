@@ -4,8 +4,8 @@ use super::partition::{PartitionContext, PartitionPlan, admission, batch_limits}
 use crate::actors::handle::PartitionHandle;
 use crate::actors::plugins::{Chain, PluginQueue, Plugins, Program};
 use crate::actors::task::{self as task_actor, Serve, TaskActor};
-use crate::node::task::until_stopped;
-use crate::node::{CLOSE_GRACE, supervisor};
+use crate::tree::task::until_stopped;
+use crate::tree::{CLOSE_GRACE, supervisor};
 use duramen_api::partition::PartitionState;
 use duramen_metadata::access::AUDIT_TOPIC;
 use duramen_ops::settings::{LogSettings, Settings, WhenUnavailable};

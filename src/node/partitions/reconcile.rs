@@ -1,7 +1,7 @@
 //! Keeps the node's replicas in line with the catalogue: a task on the control thread, supervised like a front end.
 
 use super::{Partitions, ReconcileError};
-use crate::node::task;
+use crate::tree::task;
 use duramen_api::control::ControlApi;
 use duramen_metadata::cluster::Catalogue;
 use duramen_model::with_causes;

@@ -4,7 +4,7 @@ use super::files::{self, Mark};
 use super::partition::{Partition, PartitionContext, PartitionPlan};
 use super::{LocalReplica, ReplicaSlot};
 use crate::actors::absent::{self, AbsentActor};
-use crate::node::supervisor;
+use crate::tree::supervisor;
 use duramen_supervision::{ActorPath, ActorThread, Exhausted, Strategy, Supervisor};
 use slog::warn;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 use super::partition::{PartitionContext, PartitionPlan};
 use crate::actors::handle::PartitionHandle;
 use crate::actors::table::{Placement, Table, follow};
-use crate::node::task::try_spawn;
+use crate::tree::task::try_spawn;
 use duramen_supervision::{Supervisor, TreeError};
 use std::sync::Arc;
 

@@ -6,7 +6,7 @@ use crate::actors::log::HistoryContext;
 use crate::actors::task::Step;
 use crate::history::{Event, ExpiryLimit};
 use crate::node::cluster::group_health::name_of;
-use crate::node::task;
+use crate::tree::task;
 use duramen_api::topics::TopicsApi;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::compaction::CompactionApi;

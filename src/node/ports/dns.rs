@@ -1,7 +1,7 @@
 //! The DNS port and its record file. The file is read at the start, and again when it has changed.
 
 use super::{FrontendContext, NodeBackend, NodeError, NodeTopics, Port, Socket};
-use crate::node::task;
+use crate::tree::task;
 use arc_swap::ArcSwap;
 use duramen_frontends::dns::{DnsFrontend, DnsLimits, PROTOCOL, Records};
 use duramen_frontends::net::listener;

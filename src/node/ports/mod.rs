@@ -13,12 +13,12 @@ pub(super) mod readiness;
 mod reports;
 
 pub use context::FrontendContext;
-pub(super) use context::RequestedFaults;
+pub(crate) use context::RequestedFaults;
 
 use super::partitions::topics::NodeTopics;
 use super::shards::Shards;
-use super::{CLOSE_GRACE, NodeError};
 use crate::actors::task::{self as task_actor, Serve, TaskActor};
+use crate::tree::{CLOSE_GRACE, NodeError};
 use duramen_frontends::backend::Backend;
 use duramen_frontends::net::bound_socket::BoundSocket;
 use duramen_frontends::net::drain::Drain;

@@ -2,7 +2,7 @@
 
 use super::hosts::{Hosts, LOOK_INTERVAL, NotCreated, Place};
 use crate::node::partitions::topics::NodeTopics;
-use crate::node::task;
+use crate::tree::task;
 use duramen_api::directory::{
     DIRECTORY_TOPIC, DirectoryAnswer, DirectoryApi, DirectoryError, DirectoryRequest, Registration,
 };

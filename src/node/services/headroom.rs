@@ -3,7 +3,7 @@
 
 use crate::log::disk::Disk;
 use crate::node::partitions::partition::PartitionContext;
-use crate::node::task;
+use crate::tree::task;
 use duramen_api::queue::{NewMessage, QueueError};
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -5,7 +5,7 @@
 
 use crate::actors::task::recorder;
 use crate::node::partitions::topics::NodeTopics;
-use crate::node::task::{self, Step};
+use crate::tree::task::{self, Step};
 use arc_swap::ArcSwap;
 use duramen_api::control::ControlError;
 use duramen_metadata::cluster::{

@@ -3,7 +3,7 @@
 use super::hosts::{Hosts, NotCreated, Place};
 use crate::node::partitions::topics::NodeTopics;
 use crate::node::restore::TERM_STEP;
-use crate::node::task;
+use crate::tree::task;
 use duramen_api::control::ControlError;
 use duramen_api::schemas::{Answering, Edit, Registry, SERVICE, SchemasApi, SchemasError};
 use duramen_api::topics::TopicsApi;

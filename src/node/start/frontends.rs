@@ -13,7 +13,7 @@ use crate::node::partitions::topics::NodeTopics;
 use crate::node::partitions::{tombstones, topic_settings};
 use crate::node::ports::{FrontendContext, Sockets};
 use crate::node::services::transactions::NodeTransactions;
-use crate::node::supervisor;
+use crate::tree::supervisor;
 use duramen_api::ends::EndsApi;
 use duramen_api::readiness::NodeInfo;
 use duramen_frontends::compaction::CompactionApi;

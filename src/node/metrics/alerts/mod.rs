@@ -11,7 +11,7 @@ use super::NodeMetrics;
 use super::explainer::NodeExplainer;
 use crate::node::cluster::health::HealthCheck;
 use crate::node::partitions::partition::Partition;
-use crate::node::task;
+use crate::tree::task;
 use duramen_api::control::ControlApi;
 use duramen_model::{Clock, RaftIndex, ReplicaId};
 use duramen_observe::Wait;

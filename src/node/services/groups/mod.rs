@@ -6,7 +6,7 @@ mod share;
 use super::hosts::{Hosts, LOOK_INTERVAL, Place};
 use crate::node::metrics::groups::GroupMetrics;
 use crate::node::partitions::topics::NodeTopics;
-use crate::node::task;
+use crate::tree::task;
 use duramen_api::ends::EndsApi;
 use duramen_api::groups::assigned::{ConsumerAnswering, ConsumerError, ConsumerRequest, GroupType};
 use duramen_api::groups::share::{Relayed, Relaying, ShareAnswering, ShareRequest};
@@ -23,7 +23,7 @@ use duramen_metadata::cluster::{Catalogue, INTERNAL_SINCE, Topic};
 use duramen_model::{
     ASSIGNMENT_EPOCHS_SINCE, Clock, GroupId, NodeId, Term, TopicId, TopicName, USERS_SINCE,
 };
-pub(in crate::node) use duramen_services::groups::SERVICE;
+pub(crate) use duramen_services::groups::SERVICE;
 use duramen_services::groups::{
     Answer, Groups, NAMES, Options, PARTITIONS, Request, TopicList, Topics, TopicsVersion,
     partition_of_group,

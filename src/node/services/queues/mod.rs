@@ -7,7 +7,7 @@ use super::hosts::{Hosts, LOOK_INTERVAL, NotCreated, Place};
 use super::queue_results::QueueResults;
 use crate::node::metrics::queues::QueueMetrics;
 use crate::node::partitions::topics::NodeTopics;
-use crate::node::task;
+use crate::tree::task;
 use duramen_api::confirm::is_confirmed;
 use duramen_api::control::ControlError;
 use duramen_api::partition::{LeaderHint, PartitionApi};

@@ -32,7 +32,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, RwLock};
 use tokio::time::{Instant, sleep, timeout};
 
-pub(in crate::node) use duramen_services::transactions::SERVICE;
+pub(crate) use duramen_services::transactions::SERVICE;
 
 /// Partitions of the internal topic. They decide which id belongs where, so their number never changes.
 const PARTITIONS: u32 = 8;

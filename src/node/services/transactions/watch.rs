@@ -5,7 +5,7 @@ use super::markers::Unmarked;
 use super::{Coordinator, NodeTransactions, PARTITIONS};
 use crate::actors::explain::MarkerFacts;
 use crate::node::services::hosts::Place;
-use crate::node::task::{self, Step};
+use crate::tree::task::{self, Step};
 use duramen_api::partition::PartitionApi;
 use duramen_api::transactions::{Filter, Participant, Phase, Scope, TransactionsApi};
 use duramen_model::LogThrottle;

@@ -6,10 +6,10 @@ use crate::actors::task::{self as task_actor, Draining, Serve, Serving, TaskActo
 use duramen_supervision::{ActorThread, Supervisor, TreeError};
 use std::future::Future;
 
-pub(super) use crate::actors::task::{Step, blocking};
+pub(crate) use crate::actors::task::{Step, blocking};
 
 /// Adds a task below `root`, on the control thread. `work` is called at each start.
-pub(super) fn spawn<F: Future<Output = ()> + 'static>(
+pub(crate) fn spawn<F: Future<Output = ()> + 'static>(
     root: &Supervisor,
     name: &'static str,
     work: impl Fn() -> F + Send + Sync + 'static,
@@ -18,7 +18,7 @@ pub(super) fn spawn<F: Future<Output = ()> + 'static>(
 }
 
 /// As [`spawn`], on the given thread.
-pub(super) fn spawn_on<F: Future<Output = ()> + 'static>(
+pub(crate) fn spawn_on<F: Future<Output = ()> + 'static>(
     root: &Supervisor,
     name: &'static str,
     place: ActorThread,
@@ -28,7 +28,7 @@ pub(super) fn spawn_on<F: Future<Output = ()> + 'static>(
 }
 
 /// As [`spawn_on`], for a task that comes and goes. Fails if the name is taken.
-pub(super) fn try_spawn<F: Future<Output = ()> + 'static>(
+pub(crate) fn try_spawn<F: Future<Output = ()> + 'static>(
     parent: &Supervisor,
     name: String,
     place: ActorThread,
@@ -46,7 +46,7 @@ pub(super) fn try_spawn<F: Future<Output = ()> + 'static>(
 }
 
 /// Works until the node stops, or until the work ends.
-pub(super) fn until_stopped(
+pub(crate) fn until_stopped(
     mut draining: Draining,
     work: impl Future<Output = Result<(), String>> + 'static,
 ) -> Serving {
