@@ -38,6 +38,8 @@ pub mod backup;
 #[doc(hidden)]
 pub mod history;
 #[doc(hidden)]
+pub mod partition;
+#[doc(hidden)]
 pub mod raft;
 mod tree;
 mod tree;

@@ -6,10 +6,10 @@
 //! appends would wait behind many checkpoints at once.
 
 use super::explain::CLIENT_STUCK;
-use super::handle::PartitionHandle;
 use super::log::{LogActor, RunRetention};
 use super::task::blocking;
 use crate::log::SpaceAccount;
+use crate::partition::handle::PartitionHandle;
 use actix::prelude::*;
 use duramen_api::readers::ReaderWait;
 use duramen_model::{Offset, Term, with_causes};

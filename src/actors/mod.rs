@@ -23,27 +23,24 @@ macro_rules! mail_named {
 pub(crate) mod absent;
 pub mod controller;
 pub mod explain;
-pub mod gather;
-pub mod groups;
-pub mod handle;
 pub(crate) mod housekeeping;
 pub(crate) mod journal;
 pub mod log;
 pub(crate) mod membership;
 pub mod observer;
-pub mod peers;
 pub mod plugins;
-pub mod published;
 pub mod raft;
 pub mod replicator;
 pub mod service_failures;
 pub mod settled;
-pub mod table;
 pub(crate) mod task;
 #[doc(hidden)]
 pub mod tier;
 
-// Programs written for 0.1.0 use these paths.
+// Released programs use these paths.
+#[doc(hidden)]
+pub use crate::partition::{gather, groups, handle, peers, published};
+#[doc(hidden)]
 pub use duramen_api::{
     addresses, control, leadership, partition, presence, readers, readiness, topics,
 };

@@ -25,7 +25,7 @@ pub struct FailureSeries {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct ServiceFailures(Mutex<(Option<FailureSeries>, LogThrottle)>);
+pub(crate) struct ServiceFailures(Mutex<(Option<FailureSeries>, LogThrottle)>);
 
 impl ServiceFailures {
     fn lock(&self) -> MutexGuard<'_, (Option<FailureSeries>, LogThrottle)> {

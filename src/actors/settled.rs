@@ -1,7 +1,7 @@
 //! What a partition publishes of its transactions, and how far its records are settled.
 
-use super::published::Published;
 use crate::log::producers::{Aborted, TransactionView};
+use crate::partition::published::Published;
 use duramen_model::Offset;
 use parking_lot::RwLock;
 use std::sync::Arc;

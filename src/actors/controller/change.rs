@@ -2,7 +2,7 @@
 
 use super::calls::{PeerCalls, ReplicaControl};
 use super::confirmations::Confirmations;
-use crate::actors::handle::PartitionHandle;
+use crate::partition::handle::PartitionHandle;
 use bytes::Bytes;
 use duramen_api::control::{
     Answered, Answering, ControlApi, ControlError, Joined, Joining, NodeJoinRequest,

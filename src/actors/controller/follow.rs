@@ -1,7 +1,7 @@
 //! Reads the committed records of group 0 in order, and publishes the resulting catalogue.
 
 use super::change::Control;
-use crate::actors::handle::PartitionHandle;
+use crate::partition::handle::PartitionHandle;
 use duramen_api::partition::{PartitionApi, ReadError};
 use duramen_metadata::cluster::{Folded, Replay, ReplayError};
 use duramen_model::{Offset, Record};

@@ -2,7 +2,7 @@
 //! already. From then on its entry in the catalogue is kept up to date.
 
 use super::change::Control;
-use crate::actors::handle::PartitionHandle;
+use crate::partition::handle::PartitionHandle;
 use duramen_api::control::{Answered, ControlApi, ControlError, Joined, Joining, NodeJoinRequest};
 use duramen_api::presence::{Presence, Seen};
 use duramen_metadata::cluster::{

@@ -184,7 +184,7 @@ pub struct PartitionFacts {
     /// Set if it has cold files or makes them.
     pub compaction: Option<duramen_api::compaction::CompactionStatus>,
     /// Set if its topic is a table.
-    pub key_index: Option<crate::actors::table::IndexStatus>,
+    pub key_index: Option<crate::partition::table::IndexStatus>,
     /// The offsets of a segment that cannot expire, and its timestamp in the future.
     pub future_timestamp: Option<(Range<Offset>, Timestamp)>,
     /// Set if its topic is tiered.

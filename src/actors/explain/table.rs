@@ -2,7 +2,7 @@
 
 use super::wording::blank;
 use super::{Explanation, PartitionFacts, Reason};
-use crate::actors::table::IndexState;
+use crate::partition::table::IndexState;
 
 const MEANWHILE: &str = "appends go on; reads by key search the records, and conditional writes are rejected while \
                          this replica leads";

@@ -6,7 +6,7 @@ use super::pool::{IoTask, PoolSlot};
 use super::queue::{self, Jobs, Queue};
 use super::worker::{Reports, Shortage, Worker};
 use super::{LogActor, LogConfig};
-use crate::actors::published::Phase;
+use crate::partition::published::Phase;
 use duramen_guards::OpenFiles;
 use duramen_observe::Wait;
 use duramen_supervision::{ActorEnv, FencePass};

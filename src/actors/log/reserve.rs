@@ -4,9 +4,9 @@
 //! elected a leader. So elections must go on when records are refused.
 
 use super::open_log::OpenLog;
-use crate::actors::published::Phase;
 use crate::log::producers::ProducerTable;
 use crate::log::{Appended, Entry, EntryPayload, LogError, Priority, stable};
+use crate::partition::published::Phase;
 use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState};
 use duramen_model::RaftIndex;
 use std::sync::Arc;

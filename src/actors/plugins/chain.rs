@@ -1,9 +1,9 @@
 //! Takes the records of one request through the plugins of its topic, in their order.
 
 use super::{Plugin, Plugins};
-use crate::actors::handle::invalid;
 use crate::actors::raft::{Body, Claim};
 use crate::log::batch::{self, BatchBuilder, BatchError, BatchLimits, ValidBatches};
+use crate::partition::handle::invalid;
 use duramen_api::partition::ProduceError;
 use duramen_api::plugins::PluginError;
 use duramen_client::wire::plugin::{PluginConnection, Verdict};

@@ -1,8 +1,8 @@
 //! The requests of a partition that wait for its plugins. They reach the raft actor in the order of their arrival.
 
 use super::chain::{Chain, PAUSE};
-use crate::actors::handle::PartitionHandle;
 use crate::actors::raft::Body;
+use crate::partition::handle::PartitionHandle;
 use arc_swap::ArcSwapOption;
 use duramen_api::partition::{AckSender, PendingAck, ProduceError};
 use duramen_supervision::Admission;
@@ -72,7 +72,7 @@ impl PluginQueue {
     }
 
     /// Queues a request; `None` while the actor does not run.
-    pub(in crate::actors) fn push(
+    pub(crate) fn push(
         &self,
         body: Body,
         bytes: usize,

@@ -10,7 +10,7 @@ use super::{
     RaftActor, ReadIndex, RetentionDue, SpaceReturned, TargetMembersChanged, Transfer, WaitOver,
 };
 use crate::actors::log::{RetentionDone, SaveAndRetain};
-use crate::actors::published::Phase;
+use crate::partition::published::Phase;
 use crate::raft::Recovered;
 use duramen_api::partition::ProduceError;
 use duramen_supervision::receives;

@@ -1,9 +1,9 @@
 //! The messages of the raft actor.
 
 use super::sequences::{Claim, ProducersFound};
-use crate::actors::table::{KeyHash, Lookup};
 use crate::log::batch::ValidBatches;
 use crate::log::{LogView, Placed};
+use crate::partition::table::{KeyHash, Lookup};
 use crate::raft::{HardState, TermRuns};
 use actix::Message;
 use duramen_api::keys::Condition;

@@ -42,12 +42,12 @@ pub(crate) use plan::EntryLimits;
 pub use plan::{RaftOptions, RaftPlan};
 pub use sequences::{Claim, ProducersFound};
 
-use super::gather::Verdict;
 use super::log::{Append, Attach, AwaitSpace, Install, LogActor, WaitAwhile};
 use super::partition::ProduceError;
-use super::published::Phase;
 use crate::history::Followers;
 use crate::log::{Entry, EntryPayload, LogView, Placed, ResetTo};
+use crate::partition::gather::Verdict;
+use crate::partition::published::Phase;
 use crate::raft::{
     Content, Effects, HardState, LogStart, NewEntry, PartitionRaft, RaftError, Role,
 };

@@ -1,10 +1,10 @@
 //! What a replica is built from, at the start and after each restart.
 
-use crate::actors::gather::GatherOptions;
-use crate::actors::groups::Wanted;
-use crate::actors::peers::PeerPost;
-use crate::actors::published::Published;
 use crate::log::batch::BatchLimits;
+use crate::partition::gather::GatherOptions;
+use crate::partition::groups::Wanted;
+use crate::partition::peers::PeerPost;
+use crate::partition::published::Published;
 use duramen_api::leadership::Leadership;
 use duramen_model::{Durability, GroupId, NodeId, ReplicaId};
 use duramen_observe::Instruments;

@@ -1,7 +1,7 @@
 //! The role of a replica in its group, and how it is published.
 
 use super::{Answers, RaftActor};
-use crate::actors::published::{Phase, ReplicaView};
+use crate::partition::published::{Phase, ReplicaView};
 use crate::raft::{Membership, PartitionRaft, Role};
 use duramen_api::partition::{LeaderHint, ProduceError, ReplicaProgress, ReplicaRole};
 use duramen_model::{Offset, ReplicaId, Term};

@@ -1,8 +1,8 @@
 //! Sends a replica's messages to its peers. Those that cannot be queued are lost, as on any network.
 
 use super::RaftActor;
-use crate::actors::peers::Outgoing;
 use crate::log::producers::snapshot_state;
+use crate::partition::peers::Outgoing;
 use duramen_model::{PeerKind, PeerMessage};
 
 /// For how many ticks a hand-over waits for entries to be committed. A leader with a slow disk must still hand over.

@@ -1,8 +1,8 @@
 //! Reads the entries that a message only refers to from the log, on the blocking pool.
 //! A disk that is slow for one group must not delay the heartbeats of the others.
 
-use super::super::peers::Outgoing;
 use crate::log::LogView;
+use crate::partition::peers::Outgoing;
 use duramen_model::{GroupId, PeerEntry, PeerKind, PeerPayload, with_causes};
 use std::collections::{BTreeMap, VecDeque};
 use tokio::task::JoinHandle;

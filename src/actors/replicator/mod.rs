@@ -16,8 +16,8 @@ pub use outbox::OutboxReservation as Room;
 pub use outbox::{Outbox, OutboxLimits, OutboxReservation, PeerCounters};
 pub use registry::{PeerEvents, Peers, PeersParts};
 
-use super::groups::{Groups, Undelivered};
-use super::peers::Outgoing;
+use crate::partition::groups::{Groups, Undelivered};
+use crate::partition::peers::Outgoing;
 use actix::prelude::*;
 use duramen_client::wire::peer::PeerProof;
 use duramen_model::{CommitNotice, NodeId, PeerMessage};

@@ -1,6 +1,6 @@
 //! The messages that wait for one peer: limited in number and bytes, and dropped when the connection is lost.
 
-use super::super::peers::Outgoing;
+use crate::partition::peers::Outgoing;
 use duramen_client::wire::peer::wire_bytes;
 use duramen_model::{CommitNotice, GroupId, PeerKind};
 use duramen_observe::metrics::Counter;

@@ -1,8 +1,8 @@
 //! The replicators of a node, by peer.
 
-use super::super::peers::{Outgoing, PeerPost};
 use super::outbox::Outbox;
 use super::{Carry, ReplicatorActor, ReplicatorOptions, spec};
+use crate::partition::peers::{Outgoing, PeerPost};
 use duramen_api::addresses::{Addresses, LocalIdentity};
 use duramen_api::leadership::Leadership;
 use duramen_api::presence::Connections;

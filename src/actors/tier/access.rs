@@ -2,8 +2,8 @@
 
 use super::Cache;
 use crate::actors::log::{HistoryEvent, LogActor};
-use crate::actors::published::Published;
 use crate::history::{Event, StoreAnswer, StoreRequest};
+use crate::partition::published::Published;
 use duramen_supervision::InstanceAddr;
 use parking_lot::Mutex;
 use std::collections::VecDeque;

@@ -2,12 +2,12 @@
 
 use super::task::{REQUEST_MAX, Tiering, request};
 use super::{Load, PART_BYTES, Piece, Tier};
-use crate::actors::published::Published;
 use crate::actors::task::Step;
 use crate::history::Event;
 use crate::log::LogError;
 use crate::log::cold::ColdIndex;
 use crate::log::tier::{Object, partition_prefix};
+use crate::partition::published::Published;
 use bytes::Bytes;
 use duramen_api::partition::ReadError;
 use duramen_model::with_causes;

@@ -1,9 +1,9 @@
 //! A tiered replica as its readers and the task `tiering` see it.
 
 use super::StoreAccess;
-use crate::actors::published::Published;
 use crate::history::{Event, LocalRecords};
 use crate::log::tier::{Object, Retention};
+use crate::partition::published::Published;
 use arc_swap::ArcSwap;
 use duramen_api::partition::ReadError;
 use duramen_api::tiering::TieringStatus;

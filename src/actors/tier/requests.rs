@@ -2,10 +2,10 @@
 
 use super::task::{LONG_REQUEST_MAX, REQUEST_MAX, Tiering, request};
 use super::{Order, Tier, list_again};
-use crate::actors::published::Published;
 use crate::actors::task::{Step, blocking};
 use crate::history::{StoreAnswer, StoreRequest};
 use crate::log::tier::{Listing, Object, conflict_name, partition_prefix, start_name};
+use crate::partition::published::Published;
 use bytes::Bytes;
 use duramen_api::partition::PartitionApi;
 use duramen_model::{Offset, with_causes};

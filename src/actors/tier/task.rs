@@ -3,8 +3,8 @@
 
 use super::StoreAccess;
 use super::marking::Candidate;
-use crate::actors::handle::PartitionHandle;
 use crate::actors::log::Holds;
+use crate::partition::handle::PartitionHandle;
 use duramen_api::control::ControlApi;
 use duramen_model::{Clock, with_causes};
 use duramen_store::{Store, StoreError};

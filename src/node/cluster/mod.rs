@@ -17,11 +17,11 @@ use crate::actors::controller::{
     Control, ControlParts, Formation, FormationHost, FormationOptions, MaintenanceOptions,
     ReplicaControl,
 };
-use crate::actors::groups::Groups;
-use crate::actors::handle::PartitionHandle;
 use crate::actors::membership::Me;
 use crate::actors::raft::Transfer;
 use crate::actors::replicator::{OutboxLimits, Peers, PeersParts, ReplicatorOptions};
+use crate::partition::groups::Groups;
+use crate::partition::handle::PartitionHandle;
 use crate::tree::{supervisor, task};
 use calls::Calls;
 use duramen_api::addresses::{Addresses, LocalIdentity, NodeLocation};
@@ -319,7 +319,7 @@ impl FormationHost for ClusterHome {
 struct Acts(Arc<Groups>, Arc<OnceLock<UsageMeter>>);
 
 impl Acts {
-    fn of(&self, group: GroupId) -> Result<crate::actors::groups::LocalReplica, String> {
+    fn of(&self, group: GroupId) -> Result<crate::partition::groups::LocalReplica, String> {
         self.0.get(group).ok_or_else(|| format!("this node has no replica of {group}"))
     }
 }

@@ -6,10 +6,10 @@ mod stall;
 
 use super::metrics::NodeMetrics;
 use super::partitions::partition::PartitionContext;
-use crate::actors::handle::PartitionHandle;
-use crate::actors::published::Phase;
 use crate::actors::raft::ConditionsChanged;
 use crate::log::disk::PendingWrites;
+use crate::partition::handle::PartitionHandle;
+use crate::partition::published::Phase;
 use crate::tree::task::{self, Step};
 use duramen_api::conditions::{Handicap, NodeCondition, NodeConditions};
 use duramen_api::control::ControlApi;

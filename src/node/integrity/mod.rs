@@ -13,10 +13,10 @@ pub(crate) use api::NodeIntegrity;
 
 use super::partitions::partition::PartitionContext;
 use super::partitions::{LocalReplica, Registry};
-use crate::actors::handle::PartitionHandle;
 use crate::actors::log::RunRetention;
 use crate::log::disk::Disk;
 use crate::log::scrub::{Files, Suspects};
+use crate::partition::handle::PartitionHandle;
 use crate::tree::task;
 use duramen_api::partition::PartitionState;
 use duramen_model::{Clock, GroupId};

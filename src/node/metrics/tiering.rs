@@ -1,6 +1,6 @@
 //! The metrics of tiering. Partitions without it have no such series.
 
-use crate::actors::handle::PartitionHandle;
+use crate::partition::handle::PartitionHandle;
 use duramen_api::partition::PartitionApi;
 use duramen_api::tiering::TieringStatus;
 use duramen_observe::metrics::Snapshot;

@@ -4,8 +4,8 @@
 
 use super::holes::filled;
 use super::{Mirror, MirrorError, blocking};
-use crate::actors::handle::PartitionHandle;
 use crate::log::batch;
+use crate::partition::handle::PartitionHandle;
 use bytes::Bytes;
 use duramen_api::partition::{Ack, PartitionApi, PartitionState, ProduceError};
 use duramen_client::{

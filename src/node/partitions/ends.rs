@@ -1,7 +1,7 @@
 //! Where partitions begin and end, and how old a record is: from the replica here if it leads, otherwise from the node that does.
 
 use super::topics::NodeTopics;
-use crate::actors::handle::PartitionHandle;
+use crate::partition::handle::PartitionHandle;
 use duramen_api::current_topic::partition_by_id;
 use duramen_api::ends::{EndsApi, Extent, PendingEnds, PendingExtents, Sought, TIMES_MAX};
 use duramen_api::groups::TopicPartition;

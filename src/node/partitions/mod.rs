@@ -22,8 +22,8 @@ pub(super) mod topic_settings;
 pub(super) mod topics;
 mod twins;
 
-use crate::actors::handle::PartitionHandle;
 use crate::log::Priority;
+use crate::partition::handle::PartitionHandle;
 use crate::tree::supervisor;
 use crate::tree::task::blocking;
 use changes::{Planned, changed_topics};

@@ -1,9 +1,9 @@
 //! The plugins in the tree: an actor for each one of the settings, and one in each partition that uses any.
 
 use super::partition::{PartitionContext, PartitionPlan, admission, batch_limits};
-use crate::actors::handle::PartitionHandle;
 use crate::actors::plugins::{Chain, PluginQueue, Plugins, Program};
 use crate::actors::task::{self as task_actor, Serve, TaskActor};
+use crate::partition::handle::PartitionHandle;
 use crate::tree::task::until_stopped;
 use crate::tree::{CLOSE_GRACE, supervisor};
 use duramen_api::partition::PartitionState;

@@ -1,7 +1,7 @@
 //! A table of the replicas on this node, for code that only reads it.
 
 use super::partition::{Partition, PartitionPlan};
-use crate::actors::handle::PartitionHandle;
+use crate::partition::handle::PartitionHandle;
 use arc_swap::ArcSwap;
 use duramen_api::partition::PartitionState;
 use duramen_metadata::cluster::INTERNAL;

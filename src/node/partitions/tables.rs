@@ -1,8 +1,8 @@
 //! The actor that keeps the index of a table's replica.
 
 use super::partition::{PartitionContext, PartitionPlan};
-use crate::actors::handle::PartitionHandle;
-use crate::actors::table::{Placement, Table, follow};
+use crate::partition::handle::PartitionHandle;
+use crate::partition::table::{Placement, Table, follow};
 use crate::tree::task::try_spawn;
 use duramen_supervision::{Supervisor, TreeError};
 use std::sync::Arc;

@@ -4,8 +4,6 @@
 use super::limits::rpc_limits;
 use super::server::Server;
 use bytes::Bytes;
-use duramen::actors::groups::Undelivered;
-use duramen::actors::peers::{Outgoing, PeerPost};
 use duramen::actors::replicator::{Inbox, PeerEvents, Peers, PeersParts, ReplicatorOptions};
 use duramen::api::addresses::{Addresses, LocalIdentity};
 use duramen::api::control::{
@@ -26,6 +24,8 @@ use duramen::model::{
 use duramen::node::peers::spawn_replicators;
 use duramen::observe::metrics::Snapshot;
 use duramen::observe::{Hub, HubLimits};
+use duramen::partition::groups::Undelivered;
+use duramen::partition::peers::{Outgoing, PeerPost};
 use duramen::supervision::{
     ActorThread, Environment, Exhausted, Strategy, Supervisor, SupervisorSpec, TreeHandle,
 };

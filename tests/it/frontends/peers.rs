@@ -4,7 +4,6 @@
 use super::limits::rpc_limits;
 use super::peer_nodes::*;
 use bytes::Bytes;
-use duramen::actors::peers::{Outgoing, PeerPost};
 use duramen::actors::replicator::{OutboxLimits, ReplicatorOptions};
 use duramen::api::addresses::{Addresses, LocalIdentity, MemberState, NodeLocation};
 use duramen::api::control::ControlApi;
@@ -18,6 +17,7 @@ use duramen::model::{
     CommitNotice, GroupId, PeerEntry, PeerKind, PeerMessage, PeerPayload, RaftIndex, Record,
     ReplicaId, SystemClock, Term, Timestamp,
 };
+use duramen::partition::peers::{Outgoing, PeerPost};
 use duramen::raft::Membership;
 use duramen::supervision::Fault;
 use duramen::testing::{PATIENCE, until_async};

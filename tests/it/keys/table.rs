@@ -5,10 +5,10 @@ use crate::compaction::{alter, compact};
 use crate::harness::binary::{http, run};
 use crate::partition_transactions::end;
 use Condition::{Absent, Always, Present, Version};
-use duramen::actors::table::IndexState;
 use duramen::api::partition::FaultKind;
 use duramen::model::{Offset, partition_of_key};
 use duramen::ops::settings::ByteSize;
+use duramen::partition::table::IndexState;
 
 fn until_index(node: &TestNode, topic: &str, holds: impl Fn(&IndexState) -> bool) {
     node.until("the index has that state", |node| {

@@ -2,11 +2,11 @@
 
 use super::HistoryEvent;
 use crate::actors::log::{LogActor, LogConfig};
-use crate::actors::published::Published;
 use crate::history::{Event, History};
 use crate::log::Local;
 use crate::log::cold::{ColdStore, ColdView};
 use crate::log::compact::Progress;
+use crate::partition::published::Published;
 use arc_swap::ArcSwapOption;
 use duramen_api::compaction::{CompactionState, CompactionStatus};
 use duramen_model::Offset;

@@ -4,7 +4,6 @@ use super::pass::PassTask;
 use super::{CopyTask, Session, WrittenFile};
 use crate::actors::log::jobs::Job;
 use crate::actors::log::{LogActor, LogConfig, LogPlan};
-use crate::actors::published::Phase;
 use crate::actors::tier::{Order, StoreAccess};
 use crate::history::{
     ColdSource, Command, CopyOutcome, Event, Facts, Followers, History, Housekeeping, LocalRecords,
@@ -13,6 +12,7 @@ use crate::history::{
 use crate::log::LogError;
 use crate::log::cold::ColdList;
 use crate::log::compact::Progress;
+use crate::partition::published::Phase;
 use actix::prelude::*;
 use duramen_model::Offset;
 use duramen_observe::Mail;

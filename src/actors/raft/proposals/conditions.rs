@@ -4,8 +4,8 @@
 use super::{Answers, Pending, Proposals};
 use crate::actors::raft::messages::{ConditionUnmet, Precondition, ProposeIf};
 use crate::actors::raft::sequences::Sequences;
-use crate::actors::table::{KeyHash, Lookup};
 use crate::log::producers::Verdict;
+use crate::partition::table::{KeyHash, Lookup};
 use duramen_model::Term;
 use duramen_observe::Answer;
 use std::collections::HashSet;

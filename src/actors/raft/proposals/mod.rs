@@ -2,13 +2,13 @@
 
 mod conditions;
 
-use super::super::gather::{Gather, Verdict};
 use super::messages::{Body, Precondition, Propose};
 use super::sequences::{Claim, Judged, Sequences, stands_for};
 use super::traces::{Appending, Queued, Tracing};
 use super::{EntryLimits, RaftPlan};
 use crate::log::batch::{BatchBuilder, BatchFacts, ProducerBatch, ValidBatches};
 use crate::log::{EntryPayload, Placed};
+use crate::partition::gather::{Gather, Verdict};
 use crate::raft::Handle;
 use duramen_api::partition::{Ack, AckSender, ProduceError};
 use duramen_model::{Durability, Offset, RaftIndex, Record, Timestamp};

@@ -5,11 +5,11 @@ mod lag;
 mod problems;
 
 use super::group_health::GroupHealth;
-use crate::actors::handle::PartitionHandle;
-use crate::actors::published::Phase;
 use crate::log::SpaceAccount;
 use crate::node::integrity::Checker;
 use crate::node::partitions::Registry;
+use crate::partition::handle::PartitionHandle;
+use crate::partition::published::Phase;
 use duramen_api::partition::PartitionState;
 use duramen_client::wire::notes::CONTROLLER_REPLICA;
 use duramen_client::wire::pb::duramen::v1 as pb;

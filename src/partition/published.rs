@@ -1,11 +1,11 @@
 //! The state that a partition's actors publish. Any thread can read
 //! it without a message or a wait, also while the actors restart.
 
-use super::log::PublishedHistory;
-use super::raft::EntryLimits;
-use super::settled::PublishedTransactions;
 use super::table::Table;
-use super::tier::{Tier, TierConfig};
+use crate::actors::log::PublishedHistory;
+use crate::actors::raft::EntryLimits;
+use crate::actors::settled::PublishedTransactions;
+use crate::actors::tier::{Tier, TierConfig};
 use crate::log::scrub::DamageSink;
 use crate::log::{LogView, SpaceWait};
 use crate::raft::Membership;
@@ -192,7 +192,7 @@ impl Published {
         self.is_quiet.load(Ordering::Relaxed)
     }
 
-    pub(super) fn set_quiet(&self, is_quiet: bool) {
+    pub(crate) fn set_quiet(&self, is_quiet: bool) {
         self.is_quiet.store(is_quiet, Ordering::Relaxed);
     }
 
@@ -221,7 +221,7 @@ impl Published {
         self.uses_reserve.store(does, Ordering::Relaxed);
     }
 
-    pub(super) fn set_shares_syncs(&self, does: bool) {
+    pub(crate) fn set_shares_syncs(&self, does: bool) {
         self.shares_syncs.store(does, Ordering::Relaxed);
     }
 
@@ -312,30 +312,30 @@ impl Published {
     }
 
     /// Publishes whether new records reach only other replicas, and wakes the readers that wait for them here.
-    pub(super) fn set_left_behind(&self, is_left_behind: bool) {
+    pub(crate) fn set_left_behind(&self, is_left_behind: bool) {
         let was_left_behind = self.readers.set_left_behind(is_left_behind);
         if is_left_behind && !was_left_behind {
             self.high_watermark.send_modify(|_| {});
         }
     }
 
-    pub(super) fn recovered(&self, view: Arc<LogView>) {
+    pub(crate) fn recovered(&self, view: Arc<LogView>) {
         self.damage.share(view.damage());
         self.view.store(Some(view));
         self.readers.changed();
     }
 
-    pub(super) fn enter(&self, phase: Phase) {
+    pub(crate) fn enter(&self, phase: Phase) {
         *self.phase.write() = Arc::new(phase);
         self.readers.changed();
     }
 
-    pub(super) fn not_serving(&self, reason: &str) {
+    pub(crate) fn not_serving(&self, reason: &str) {
         self.enter(Phase::Down { reason: reason.to_owned() });
     }
 
     /// Publishes the state of the replica, and its term.
-    pub(super) fn replica_is(&self, term: Term, view: ReplicaView) {
+    pub(crate) fn replica_is(&self, term: Term, view: ReplicaView) {
         let (role, view) = (view.role, Arc::new(view));
         // Both under the lock: see `leads`.
         let mut replica = self.replica.write();
@@ -348,17 +348,17 @@ impl Published {
     }
 
     /// Call it before [`Published::commit`].
-    pub(super) fn set_committed_index(&self, index: RaftIndex) {
+    pub(crate) fn set_committed_index(&self, index: RaftIndex) {
         self.committed_index.store(index.0, Ordering::Release);
     }
 
-    pub(super) fn committed_index(&self) -> RaftIndex {
+    pub(crate) fn committed_index(&self) -> RaftIndex {
         RaftIndex(self.committed_index.load(Ordering::Acquire))
     }
 
     /// Moves the high watermark. It never goes back: what was committed stays committed, also
     /// across a restart of the partition.
-    pub(super) fn commit(&self, upto: Offset) {
+    pub(crate) fn commit(&self, upto: Offset) {
         let has_moved = self.high_watermark.send_if_modified(|known| {
             let moved = upto > *known;
             *known = upto.max(*known);
@@ -397,7 +397,7 @@ impl Published {
         }
     }
 
-    pub(super) fn flushed(&self) {
+    pub(crate) fn flushed(&self) {
         self.flushes.fetch_add(1, Ordering::Relaxed);
     }
 }

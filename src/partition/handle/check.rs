@@ -57,7 +57,7 @@ pub(super) fn check_request(limits: &BatchLimits, batch_bytes: usize) -> Result<
 }
 
 /// The error for the producer of a batch.
-pub(in crate::actors) fn invalid(error: BatchError) -> ProduceError {
+pub(crate) fn invalid(error: BatchError) -> ProduceError {
     let message = match &error {
         BatchError::RecordTooLarge { .. } => {
             format!("{error} (log.record_bytes_max); send smaller ones")

@@ -5,9 +5,9 @@ mod write;
 
 use super::stored::being_replaced;
 use super::{PartitionHandle, RETRY_AFTER};
-use crate::actors::table::{KeyHash, Lookup, Table};
 use crate::log::LogError;
 use crate::log::batch::{self, BatchError, BatchLimits, Compression};
+use crate::partition::table::{KeyHash, Lookup, Table};
 use bytes::Bytes;
 use duramen_api::keys::{ANSWER_BYTES_MAX, IN_TRANSACTION, KeyError};
 use duramen_api::partition::{Chunk, Isolation, PartitionApi, ReadError};

@@ -1,8 +1,8 @@
 //! What all reads share: the committed range, the blocking pool, and errors for readers.
 
 use super::{PartitionHandle, RETRY_AFTER};
-use crate::actors::published::Phase;
 use crate::log::{LogError, LogView};
+use crate::partition::published::Phase;
 use duramen_api::partition::{PartitionApi, ReadError};
 use duramen_model::{Offset, with_causes};
 use std::sync::Arc;

@@ -1,10 +1,10 @@
 //! Writes by key. The raft actor judges a condition; a write waits here while that cannot be done.
 
 use super::{IN_TRANSACTION, PartitionHandle, RETRY_AFTER, WAIT_MAX};
-use crate::actors::handle::check::{check_request, invalid};
 use crate::actors::raft::{Body, ConditionUnmet, IndexChanged, Precondition, Propose, ProposeIf};
-use crate::actors::table::{KeyHash, Lookup, Table};
 use crate::log::batch::BatchBuilder;
+use crate::partition::handle::check::{check_request, invalid};
+use crate::partition::table::{KeyHash, Lookup, Table};
 use duramen_api::confirm::confirm_leadership;
 use duramen_api::keys::{KeyError, KeyWrite, Written};
 use duramen_api::partition::{PartitionApi, PendingAck, ProduceError};
@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 impl PartitionHandle {
-    pub(in crate::actors::handle) async fn write(
+    pub(in crate::partition::handle) async fn write(
         &self,
         write: KeyWrite,
     ) -> Result<Written, KeyError> {

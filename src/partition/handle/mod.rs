@@ -14,13 +14,13 @@ mod stored;
 mod tiered;
 mod transactions;
 
-pub(super) use check::invalid;
+pub(crate) use check::invalid;
 
-use super::explain::{GroupFacts, OverloadFacts, PartitionFacts};
-use super::plugins::PluginQueue;
 use super::published::{Phase, Published};
-use super::raft::{Body, Claim, Propose, RaftActor, ReadIndex};
-use super::service_failures::ServiceFailures;
+use crate::actors::explain::{GroupFacts, OverloadFacts, PartitionFacts};
+use crate::actors::plugins::PluginQueue;
+use crate::actors::raft::{Body, Claim, Propose, RaftActor, ReadIndex};
+use crate::actors::service_failures::ServiceFailures;
 use crate::log::batch::{self, BatchBuilder, BatchLimits, Compression, ValidBatches};
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
@@ -146,7 +146,7 @@ impl PartitionHandle {
     ///
     /// # Errors
     /// As there.
-    pub(super) fn propose_compressed(&self, record: &Record) -> Result<PendingAck, ProduceError> {
+    pub(crate) fn propose_compressed(&self, record: &Record) -> Result<PendingAck, ProduceError> {
         let builder = BatchBuilder::new().with_limits(self.inner.limits);
         let mut builder = builder.with_compression(Compression::Zstd);
         builder.push(record).map_err(invalid)?;
@@ -211,7 +211,7 @@ impl PartitionHandle {
     }
 
     /// Proposes what plugins have made of a request, if that is within the limits. Else the producer gets the error too.
-    pub(super) fn propose_transformed(
+    pub(crate) fn propose_transformed(
         &self,
         body: Body,
         answer: AckSender,

@@ -3,10 +3,10 @@
 use super::PartitionHandle;
 use super::check::{encoded_bytes_max, invalid};
 use crate::actors::raft::Body;
-use crate::actors::table::Placement;
 use crate::log::batch::{
     self, BatchBuilder, BatchError, BatchLimits, RecordShape, Unpacked, ValidBatches,
 };
+use crate::partition::table::Placement;
 use bytes::Bytes;
 use duramen_api::partition::{FaultKind, ProduceError, RECORD_FAULTS_MAX, RecordFault};
 use duramen_metadata::cluster::RecordRules;

@@ -2,8 +2,8 @@
 
 use super::index::{Part, keyed_records};
 use super::{IndexState, Table};
-use crate::actors::handle::PartitionHandle;
 use crate::actors::task::Step;
+use crate::partition::handle::PartitionHandle;
 use duramen_api::partition::{Isolation, PartitionApi, ReadError};
 use duramen_model::Offset;
 use std::sync::Arc;
