@@ -36,6 +36,8 @@ pub mod actors;
 #[doc(hidden)]
 pub mod backup;
 #[doc(hidden)]
+pub mod diagnosis;
+#[doc(hidden)]
 pub mod history;
 #[doc(hidden)]
 pub mod partition;

@@ -5,9 +5,9 @@
 //! are written, not the number of partitions. The reminders of a round are spread over it, because the syncs of clients'
 //! appends would wait behind many checkpoints at once.
 
-use super::explain::CLIENT_STUCK;
 use super::log::{LogActor, RunRetention};
 use super::task::blocking;
+use crate::diagnosis::explain::CLIENT_STUCK;
 use crate::log::SpaceAccount;
 use crate::partition::handle::PartitionHandle;
 use actix::prelude::*;

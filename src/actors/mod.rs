@@ -22,22 +22,21 @@ macro_rules! mail_named {
 
 pub(crate) mod absent;
 pub mod controller;
-pub mod explain;
 pub(crate) mod housekeeping;
 pub(crate) mod journal;
 pub mod log;
 pub(crate) mod membership;
-pub mod observer;
 pub mod plugins;
 pub mod raft;
 pub mod replicator;
-pub mod service_failures;
 pub mod settled;
 pub(crate) mod task;
 #[doc(hidden)]
 pub mod tier;
 
 // Released programs use these paths.
+#[doc(hidden)]
+pub use crate::diagnosis::{explain, observer};
 #[doc(hidden)]
 pub use crate::partition::{gather, groups, handle, peers, published};
 #[doc(hidden)]

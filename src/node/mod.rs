@@ -31,21 +31,20 @@
 //! └─ frontends                 one-for-one: grpc (vital), kafka, dns on shard 0; http (control thread)
 //! ```
 
-mod access;
-mod backup;
-mod cluster;
-mod condition;
-mod integrity;
-mod metrics;
+pub(crate) mod access;
+pub(crate) mod backup;
+pub(crate) mod cluster;
+pub(crate) mod integrity;
+pub(crate) mod metrics;
 mod mirror;
-mod partitions;
+pub(crate) mod partitions;
 #[doc(hidden)] // internal: public only for the example in tests/
 pub mod ports;
 #[doc(hidden)] // internal: public for the binary
 pub mod restore;
 mod running;
-mod services;
-mod shards;
+pub(crate) mod services;
+pub(crate) mod shards;
 mod start;
 
 pub use crate::tree::NodeError;
@@ -111,24 +110,24 @@ pub type Trace = (&'static str, Weak<dyn Any + Send + Sync>);
 /// concerned: nothing acknowledged is lost.
 #[derive(Debug)]
 pub struct Node {
-    tree: TreeHandle,
-    partitions: Partitions,
+    pub(crate) tree: TreeHandle,
+    pub(crate) partitions: Partitions,
     shard_threads: ShardThreads,
-    hub: Arc<Hub>,
+    pub(crate) hub: Arc<Hub>,
     observer: Arc<dyn ObserveApi>,
     crashes: Arc<CrashStore>,
     data_dir: Arc<DataDir>,
-    rpc_addr: SocketAddr,
+    pub(crate) rpc_addr: SocketAddr,
     http_addr: SocketAddr,
-    ports: ports::Ports,
+    pub(crate) ports: ports::Ports,
     kafka_advertised: Arc<ArcSwapOption<String>>,
     loaded: Arc<ArcSwapOption<Loaded>>,
-    logger: Logger,
+    pub(crate) logger: Logger,
     telemetry: Option<Telemetry>,
-    view: ClusterView,
+    pub(crate) view: ClusterView,
     peers: Arc<Peers>,
     home: Option<Arc<ClusterHome>>,
-    certificates: Option<Arc<Certificates>>,
+    pub(crate) certificates: Option<Arc<Certificates>>,
     hand_over: HandOver,
     audit: AuditLog,
     /// Whether the node started outside any cluster, with none to join.

@@ -3,8 +3,8 @@
 
 use crate::harness::binary::run;
 use crate::harness::{Lines, client, on_a_system, one_record, settings};
-use duramen::actors::explain::{Explanation, Reason, Subject};
 use duramen::api::partition::{PartitionApi, ProduceError};
+use duramen::diagnosis::explain::{Explanation, Reason, Subject};
 use duramen::log::disk::sim::SimDisk;
 use duramen::model::{Clock, Durability, Record, SystemClock, Timestamp};
 use duramen::node::{Node, Surroundings};

@@ -1,7 +1,7 @@
 //! The node's background work on its disk, so that a slow flush can be attributed to what ran meanwhile.
 
 use super::timers;
-use crate::actors::explain::SLOW_FLUSH;
+use crate::diagnosis::explain::SLOW_FLUSH;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! The node's certificates: read at the start, checked every second, and read
 //! again when they have changed or on request.
 
-use crate::actors::explain::CERTIFICATE_NOTICE;
+use crate::diagnosis::explain::CERTIFICATE_NOTICE;
 use crate::tree::{NodeError, task};
 use duramen_guards::tls::{
     Described, Faults, Generation, NodeFiles, PeerIdentity, Reloaded, Tls, TlsFiles, describe,

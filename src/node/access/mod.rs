@@ -8,7 +8,7 @@
 //! off from the controller's leader denies after `access.stale_after`, because its policy may be out of date.
 
 pub(super) mod audit;
-pub(super) mod certificates;
+pub(crate) mod certificates;
 pub(super) mod freshness;
 
 use super::cluster::peer_proof;

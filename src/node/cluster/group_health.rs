@@ -1,7 +1,7 @@
 //! The state of the groups that have a replica on this node: which nodes vote, which of them can be
 //! reached, and since when there is no leader. Asks no actor.
 
-use crate::actors::explain::{GroupFacts, GroupTrouble, group_trouble};
+use crate::diagnosis::explain::{GroupFacts, GroupTrouble, group_trouble};
 use crate::node::partitions::LocalReplica;
 use crate::partition::handle::PartitionHandle;
 use duramen_frontends::cluster::ClusterView;

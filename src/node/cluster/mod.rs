@@ -1,12 +1,11 @@
 //! Connects the controller, the replicators and gossip, and applies the node's membership of
 //! a cluster to its data directory and its tree.
 
-pub(super) mod advertise;
+pub(crate) mod advertise;
 mod calls;
 pub mod controller;
-pub(super) mod group_health;
+pub(crate) mod group_health;
 pub(super) mod handover;
-pub(super) mod health;
 pub(super) mod membership;
 pub mod peers;
 pub(super) mod usage;
@@ -175,9 +174,9 @@ pub(super) struct ClusterHome {
     context: PartitionContext,
     data_dir: Arc<DataDir>,
     parent: Supervisor,
-    group: Mutex<Option<Partition>>,
+    pub(crate) group: Mutex<Option<Partition>>,
     /// The handle of `group`, for code that only reads it.
-    controller: Arc<OnceLock<PartitionHandle>>,
+    pub(crate) controller: Arc<OnceLock<PartitionHandle>>,
     identity: Arc<OnceLock<LocalIdentity>>,
     replicators: Replicators,
 }
@@ -319,7 +318,10 @@ impl FormationHost for ClusterHome {
 struct Acts(Arc<Groups>, Arc<OnceLock<UsageMeter>>);
 
 impl Acts {
-    fn of(&self, group: GroupId) -> Result<crate::partition::groups::LocalReplica, String> {
+    pub(crate) fn of(
+        &self,
+        group: GroupId,
+    ) -> Result<crate::partition::groups::LocalReplica, String> {
         self.0.get(group).ok_or_else(|| format!("this node has no replica of {group}"))
     }
 }

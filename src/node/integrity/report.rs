@@ -1,7 +1,7 @@
 //! The damage that is known now, for `explain`, alerts, metrics and the choice of leaders. Reads no file.
 
 use super::{Checker, Target};
-use crate::actors::explain::DamageFacts;
+use crate::diagnosis::explain::DamageFacts;
 use duramen_api::partition::PartitionState;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::cluster::{Catalogue, Placement, damaged_label};

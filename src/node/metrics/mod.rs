@@ -1,22 +1,20 @@
 //! All metrics of a node at one moment: counters, and what its parts know anyway. Asks no
 //! actor, so it answers even while a shard hangs.
 
-pub(super) mod alerts;
 mod backlogs;
-mod cluster;
+pub(crate) mod cluster;
 mod compaction;
-pub(super) mod explainer;
-pub(super) mod groups;
+pub(crate) mod groups;
 pub(super) mod instruments;
-mod journal;
+pub(crate) mod journal;
 mod log_transactions;
 pub(super) mod open_files;
 pub(super) mod queues;
-pub(super) mod space;
+pub(crate) mod space;
 mod tables;
-pub(super) mod throughput;
+pub(crate) mod throughput;
 mod tiering;
-pub(super) mod transactions;
+pub(crate) mod transactions;
 
 use super::access::certificates::Certificates;
 use super::mirror::Copies;
@@ -60,7 +58,7 @@ const OTHERS: [&str; 2] = ["(other)", ""];
 /// A node with no more partitions than this also shows histograms that are still empty.
 const WHOLE_MAX: usize = 20;
 
-pub(super) struct NodeMetrics {
+pub(crate) struct NodeMetrics {
     pub partitions: Registry,
     pub checker: Arc<super::integrity::Checker>,
     pub instruments: Instruments,

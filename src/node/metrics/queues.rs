@@ -1,8 +1,8 @@
 //! Metrics of the shards that this node leads, by namespace. They are gathered now and then, and metrics show the latest.
 
-use super::alerts::dead_letters::DeadLetters;
-use super::alerts::slow_shards::SlowShards;
 use super::backlogs::{Backlogs, STATES};
+use crate::diagnosis::alerts::dead_letters::DeadLetters;
+use crate::diagnosis::alerts::slow_shards::SlowShards;
 use crate::node::services::queue_failures::ResultFailures;
 use crate::node::services::queues::NodeQueues;
 use arc_swap::ArcSwap;

@@ -1,6 +1,6 @@
 //! What metrics and `explain` show of the transactions that this node coordinates. The node's task keeps it current.
 
-use crate::actors::explain::{MarkerFacts, TransactionNames};
+use crate::diagnosis::explain::{MarkerFacts, TransactionNames};
 use duramen_observe::metrics::Snapshot;
 use duramen_observe::metrics::catalogue as of;
 use duramen_services::transactions::{Outcomes, Summary};

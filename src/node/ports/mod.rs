@@ -109,7 +109,7 @@ impl Socket {
 
 /// A port of a running node.
 #[derive(Debug, Clone)]
-pub(super) struct PortState {
+pub(crate) struct PortState {
     pub port: &'static Port,
     /// `None`: the port is turned off. It still has its metrics.
     pub addr: Option<SocketAddr>,
@@ -127,7 +127,7 @@ pub(super) struct Sockets(Vec<Option<Socket>>);
 
 impl Ports {
     /// Opens the sockets of [`PORTS`], then those of `more`.
-    pub(super) fn open(
+    pub(crate) fn open(
         settings: &Settings,
         more: &[&'static Port],
         files: &Arc<OpenFiles>,

@@ -2,11 +2,11 @@
 //! Their logic is in `duramen_services`; these modules connect it to internal topics and to the front ends.
 
 pub(super) mod directory;
-pub(super) mod groups;
+pub(crate) mod groups;
 pub(super) mod headroom;
 pub(super) mod hosts;
-pub(super) mod queue_failures;
+pub(crate) mod queue_failures;
 mod queue_results;
 pub(super) mod queues;
 pub(super) mod schemas;
-pub(super) mod transactions;
+pub(crate) mod transactions;

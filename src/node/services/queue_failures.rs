@@ -1,6 +1,6 @@
 //! The partitions to which results of the work queue keep failing to be appended, for the log and for `explain`.
 
-use crate::actors::explain::ResultFacts;
+use crate::diagnosis::explain::ResultFacts;
 use duramen_model::LogThrottle;
 use duramen_services::queue::Target;
 use parking_lot::{Mutex, MutexGuard};

@@ -1,8 +1,8 @@
 //! Builds the APIs that front ends call, and starts the front ends.
 
 use super::Base;
+use crate::diagnosis::health::HealthCheck;
 use crate::node::cluster::Cluster;
-use crate::node::cluster::health::HealthCheck;
 use crate::node::cluster::membership::advertised_rpc;
 use crate::node::cluster::usage::UsageMeter;
 use crate::node::integrity::NodeIntegrity;

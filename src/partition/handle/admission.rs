@@ -1,8 +1,8 @@
 //! Admits proposals to the raft actor, and turns its refusals into errors for producers.
 
 use super::{PartitionHandle, RETRY_AFTER};
-use crate::actors::explain::OverloadFacts;
 use crate::actors::raft::RaftActor;
+use crate::diagnosis::explain::OverloadFacts;
 use duramen_api::partition::{LeaderHint, ProduceError};
 use duramen_api::readers::Gone;
 use duramen_model::ReplicaId;

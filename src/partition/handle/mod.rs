@@ -17,10 +17,10 @@ mod transactions;
 pub(crate) use check::invalid;
 
 use super::published::{Phase, Published};
-use crate::actors::explain::{GroupFacts, OverloadFacts, PartitionFacts};
 use crate::actors::plugins::PluginQueue;
 use crate::actors::raft::{Body, Claim, Propose, RaftActor, ReadIndex};
-use crate::actors::service_failures::ServiceFailures;
+use crate::diagnosis::explain::{GroupFacts, OverloadFacts, PartitionFacts};
+use crate::diagnosis::service_failures::ServiceFailures;
 use crate::log::batch::{self, BatchBuilder, BatchLimits, Compression, ValidBatches};
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;

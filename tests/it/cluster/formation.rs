@@ -139,7 +139,7 @@ fn a_node_comes_back_under_another_address_with_its_data() {
 
 #[test]
 fn a_node_that_cannot_join_explains_why() {
-    use duramen::actors::explain::{Reason, Subject};
+    use duramen::diagnosis::explain::{Reason, Subject};
     let directory = tempfile::tempdir().unwrap();
     let mut settings = crate::harness::settings(directory.path());
     let unused: std::net::SocketAddr = crate::harness::free_addr().parse().unwrap();

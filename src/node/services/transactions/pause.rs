@@ -2,7 +2,7 @@
 //! each other one has a commit marker in none.
 
 use super::{Coordinator, NodeTransactions, PARTITIONS};
-use crate::actors::explain::MarkerFacts;
+use crate::diagnosis::explain::MarkerFacts;
 use duramen_api::confirm::confirm_leadership;
 use duramen_api::partition::PartitionApi;
 use duramen_api::transactions::{Described, Filter, Phase};

@@ -3,7 +3,7 @@
 
 use super::markers::Unmarked;
 use super::{Coordinator, NodeTransactions, PARTITIONS};
-use crate::actors::explain::MarkerFacts;
+use crate::diagnosis::explain::MarkerFacts;
 use crate::node::services::hosts::Place;
 use crate::tree::task::{self, Step};
 use duramen_api::partition::PartitionApi;

@@ -4,8 +4,8 @@
 mod lag;
 mod problems;
 
-use super::group_health::GroupHealth;
 use crate::log::SpaceAccount;
+use crate::node::cluster::group_health::GroupHealth;
 use crate::node::integrity::Checker;
 use crate::node::partitions::Registry;
 use crate::partition::handle::PartitionHandle;

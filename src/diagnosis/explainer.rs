@@ -1,21 +1,21 @@
 //! What the view of a node's internals needs from the node: control of its log
 //! levels, and explanations of why something waits.
 
-use super::groups::GroupMetrics;
-use super::space::DiskSpace;
-use super::throughput::Throughput;
-use super::transactions::TransactionMetrics;
-use crate::actors::explain::{
+use crate::actors::log::{Excess, IoPool};
+use crate::diagnosis::explain::{
     ClusterFacts, ElsewhereFacts, Explanation, Facts, Outlook, PartitionFacts, PortFacts,
     SlowedFacts, Subject, explain, symptoms,
 };
-use crate::actors::log::{Excess, IoPool};
 use crate::log::journal::LogKey;
 use crate::node::access::certificates::Certificates;
 use crate::node::backup::LastBackup;
 use crate::node::cluster::advertise::is_loopback;
 use crate::node::cluster::group_health::{GroupHealth, name_of};
 use crate::node::integrity::Checker;
+use crate::node::metrics::groups::GroupMetrics;
+use crate::node::metrics::space::DiskSpace;
+use crate::node::metrics::throughput::Throughput;
+use crate::node::metrics::transactions::TransactionMetrics;
 use crate::node::partitions::Registry;
 use crate::node::ports::{PortState, Ports};
 use crate::node::services::queue_failures::ResultFailures;

@@ -168,7 +168,7 @@ pub struct PartitionFacts {
     /// Its readers, those that have waited longest first.
     pub readers: Vec<ReaderStatus>,
     /// Set while the service on it keeps failing.
-    pub service_failures: Option<crate::actors::service_failures::FailureSeries>,
+    pub service_failures: Option<crate::diagnosis::service_failures::FailureSeries>,
     /// Requests in progress.
     pub in_flight: usize,
     /// The limit of requests in progress.

@@ -240,7 +240,7 @@ fn a_slowed_client_is_no_fault_and_is_named_beside_one() {
     let mut facts = calm();
     let (client, quota) = ("the user ada".into(), "5 bytes per second for reading".into());
     let lasts = std::time::Duration::from_secs(3);
-    facts.cluster.slowed = vec![crate::actors::explain::SlowedFacts { client, quota, lasts }];
+    facts.cluster.slowed = vec![crate::diagnosis::explain::SlowedFacts { client, quota, lasts }];
     for (is_removed, reason) in [(false, Reason::Serving), (true, Reason::Removed)] {
         facts.cluster.is_removed = is_removed;
         let mut explanation = of_node(&facts);

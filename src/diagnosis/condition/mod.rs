@@ -4,10 +4,10 @@
 
 mod stall;
 
-use super::metrics::NodeMetrics;
-use super::partitions::partition::PartitionContext;
 use crate::actors::raft::ConditionsChanged;
 use crate::log::disk::PendingWrites;
+use crate::node::metrics::NodeMetrics;
+use crate::node::partitions::partition::PartitionContext;
 use crate::partition::handle::PartitionHandle;
 use crate::partition::published::Phase;
 use crate::tree::task::{self, Step};
@@ -30,7 +30,7 @@ const ROUND: Duration = Duration::from_millis(250);
 const ROUNDS_PER_REPLICA_SCAN: u64 = 4;
 
 #[derive(Clone)]
-pub(super) struct ConditionMonitor {
+pub(crate) struct ConditionMonitor {
     pub context: PartitionContext,
     pub pending_writes: Arc<PendingWrites>,
     pub metrics: Arc<NodeMetrics>,

@@ -2,14 +2,14 @@
 //! [`Reaction`]. Every few rounds it asks what `cluster health` and `explain node` call wrong.
 //! It reads only what partitions publish, so it works while a shard or a disk hangs.
 
-pub(super) mod dead_letters;
+pub(crate) mod dead_letters;
 mod reactions;
-pub(super) mod slow_shards;
-pub(super) mod stuck_group;
+pub(crate) mod slow_shards;
+pub(crate) mod stuck_group;
 
-use super::NodeMetrics;
 use super::explainer::NodeExplainer;
-use crate::node::cluster::health::HealthCheck;
+use crate::diagnosis::health::HealthCheck;
+use crate::node::metrics::NodeMetrics;
 use crate::node::partitions::partition::Partition;
 use crate::tree::task;
 use duramen_api::control::ControlApi;

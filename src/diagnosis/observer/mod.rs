@@ -10,7 +10,7 @@ pub use duramen_api::observe::{
     OpenTap, PartKind, PartReport, PlaceKind, PlaceReport, TreeReport,
 };
 
-use super::plugins::Plugins;
+use crate::actors::plugins::Plugins;
 use arc_swap::ArcSwap;
 use duramen_api::observe::{Explanation, ShardsReport, Subject, Usage};
 use duramen_api::plugins::PluginsApi;
