@@ -43,6 +43,7 @@ pub mod history;
 pub mod partition;
 #[doc(hidden)]
 pub mod raft;
+mod replicas;
 mod tree;
 mod tree;
 #[doc(hidden)]

@@ -34,26 +34,25 @@
 pub(crate) mod access;
 pub(crate) mod backup;
 pub(crate) mod cluster;
+mod housekeeping;
 pub(crate) mod integrity;
 pub(crate) mod metrics;
 mod mirror;
-pub(crate) mod partitions;
 #[doc(hidden)] // internal: public only for the example in tests/
 pub mod ports;
 #[doc(hidden)] // internal: public for the binary
 pub mod restore;
 mod running;
 pub(crate) mod services;
-pub(crate) mod shards;
-mod start;
+pub(crate) mod start;
 
+#[doc(hidden)]
+pub use crate::replicas::ReconcileError as PlantError;
+pub use crate::replicas::{Partitions, ReconcileError};
 pub use crate::tree::NodeError;
 pub use cluster::{controller, peers};
 pub use duramen_frontends::cluster::ClusterView;
 pub use mirror::MirrorPlan;
-#[doc(hidden)]
-pub use partitions::ReconcileError as PlantError;
-pub use partitions::{Partitions, ReconcileError};
 #[doc(hidden)]
 pub use start::offline;
 
@@ -116,7 +115,7 @@ pub struct Node {
     pub(crate) hub: Arc<Hub>,
     observer: Arc<dyn ObserveApi>,
     crashes: Arc<CrashStore>,
-    data_dir: Arc<DataDir>,
+    pub(crate) data_dir: Arc<DataDir>,
     pub(crate) rpc_addr: SocketAddr,
     http_addr: SocketAddr,
     pub(crate) ports: ports::Ports,
@@ -125,7 +124,7 @@ pub struct Node {
     pub(crate) logger: Logger,
     telemetry: Option<Telemetry>,
     pub(crate) view: ClusterView,
-    peers: Arc<Peers>,
+    pub(crate) peers: Arc<Peers>,
     home: Option<Arc<ClusterHome>>,
     pub(crate) certificates: Option<Arc<Certificates>>,
     hand_over: HandOver,

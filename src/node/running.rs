@@ -1,11 +1,11 @@
 //! The API of a running node: its parts, its state, and its shutdown.
 
-use super::partitions::partition::Partition;
-use super::partitions::{Partitions, journal};
 use super::ports::readiness::CATALOGUE_PATIENCE;
 use super::{ClusterView, Node};
 use crate::actors::replicator::Peers;
 use crate::partition::handle::PartitionHandle;
+use crate::replicas::partition::Partition;
+use crate::replicas::{Partitions, journal};
 use crate::tree::CLOSE_GRACE;
 use duramen_api::observe::ObserveApi;
 use duramen_api::partition::PartitionState;

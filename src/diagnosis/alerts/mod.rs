@@ -10,7 +10,7 @@ pub(crate) mod stuck_group;
 use super::explainer::NodeExplainer;
 use crate::diagnosis::health::HealthCheck;
 use crate::node::metrics::NodeMetrics;
-use crate::node::partitions::partition::Partition;
+use crate::replicas::partition::Partition;
 use crate::tree::task;
 use duramen_api::control::ControlApi;
 use duramen_model::{Clock, RaftIndex, ReplicaId};

@@ -5,11 +5,11 @@ mod lag;
 mod problems;
 
 use crate::log::SpaceAccount;
-use crate::node::cluster::group_health::GroupHealth;
 use crate::node::integrity::Checker;
-use crate::node::partitions::Registry;
 use crate::partition::handle::PartitionHandle;
 use crate::partition::published::Phase;
+use crate::replicas::Registry;
+use crate::replicas::group_health::GroupHealth;
 use duramen_api::partition::PartitionState;
 use duramen_client::wire::notes::CONTROLLER_REPLICA;
 use duramen_client::wire::pb::duramen::v1 as pb;

@@ -2,7 +2,7 @@
 //! controls the node's disk can forge its own files, but not the copies on other nodes. After a crash
 //! a line may be copied twice; its number shows that.
 
-use crate::node::partitions::topics::NodeTopics;
+use crate::replicas::topics::NodeTopics;
 use crate::tree::task;
 use duramen_api::control::ControlApi;
 use duramen_api::topics::TopicError;

@@ -3,7 +3,7 @@
 use crate::actors::log::Holds;
 use crate::log::disk::Disk;
 use crate::log::{LogError, stable};
-use crate::node::partitions::partition::PartitionContext;
+use crate::replicas::partition::PartitionContext;
 use duramen_model::{Clock, Timestamp};
 use duramen_observe::metrics::Snapshot;
 use duramen_observe::metrics::catalogue as of;

@@ -8,12 +8,12 @@ mod restores;
 pub(crate) use last::LastBackup;
 pub(crate) use restores::NodeRestores;
 
-use super::partitions::partition::PartitionContext;
-use super::partitions::topics::NodeTopics;
 use super::services::transactions::{NodeTransactions, Pause};
 use crate::actors::log::{Holds, RecordsHold, Work};
 use crate::log::disk::Disk;
 use crate::partition::handle::PartitionHandle;
+use crate::replicas::partition::PartitionContext;
+use crate::replicas::topics::NodeTopics;
 use crate::tree::task::blocking;
 use bytes::Bytes;
 use duramen_api::confirm::confirm_leadership;

@@ -4,14 +4,11 @@
 pub(crate) mod advertise;
 mod calls;
 pub mod controller;
-pub(crate) mod group_health;
 pub(super) mod handover;
 pub(super) mod membership;
 pub mod peers;
 pub(super) mod usage;
 
-use super::offline::CONTROLLER;
-use super::partitions::partition::{Partition, PartitionContext, PartitionPlan};
 use crate::actors::controller::{
     Control, ControlParts, Formation, FormationHost, FormationOptions, MaintenanceOptions,
     ReplicaControl,
@@ -21,6 +18,8 @@ use crate::actors::raft::Transfer;
 use crate::actors::replicator::{OutboxLimits, Peers, PeersParts, ReplicatorOptions};
 use crate::partition::groups::Groups;
 use crate::partition::handle::PartitionHandle;
+use crate::replicas::files::CONTROLLER;
+use crate::replicas::partition::{Partition, PartitionContext, PartitionPlan};
 use crate::tree::{supervisor, task};
 use calls::Calls;
 use duramen_api::addresses::{Addresses, LocalIdentity, NodeLocation};
@@ -182,7 +181,7 @@ pub(super) struct ClusterHome {
 }
 
 struct Replicators {
-    peers: Arc<Peers>,
+    pub(crate) peers: Arc<Peers>,
     root: Supervisor,
     parent: Supervisor,
     addresses: Arc<Addresses>,

@@ -1,6 +1,6 @@
 //! How large and how busy the partitions of the cluster are, so that balancing moves those that disturb least.
 
-use crate::node::partitions::Registry;
+use crate::replicas::Registry;
 use duramen_api::control::ControlApi;
 use duramen_api::ends::{EndsApi, Extent};
 use duramen_api::groups::TopicPartition;

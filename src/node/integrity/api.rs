@@ -1,7 +1,7 @@
 //! Requests for checks, and their results, from clients and between nodes.
 
 use super::{Checker, Request, Target};
-use crate::node::partitions::topics::NodeTopics;
+use crate::replicas::topics::NodeTopics;
 use duramen_api::partition::{PartitionApi, PartitionState};
 use duramen_api::topics::TopicsApi;
 use duramen_client::wire::pb::duramen::v1 as pb;

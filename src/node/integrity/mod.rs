@@ -11,12 +11,12 @@ mod rounds;
 
 pub(crate) use api::NodeIntegrity;
 
-use super::partitions::partition::PartitionContext;
-use super::partitions::{LocalReplica, Registry};
 use crate::actors::log::RunRetention;
 use crate::log::disk::Disk;
 use crate::log::scrub::{Files, Suspects};
 use crate::partition::handle::PartitionHandle;
+use crate::replicas::partition::PartitionContext;
+use crate::replicas::{LocalReplica, Registry};
 use crate::tree::task;
 use duramen_api::partition::PartitionState;
 use duramen_model::{Clock, GroupId};

@@ -1,6 +1,6 @@
 //! The metrics of compaction. Partitions without it have no such series.
 
-use crate::node::partitions::LocalReplica;
+use crate::replicas::LocalReplica;
 use duramen_api::compaction::CompactionStatus;
 use duramen_observe::metrics::Snapshot;
 use duramen_observe::metrics::catalogue as of;

@@ -18,14 +18,14 @@ pub(crate) mod transactions;
 
 use super::access::certificates::Certificates;
 use super::mirror::Copies;
-use super::partitions::topics::status_of;
-use super::partitions::{LocalReplica, Registry};
 use super::ports::limits::SharedLimits;
 use super::ports::{PortState, Ports};
-use super::shards::ShardView;
 use crate::actors::log::IoPool;
 use crate::actors::plugins::Plugins;
 use crate::actors::replicator::Peers;
+use crate::replicas::shards::ShardView;
+use crate::replicas::topics::status_of;
+use crate::replicas::{LocalReplica, Registry};
 use arc_swap::ArcSwap;
 use duramen_api::partition::{PartitionState, PartitionStatus};
 use duramen_frontends::net::authenticator::Authenticator;
@@ -312,8 +312,8 @@ fn last_step(path: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::partitions::ReplicaSlot;
-    use crate::node::partitions::partition::PartitionPlan;
+    use crate::replicas::ReplicaSlot;
+    use crate::replicas::partition::PartitionPlan;
     use duramen_metadata::cluster::TopicSettings;
     use duramen_model::{GroupId, NodeId, ReplicaId, TopicId};
     use duramen_observe::metrics::Value;

@@ -1,7 +1,7 @@
 //! Measures the free space of the node's disk, also while nobody appends.
 
 use crate::log::disk::Disk;
-use crate::node::partitions::partition::PartitionContext;
+use crate::replicas::partition::PartitionContext;
 use crate::tree::task;
 use duramen_api::observe::DiskUsage;
 use duramen_observe::alerts::SpaceTrend;

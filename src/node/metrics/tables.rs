@@ -1,7 +1,7 @@
 //! The metrics of tables. Other partitions have no such series.
 
-use crate::node::partitions::LocalReplica;
 use crate::partition::table::IndexStatus;
+use crate::replicas::LocalReplica;
 use duramen_observe::metrics::Snapshot;
 use duramen_observe::metrics::catalogue as of;
 use std::sync::Arc;

@@ -4,7 +4,7 @@
 //! The count advances when it is read, which keeps it off the path of a record. What was appended between two readings
 //! counts by the replica's role at the second one.
 
-use crate::node::partitions::Registry;
+use crate::replicas::Registry;
 use duramen_metadata::cluster::INTERNAL;
 use duramen_model::ReplicaId;
 use parking_lot::Mutex;

@@ -11,11 +11,11 @@ mod holes;
 
 pub(crate) use control::MirrorControl;
 
-use super::partitions::files::{self, Mark};
-use super::partitions::partition::{PartitionContext, PartitionPlan, log_options};
-use super::partitions::{Registry, plan_from};
 use crate::actors::task::{self as task_actor, Serve, TaskActor};
 use crate::log::{Log, ResetTo};
+use crate::replicas::files::{self, Mark};
+use crate::replicas::partition::{PartitionContext, PartitionPlan, log_options};
+use crate::replicas::{Registry, plan_from};
 use crate::tree::task::{blocking, until_stopped};
 use crate::tree::{CLOSE_GRACE, supervisor};
 use duramen_client::{
@@ -61,7 +61,7 @@ pub struct MirrorPlan {
 
 impl MirrorPlan {
     /// The error message for producers.
-    pub(super) fn read_only(&self) -> Arc<str> {
+    pub(crate) fn read_only(&self) -> Arc<str> {
         format!("this node mirrors {} from {}: produce there", self.topic, self.source()).into()
     }
 

@@ -3,7 +3,7 @@
 use super::limits::SharedLimits;
 use super::readiness::NodeReadiness;
 use crate::node::metrics::NodeMetrics;
-use crate::node::partitions::topics::NodeTopics;
+use crate::replicas::topics::NodeTopics;
 use arc_swap::ArcSwapOption;
 use duramen_api::observe::ObserveApi;
 use duramen_api::queue::QueueApi;
@@ -27,7 +27,7 @@ use std::sync::Arc;
 pub struct FrontendContext {
     pub(in crate::node) root: Supervisor,
     pub(crate) logger: Logger,
-    pub(in crate::node) topics: NodeTopics,
+    pub(crate) topics: NodeTopics,
     pub(crate) groups: GroupParts,
     pub(crate) queue: Option<Arc<dyn QueueApi>>,
     pub(in crate::node) peer: PeerService,
@@ -43,7 +43,7 @@ pub struct FrontendContext {
     pub(crate) limits: SharedLimits,
     pub(in crate::node) faults: RequestedFaults,
     pub(in crate::node) tls: Option<Arc<Tls>>,
-    pub(in crate::node) links: NodeLinks,
+    pub(crate) links: NodeLinks,
     /// The address that Kafka's clients get for the node; `None`: the one that they used.
     pub(in crate::node) kafka_advertised: Arc<ArcSwapOption<String>>,
     /// The settings with their origin, once they are known.

@@ -15,9 +15,9 @@ mod reports;
 pub use context::FrontendContext;
 pub(crate) use context::RequestedFaults;
 
-use super::partitions::topics::NodeTopics;
-use super::shards::Shards;
 use crate::actors::task::{self as task_actor, Serve, TaskActor};
+use crate::replicas::shards::Shards;
+use crate::replicas::topics::NodeTopics;
 use crate::tree::{CLOSE_GRACE, NodeError};
 use duramen_frontends::backend::Backend;
 use duramen_frontends::net::bound_socket::BoundSocket;
@@ -166,7 +166,7 @@ impl Ports {
     }
 
     /// Counts the connections of the port with this section.
-    pub(super) fn connections(&self, section: &str) -> Option<Arc<ConnectionCounters>> {
+    pub(crate) fn connections(&self, section: &str) -> Option<Arc<ConnectionCounters>> {
         let state = self.0.iter().find(|state| state.port.section == section)?;
         Some(Arc::clone(&state.counters))
     }
@@ -180,7 +180,7 @@ impl Ports {
     }
 
     /// Adds an actor for each socket below `frontends`.
-    pub(super) fn serve(
+    pub(crate) fn serve(
         &self,
         Sockets(sockets): Sockets,
         context: &FrontendContext,

@@ -1,7 +1,7 @@
 //! The node's readiness, for probes. Asks no actor, so it answers even while a shard hangs.
 
-use crate::node::cluster::group_health::GroupHealth;
-use crate::node::partitions::{LocalReplica, Registry};
+use crate::replicas::group_health::GroupHealth;
+use crate::replicas::{LocalReplica, Registry};
 use duramen_api::partition::PartitionState;
 use duramen_api::readiness::{Condition, Readiness, SubsystemStatus};
 use duramen_metadata::cluster::NodeState;

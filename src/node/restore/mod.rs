@@ -17,7 +17,7 @@ mod positions;
 mod replica;
 mod standby;
 mod target;
-pub(super) mod uploads;
+pub(crate) mod uploads;
 
 pub use crate::backup::LoweredPosition;
 pub use access::RestoredAccess;

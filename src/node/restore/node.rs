@@ -11,8 +11,8 @@ use super::{
 use crate::backup::SettingsAccess;
 use crate::log::disk::{Disk, RealDisk};
 use crate::node::access::set_mark;
-use crate::node::offline::{CONTROLLER, PARTITIONS};
 use crate::node::services::groups;
+use crate::replicas::files::{CONTROLLER, PARTITIONS};
 use duramen_metadata::cluster::{Catalogue, CatalogueRecord, INTERNAL, Users};
 use duramen_model::{Clock, GroupId, Offset, Record, ReplicaId, SystemClock, Term, TopicName};
 use duramen_ops::data_dir::{Cluster, DataDir, FORMAT_VERSION, ReplicaRecord, Replicas};

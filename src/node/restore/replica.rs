@@ -8,8 +8,8 @@ use crate::log::disk::Disk;
 use crate::log::{
     Entry, EntryPayload, Log, LogError, LogOptions, ReadMode, ReadOutcome, ResetTo, stable,
 };
-use crate::node::partitions::files::Mark;
 use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState, Membership};
+use crate::replicas::files::Mark;
 use bytes::Bytes;
 use duramen_model::{Clock, Offset, RaftIndex, Record, ReplicaId, SystemClock, Term};
 use duramen_ops::data_dir::ReplicaRecord;

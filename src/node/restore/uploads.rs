@@ -10,8 +10,8 @@ use super::target::at;
 use crate::log::cold::{ColdFile, ColdReader};
 use crate::log::disk::Disk;
 use crate::log::{LogError, SpaceAccount, stable};
-use crate::node::partitions::files::{self, Mark};
 use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState};
+use crate::replicas::files::{self, Mark};
 use duramen_metadata::cluster::Catalogue;
 use duramen_model::{GroupId, NodeId, Offset, ReplicaId, Term, TopicId, TopicName};
 use duramen_ops::data_dir::{ReplicaRecord, remove_empty};
@@ -32,7 +32,7 @@ const SPARE_BYTES: u64 = 48 << 20;
 
 /// The uploads of a node. Everything blocks, unless it says otherwise.
 #[derive(Debug)]
-pub(in crate::node) struct Uploads {
+pub(crate) struct Uploads {
     disk: Arc<dyn Disk>,
     space: Arc<SpaceAccount>,
     root: PathBuf,

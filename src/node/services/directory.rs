@@ -1,7 +1,7 @@
 //! The services of users on this node. The registrations are in an internal topic, which most nodes have a copy of.
 
 use super::hosts::{Hosts, LOOK_INTERVAL, NotCreated, Place};
-use crate::node::partitions::topics::NodeTopics;
+use crate::replicas::topics::NodeTopics;
 use crate::tree::task;
 use duramen_api::directory::{
     DIRECTORY_TOPIC, DirectoryAnswer, DirectoryApi, DirectoryError, DirectoryRequest, Registration,

@@ -2,7 +2,7 @@
 //! has filled the disk could never be emptied.
 
 use crate::log::disk::Disk;
-use crate::node::partitions::partition::PartitionContext;
+use crate::replicas::partition::PartitionContext;
 use crate::tree::task;
 use duramen_api::queue::{NewMessage, QueueError};
 use std::path::PathBuf;

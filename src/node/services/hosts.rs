@@ -4,7 +4,7 @@
 //! runs: taking the task out of service takes all its hosts out.
 
 use crate::actors::task::recorder;
-use crate::node::partitions::topics::NodeTopics;
+use crate::replicas::topics::NodeTopics;
 use crate::tree::task::{self, Step};
 use arc_swap::ArcSwap;
 use duramen_api::control::ControlError;

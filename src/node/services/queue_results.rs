@@ -6,7 +6,7 @@
 use super::hosts::Hosts;
 use super::queue_failures::{ResultFailures, Series};
 use crate::log::batch::BatchBuilder;
-use crate::node::partitions::topics::NodeTopics;
+use crate::replicas::topics::NodeTopics;
 use duramen_api::partition::{PendingAck, ProduceError, SequenceFault};
 use duramen_api::queue::Xid;
 use duramen_frontends::route::{NotTaken, Route, ToAppend};

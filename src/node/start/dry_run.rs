@@ -3,9 +3,9 @@
 use super::has_controller;
 use crate::log::disk::RealDisk;
 use crate::node::access::certificates::Certificates;
-use crate::node::partitions::partition::log_options;
 use crate::node::ports::dns;
 use crate::node::{Node, access};
+use crate::replicas::partition::log_options;
 use crate::tree::NodeError;
 use duramen_model::{Clock, SystemClock};
 use duramen_ops::data_dir::{DataDirError, inspect, inspect_ignoring_lock};

@@ -1,19 +1,16 @@
 //! What a start expects of a data directory beside the stores, for `duramen segment verify`. Blocks; changes nothing.
 
+pub use crate::replicas::files::{CONTROLLER, PARTITIONS};
+
 use super::has_controller;
 use crate::log::disk::RealDisk;
 use crate::log::{LogError, stable};
-use crate::node::partitions::files::Mark;
 use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState};
+use crate::replicas::files::Mark;
 use duramen_model::ReplicaId;
 use duramen_ops::data_dir::{DataDirError, recorded};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-
-/// Where a data directory keeps the log of the catalogue …
-pub const CONTROLLER: &str = "controller";
-/// … and those of the topics, each in `TOPIC/NUMBER`.
-pub const PARTITIONS: &str = "partitions";
 
 /// The logs that a node would look for, each with the reason if it would not find the log's files. `found` are the
 /// directories that exist; those that a member was still creating or removing are left out.

@@ -5,7 +5,7 @@ mod share;
 
 use super::hosts::{Hosts, LOOK_INTERVAL, Place};
 use crate::node::metrics::groups::GroupMetrics;
-use crate::node::partitions::topics::NodeTopics;
+use crate::replicas::topics::NodeTopics;
 use crate::tree::task;
 use duramen_api::ends::EndsApi;
 use duramen_api::groups::assigned::{ConsumerAnswering, ConsumerError, ConsumerRequest, GroupType};

@@ -6,7 +6,7 @@ use super::headroom::Headroom;
 use super::hosts::{Hosts, LOOK_INTERVAL, NotCreated, Place};
 use super::queue_results::QueueResults;
 use crate::node::metrics::queues::QueueMetrics;
-use crate::node::partitions::topics::NodeTopics;
+use crate::replicas::topics::NodeTopics;
 use crate::tree::task;
 use duramen_api::confirm::is_confirmed;
 use duramen_api::control::ControlError;

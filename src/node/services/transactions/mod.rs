@@ -10,7 +10,7 @@ pub(crate) use pause::Pause;
 use super::hosts::{Hosts, LOOK_INTERVAL};
 use crate::log::batch::Marker;
 use crate::node::metrics::transactions::TransactionMetrics;
-use crate::node::partitions::topics::NodeTopics;
+use crate::replicas::topics::NodeTopics;
 use duramen_api::groups::GroupsApi;
 use duramen_api::leadership::ELECTION_WAIT_MAX;
 use duramen_api::topics::TopicsApi;

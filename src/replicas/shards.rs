@@ -1,7 +1,7 @@
 //! The shard threads of a node, and what runs on which. A shard starts when it gets its first partition or connection.
 
-use super::partitions::Registry;
-use super::partitions::partition::PartitionPlan;
+use super::Registry;
+use super::partition::PartitionPlan;
 use crate::actors::task::{self as task_actor, Serve, TaskActor};
 use crate::tree::task::until_stopped;
 use crate::tree::{CLOSE_GRACE, supervisor};

@@ -19,13 +19,13 @@ use crate::log::scrub::Suspects;
 use crate::log::{LogOptions, Priority, SpaceAccount, frame};
 use crate::node::restore::uploads::Uploads;
 use crate::node::services::transactions;
-use crate::node::shards::Shards;
 use crate::partition::gather::GatherOptions;
 use crate::partition::groups::{Groups, LocalReplica, Wanted};
 use crate::partition::handle::PartitionHandle;
 use crate::partition::peers::PeerPost;
 use crate::partition::published::Published;
 use crate::partition::table::IndexMemory;
+use crate::replicas::shards::Shards;
 use crate::tree::supervisor;
 use duramen_api::leadership::Leadership;
 use duramen_guards::tls::ClientTls;
@@ -73,7 +73,7 @@ pub(crate) struct PartitionContext {
     /// `None` on a node without a store.
     pub store: Option<Arc<StoreAccess>>,
     pub suspects: Arc<Suspects>,
-    pub(in crate::node) uploads: Arc<Uploads>,
+    pub(crate) uploads: Arc<Uploads>,
     pub groups: Arc<Groups>,
     pub leadership: Arc<Leadership>,
     pub post: Arc<dyn PeerPost>,

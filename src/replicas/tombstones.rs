@@ -5,7 +5,7 @@ use super::topics::NodeTopics;
 use crate::actors::log::HistoryContext;
 use crate::actors::task::Step;
 use crate::history::{Event, ExpiryLimit};
-use crate::node::cluster::group_health::name_of;
+use crate::replicas::group_health::name_of;
 use crate::tree::task;
 use duramen_api::topics::TopicsApi;
 use duramen_client::wire::pb::duramen::v1 as pb;

@@ -1,9 +1,9 @@
 //! Which logs the housekeeping actor looks after.
 
-use super::Registry;
 use crate::actors::housekeeping::{self, HousekeepingActor, WatchedPartition};
 use crate::log::SpaceAccount;
 use crate::node::cluster::ClusterHome;
+use crate::replicas::Registry;
 use duramen_supervision::{ActorThread, Supervisor};
 use std::sync::Arc;
 use std::time::Duration;

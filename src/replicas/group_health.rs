@@ -2,8 +2,8 @@
 //! reached, and since when there is no leader. Asks no actor.
 
 use crate::diagnosis::explain::{GroupFacts, GroupTrouble, group_trouble};
-use crate::node::partitions::LocalReplica;
 use crate::partition::handle::PartitionHandle;
+use crate::replicas::LocalReplica;
 use duramen_frontends::cluster::ClusterView;
 use duramen_metadata::cluster::Catalogue;
 use duramen_model::{Clock, GroupId, NodeId, ReplicaId};

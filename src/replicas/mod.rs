@@ -3,23 +3,24 @@
 
 mod changes;
 mod cold_plan;
-pub(super) mod compaction;
-pub(super) mod ends;
-pub(super) mod files;
-pub(super) mod housekeeping;
+pub(crate) mod compaction;
+pub(crate) mod ends;
+pub(crate) mod files;
+pub(crate) mod group_health;
 pub(crate) mod journal;
 pub(crate) mod partition;
 mod plans;
-pub(super) mod plugins;
+pub(crate) mod plugins;
 mod readers;
-pub(super) mod reconcile;
+pub(crate) mod reconcile;
 mod reconfigure;
 mod registry;
+pub(crate) mod shards;
 mod slots;
 mod tables;
-pub(super) mod tombstones;
-pub(super) mod topic_settings;
-pub(super) mod topics;
+pub(crate) mod tombstones;
+pub(crate) mod topic_settings;
+pub(crate) mod topics;
 mod twins;
 
 use crate::log::Priority;
@@ -113,7 +114,7 @@ impl Partitions {
     ///
     /// # Errors
     /// The record cannot be read.
-    pub(super) fn start_recorded(
+    pub(crate) fn start_recorded(
         root: &Supervisor,
         context: PartitionContext,
         data_dir: Arc<DataDir>,
@@ -147,7 +148,7 @@ impl Partitions {
     ///
     /// # Errors
     /// It cannot be recorded.
-    pub(super) fn found(&self) -> Result<(), DataDirError> {
+    pub(crate) fn found(&self) -> Result<(), DataDirError> {
         let mut seen = self.0.seen_incarnation.try_lock().expect("nothing runs yet");
         if *seen >= ReplicaId::FIRST.incarnation() {
             return Ok(());
@@ -187,7 +188,7 @@ impl Partitions {
     }
 
     /// The table of replicas, for code that only reads it.
-    pub(super) fn registry(&self) -> &Registry {
+    pub(crate) fn registry(&self) -> &Registry {
         &self.0.registry
     }
 
@@ -429,8 +430,8 @@ impl Partitions {
     }
 
     /// Objects that must be gone once the node has stopped, with their names.
-    pub fn traces(&self) -> Vec<super::Trace> {
-        let mut traces: Vec<super::Trace> =
+    pub fn traces(&self) -> Vec<crate::node::Trace> {
+        let mut traces: Vec<crate::node::Trace> =
             vec![("the registry of partitions", Arc::downgrade(&self.0) as _)];
         for (_, _, local) in self.0.registry.all() {
             let Some(started) = local.started() else { continue };

@@ -2,8 +2,8 @@
 //! from the catalogue and the table of leaders.
 
 use super::{LocalReplica, Registry, ReplicaSlot};
-use crate::node::cluster::group_health::GroupHealth;
 use crate::partition::handle::PartitionHandle;
+use crate::replicas::group_health::GroupHealth;
 use duramen_api::compaction::CompactionStatus;
 use duramen_api::conditions::NodeCondition;
 use duramen_api::control::{Answering, ControlApi};

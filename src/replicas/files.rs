@@ -7,6 +7,11 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::Path;
 
+/// Where a data directory keeps the log of the catalogue …
+pub const CONTROLLER: &str = "controller";
+/// … and those of the topics, each in `TOPIC/NUMBER`.
+pub const PARTITIONS: &str = "partitions";
+
 const MARK: &str = "replica";
 const MARK_NEW: &str = "replica.new";
 /// The mark of a replica that has left this node, until `replicas.json` says so too.
