@@ -21,6 +21,7 @@ macro_rules! mail_named {
 }
 
 pub(crate) mod absent;
+pub(crate) mod compactor;
 pub mod controller;
 pub(crate) mod housekeeping;
 pub(crate) mod journal;

@@ -42,7 +42,7 @@ impl PublishedTransactions {
     }
 
     /// Replaces the view, unless the new one is older: a partition that restarts reads its table again.
-    pub(super) fn publish(&self, new: TransactionView) {
+    pub(crate) fn publish(&self, new: TransactionView) {
         let new = Arc::new(new);
         let mut view = self.view.write();
         if view.as_ref().is_none_or(|known| known.applied <= new.applied) {

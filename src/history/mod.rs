@@ -9,6 +9,7 @@ mod events;
 mod expiry;
 mod followers;
 mod passes;
+pub(crate) mod runner;
 #[cfg(test)]
 mod tests;
 mod tier;

@@ -2,10 +2,10 @@
 //! it without a message or a wait, also while the actors restart.
 
 use super::table::Table;
-use crate::actors::log::PublishedHistory;
 use crate::actors::raft::EntryLimits;
 use crate::actors::settled::PublishedTransactions;
 use crate::actors::tier::{Tier, TierConfig};
+use crate::history::runner::PublishedHistory;
 use crate::log::scrub::DamageSink;
 use crate::log::{LogView, SpaceWait};
 use crate::raft::Membership;

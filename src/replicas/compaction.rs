@@ -2,8 +2,9 @@
 
 use super::topics::NodeTopics;
 use super::{LocalReplica, ReplicaSlot, tombstones};
-use crate::actors::log::{ColdPeers, RunRetention};
+use crate::actors::log::RunRetention;
 use crate::history::ColdSource;
+use crate::history::runner::ColdPeers;
 use crate::tree::task::blocking;
 use bytes::Bytes;
 use duramen_api::partition::PartitionState;

@@ -6,11 +6,12 @@ use super::files::{self, Mark};
 use super::topic_settings::overridden;
 use super::{plugins, tables};
 use crate::actors::log::{
-    self as log_actor, HistoryContext, IoPool, LogActor, LogPlan, RunRetention, SharedLogState,
+    self as log_actor, IoPool, LogActor, LogPlan, RunRetention, SharedLogState,
 };
 use crate::actors::plugins::Plugins;
 use crate::actors::raft::{self as raft_actor, EntryLimits, RaftActor, RaftOptions, RaftPlan};
 use crate::actors::tier::StoreAccess;
+use crate::history::runner::HistoryContext;
 use crate::history::{History, TierState};
 use crate::log::batch::BatchLimits;
 use crate::log::disk::Disk;

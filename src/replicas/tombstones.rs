@@ -2,8 +2,8 @@
 
 use super::partition::Partition;
 use super::topics::NodeTopics;
-use crate::actors::log::HistoryContext;
 use crate::actors::task::Step;
+use crate::history::runner::HistoryContext;
 use crate::history::{Event, ExpiryLimit};
 use crate::replicas::group_health::name_of;
 use crate::tree::task;

@@ -1,9 +1,9 @@
 //! The jobs of an open log, each stamped like a message between actors, and its reports.
 
-use super::history::{CopyTask, Session, WrittenFile};
 use super::plan::Counted;
 use super::{Append, LogConfig, timers};
 use crate::actors::raft::LogReady;
+use crate::history::runner::{CopyTask, Session, WrittenFile};
 use crate::history::{Housekeeping, Housekept};
 use crate::log::producers::ProducerTable;
 use crate::log::{Entry, EntryPayload};
@@ -18,7 +18,7 @@ use tokio::runtime::Handle;
 
 /// What the open log is asked to do.
 #[derive(Debug)]
-pub(super) enum Job {
+pub(crate) enum Job {
     Append(Append),
     Wait(Duration),
     /// Sync the segment, for the journal's sake.

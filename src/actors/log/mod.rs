@@ -6,13 +6,12 @@ mod append;
 mod background;
 mod config;
 mod excess;
-mod history;
 mod idle;
-mod jobs;
+pub(crate) mod jobs;
 mod measured;
-mod open_log;
+pub(crate) mod open_log;
 mod opening;
-mod plan;
+pub(crate) mod plan;
 mod pool;
 mod queue;
 mod reserve;
@@ -24,14 +23,11 @@ mod scheduler;
 mod scheduler_tests;
 mod timers;
 mod transactions;
-mod worker;
+pub(crate) mod worker;
 
 pub use background::{Background, SlowFlush, Work};
 pub(crate) use config::LogConfig;
 pub use excess::Excess;
-pub(crate) use history::{
-    ColdPeers, HistoryContext, HistoryEvent, Holds, PublishedHistory, RecordsHold,
-};
 pub use jobs::RetentionDone;
 pub use plan::{LogPlan, SharedLogState};
 pub use pool::IoPool;
@@ -42,6 +38,7 @@ pub(crate) use rounds::JournalHost;
 pub use {plan::SharedLogState as Lives, pool::IoPool as Crew};
 
 use super::raft::{LogReady, RaftActor, RetentionDue};
+use crate::history::runner::Runner;
 use crate::history::{Event, Followers};
 use crate::log::cold::ColdList;
 use crate::log::producers::ProducerTable;
@@ -52,7 +49,6 @@ use arc_swap::ArcSwapOption;
 use duramen_model::{Disposition, RaftIndex};
 use duramen_observe::{Mail, MailLoad, TraceContext};
 use duramen_supervision::{ActorEnv, Backoff, ChildSpec, InstanceAddr, Restart, mail, receives};
-use history::Runner;
 use jobs::{Job, Report};
 use queue::Jobs;
 use std::fmt;
@@ -155,10 +151,10 @@ pub struct SaveAndRetain {
 
 #[derive(Debug)]
 pub struct LogActor {
-    env: ActorEnv<Self>,
-    plan: Arc<LogPlan>,
+    pub(crate) env: ActorEnv<Self>,
+    pub(crate) plan: Arc<LogPlan>,
     /// The version by which it decides.
-    config: Arc<LogConfig>,
+    pub(crate) config: Arc<LogConfig>,
     jobs: Option<Jobs>,
     raft: ToRaft,
     ready: Option<Box<LogReady>>,
@@ -169,8 +165,8 @@ pub struct LogActor {
     /// The timer for a requested pass that waits.
     request_poll: Option<SpawnHandle>,
     /// Ends this generation's pass or copy of cold files.
-    is_over: Arc<AtomicBool>,
-    history: Runner,
+    pub(crate) is_over: Arc<AtomicBool>,
+    pub(crate) history: Runner,
 }
 
 impl LogActor {
@@ -199,7 +195,7 @@ impl LogActor {
 
     /// Starts housekeeping. One runs at a time, or reminders would accumulate while a disk call hangs. None runs
     /// before the log is open and the raft actor attached: the state machine decides by what these publish.
-    fn run_retention(&mut self) {
+    pub(crate) fn run_retention(&mut self) {
         let raft = self.raft.load();
         let raft = raft.as_ref().filter(|_| !self.is_retaining && self.history.is_open());
         self.is_retention_due = raft.is_none();
@@ -232,7 +228,7 @@ impl LogActor {
         }
     }
 
-    fn send(&self, job: Job) {
+    pub(crate) fn send(&self, job: Job) {
         // There is no queue only after a failure, and then this actor is about to end.
         if let Some(jobs) = &self.jobs {
             jobs.send(job);

@@ -7,7 +7,6 @@
 
 use super::append::Staged;
 use super::config::LogConfig;
-use super::history::Session;
 use super::idle::IdleStep;
 use super::jobs::{Job, QueuedJob, Report};
 use super::plan::{Counted, LogPlan};
@@ -17,6 +16,7 @@ use super::rounds::InRound;
 use super::saved::{find_producers, read_hard_state};
 use super::worker::{Stop, Worker};
 use crate::actors::raft::{LogReady, WaitOver};
+use crate::history::runner::Session;
 use crate::log::{Log, Priority, RESUME_BYTES, Recovered, SpaceWait};
 use crate::partition::published::Phase;
 use crate::raft::TermRuns;
@@ -33,7 +33,7 @@ const FENCE_WAIT: Duration = Duration::from_secs(5);
 const FREEING_RESUME_BYTES: u64 = 64 << 10;
 
 /// An open log and its state.
-pub(super) struct OpenLog {
+pub(crate) struct OpenLog {
     pub worker: Arc<Worker>,
     pub plan: Arc<LogPlan>,
     /// The version under which the actor decided the job in hand.

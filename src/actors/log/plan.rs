@@ -2,8 +2,8 @@
 
 use super::background::{Running, Work};
 use super::config::LogConfig;
-use super::history::HistoryContext;
 use super::pool::IoPool;
+use crate::history::runner::HistoryContext;
 use crate::log::disk::Disk;
 use crate::log::journal::LogKey;
 use crate::log::{LogOptions, Priority, SpaceAccount};
@@ -52,7 +52,7 @@ pub struct LogPlan {
 #[derive(Debug, Default)]
 pub struct SharedLogState {
     /// Keeps threads of earlier generations from writing.
-    pub(super) fence: Arc<Fence>,
+    pub(crate) fence: Arc<Fence>,
     /// The node's account of free space; `None` if the log keeps its own.
     pub(super) space: Option<Arc<SpaceAccount>>,
     /// How much of the reserve its records may use.
@@ -65,9 +65,9 @@ pub struct SharedLogState {
     /// Its name in the journal; `None` if it never uses that.
     pub(super) journal_key: Option<LogKey>,
     /// What the old records of all replicas of the node share.
-    pub(super) history: Arc<HistoryContext>,
+    pub(crate) history: Arc<HistoryContext>,
     /// See [`LogPlan::config`].
-    pub(super) config: OnceLock<ArcSwap<LogConfig>>,
+    pub(crate) config: OnceLock<ArcSwap<LogConfig>>,
 }
 
 impl SharedLogState {
@@ -85,7 +85,7 @@ impl SharedLogState {
 
 /// Counts something, such as an open log, until it is dropped.
 #[derive(Debug)]
-pub(super) struct Counted(Arc<AtomicUsize>);
+pub(crate) struct Counted(Arc<AtomicUsize>);
 
 impl Counted {
     pub fn among(count: &Arc<AtomicUsize>) -> Self {
@@ -117,7 +117,7 @@ impl LogPlan {
     }
 
     /// Counts the log as open until the returned value is dropped.
-    pub(super) fn opened(&self) -> Counted {
+    pub(crate) fn opened(&self) -> Counted {
         Counted::among(&self.shared.open)
     }
 

@@ -29,7 +29,7 @@ impl Worker {
 }
 
 /// Why a thread ended before its actor.
-pub(super) struct Stop {
+pub(crate) struct Stop {
     pub reason: String,
     pub disposition: Disposition,
     pub shortage: Option<Shortage>,
@@ -73,7 +73,7 @@ impl From<FenceError> for Stop {
 
 /// What the successive threads of one generation share.
 #[derive(Clone)]
-pub(super) struct Worker {
+pub(crate) struct Worker {
     pub plan: Arc<LogPlan>,
     /// The version with which this generation opens the log.
     pub first_config: Arc<LogConfig>,

@@ -2,7 +2,7 @@
 //! only when it has copied them.
 
 use super::RaftActor;
-use crate::actors::log::HistoryEvent;
+use crate::history::runner::HistoryEvent;
 use crate::history::{ColdSource, Event};
 use crate::log::cold::ColdList;
 use crate::log::producers::{ProducerTable, read_snapshot_state};

@@ -1,7 +1,8 @@
 //! How the replicas of a node reach the task `tiering`: by its cache, and by a queue of requests.
 
 use super::Cache;
-use crate::actors::log::{HistoryEvent, LogActor};
+use crate::actors::log::LogActor;
+use crate::history::runner::HistoryEvent;
 use crate::history::{Event, StoreAnswer, StoreRequest};
 use crate::partition::published::Published;
 use duramen_supervision::InstanceAddr;

@@ -3,7 +3,7 @@
 
 use super::StoreAccess;
 use super::marking::Candidate;
-use crate::actors::log::Holds;
+use crate::history::runner::Holds;
 use crate::partition::handle::PartitionHandle;
 use duramen_api::control::ControlApi;
 use duramen_model::{Clock, with_causes};

@@ -1,6 +1,6 @@
 //! When the last backup was made. The client tells every node, and each keeps the time in its data directory.
 
-use crate::actors::log::Holds;
+use crate::history::runner::Holds;
 use crate::log::disk::Disk;
 use crate::log::{LogError, stable};
 use crate::replicas::partition::PartitionContext;

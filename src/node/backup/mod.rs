@@ -9,7 +9,8 @@ pub(crate) use last::LastBackup;
 pub(crate) use restores::NodeRestores;
 
 use super::services::transactions::{NodeTransactions, Pause};
-use crate::actors::log::{Holds, RecordsHold, Work};
+use crate::actors::log::Work;
+use crate::history::runner::{Holds, RecordsHold};
 use crate::log::disk::Disk;
 use crate::partition::handle::PartitionHandle;
 use crate::replicas::partition::PartitionContext;

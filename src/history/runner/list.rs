@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 impl OpenLog {
     /// Lists the file that a pass has written, unless a backup has begun.
-    pub(in crate::actors::log) fn switch_cold(&self, written: &WrittenFile) -> Result<(), Stop> {
+    pub(crate) fn switch_cold(&self, written: &WrittenFile) -> Result<(), Stop> {
         let _fenced = self.fence.enter()?;
         self.waits(Wait::Tend);
         let change = written.change.lock().take_if(|_| !self.cold.is_held());
@@ -30,7 +30,7 @@ impl OpenLog {
 
     /// Removes the cold records below `deleted`, and those that retention no longer allows. Returns up to where
     /// retention would remove them, if the store had them.
-    pub(in crate::actors::log) fn trim_cold(
+    pub(crate) fn trim_cold(
         &self,
         deleted: Offset,
         removal: Removal,
@@ -71,10 +71,7 @@ impl OpenLog {
     }
 
     /// In place of `Log::retain`: removes the segments below `removable` that the cold files cover.
-    pub(in crate::actors::log) fn release_to_cold(
-        &mut self,
-        removable: Offset,
-    ) -> Result<Removed, LogError> {
+    pub(crate) fn release_to_cold(&mut self, removable: Offset) -> Result<Removed, LogError> {
         if self.log.is_aged() {
             let closed = self.log.close_segment();
             self.unless_fatal(closed, "an old segment stays open")?;
@@ -89,7 +86,7 @@ impl OpenLog {
     }
 
     /// Resets the log, and replaces all cold files by those of `list`, which are here.
-    pub(in crate::actors::log) fn reset_with_cold(
+    pub(crate) fn reset_with_cold(
         &mut self,
         start: ResetTo,
         list: &ColdList,

@@ -14,9 +14,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 
-pub(in crate::actors::log) struct CopyTask {
+pub(crate) struct CopyTask {
     pub(super) session: Arc<Session>,
-    pub(super) cancel: Arc<AtomicBool>,
+    pub(crate) cancel: Arc<AtomicBool>,
     pub(super) peers: Arc<dyn ColdPeers>,
     pub(super) source: Arc<ColdSource>,
 }

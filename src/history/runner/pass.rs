@@ -30,7 +30,7 @@ pub(crate) struct WrittenFile {
 }
 
 /// A pass that waits for the compactor.
-pub(super) struct PassTask {
+pub(crate) struct PassTask {
     pub session: Arc<Session>,
     pub cancel: Arc<AtomicBool>,
     pub log: Arc<LogView>,

@@ -1,6 +1,6 @@
 //! What the old records of all replicas of a node share: the compactor, backups' holds, and the way to other nodes.
 
-use super::Compactor;
+use crate::actors::compactor::Compactor;
 use bytes::Bytes;
 use duramen_api::names::Names;
 use duramen_model::{GroupId, NodeId};

@@ -62,7 +62,7 @@ impl Handler<HistoryEvent> for LogActor {
 }
 
 #[derive(Debug)]
-pub(in crate::actors::log) struct Runner {
+pub(crate) struct Runner {
     state: Arc<History>,
     me: Arc<ActorRef<LogActor>>,
     /// Set once the log is open.
@@ -91,21 +91,17 @@ impl Runner {
 }
 
 impl LogActor {
-    pub(in crate::actors::log) fn step(&mut self, event: Event, context: &mut Context<Self>) {
+    pub(crate) fn step(&mut self, event: Event, context: &mut Context<Self>) {
         let commands = self.decide(|history, facts| history.step(event, facts));
         self.carry_out(commands, context);
     }
 
-    pub(in crate::actors::log) fn history_opened(
-        &mut self,
-        session: Arc<Session>,
-        context: &mut Context<Self>,
-    ) {
+    pub(crate) fn history_opened(&mut self, session: Arc<Session>, context: &mut Context<Self>) {
         let floor = self.history.session.insert(session).floor;
         self.step(Event::Opened { floor }, context);
     }
 
-    pub(in crate::actors::log) fn plan_housekeeping(
+    pub(crate) fn plan_housekeeping(
         &mut self,
         followers: &Followers,
         context: &mut Context<Self>,
@@ -116,11 +112,7 @@ impl LogActor {
     }
 
     /// Called before an append is queued. Returns whether a copy of cold files still runs, if it resets the log.
-    pub(in crate::actors::log) fn before_append(
-        &mut self,
-        resets: bool,
-        context: &mut Context<Self>,
-    ) -> bool {
+    pub(crate) fn before_append(&mut self, resets: bool, context: &mut Context<Self>) -> bool {
         if resets {
             self.step(Event::Resetting, context);
         }
@@ -131,11 +123,11 @@ impl LogActor {
         resets && self.history.state.is_copying()
     }
 
-    pub(in crate::actors::log) fn has_waiting_request(&self) -> bool {
+    pub(crate) fn has_waiting_request(&self) -> bool {
         self.history.state.has_waiting_request(self.plan.published.history().requests())
     }
 
-    pub(in crate::actors::log) fn cold_file_written(&mut self, written: WrittenFile) {
+    pub(crate) fn cold_file_written(&mut self, written: WrittenFile) {
         // Dropping it tells the pass that the file is not listed.
         if self.history.state.may_list() {
             self.send(Job::SwitchCold(written));

@@ -35,7 +35,7 @@ impl PublishedHistory {
         self.current.write().0 = Arc::new(history);
     }
 
-    pub(in crate::actors::log) fn set_has_passes(&self, has_passes: bool) {
+    pub(crate) fn set_has_passes(&self, has_passes: bool) {
         self.has_passes.store(has_passes, Ordering::Relaxed);
     }
 

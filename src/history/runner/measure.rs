@@ -9,7 +9,7 @@ use duramen_model::Offset;
 impl OpenLog {
     /// # Errors
     /// The log cannot go on.
-    pub(in crate::actors::log) fn prepare_pass(
+    pub(crate) fn prepare_pass(
         &mut self,
         plan: &Housekeeping,
         done: &mut Housekept,

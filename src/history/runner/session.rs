@@ -29,7 +29,7 @@ impl fmt::Debug for Session {
 
 impl Session {
     /// Opens the cold files and publishes them. Blocks; call it inside the fence, after the log is open.
-    pub(in crate::actors::log) fn open(
+    pub(crate) fn open(
         worker: &Worker,
         fence: &FencePass,
         log: &Log,
@@ -49,7 +49,7 @@ impl Session {
 
     /// Saves where the records of a replica begin that has just become tiered, and reports it. Blocks; call it inside
     /// the fence.
-    pub(in crate::actors::log) fn begin_tiering(&self, log_start: Offset) {
+    pub(crate) fn begin_tiering(&self, log_start: Offset) {
         let floor = load_floor(&self.worker.plan, self.store.view().start_with(log_start));
         self.report(Event::TieringBegan { floor });
     }

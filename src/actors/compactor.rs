@@ -1,6 +1,6 @@
 //! The thread on which all passes of a node run, one after another. It exists only while there are any.
 
-use super::pass::PassTask;
+use crate::history::runner::pass::PassTask;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ impl Compactor {
     ///
     /// # Errors
     /// The thread cannot be started. The pass is dropped.
-    pub(super) fn submit(self: &Arc<Self>, task: PassTask) -> io::Result<()> {
+    pub(crate) fn submit(self: &Arc<Self>, task: PassTask) -> io::Result<()> {
         let mut queue = self.queue.lock();
         if !queue.has_thread {
             let compactor = Arc::clone(self);
@@ -42,7 +42,7 @@ impl Compactor {
     }
 
     /// Drops the pass that this flag ends, unless it has begun. Returns whether it did.
-    pub(super) fn withdraw(&self, cancel: &Arc<AtomicBool>) -> bool {
+    pub(crate) fn withdraw(&self, cancel: &Arc<AtomicBool>) -> bool {
         let mut queue = self.queue.lock();
         let place = queue.tasks.iter().position(|task| Arc::ptr_eq(&task.cancel, cancel));
         place.and_then(|place| queue.tasks.remove(place)).is_some()

@@ -4,21 +4,19 @@
 //! copies ([`copy`]) only write files that are not listed. The list changes in jobs of the log alone ([`list`]), so in
 //! one order with the log's own changes. [`crate::actors::tier`] makes the requests to the store.
 
-mod compactor;
 mod context;
 mod copy;
 mod list;
+mod log_actor;
 mod measure;
-mod pass;
+pub(crate) mod pass;
 mod published;
-mod runner;
 mod session;
 
-pub(crate) use compactor::Compactor;
 pub(crate) use context::{ColdPeers, HistoryContext, Holds, RecordsHold};
-pub(super) use copy::CopyTask;
-pub(super) use pass::WrittenFile;
+pub(crate) use copy::CopyTask;
+pub(crate) use log_actor::HistoryEvent;
+pub(crate) use log_actor::Runner;
+pub(crate) use pass::WrittenFile;
 pub(crate) use published::PublishedHistory;
-pub(crate) use runner::HistoryEvent;
-pub(super) use runner::Runner;
-pub(super) use session::Session;
+pub(crate) use session::Session;
