@@ -44,6 +44,8 @@ pub mod partition;
 #[doc(hidden)]
 pub mod raft;
 mod replicas;
+#[doc(hidden)]
+pub mod tiering;
 mod tree;
 mod tree;
 #[doc(hidden)]

@@ -33,7 +33,7 @@ pub mod replicator;
 pub mod settled;
 pub(crate) mod task;
 #[doc(hidden)]
-pub mod tier;
+pub mod tiering;
 
 // Released programs use these paths.
 #[doc(hidden)]

@@ -1,11 +1,9 @@
 //! What the state machine is told, and what it asks for.
 
-use super::{
-    ColdSource, CopyOutcome, ExpiryLimit, Housekept, Note, PassOutcome, Policy, StoreAnswer,
-    StoreRequest, TierSettings,
-};
+use super::{ColdSource, CopyOutcome, ExpiryLimit, Housekept, PassOutcome, Policy};
 use crate::log::cold::ColdList;
 use crate::log::{Local, LogError};
+use crate::tiering::{Note, StoreAnswer, StoreRequest, TierSettings};
 use duramen_api::compaction::CompactionState;
 use duramen_api::names::Names;
 use duramen_model::{Offset, ReplicaId, Term, Timestamp, with_causes};

@@ -12,14 +12,12 @@ mod passes;
 pub(crate) mod runner;
 #[cfg(test)]
 mod tests;
-mod tier;
 
 pub use copies::{ColdSource, CopyOutcome};
 pub use events::{Command, Event, Facts, LocalRecords, Trouble};
 pub use expiry::{Expiry, ExpiryLimit};
 pub use followers::Followers;
 pub use passes::{Housekeeping, Housekept, Measure, Measured, PassOutcome, Removal};
-pub use tier::{Note, StoreAnswer, StoreRequest, TierSettings, TierState};
 
 use crate::log::cold::ColdList;
 use copies::Wanted;

@@ -1,7 +1,8 @@
 //! What a housekeeping may remove, whether a replica needs a pass, and why it gets none.
 
-use super::{Command, ExpiryLimit, Facts, Followers, History, TierState, Trouble};
+use super::{Command, ExpiryLimit, Facts, Followers, History, Trouble};
 use crate::log::compact::{Backlog, Verdict, Wait};
+use crate::tiering::TierState;
 use duramen_api::compaction::CompactionState as State;
 use duramen_model::{NodeId, Offset, RaftIndex};
 use std::time::Duration;

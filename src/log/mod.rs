@@ -47,8 +47,6 @@ pub mod producers;
 #[doc(hidden)]
 pub mod scrub;
 pub mod stable;
-#[doc(hidden)]
-pub mod tier;
 
 mod buffer;
 mod checkpoint;
@@ -75,6 +73,7 @@ mod space;
 mod spare;
 mod survey;
 mod time_index;
+mod to_object;
 mod trim;
 mod view;
 mod zeros;

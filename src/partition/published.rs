@@ -4,11 +4,11 @@
 use super::table::Table;
 use crate::actors::raft::EntryLimits;
 use crate::actors::settled::PublishedTransactions;
-use crate::actors::tier::{Tier, TierConfig};
 use crate::history::runner::PublishedHistory;
 use crate::log::scrub::DamageSink;
 use crate::log::{LogView, SpaceWait};
 use crate::raft::Membership;
+use crate::tiering::{Tier, TierConfig};
 use arc_swap::ArcSwapOption;
 use duramen_api::partition::{ReplicaProgress, ReplicaRole};
 use duramen_api::readers::{Gone, Readers};

@@ -2,11 +2,10 @@
 
 use super::partition::{PartitionContext, PartitionPlan, frame_bytes_max, log_options};
 use crate::actors::log::LogConfig;
-use crate::actors::tier::TierConfig;
 use crate::history::Policy;
 use crate::log::compact::{Mode, Rules};
-use crate::log::tier::Retention;
 use crate::log::{FILES_PER_RETENTION, LogOptions, segment_bytes_for};
+use crate::tiering::{Retention, TierConfig};
 use duramen_metadata::cluster::{LOCAL_RETENTION, LOCAL_RETENTION_BYTES, TopicSettings};
 use duramen_ops::settings::LogSettings;
 use std::sync::Arc;

@@ -20,9 +20,8 @@ pub(crate) mod symptoms;
 mod table;
 #[cfg(test)]
 mod tests;
-mod tiering;
 mod transactions;
-mod wording;
+pub(crate) mod wording;
 
 pub use duramen_api::observe::{Explanation, Reason, Subject};
 pub use facts::{

@@ -70,7 +70,7 @@ pub(super) fn partition_at(
     found.extend(super::retention::held_back(known));
     found.extend(super::journal::kept_for(known.name(), facts));
     let too_large = super::retention::too_large(known, facts);
-    let mut tiering = super::tiering::tiering(known);
+    let mut tiering = crate::tiering::explain::tiering(known);
     found.extend(tiering.take_if(|finding| !finding.reason.is_well()));
     let mut index = super::table::index(known);
     found.extend(index.take_if(|finding| !finding.reason.is_well()));

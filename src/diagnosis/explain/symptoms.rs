@@ -1,9 +1,8 @@
 //! Gives all that `explain node` calls wrong the kind of its alert.
 
 use super::rules::findings;
-use super::{
-    Explanation, Facts, PartitionFacts, Reason, outlook, partition, tiering, transactions,
-};
+use super::{Explanation, Facts, PartitionFacts, Reason, outlook, partition, transactions};
+use crate::tiering;
 use duramen_observe::alerts::kinds::{self, Kind};
 use duramen_observe::alerts::{Part, Symptom};
 use std::collections::{BTreeMap, BTreeSet};
@@ -88,7 +87,7 @@ fn kind_of(
         }
         Reason::ServiceFailing if is_damage() => return None,
         Reason::ServiceFailing if is_from(&partition::service) => &kinds::OUT_OF_SERVICE,
-        Reason::ServiceFailing if is_from(&tiering::tiering) => &kinds::STORE_AWAY,
+        Reason::ServiceFailing if is_from(&tiering::explain::tiering) => &kinds::STORE_AWAY,
         Reason::ServiceFailing => &kinds::DEGRADED,
         Reason::Overloaded => &kinds::OVERLOADED,
         Reason::ConnectionsFull => &kinds::CONNECTIONS_FULL,

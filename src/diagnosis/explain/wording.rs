@@ -4,7 +4,7 @@ use super::{Explanation, Reason};
 use std::time::Duration;
 
 /// An explanation without its texts, for a rule to fill in.
-pub(super) fn blank(subject: &str, reason: Reason) -> Explanation {
+pub(crate) fn blank(subject: &str, reason: Reason) -> Explanation {
     Explanation {
         subject: subject.to_owned(),
         reason,

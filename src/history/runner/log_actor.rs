@@ -4,15 +4,16 @@ use super::pass::PassTask;
 use super::{CopyTask, Session, WrittenFile};
 use crate::actors::log::jobs::Job;
 use crate::actors::log::{LogActor, LogConfig, LogPlan};
-use crate::actors::tier::{Order, StoreAccess};
+use crate::actors::tiering::{Order, StoreAccess};
 use crate::history::{
     ColdSource, Command, CopyOutcome, Event, Facts, Followers, History, Housekeeping, LocalRecords,
-    Note, PassOutcome, StoreRequest, TierState,
+    PassOutcome,
 };
 use crate::log::LogError;
 use crate::log::cold::ColdList;
 use crate::log::compact::Progress;
 use crate::partition::published::Phase;
+use crate::tiering::{Note, StoreRequest, TierState};
 use actix::prelude::*;
 use duramen_model::Offset;
 use duramen_observe::Mail;

@@ -2,7 +2,7 @@
 //!
 //! The log actor runs the state machine ([`runner`]). The node's [`Compactor`] runs passes ([`pass`]). Passes and
 //! copies ([`copy`]) only write files that are not listed. The list changes in jobs of the log alone ([`list`]), so in
-//! one order with the log's own changes. [`crate::actors::tier`] makes the requests to the store.
+//! one order with the log's own changes. [`crate::actors::tiering`] makes the requests to the store.
 
 mod context;
 mod copy;

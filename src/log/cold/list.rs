@@ -199,7 +199,7 @@ impl ColdList {
 }
 
 /// True when at least `age` has passed since `at`.
-pub(in crate::log) fn is_older(at: Timestamp, age: Duration, now: Timestamp) -> bool {
+pub(crate) fn is_older(at: Timestamp, age: Duration, now: Timestamp) -> bool {
     i128::from(now.0) - i128::from(at.0) >= age.as_millis() as i128
 }
 

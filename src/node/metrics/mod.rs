@@ -13,7 +13,6 @@ pub(super) mod queues;
 pub(crate) mod space;
 mod tables;
 pub(crate) mod throughput;
-mod tiering;
 pub(crate) mod transactions;
 
 use super::access::certificates::Certificates;
@@ -26,6 +25,7 @@ use crate::actors::replicator::Peers;
 use crate::replicas::shards::ShardView;
 use crate::replicas::topics::status_of;
 use crate::replicas::{LocalReplica, Registry};
+use crate::tiering;
 use arc_swap::ArcSwap;
 use duramen_api::partition::{PartitionState, PartitionStatus};
 use duramen_frontends::net::authenticator::Authenticator;
@@ -299,7 +299,7 @@ fn read_group(
     tables::read(snapshot, place, group);
     let started = group.iter().filter_map(|local| local.started());
     let handles: Vec<_> = started.clone().map(|started| &started.handle).collect();
-    tiering::read(snapshot, place, &handles);
+    tiering::metrics::read(snapshot, place, &handles);
     log_transactions::read(snapshot, place, &handles, whole);
     let logs: Vec<&LogMetrics> = started.map(|started| &*started.metrics).collect();
     LogMetrics::read(&logs, snapshot, place, whole);

@@ -9,7 +9,6 @@ use super::positions::{Corrections, Ends};
 use super::replica::NewReplica;
 use super::target::{LOCK, at};
 use super::{LoweredPosition, OnProgress, RestoreError, Restored, RestoredAccess};
-use crate::actors::tier;
 use crate::backup::SettingsAccess;
 use crate::log::LogError;
 use crate::log::batch::{self, BatchLimits};
@@ -18,6 +17,7 @@ use crate::log::journal::{JournalFiles, LogKey};
 use crate::node::access::MARK;
 use crate::node::services::groups;
 use crate::replicas::files::{CONTROLLER, Mark, PARTITIONS};
+use crate::tiering;
 use duramen_metadata::cluster::{Catalogue, Replay, ReplicaState, Topic, Users};
 use duramen_model::{GroupId, NodeId, Offset, ReplicaId, Term, TopicName};
 use duramen_ops::data_dir;
@@ -155,7 +155,7 @@ impl<'s> Survivor<'s> {
         let is_needed = self.catalogue.topics.values().any(|topic| topic.settings.is_tiered());
         let marked = self.tier.zip(self.catalogue.store_marker()).filter(|_| is_needed);
         let Some(((store, runtime), id)) = marked else { return Ok(()) };
-        let marker = tier::Marker::new(&self.catalogue.cluster_id, id);
+        let marker = tiering::Marker::new(&self.catalogue.cluster_id, id);
         match runtime.block_on(marker.is_in(store))? {
             true => Ok(()),
             false => Err(StoreError::invalid("--store", marker.missing_from(store)).into()),
@@ -235,7 +235,7 @@ impl<'s> Survivor<'s> {
         let tiered_end = match self.tier {
             _ if !topic.settings.is_tiered() => None,
             Some((store, runtime)) => {
-                let end = tier::stored_end(store, &self.catalogue.cluster_id, group);
+                let end = tiering::stored_end(store, &self.catalogue.cluster_id, group);
                 Some(runtime.block_on(end)?.max(placement.start))
             }
             None if log.is_some() && offsets.start == placement.start => None,
@@ -285,11 +285,11 @@ impl<'s> Survivor<'s> {
         let (replica, mut tiered_end) = (node.replica(found.group), Offset(0));
         if let Some((store, runtime)) = self.tier.filter(|_| found.tiered_end.is_some()) {
             let (old, new) = (&self.catalogue.cluster_id, &node.catalogue.cluster_id);
-            tiered_end = runtime.block_on(tier::copy_partition(store, old, new, found.group))?;
+            tiered_end = runtime.block_on(tiering::copy_partition(store, old, new, found.group))?;
             let start =
                 self.catalogue.topics[&found.topic].partitions[found.partition as usize].start;
             if Some(tiered_end.max(start).0) < found.tiered_end {
-                let objects = store.name(&crate::log::tier::partition_prefix(old, found.group));
+                let objects = store.name(&tiering::partition_prefix(old, found.group));
                 return Err(StoreError::unlisted(objects).into());
             }
             replica.expect_tiered_records()?;

@@ -117,7 +117,7 @@ impl NewReplica {
 
     /// Notes that the records before its start are in the store, so that a missing object counts as damage.
     pub fn expect_tiered_records(&self) -> Result<(), LogError> {
-        crate::log::tier::save_floor(&*self.disk, &self.directory, Offset(0))
+        crate::tiering::save_floor(&*self.disk, &self.directory, Offset(0))
     }
 
     /// The error for a failed read of the survivor's replica of this partition.

@@ -1,7 +1,7 @@
 //! Starts the replicated services. A new service is a function here.
 
 use super::Base;
-use crate::actors::tier::Tiering;
+use crate::actors::tiering::Tiering;
 use crate::log::LogError;
 use crate::node::backup::{NodeBackups, NodeRestores};
 use crate::node::metrics::NodeMetrics;

@@ -11,7 +11,6 @@ mod keys;
 mod read;
 mod rules;
 mod stored;
-mod tiered;
 mod transactions;
 
 pub(crate) use check::invalid;
@@ -55,7 +54,7 @@ const COLD_READS_MAX: usize = 4;
 /// Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct PartitionHandle {
-    inner: Arc<Inner>,
+    pub(crate) inner: Arc<Inner>,
     /// Why it only reads.
     read_only: Option<Arc<str>>,
     shows_deleted: bool,
@@ -64,7 +63,7 @@ pub struct PartitionHandle {
 #[derive(Debug)]
 struct Inner {
     raft: ActorRef<RaftActor>,
-    published: Arc<Published>,
+    pub(crate) published: Arc<Published>,
     clock: Arc<dyn Clock>,
     limits: BatchLimits,
     durability: Durability,

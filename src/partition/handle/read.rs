@@ -15,7 +15,7 @@ const DAMAGE_SERIES_GAP: Duration = Duration::from_secs(3600);
 
 impl PartitionHandle {
     /// The log as readers see it. Fails until it is also known how much of it is committed.
-    pub(super) fn view(&self) -> Result<Arc<LogView>, ReadError> {
+    pub(crate) fn view(&self) -> Result<Arc<LogView>, ReadError> {
         let published = &self.inner.published;
         let view = if published.is_bounded() { published.view() } else { None };
         view.ok_or_else(|| ReadError::Unavailable {
@@ -30,7 +30,7 @@ impl PartitionHandle {
     }
 
     /// The first offset that can be read.
-    pub(super) fn start_in(&self, view: &LogView) -> Offset {
+    pub(crate) fn start_in(&self, view: &LogView) -> Offset {
         let published = &self.inner.published;
         let start = match published.tier() {
             // Too low until the objects are listed. Reads there fail, but not with "out of range".
@@ -86,7 +86,7 @@ impl PartitionHandle {
         now.saturating_sub(first) < HAND_OVER_PATIENCE
     }
 
-    pub(super) fn explain(&self, error: LogError) -> ReadError {
+    pub(crate) fn explain(&self, error: LogError) -> ReadError {
         self.inner.published.damage().note(&error);
         let message = with_causes(&error);
         match error {

@@ -3,8 +3,8 @@
 use crate::log::batch::{self, BatchBuilder, Unpacked};
 use crate::log::cold::{ColdIndex, ColdList, ColdReader};
 use crate::log::disk::{Disk, SimDisk};
-use crate::log::tier::Listing;
 use crate::log::{LogError, ReadMode, ReadOutcome};
+use crate::tiering::Listing;
 use bytes::{BufMut, Bytes};
 use duramen_model::{Offset, Timestamp};
 use std::path::Path;

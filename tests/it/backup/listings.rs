@@ -3,11 +3,11 @@
 use super::{all_whole, append, create, create_around, source, values};
 use crate::harness::bucket::{Bucket, Fault};
 use bytes::Bytes;
-use duramen::actors::tier::{list_again, list_objects};
 use duramen::backup::{self, Depth, LEASE};
-use duramen::log::tier::partition_prefix;
 use duramen::model::{GroupId, Offset, TopicId};
 use duramen::testing::{Cluster, block_on};
+use duramen::tiering::partition_prefix;
+use duramen::tiering::{list_again, list_objects};
 
 /// From now on listings lack the keys that contain this.
 fn hide(bucket: &Bucket, part: &str) {

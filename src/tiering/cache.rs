@@ -1,8 +1,8 @@
 //! The node's one cache of parts of objects, and the queue of those that readers wait for.
 
 use crate::log::cold::{ColdIndex, ColdPart, ColdReader};
-use crate::log::tier::Object;
 use crate::partition::published::Published;
+use crate::tiering::Object;
 use duramen_api::partition::ReadError;
 use duramen_model::{GroupId, Offset, Timestamp};
 use parking_lot::Mutex;

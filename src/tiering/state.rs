@@ -1,22 +1,16 @@
 //! What a tiered replica knows of its objects. `plan` says which requests to the store it needs, and `turn` makes them
 //! one after another.
 
-mod plan;
-mod status;
-mod turn;
-
-pub use turn::{StoreAnswer, StoreRequest};
-
-use super::{Command, Facts};
-use crate::log::tier::{Listing, Retention};
+use super::turn::Turn;
+use crate::history::{Command, Facts};
+use crate::tiering::{Listing, Retention};
 use duramen_model::{Offset, Term};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use turn::Turn;
 
 /// The shortest time between two listings of a partition, and the first pause after a failure.
-const PAUSE_MIN: Duration = Duration::from_secs(1);
+pub(super) const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The longest time between two listings of a follower that waits for its leader's uploads or deletions.
 const POLL_MAX: Duration = Duration::from_secs(60);
 
@@ -43,47 +37,47 @@ pub struct TierSettings {
 
 #[derive(Debug, Clone, Default)]
 pub struct TierState {
-    retention: Retention,
-    has_store: bool,
+    pub(super) retention: Retention,
+    pub(super) has_store: bool,
     /// Whether this generation's log is open.
-    is_open: bool,
+    pub(super) is_open: bool,
     /// The replica had no record below this offset when it became tiered.
     floor: Offset,
     /// Where the partition starts, apart from what clients have deleted; `None` before the first listing.
-    start: Option<Offset>,
-    listing: Arc<Listing>,
+    pub(super) start: Option<Offset>,
+    pub(super) listing: Arc<Listing>,
     /// When the last listing ended, and the term in which the replica led when it began.
-    listed: Option<(Instant, Option<Term>)>,
+    pub(super) listed: Option<(Instant, Option<Term>)>,
     /// When the last listing of all objects began.
-    listed_whole: Option<Instant>,
+    pub(super) listed_whole: Option<Instant>,
     /// Grows while listings show nothing new.
-    poll: Duration,
+    pub(super) poll: Duration,
     /// A reader found the listing outdated.
-    is_doubted: bool,
+    pub(super) is_doubted: bool,
     /// Local retention would remove the records below this offset …
-    wanted: Offset,
+    pub(super) wanted: Offset,
     /// … and may remove those below this one.
-    granted: Offset,
+    pub(super) granted: Offset,
     /// Up to here there was nothing to upload but aborted records.
-    searched: Offset,
+    pub(super) searched: Offset,
     /// What the last listing lacked below the local start.
-    suspected: Option<Range<Offset>>,
+    pub(super) suspected: Option<Range<Offset>>,
     /// The same, if the listing before lacked it too. One alone may have run beside retention.
-    gap: Option<Range<Offset>>,
+    pub(super) gap: Option<Range<Offset>>,
     /// The local start before the last listing. With a gap, later ones up to here are damage too.
-    judged_end: Offset,
+    pub(super) judged_end: Offset,
     /// Whether it waits for a turn without an upload, and for one with.
-    awaited: [bool; 2],
-    turn: Option<Turn>,
+    pub(super) awaited: [bool; 2],
+    pub(super) turn: Option<Turn>,
     /// Why the last turn failed.
-    failure: Option<String>,
+    pub(super) failure: Option<String>,
     /// How many turns have failed in a row.
-    failures: u32,
-    retry_at: Option<Instant>,
+    pub(super) failures: u32,
+    pub(super) retry_at: Option<Instant>,
     /// Why the last load failed, and when.
-    load_failure: Option<(Instant, String)>,
+    pub(super) load_failure: Option<(Instant, String)>,
     /// Where a reader found an object damaged.
-    damage: Option<(Offset, String)>,
+    pub(super) damage: Option<(Offset, String)>,
 }
 
 impl TierState {
@@ -91,14 +85,14 @@ impl TierState {
         Self { retention, has_store, ..Self::default() }
     }
 
-    pub(super) fn set_retention(&mut self, retention: Retention) {
+    pub(crate) fn set_retention(&mut self, retention: Retention) {
         self.retention = retention;
         if let Some(turn) = &mut self.turn {
             turn.has_new_settings = true;
         }
     }
 
-    pub(super) fn restarted(&self) -> Self {
+    pub(crate) fn restarted(&self) -> Self {
         Self { is_open: false, awaited: [false; 2], turn: None, ..self.clone() }
     }
 
@@ -116,11 +110,11 @@ impl TierState {
         self.floor.max(deleted) < local_start
     }
 
-    pub(super) fn granted(&self) -> Offset {
+    pub(crate) fn granted(&self) -> Offset {
         self.granted
     }
 
-    pub(super) fn opened(
+    pub(crate) fn opened(
         &mut self,
         floor: Option<Offset>,
         facts: &Facts<'_>,
@@ -130,7 +124,7 @@ impl TierState {
         self.look(facts, out);
     }
 
-    pub(super) fn housekept(
+    pub(crate) fn housekept(
         &mut self,
         wanted: Option<Offset>,
         facts: &Facts<'_>,
@@ -145,7 +139,7 @@ impl TierState {
 
     /// Takes a listing that began when the local records started at `local_start`. Returns whether more of them may
     /// be removed now.
-    fn take_listing(
+    pub(super) fn take_listing(
         &mut self,
         listing: Listing,
         (local_start, led): (Offset, Option<Term>),
@@ -165,7 +159,7 @@ impl TierState {
     }
 
     /// Returns the partition's start.
-    fn set_listing(&mut self, listing: Listing) -> Offset {
+    pub(super) fn set_listing(&mut self, listing: Listing) -> Offset {
         // What retention removed here before tiering began is not lost, even if another replica still had it.
         let is_below_floor = listing.reach(listing.start()) < self.floor;
         let start = if is_below_floor { self.floor } else { listing.start() };
@@ -173,12 +167,12 @@ impl TierState {
         start
     }
 
-    pub(super) fn doubt(&mut self, facts: &Facts<'_>, out: &mut Vec<Command>) {
+    pub(crate) fn doubt(&mut self, facts: &Facts<'_>, out: &mut Vec<Command>) {
         self.is_doubted = true;
         self.look(facts, out);
     }
 
-    pub(super) fn loaded(
+    pub(crate) fn loaded(
         &mut self,
         failure: Option<String>,
         facts: &Facts<'_>,
@@ -191,7 +185,7 @@ impl TierState {
         self.look(facts, out);
     }
 
-    pub(super) fn checked(&mut self, at: Offset, damage: Option<String>, out: &mut Vec<Command>) {
+    pub(crate) fn checked(&mut self, at: Offset, damage: Option<String>, out: &mut Vec<Command>) {
         let Some(damage) = damage else {
             self.damage.take_if(|(known, _)| *known == at);
             return;

@@ -3,9 +3,7 @@
 //! The marker is stored before the catalogue learns its id. So a store that lacks it is never the right one.
 
 use super::task::{LONG_REQUEST_MAX, REQUEST_MAX, Tiering, request};
-use super::{Marker, list_objects};
-use crate::history::TierState;
-use crate::log::tier::Listing;
+use crate::tiering::{Listing, Marker, TierState, list_objects};
 use bytes::Bytes;
 use duramen_api::partition::PartitionState;
 use duramen_guards::RetryPolicy;

@@ -1,11 +1,13 @@
 //! Makes the requests that the replicas have ordered, and answers them.
 
+use super::Order;
 use super::task::{LONG_REQUEST_MAX, REQUEST_MAX, Tiering, request};
-use super::{Order, Tier, list_again};
 use crate::actors::task::{Step, blocking};
-use crate::history::{StoreAnswer, StoreRequest};
-use crate::log::tier::{Listing, Object, conflict_name, partition_prefix, start_name};
 use crate::partition::published::Published;
+use crate::tiering::{
+    Listing, Object, StoreAnswer, StoreRequest, Tier, conflict_name, list_again, partition_prefix,
+    start_name,
+};
 use bytes::Bytes;
 use duramen_api::partition::PartitionApi;
 use duramen_model::{Offset, with_causes};

@@ -1,11 +1,10 @@
 //! Reads the records of a tiered partition that lie before this replica's own.
 
-use super::PartitionHandle;
-use crate::actors::tier::{Cache, Load, Piece, Tier};
 use crate::history::Event;
 use crate::log::cold::first_since;
-use crate::log::tier::Object;
 use crate::log::{LogView, ReadMode, ReadOutcome};
+use crate::partition::handle::PartitionHandle;
+use crate::tiering::{Cache, Load, Object, Piece, Tier};
 use bytes::Bytes;
 use duramen_api::partition::{Chunk, PartitionApi, ReadError};
 use duramen_model::{Offset, Timestamp, with_causes};
@@ -22,19 +21,19 @@ const STEP_BYTES: usize = 256 << 10;
 
 impl PartitionHandle {
     /// The first offset on this replica's disk.
-    pub(super) fn local_start(&self, view: &LogView) -> Offset {
+    pub(crate) fn local_start(&self, view: &LogView) -> Offset {
         // In this order: the log is released only after the list of cold files was replaced.
         let log_start = view.start();
         self.inner.published.history().start_with(log_start)
     }
 
     /// The replica's tiering, if only the store can have this offset.
-    pub(super) fn tier_for(&self, offset: Offset) -> Option<&Tier> {
+    pub(crate) fn tier_for(&self, offset: Offset) -> Option<&Tier> {
         let tier = self.inner.published.tier()?;
         (offset < self.local_start(&*self.inner.published.view()?)).then_some(tier)
     }
 
-    pub(super) fn start_if_known(&self) -> Result<Offset, ReadError> {
+    pub(crate) fn start_if_known(&self) -> Result<Offset, ReadError> {
         let start = self.start_in(&*self.view()?);
         match self.tier_for(start) {
             Some(tier) if tier.start().is_none() => Err(self.inner.published.not_listed()),
@@ -45,7 +44,7 @@ impl PartitionHandle {
     }
 
     /// Whether a read at this offset would wait for the store. If so, the load has begun.
-    pub(super) fn must_load(&self, from: Offset) -> Result<bool, ReadError> {
+    pub(crate) fn must_load(&self, from: Offset) -> Result<bool, ReadError> {
         match self.tier_for(from).filter(|_| from >= self.start_offset()) {
             Some(tier) => {
                 let wanted =
@@ -57,7 +56,7 @@ impl PartitionHandle {
     }
 
     /// Reads from one part of one object. The chunk is empty at a hole.
-    pub(super) async fn read_tiered(
+    pub(crate) async fn read_tiered(
         &self,
         tier: &Tier,
         from: Offset,
@@ -93,7 +92,7 @@ impl PartitionHandle {
     }
 
     /// The first record from `from` to `until` in the store whose timestamp is `at` or later.
-    pub(super) async fn find_tiered(
+    pub(crate) async fn find_tiered(
         &self,
         tier: &Tier,
         at: Timestamp,

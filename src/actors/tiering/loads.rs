@@ -1,13 +1,12 @@
 //! Fetches the parts of objects that readers wait for.
 
 use super::task::{REQUEST_MAX, Tiering, request};
-use super::{Load, PART_BYTES, Piece, Tier};
 use crate::actors::task::Step;
 use crate::history::Event;
 use crate::log::LogError;
 use crate::log::cold::ColdIndex;
-use crate::log::tier::{Object, partition_prefix};
 use crate::partition::published::Published;
+use crate::tiering::{Load, Object, PART_BYTES, Piece, Tier, partition_prefix};
 use bytes::Bytes;
 use duramen_api::partition::ReadError;
 use duramen_model::with_causes;

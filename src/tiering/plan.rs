@@ -1,6 +1,7 @@
 //! Decides which requests to the store a replica needs now.
 
-use super::{PAUSE_MIN, TierState};
+use super::TierState;
+use super::state::PAUSE_MIN;
 use crate::history::{Command, Facts};
 use duramen_model::Offset;
 use std::ops::Range;
@@ -43,7 +44,7 @@ impl TierState {
     pub const LOOK_SOON: Duration = Duration::from_millis(500);
 
     /// Asks for the turns that the replica needs.
-    pub(in crate::history) fn look(&mut self, facts: &Facts<'_>, out: &mut Vec<Command>) {
+    pub(crate) fn look(&mut self, facts: &Facts<'_>, out: &mut Vec<Command>) {
         if !self.has_store || !self.is_open {
             return;
         }

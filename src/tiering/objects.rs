@@ -1,6 +1,6 @@
 //! Lists a partition's objects, and copies them to another cluster's prefix.
 
-use crate::log::tier::{Listing, partition_prefix, start_name};
+use crate::tiering::{Listing, partition_prefix, start_name};
 use bytes::Bytes;
 use duramen_model::{GroupId, Offset};
 use duramen_store::{Store, StoreError};

@@ -1,9 +1,9 @@
 //! A tiered replica as its readers and the task `tiering` see it.
 
-use super::StoreAccess;
+use crate::actors::tiering::StoreAccess;
 use crate::history::{Event, LocalRecords};
-use crate::log::tier::{Object, Retention};
 use crate::partition::published::Published;
+use crate::tiering::{Object, Retention};
 use arc_swap::ArcSwap;
 use duramen_api::partition::ReadError;
 use duramen_api::tiering::TieringStatus;
@@ -35,7 +35,7 @@ pub(crate) struct TierConfig {
 }
 
 impl TierConfig {
-    pub(super) fn object_bytes_max(&self) -> u64 {
+    pub(crate) fn object_bytes_max(&self) -> u64 {
         self.segment_bytes_max.min(OBJECT_BYTES_MAX)
     }
 }
@@ -49,8 +49,8 @@ pub(crate) struct Tier {
     pub config: ArcSwap<TierConfig>,
     /// `None` on a node without a store.
     pub access: Option<Arc<StoreAccess>>,
-    pub(super) uploaded_bytes: AtomicU64,
-    pub(super) downloaded_bytes: AtomicU64,
+    pub(crate) uploaded_bytes: AtomicU64,
+    pub(crate) downloaded_bytes: AtomicU64,
     /// A copy from the published state, because every read needs it.
     start: AtomicU64,
 }

@@ -1,10 +1,10 @@
 //! How the replicas of a node reach the task `tiering`: by its cache, and by a queue of requests.
 
-use super::Cache;
 use crate::actors::log::LogActor;
+use crate::history::Event;
 use crate::history::runner::HistoryEvent;
-use crate::history::{Event, StoreAnswer, StoreRequest};
 use crate::partition::published::Published;
+use crate::tiering::{Cache, StoreAnswer, StoreRequest};
 use duramen_supervision::InstanceAddr;
 use parking_lot::Mutex;
 use std::collections::VecDeque;

@@ -7,7 +7,7 @@ use duramen_observe::metrics::Snapshot;
 use duramen_observe::metrics::catalogue as of;
 
 /// Adds the sums over these replicas.
-pub(super) fn read(snapshot: &mut Snapshot, place: [&str; 2], handles: &[&PartitionHandle]) {
+pub(crate) fn read(snapshot: &mut Snapshot, place: [&str; 2], handles: &[&PartitionHandle]) {
     let all: Vec<_> = handles.iter().filter_map(|handle| handle.tiering()).collect();
     if all.is_empty() {
         return;

@@ -1,8 +1,9 @@
 //! One turn of a replica: it lists its objects, and if it leads, moves the start, deletes, and uploads one object.
 
-use super::{Note, PAUSE_MIN, TierState};
+use super::TierState;
+use super::state::{Note, PAUSE_MIN};
 use crate::history::{Command, Facts};
-use crate::log::tier::{Listing, Object};
+use crate::tiering::{Listing, Object};
 use duramen_guards::RetryPolicy;
 use duramen_model::{Offset, Term};
 use std::fmt;
@@ -116,7 +117,7 @@ impl fmt::Debug for StoreAnswer {
 }
 
 impl TierState {
-    pub(in crate::history) fn begin_turn(
+    pub(crate) fn begin_turn(
         &mut self,
         may_upload: bool,
         facts: &Facts<'_>,
@@ -135,7 +136,7 @@ impl TierState {
         }
     }
 
-    pub(in crate::history) fn answered(
+    pub(crate) fn answered(
         &mut self,
         answer: StoreAnswer,
         facts: &Facts<'_>,

@@ -2,7 +2,7 @@
 
 use super::TierState;
 use crate::history::{Event, LocalRecords};
-use crate::log::tier::Object;
+use crate::tiering::Object;
 use duramen_api::tiering::{TieringState as State, TieringStatus};
 use duramen_model::Offset;
 use std::ops::Range;

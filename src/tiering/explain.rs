@@ -1,14 +1,14 @@
 //! Explains why the old records of a tiered partition cannot be read, or do not leave the disk.
 
-use super::wording::blank;
-use super::{Explanation, PartitionFacts, Reason};
+use crate::diagnosis::explain::wording::blank;
+use crate::diagnosis::explain::{Explanation, PartitionFacts, Reason};
 use duramen_api::tiering::TieringState as State;
 
 const MEANWHILE: &str = "appends and reads of local records go on, and no local record is removed; \
                          readers of older ones are told to try again";
 
 /// The reason is a good one unless an operator must act.
-pub(super) fn tiering(known: &PartitionFacts) -> Option<Explanation> {
+pub(crate) fn tiering(known: &PartitionFacts) -> Option<Explanation> {
     let status = known.tiering.as_ref()?;
     let (next, advice) = match status.state {
         State::NoStore => (MEANWHILE, "give it the store.url of the others, and start it again"),

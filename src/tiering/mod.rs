@@ -1,0 +1,33 @@
+//! Tiering: old records leave the disk as objects in a store. `docs/formats/tiered.md` has their layout.
+//!
+//! Start with `state.rs`, what a replica knows of its objects. It is pure, and a part of [`crate::history`]: `plan.rs`
+//! says when a turn is due, and `turn.rs` which requests the turn needs. [`crate::actors::tiering`] makes them.
+//! `object.rs` and `listing.rs` give the names in the store their meaning. Readers come through `read.rs`, and share
+//! `cache.rs`.
+
+mod cache;
+pub(crate) mod explain;
+pub(crate) mod floor;
+mod listing;
+mod marker;
+pub(crate) mod metrics;
+mod object;
+mod objects;
+mod plan;
+mod read;
+mod replica;
+mod state;
+mod status;
+#[cfg(test)]
+mod tests;
+mod turn;
+
+pub(crate) use cache::{Cache, Load, PART_BYTES, Piece};
+pub use floor::{floor, save_floor};
+pub use listing::{Listing, Retention};
+pub(crate) use marker::Marker;
+pub use object::{Object, conflict_name, partition_prefix, start_name};
+pub use objects::{copy_partition, list_again, list_objects, stored_end};
+pub(crate) use replica::{Tier, TierConfig};
+pub use state::{Note, TierSettings, TierState};
+pub use turn::{StoreAnswer, StoreRequest};
