@@ -46,7 +46,7 @@ pub mod raft;
 mod replicas;
 #[doc(hidden)]
 pub mod tiering;
-mod tree;
+mod transactions;
 mod tree;
 #[doc(hidden)]
 pub use duramen_frontends::{self as frontends, edge, net};

@@ -30,7 +30,6 @@ pub(crate) mod membership;
 pub mod plugins;
 pub mod raft;
 pub mod replicator;
-pub mod settled;
 pub(crate) mod task;
 #[doc(hidden)]
 pub mod tiering;

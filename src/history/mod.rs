@@ -20,6 +20,7 @@ pub use followers::Followers;
 pub use passes::{Housekeeping, Housekept, Measure, Measured, PassOutcome, Removal};
 
 use crate::log::cold::ColdList;
+use crate::tiering::{TierSettings, TierState};
 use copies::Wanted;
 use duramen_api::compaction::{CompactionState, CompactionStatus};
 use duramen_metadata::injected;

@@ -4,7 +4,7 @@
 use super::*;
 use crate::log::LogError;
 use crate::log::compact::{Backlog, Verdict, Wait};
-use crate::tiering::{Listing, Object, Retention};
+use crate::tiering::{Listing, Object, Retention, StoreAnswer, StoreRequest};
 use duramen_model::{Chance, GroupId, NodeId, Offset, Term, Timestamp};
 use std::collections::BTreeMap;
 use std::sync::Arc;

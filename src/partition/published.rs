@@ -3,12 +3,12 @@
 
 use super::table::Table;
 use crate::actors::raft::EntryLimits;
-use crate::actors::settled::PublishedTransactions;
 use crate::history::runner::PublishedHistory;
 use crate::log::scrub::DamageSink;
 use crate::log::{LogView, SpaceWait};
 use crate::raft::Membership;
 use crate::tiering::{Tier, TierConfig};
+use crate::transactions::settled::PublishedTransactions;
 use arc_swap::ArcSwapOption;
 use duramen_api::partition::{ReplicaProgress, ReplicaRole};
 use duramen_api::readers::{Gone, Readers};

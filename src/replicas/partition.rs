@@ -19,7 +19,6 @@ use crate::log::journal::LogKey;
 use crate::log::scrub::Suspects;
 use crate::log::{LogOptions, Priority, SpaceAccount, frame};
 use crate::node::restore::uploads::Uploads;
-use crate::node::services::transactions;
 use crate::partition::gather::GatherOptions;
 use crate::partition::groups::{Groups, LocalReplica, Wanted};
 use crate::partition::handle::PartitionHandle;
@@ -37,6 +36,7 @@ use duramen_observe::Instruments;
 use duramen_observe::metrics::LogMetrics;
 use duramen_ops::data_dir::remove_empty;
 use duramen_ops::settings::{ByteSize, LogSettings, Settings};
+use duramen_services::transactions;
 use duramen_supervision::{
     ActorPath, ActorRef, ActorThread, Admission, ChildSpec, Exhausted, Strategy, Supervisor,
     TreeError,

@@ -34,7 +34,7 @@ pub(super) struct Staged(Unreported, Appended);
 
 impl OpenLog {
     /// Reports the append, unless it ends in `self.staged`. With `counted` it may use the journal.
-    pub fn append(
+    pub(super) fn append(
         &mut self,
         job: Append,
         queued_at: Duration,

@@ -8,7 +8,7 @@ use duramen_model::{Durability, with_causes};
 use duramen_observe::TraceContext;
 use std::time::Duration;
 
-pub(crate) struct Measured {
+pub(super) struct Measured {
     pub since: Duration,
     /// It may have waited for other work of its log since then.
     queued_at: Duration,

@@ -22,7 +22,6 @@ mod scheduler;
 #[cfg(test)]
 mod scheduler_tests;
 mod timers;
-mod transactions;
 pub(crate) mod worker;
 
 pub use background::{Background, SlowFlush, Work};

@@ -42,13 +42,13 @@ pub(crate) struct OpenLog {
     pub log: Log,
     pub cold: Arc<Session>,
     /// The append that waits for a round of the journal. No other job begins before it is reported.
-    pub staged: Option<Staged>,
+    pub(super) staged: Option<Staged>,
     /// Since when written data is not synced, if the durability is `interval`.
     pub dirty_since: Option<Duration>,
     /// Set while the disk is full: the free bytes that appends need, and since when they are waited for.
     pub awaiting_space: Option<(u64, Duration)>,
     /// Set from an append of records until the log has been idle for a while.
-    pub in_use: Option<(IdleStep, Counted)>,
+    pub(super) in_use: Option<(IdleStep, Counted)>,
     /// When a slow flush was last logged.
     pub last_slow_logged: LogThrottle,
     _open: Counted,
@@ -56,7 +56,12 @@ pub(crate) struct OpenLog {
 
 impl OpenLog {
     /// Works on a log that was parked. `is_idle`: it was called by its alarm.
-    pub fn resume(mut self: Box<Self>, queue: &Arc<Queue>, is_idle: bool, slot: &mut PoolSlot<'_>) {
+    pub(super) fn resume(
+        mut self: Box<Self>,
+        queue: &Arc<Queue>,
+        is_idle: bool,
+        slot: &mut PoolSlot<'_>,
+    ) {
         let _at_work = self.plan.thread(); // dropped after all that the thread has in hand
         Arc::clone(&self.worker).run(move || {
             if self.staged.is_some() {
@@ -71,7 +76,7 @@ impl OpenLog {
     }
 
     /// Does the queued jobs, until none is left or an append waits for a round.
-    pub fn run(
+    pub(super) fn run(
         mut self: Box<Self>,
         queue: &Arc<Queue>,
         slot: &mut PoolSlot<'_>,
@@ -99,7 +104,7 @@ impl OpenLog {
         Ok(())
     }
 
-    pub fn park(mut self: Box<Self>, queue: &Arc<Queue>) {
+    pub(super) fn park(mut self: Box<Self>, queue: &Arc<Queue>) {
         if self.staged.is_some() {
             return queue.park(self, Some(Duration::ZERO));
         }

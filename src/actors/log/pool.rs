@@ -127,7 +127,7 @@ impl IoPool {
     ///
     /// # Errors
     /// No thread runs, and none can be started. The task waits for the next attempt.
-    pub(crate) fn submit(self: &Arc<Self>, task: IoTask) -> io::Result<()> {
+    pub(super) fn submit(self: &Arc<Self>, task: IoTask) -> io::Result<()> {
         let (rank, now) = (task.rank(), timers::now());
         let mut state = self.state.lock();
         let action = state.submit(rank, task, now);

@@ -52,9 +52,9 @@ pub(super) struct Scheduler<T, L, W> {
 
 /// The epoch in which a thread counts as running.
 #[derive(Debug)]
-pub(crate) struct Counted(Option<u64>);
+pub(super) struct Counted(Option<u64>);
 
-pub(crate) enum Work<T, L> {
+pub(super) enum Work<T, L> {
     Task(T),
     Round(Vec<L>),
 }

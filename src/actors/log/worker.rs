@@ -37,7 +37,7 @@ pub(crate) struct Stop {
 
 /// A reason that can pass.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Shortage {
+pub(crate) enum Shortage {
     /// The process is at its limit of open files.
     Files,
     /// The disk has fewer free bytes than these.
@@ -84,7 +84,7 @@ pub(crate) struct Worker {
 
 /// Where a thread reports: to the raft actor what it has written, to the log actor everything else.
 #[derive(Clone)]
-pub(super) struct Reports {
+pub(crate) struct Reports {
     pub log: InstanceAddr<LogActor>,
     pub raft: ToRaft,
     pub is_over: Arc<AtomicBool>,

@@ -3,7 +3,6 @@
 
 use super::messages::Pump;
 use super::replica::PublishedRole;
-use super::sequences::Sequences;
 use super::tail::Tail;
 use super::{
     Committed, FromPeer, ListProducers, LogReady, PeerFound, PeerLost, Persisted, Propose,
@@ -12,6 +11,7 @@ use super::{
 use crate::actors::log::{RetentionDone, SaveAndRetain};
 use crate::partition::published::Phase;
 use crate::raft::Recovered;
+use crate::transactions::sequences::Sequences;
 use duramen_api::partition::ProduceError;
 use duramen_supervision::receives;
 use slog::info;

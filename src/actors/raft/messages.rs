@@ -1,10 +1,10 @@
 //! The messages of the raft actor.
 
-use super::sequences::{Claim, ProducersFound};
 use crate::log::batch::ValidBatches;
 use crate::log::{LogView, Placed};
 use crate::partition::table::{KeyHash, Lookup};
 use crate::raft::{HardState, TermRuns};
+use crate::transactions::sequences::{Claim, ProducersFound};
 use actix::Message;
 use duramen_api::keys::Condition;
 use duramen_api::partition::{AckSender, ReadError};

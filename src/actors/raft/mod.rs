@@ -18,7 +18,6 @@ mod receive;
 mod replica;
 mod resets;
 mod send;
-mod sequences;
 mod sick_node;
 pub(crate) mod snapshots;
 mod start;
@@ -26,9 +25,9 @@ mod table;
 mod tail;
 mod ticks;
 mod traces;
-mod transactions;
 mod writes;
 
+pub use crate::transactions::sequences::{Claim, ProducersFound};
 use messages::Pump;
 pub use messages::{
     AppendRefused, AppendResult, Body, Flushed, FromPeer, ListProducers, LogReady, PeerFound,
@@ -40,7 +39,6 @@ pub(crate) use messages::{
 };
 pub(crate) use plan::EntryLimits;
 pub use plan::{RaftOptions, RaftPlan};
-pub use sequences::{Claim, ProducersFound};
 
 use super::log::{Append, Attach, AwaitSpace, Install, LogActor, WaitAwhile};
 use super::partition::ProduceError;
@@ -51,6 +49,7 @@ use crate::partition::published::Phase;
 use crate::raft::{
     Content, Effects, HardState, LogStart, NewEntry, PartitionRaft, RaftError, Role,
 };
+use crate::transactions::sequences::Sequences;
 use actix::prelude::*;
 use duramen_api::leadership::ElectionPermit;
 use duramen_model::{Disposition, Durability, RaftIndex, ReplicaId, Term};
@@ -59,7 +58,6 @@ use duramen_supervision::{ActorEnv, ActorRef, ChildSpec, Receives};
 use proposals::{Answers, Gathered, Proposals};
 use reads::Reads;
 use replica::PublishedRole;
-use sequences::Sequences;
 use slog::{debug, info, warn};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -84,32 +82,32 @@ struct PersistedEntry {
 
 /// The append in flight.
 #[derive(Debug)]
-struct Appending {
+pub(crate) struct Appending {
     number: u64,
     hard_state: Option<Box<HardState>>,
     /// Set if it resets the log: the entry after which the log starts.
-    installed: Option<RaftIndex>,
+    pub(crate) installed: Option<RaftIndex>,
 }
 
 #[derive(Debug)]
 pub struct RaftActor {
-    env: ActorEnv<Self>,
+    pub(crate) env: ActorEnv<Self>,
     log: ActorRef<LogActor>,
-    plan: Arc<RaftPlan>,
-    raft: Option<PartitionRaft>,
-    view: Option<Arc<LogView>>,
+    pub(crate) plan: Arc<RaftPlan>,
+    pub(crate) raft: Option<PartitionRaft>,
+    pub(crate) view: Option<Arc<LogView>>,
     tail: Rc<RefCell<Tail>>,
     /// Payloads of entries that the state machine was given and has not returned yet.
     staged: BTreeMap<(RaftIndex, Term), EntryPayload>,
-    proposals: Proposals,
+    pub(crate) proposals: Proposals,
     persisted_entries: VecDeque<PersistedEntry>,
     /// The state of idempotent producers.
-    sequences: Sequences,
+    pub(crate) sequences: Sequences,
     /// The newest entry committed and in the log.
     applied: RaftIndex,
     reads: Reads,
-    writes: Writes,
-    appending: Option<Appending>,
+    pub(crate) writes: Writes,
+    pub(crate) appending: Option<Appending>,
     resets: resets::Resets,
     /// The newest hard state known to be on disk.
     hard_state: Option<HardState>,
@@ -118,7 +116,7 @@ pub struct RaftActor {
     /// Set while the disk is full.
     full: Option<String>,
     /// The disk is full and this replica is alone: its state machine has entries that the log refused.
-    needs_rebuild: bool,
+    pub(crate) needs_rebuild: bool,
     /// The role of this replica, as last published.
     published_role: PublishedRole,
     ticking: Option<SpawnHandle>,
@@ -191,7 +189,7 @@ impl RaftActor {
     }
 
     /// Schedules a [`Pump`], which is handled once the mailbox is drained.
-    fn queue_pump(&mut self, context: &mut Context<Self>) {
+    pub(crate) fn queue_pump(&mut self, context: &mut Context<Self>) {
         if !self.pump_queued {
             self.pump_queued = true;
             self.env.notify(context, Pump);
@@ -374,7 +372,7 @@ impl RaftActor {
         }
     }
 
-    fn record_answers(&self, answers: Answers) {
+    pub(crate) fn record_answers(&self, answers: Answers) {
         self.env.recorder().answered(self.env.clock().monotonic(), answers);
     }
 
@@ -461,7 +459,11 @@ impl RaftActor {
         }
     }
 
-    fn finish_handling(&mut self, result: Result<(), RaftError>, context: &mut Context<Self>) {
+    pub(crate) fn finish_handling(
+        &mut self,
+        result: Result<(), RaftError>,
+        context: &mut Context<Self>,
+    ) {
         self.update_ticking(context);
         self.announce_commits();
         if let Err(error) = result {

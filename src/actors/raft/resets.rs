@@ -1,9 +1,9 @@
 //! A snapshot resets the state machine at once, and the log only with the next append. If a full disk refuses that, the
 //! replica goes on with its old log. So what it knew of that log is kept until the reset is on disk.
 
-use super::sequences::Sequences;
 use crate::log::Placed;
 use crate::raft::TermRuns;
+use crate::transactions::sequences::Sequences;
 use duramen_model::RaftIndex;
 use std::collections::VecDeque;
 

@@ -11,7 +11,7 @@ use std::rc::Rc;
 
 impl RaftActor {
     /// Builds the state machine again from what is known to be on disk, as a start would.
-    pub(super) fn rebuild_raft(&mut self) -> Result<(), RaftError> {
+    pub(crate) fn rebuild_raft(&mut self) -> Result<(), RaftError> {
         let terms = self.raft.take().map(|raft| raft.terms());
         let mut terms = self.resets.take_restored().or(terms).unwrap_or_default();
         terms.truncate_after(self.last_persisted);

@@ -65,7 +65,7 @@ pub(super) fn of_cluster(facts: &Facts) -> Vec<Explanation> {
     }));
     found.extend(facts.ports.iter().filter_map(|port| full(port, facts)));
     found.extend(cluster.results.iter().take(RESULTS_NAMED_MAX).map(|one| results(one, facts)));
-    found.extend(super::transactions::unmarked(facts));
+    found.extend(crate::transactions::explain::unmarked(facts));
     let leaderless = cluster.elsewhere.iter().filter(|there| there.leader.is_none());
     found.extend(leaderless.map(|there| elsewhere(there, facts)));
     found

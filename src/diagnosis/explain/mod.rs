@@ -14,13 +14,12 @@ mod outlook;
 mod partition;
 mod quotas;
 mod retention;
-mod rules;
+pub(crate) mod rules;
 mod shards;
 pub(crate) mod symptoms;
 mod table;
 #[cfg(test)]
 mod tests;
-mod transactions;
 pub(crate) mod wording;
 
 pub use duramen_api::observe::{Explanation, Reason, Subject};

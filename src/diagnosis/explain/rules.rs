@@ -14,7 +14,7 @@ use std::time::Duration;
 /// For how long a client's mistake is reported.
 const COMPLAINT_RECENT: Duration = Duration::from_secs(60);
 /// How many findings of one kind are listed.
-pub(super) const ALSO_MAX: usize = 5;
+pub(crate) const ALSO_MAX: usize = 5;
 
 /// Explains a subject; `None` if it does not exist.
 pub fn explain(subject: &Subject, facts: &Facts) -> Option<Explanation> {

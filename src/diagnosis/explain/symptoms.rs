@@ -1,8 +1,9 @@
 //! Gives all that `explain node` calls wrong the kind of its alert.
 
 use super::rules::findings;
-use super::{Explanation, Facts, PartitionFacts, Reason, outlook, partition, transactions};
+use super::{Explanation, Facts, PartitionFacts, Reason, outlook, partition};
 use crate::tiering;
+use crate::transactions;
 use duramen_observe::alerts::kinds::{self, Kind};
 use duramen_observe::alerts::{Part, Symptom};
 use std::collections::{BTreeMap, BTreeSet};
@@ -99,7 +100,7 @@ fn kind_of(
         | Reason::Joining
         | Reason::CatalogueBehind
         | Reason::Leaving => &kinds::NOT_READY,
-        Reason::BadClient if is_from(&|known| transactions::holds_back(known, facts)) => {
+        Reason::BadClient if is_from(&|known| transactions::explain::holds_back(known, facts)) => {
             &kinds::OPEN_TRANSACTION
         }
         Reason::BadClient | Reason::ConsumerStuck => &kinds::BAD_CLIENT,

@@ -16,7 +16,7 @@ pub(crate) fn blank(subject: &str, reason: Reason) -> Explanation {
     }
 }
 
-pub(super) fn plural(count: usize, noun: &str) -> String {
+pub(crate) fn plural(count: usize, noun: &str) -> String {
     if count == 1 { format!("1 {noun}") } else { format!("{count} {noun}s") }
 }
 
@@ -26,7 +26,7 @@ pub(super) fn waiting(noun: &str, count: usize) -> String {
 }
 
 /// A duration, for people.
-pub(super) fn time(time: Duration) -> String {
+pub(crate) fn time(time: Duration) -> String {
     match time.as_millis() {
         ms @ 0..1_000 => format!("{ms} ms"),
         ms @ 1_000..120_000 => format!("{:.1} s", ms as f64 / 1000.0),

@@ -27,8 +27,9 @@ pub use reader::ColdReader;
 pub use store::{Change, ColdStore};
 pub use view::{ColdView, first_since};
 
-pub(crate) use list::{AHEAD, is_older, take_turn};
-pub(crate) use writer::{Finished, Shape, Writer};
+pub(crate) use list::is_older;
+pub(super) use list::{AHEAD, take_turn};
+pub(super) use writer::{Finished, Shape, Writer};
 
 use super::LogError;
 use super::commit_log::write_failed;

@@ -21,7 +21,7 @@ mod write_behind;
 pub use patient::PatientDisk;
 pub use real::RealDisk;
 #[cfg(test)]
-pub(crate) use real::write_all;
+pub(in crate::log) use real::write_all;
 pub use sim::SimDisk;
 pub(crate) use watched::{PendingWrites, WatchedDisk};
 

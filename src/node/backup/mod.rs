@@ -8,13 +8,14 @@ mod restores;
 pub(crate) use last::LastBackup;
 pub(crate) use restores::NodeRestores;
 
-use super::services::transactions::{NodeTransactions, Pause};
 use crate::actors::log::Work;
 use crate::history::runner::{Holds, RecordsHold};
 use crate::log::disk::Disk;
 use crate::partition::handle::PartitionHandle;
 use crate::replicas::partition::PartitionContext;
 use crate::replicas::topics::NodeTopics;
+use crate::transactions::coordinator::NodeTransactions;
+use crate::transactions::pause::Pause;
 use crate::tree::task::blocking;
 use bytes::Bytes;
 use duramen_api::confirm::confirm_leadership;

@@ -7,13 +7,11 @@ mod compaction;
 pub(crate) mod groups;
 pub(super) mod instruments;
 pub(crate) mod journal;
-mod log_transactions;
 pub(super) mod open_files;
 pub(super) mod queues;
 pub(crate) mod space;
 mod tables;
 pub(crate) mod throughput;
-pub(crate) mod transactions;
 
 use super::access::certificates::Certificates;
 use super::mirror::Copies;
@@ -26,6 +24,7 @@ use crate::replicas::shards::ShardView;
 use crate::replicas::topics::status_of;
 use crate::replicas::{LocalReplica, Registry};
 use crate::tiering;
+use crate::transactions;
 use arc_swap::ArcSwap;
 use duramen_api::partition::{PartitionState, PartitionStatus};
 use duramen_frontends::net::authenticator::Authenticator;
@@ -85,7 +84,7 @@ pub(crate) struct NodeMetrics {
     /// The work queue's namespaces that this node leads.
     pub queue: Arc<QueueMetrics>,
     /// Transactions that this node coordinates.
-    pub transactions: Arc<transactions::TransactionMetrics>,
+    pub transactions: Arc<transactions::metrics::TransactionMetrics>,
     pub backup: Arc<super::backup::LastBackup>,
     pub space: Arc<space::DiskSpace>,
     /// The alerts after the latest round.
@@ -300,7 +299,7 @@ fn read_group(
     let started = group.iter().filter_map(|local| local.started());
     let handles: Vec<_> = started.clone().map(|started| &started.handle).collect();
     tiering::metrics::read(snapshot, place, &handles);
-    log_transactions::read(snapshot, place, &handles, whole);
+    transactions::log_metrics::read(snapshot, place, &handles, whole);
     let logs: Vec<&LogMetrics> = started.map(|started| &*started.metrics).collect();
     LogMetrics::read(&logs, snapshot, place, whole);
 }

@@ -4,9 +4,8 @@
 pub(super) mod directory;
 pub(crate) mod groups;
 pub(super) mod headroom;
-pub(super) mod hosts;
+pub(crate) mod hosts;
 pub(crate) mod queue_failures;
 mod queue_results;
 pub(super) mod queues;
 pub(super) mod schemas;
-pub(crate) mod transactions;

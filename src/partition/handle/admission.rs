@@ -28,7 +28,7 @@ impl PartitionHandle {
         if self.inner.published.is_follower() { Err(self.not_leader()) } else { Ok(()) }
     }
 
-    pub(super) fn tell<M: Mail>(&self, proposal: M) -> Result<(), ProduceError>
+    pub(crate) fn tell<M: Mail>(&self, proposal: M) -> Result<(), ProduceError>
     where
         RaftActor: Receives<M>,
     {

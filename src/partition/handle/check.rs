@@ -48,7 +48,7 @@ pub(super) fn check_batches(
 }
 
 /// A request becomes one entry, so the limit for one batch holds for all its batches together.
-pub(super) fn check_request(limits: &BatchLimits, batch_bytes: usize) -> Result<(), ProduceError> {
+pub(crate) fn check_request(limits: &BatchLimits, batch_bytes: usize) -> Result<(), ProduceError> {
     let batch_bytes_max = limits.batch_bytes_max;
     if batch_bytes > batch_bytes_max {
         return Err(invalid(BatchError::BatchTooLarge { batch_bytes, batch_bytes_max }));

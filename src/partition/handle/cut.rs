@@ -1,8 +1,8 @@
 //! Reads a partition as it was at the cut of a backup.
 
 use super::PartitionHandle;
-use super::isolation::visible;
-use crate::actors::settled::Settled;
+use crate::transactions::isolation::visible;
+use crate::transactions::settled::Settled;
 use duramen_api::partition::{Chunk, PartitionApi, ReadError};
 use duramen_model::Offset;
 

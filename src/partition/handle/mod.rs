@@ -2,16 +2,14 @@
 //! state that the partition's actors publish. It stays valid while the actors restart.
 
 mod admission;
-mod check;
+pub(crate) mod check;
 mod cut;
 mod decode;
 mod hand_over;
-mod isolation;
 mod keys;
 mod read;
 mod rules;
 mod stored;
-mod transactions;
 
 pub(crate) use check::invalid;
 
@@ -47,7 +45,7 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot, watch};
 
 /// When to retry while a partition is being recovered or restarted.
-const RETRY_AFTER: Duration = Duration::from_millis(100);
+pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// How many cold reads of one partition may run at a time; further ones wait.
 const COLD_READS_MAX: usize = 4;
 
@@ -61,11 +59,11 @@ pub struct PartitionHandle {
 }
 
 #[derive(Debug)]
-struct Inner {
-    raft: ActorRef<RaftActor>,
+pub(crate) struct Inner {
+    pub(crate) raft: ActorRef<RaftActor>,
     pub(crate) published: Arc<Published>,
-    clock: Arc<dyn Clock>,
-    limits: BatchLimits,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) limits: BatchLimits,
     durability: Durability,
     cold_reads: Semaphore,
     refused: AtomicU64,
@@ -191,7 +189,7 @@ impl PartitionHandle {
         self.propose(as_body(check_batches(&self.inner.limits, raw)?), bytes)
     }
 
-    fn propose(&self, body: Body, bytes: usize) -> Result<PendingAck, ProduceError> {
+    pub(crate) fn propose(&self, body: Body, bytes: usize) -> Result<PendingAck, ProduceError> {
         let inner = &*self.inner;
         self.check_writable()?;
         if let Some(plugins) = inner.plugins.get().filter(|_| !matches!(body, Body::Marker(_))) {

@@ -17,7 +17,7 @@ impl PartitionHandle {
 
     /// The batches from the one that holds `from`, or from the next one after a hole. Empty only if there is none
     /// before `until`, which must be committed, or at the end of an object in the store.
-    pub(super) async fn read_stored(
+    pub(crate) async fn read_stored(
         &self,
         from: Offset,
         until: Offset,

@@ -3,9 +3,9 @@
 
 use super::{Answers, Pending, Proposals};
 use crate::actors::raft::messages::{ConditionUnmet, Precondition, ProposeIf};
-use crate::actors::raft::sequences::Sequences;
 use crate::log::producers::Verdict;
 use crate::partition::table::{KeyHash, Lookup};
+use crate::transactions::sequences::Sequences;
 use duramen_model::Term;
 use duramen_observe::Answer;
 use std::collections::HashSet;

@@ -3,13 +3,13 @@
 mod conditions;
 
 use super::messages::{Body, Precondition, Propose};
-use super::sequences::{Claim, Judged, Sequences, stands_for};
 use super::traces::{Appending, Queued, Tracing};
 use super::{EntryLimits, RaftPlan};
 use crate::log::batch::{BatchBuilder, BatchFacts, ProducerBatch, ValidBatches};
 use crate::log::{EntryPayload, Placed};
 use crate::partition::gather::{Gather, Verdict};
 use crate::raft::Handle;
+use crate::transactions::sequences::{Claim, Judged, Sequences, stands_for};
 use duramen_api::partition::{Ack, AckSender, ProduceError};
 use duramen_model::{Durability, Offset, RaftIndex, Record, Timestamp};
 use duramen_observe::metrics::LogMetrics;
@@ -66,7 +66,7 @@ impl Pending {
 
 /// A proposal that is part of an entry.
 #[derive(Debug)]
-pub(super) struct Requester {
+pub(crate) struct Requester {
     answer: AckSender,
     pub receipt: Receipt,
     pub traced: Option<Appending>,
@@ -89,7 +89,7 @@ pub(super) struct Gathered {
 
 /// An entry that is not committed yet, and the proposals in it.
 #[derive(Debug)]
-pub(super) struct InFlight {
+pub(crate) struct InFlight {
     pub index: RaftIndex,
     pub requesters: Vec<Requester>,
 }
@@ -98,7 +98,7 @@ pub(super) struct InFlight {
 pub(super) type Answers = Vec<(Receipt, Answer)>;
 
 #[derive(Debug)]
-pub(super) struct Proposals {
+pub(crate) struct Proposals {
     plan: Arc<RaftPlan>,
     gather: Gather,
     builder: BatchBuilder,
@@ -180,7 +180,7 @@ impl Proposals {
     /// Makes an entry of queued proposals, up to its maximum size. Records of several
     /// producers share a batch; whole batches stay as they are. Idempotent batches
     /// that are repeated or out of sequence are left out. `None` if nothing is left.
-    pub fn gather(&mut self, sequences: &mut Sequences) -> (Option<Gathered>, Answers) {
+    pub(super) fn gather(&mut self, sequences: &mut Sequences) -> (Option<Gathered>, Answers) {
         let mut answers = Answers::new();
         let mut batches = Vec::new();
         let mut requesters = Vec::with_capacity(self.pending.len());
@@ -341,7 +341,7 @@ impl Proposals {
     }
 
     /// Records the index that the entry got.
-    pub fn proposed(&mut self, index: RaftIndex, requesters: Vec<Requester>) {
+    pub(super) fn proposed(&mut self, index: RaftIndex, requesters: Vec<Requester>) {
         self.in_flight.push_back(InFlight { index, requesters });
     }
 

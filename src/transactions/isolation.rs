@@ -1,15 +1,15 @@
 //! Leaves out of a read what its isolation does not see: open transactions, aborted ones, and markers.
 
-use super::PartitionHandle;
-use crate::actors::settled::Settled;
 use crate::log::batch::BatchHeader;
+use crate::partition::handle::PartitionHandle;
+use crate::transactions::settled::Settled;
 use duramen_api::confirm::catch_up_to;
 use duramen_api::partition::{Chunk, Isolation, PartitionApi, ReadError};
 use duramen_model::Offset;
 use std::ops::Range;
 
 impl PartitionHandle {
-    pub(super) async fn read_visible(
+    pub(crate) async fn read_visible(
         &self,
         from: Offset,
         max_bytes: usize,
@@ -37,7 +37,7 @@ impl PartitionHandle {
 
 /// The committed batches of a chunk that was read at `from`. Copies only if a batch between two others is left out.
 /// `open`: further transactions to leave out, by producer and first offset.
-pub(super) fn visible(
+pub(crate) fn visible(
     chunk: Chunk,
     from: Offset,
     settled: &Settled,

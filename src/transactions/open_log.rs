@@ -1,6 +1,6 @@
 //! What an open log does differently for a partition with transactions.
 
-use super::open_log::OpenLog;
+use crate::actors::log::open_log::OpenLog;
 use crate::log::producers::{self, ProducerTable};
 use crate::log::{Entry, EntryPayload, LogError};
 use duramen_model::{Durability, Offset, RaftIndex};

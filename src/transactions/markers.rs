@@ -1,6 +1,6 @@
 //! Delivers the markers of a transaction: to all its participants at once, and again to those that fail.
 
-use super::NodeTransactions;
+use super::coordinator::NodeTransactions;
 use crate::log::batch::Marker;
 use duramen_api::partition::PartitionApi;
 use duramen_api::transactions::{Participant, PositionsRequest};

@@ -1,8 +1,8 @@
 //! The node's task for transactions. It creates the internal topic, finishes the transactions that no request finishes,
 //! and gathers what metrics and `explain` show. Without the topic it does nothing.
 
+use super::coordinator::{Coordinator, NodeTransactions, PARTITIONS};
 use super::markers::Unmarked;
-use super::{Coordinator, NodeTransactions, PARTITIONS};
 use crate::diagnosis::explain::MarkerFacts;
 use crate::node::services::hosts::Place;
 use crate::tree::task::{self, Step};

@@ -1,16 +1,16 @@
 //! Proposes transactional batches and markers, and reports a partition's transactions and producers.
 
-use super::check::{check_request, invalid};
-use super::{PartitionHandle, RETRY_AFTER};
 use crate::actors::raft::{Body, Claim, ListProducers};
 use crate::log::batch::validate_transactional;
+use crate::partition::handle::check::{check_request, invalid};
+use crate::partition::handle::{PartitionHandle, RETRY_AFTER};
 use bytes::Bytes;
 use duramen_api::partition::{PartitionApi, PendingAck, ProduceError, ReadError};
 use duramen_api::producers::{Marker, OpenTransaction, ProducerState};
 use tokio::sync::oneshot;
 
 impl PartitionHandle {
-    pub(super) fn propose_claimed(
+    pub(crate) fn propose_claimed(
         &self,
         raw: Bytes,
         claim: Claim,
@@ -26,7 +26,7 @@ impl PartitionHandle {
         self.propose(Body::Transactional(batch, claim), bytes)
     }
 
-    pub(super) fn end_transaction(&self, marker: Marker) -> Result<PendingAck, ProduceError> {
+    pub(crate) fn end_transaction(&self, marker: Marker) -> Result<PendingAck, ProduceError> {
         let batch =
             marker.to_batch(self.inner.clock.wall()).ok_or_else(|| ProduceError::Invalid {
                 message: format!(
@@ -38,14 +38,14 @@ impl PartitionHandle {
         self.propose(Body::Marker(batch), bytes)
     }
 
-    pub(super) fn is_open(&self, producer_id: i64, epoch: i16) -> bool {
+    pub(crate) fn is_open(&self, producer_id: i64, epoch: i16) -> bool {
         self.inner.published.transactions().view().is_some_and(|view| {
             let found = view.open.binary_search_by_key(&producer_id, |open| open.producer_id);
             found.is_ok_and(|at| view.open[at].epoch == epoch)
         })
     }
 
-    pub(super) fn list_open(&self) -> Vec<OpenTransaction> {
+    pub(crate) fn list_open(&self) -> Vec<OpenTransaction> {
         let view = self.inner.published.transactions().view();
         let mut open = view.map(|view| view.open.to_vec()).unwrap_or_default();
         open.sort_unstable_by_key(|open| open.first_offset);
@@ -57,7 +57,7 @@ impl PartitionHandle {
         self.inner.clock.wall().0.saturating_sub(open.since.0)
     }
 
-    pub(super) async fn list_producers(&self) -> Result<Vec<ProducerState>, ReadError> {
+    pub(crate) async fn list_producers(&self) -> Result<Vec<ProducerState>, ReadError> {
         self.readable()?;
         let unavailable = |message| ReadError::Unavailable { message, retry_after: RETRY_AFTER };
         let (answer, answered) = oneshot::channel();

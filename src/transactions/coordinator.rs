@@ -1,16 +1,10 @@
 //! Transactions on this node. Each transactional id belongs to a partition of an internal topic, and the node that
 //! leads the partition coordinates it. The topic is created when a client first asks for a coordinator.
 
-mod markers;
-mod pause;
-mod watch;
-
-pub(crate) use pause::Pause;
-
-use super::hosts::{Hosts, LOOK_INTERVAL};
 use crate::log::batch::Marker;
-use crate::node::metrics::transactions::TransactionMetrics;
+use crate::node::services::hosts::{Hosts, LOOK_INTERVAL};
 use crate::replicas::topics::NodeTopics;
+use crate::transactions::metrics::TransactionMetrics;
 use duramen_api::groups::GroupsApi;
 use duramen_api::leadership::ELECTION_WAIT_MAX;
 use duramen_api::topics::TopicsApi;
@@ -32,10 +26,9 @@ use std::time::Duration;
 use tokio::sync::{Notify, RwLock};
 use tokio::time::{Instant, sleep, timeout};
 
-pub(crate) use duramen_services::transactions::SERVICE;
-
+use duramen_services::transactions::SERVICE;
 /// Partitions of the internal topic. They decide which id belongs where, so their number never changes.
-const PARTITIONS: u32 = 8;
+pub(super) const PARTITIONS: u32 = 8;
 /// How long a request waits for a coordinator that is being created or elected.
 const ELECTION_MAX: Duration = Duration::from_secs(2);
 /// How long a request waits for markers. Then its client is asked to try again.
@@ -43,25 +36,25 @@ const MARKING_MAX: Duration = Duration::from_secs(3);
 
 /// Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct NodeTransactions(Arc<Inner>);
+pub(crate) struct NodeTransactions(pub(super) Arc<Inner>);
 
-struct Inner {
-    topics: NodeTopics,
-    groups: Arc<dyn GroupsApi>,
+pub(super) struct Inner {
+    pub(super) topics: NodeTopics,
+    pub(super) groups: Arc<dyn GroupsApi>,
     links: NodeLinks,
     /// The coordinators on this node.
-    hosts: Arc<Hosts<Transactions>>,
+    pub(super) hosts: Arc<Hosts<Transactions>>,
     /// A client has asked for a coordinator, and there is no internal topic yet.
-    wanted: Notify,
+    pub(super) wanted: Notify,
     /// Shared while a commit is decided; exclusive during the cut of a backup.
-    commits: Arc<RwLock<()>>,
-    metrics: Arc<TransactionMetrics>,
-    clock: Arc<dyn Clock>,
-    logger: Logger,
+    pub(super) commits: Arc<RwLock<()>>,
+    pub(super) metrics: Arc<TransactionMetrics>,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) logger: Logger,
 }
 
 /// A partition of the internal topic.
-type Coordinator = (TopicId, u32);
+pub(super) type Coordinator = (TopicId, u32);
 
 impl fmt::Debug for NodeTransactions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -98,7 +91,7 @@ impl NodeTransactions {
     }
 
     /// The internal topic. If two nodes have each created one, the first counts.
-    fn topic(&self) -> Option<(TopicName, TopicId)> {
+    pub(super) fn topic(&self) -> Option<(TopicName, TopicId)> {
         let catalogue = self.0.topics.control().catalogue();
         let first = self.0.hosts.topics_in(&catalogue).min_by_key(|(_, topic)| topic.id);
         first.map(|(name, topic)| (name.clone(), topic.id))
@@ -130,25 +123,25 @@ impl NodeTransactions {
     }
 
     /// The node that leads a partition, if it is known and can be reached.
-    fn leader(&self, (topic, partition): Coordinator) -> Option<NodeId> {
+    pub(super) fn leader(&self, (topic, partition): Coordinator) -> Option<NodeId> {
         self.0.topics.groups.view.leader(GroupId::partition_of(topic, partition)).0
     }
 
-    fn other(&self, node: NodeId) -> OtherNode<'_> {
+    pub(super) fn other(&self, node: NodeId) -> OtherNode<'_> {
         self.0.topics.other(node, &self.0.links)
     }
 
-    fn is_me(&self, node: NodeId) -> bool {
+    pub(super) fn is_me(&self, node: NodeId) -> bool {
         self.0.topics.control().node() == Some(node)
     }
 
     /// The other node that leads a partition of the internal topic; `None` if this one does.
-    fn elsewhere(&self, shard: Coordinator) -> Result<Option<NodeId>, TransactionError> {
+    pub(super) fn elsewhere(&self, shard: Coordinator) -> Result<Option<NodeId>, TransactionError> {
         let leader = self.leader(shard).ok_or(TransactionError::Loading)?;
         Ok(Some(leader).filter(|leader| !self.is_me(*leader)))
     }
 
-    async fn ask_host(
+    pub(super) async fn ask_host(
         &self,
         (topic, partition): Coordinator,
         request: Request,

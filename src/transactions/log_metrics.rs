@@ -6,7 +6,7 @@ use duramen_observe::metrics::{Snapshot, catalogue as of};
 
 /// The series of one partition, or of several together. Unless `whole`, only partitions that have seen a
 /// transaction have any.
-pub(super) fn read(
+pub(crate) fn read(
     snapshot: &mut Snapshot,
     place: [&str; 2],
     group: &[&PartitionHandle],

@@ -55,12 +55,12 @@ impl PublishedTransactions {
         Offset(self.saved_end.load(Ordering::Relaxed))
     }
 
-    pub(super) fn saved_upto(&self, end: Offset) {
+    pub(crate) fn saved_upto(&self, end: Offset) {
         self.saved_end.store(end.0, Ordering::Relaxed);
     }
 
     /// Whether housekeeping has work even if nothing is appended.
-    pub(super) fn needs_housekeeping(&self) -> bool {
+    pub(crate) fn needs_housekeeping(&self) -> bool {
         self.needs_housekeeping.load(Ordering::Relaxed)
     }
 
@@ -82,6 +82,7 @@ impl PublishedTransactions {
 }
 
 impl Published {
+    /// The partition's ends and its aborted transactions at this moment.
     pub fn settled(&self) -> Settled {
         // In this order: the transactions are published before the high watermark that they cover.
         let high_watermark = self.high_watermark();

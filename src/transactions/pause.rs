@@ -1,7 +1,7 @@
 //! Pauses commits for the cut of a backup. Meanwhile each committed transaction has its marker in all participants, and
 //! each other one has a commit marker in none.
 
-use super::{Coordinator, NodeTransactions, PARTITIONS};
+use super::coordinator::{Coordinator, NodeTransactions, PARTITIONS};
 use crate::diagnosis::explain::MarkerFacts;
 use duramen_api::confirm::confirm_leadership;
 use duramen_api::partition::PartitionApi;

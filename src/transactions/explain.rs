@@ -1,8 +1,8 @@
 //! Names the transaction that holds a partition's readers back.
 
-use super::rules::ALSO_MAX;
-use super::wording::{blank, plural, time};
-use super::{Explanation, Facts, MarkerFacts, PartitionFacts, Reason};
+use crate::diagnosis::explain::rules::ALSO_MAX;
+use crate::diagnosis::explain::wording::{blank, plural, time};
+use crate::diagnosis::explain::{Explanation, Facts, MarkerFacts, PartitionFacts, Reason};
 use std::time::Duration;
 
 /// A transaction that is open for longer counts as a problem. It is the default timeout of Kafka's clients.
@@ -28,7 +28,7 @@ fn oldest(known: &PartitionFacts, facts: &Facts) -> Option<(String, Duration)> {
 }
 
 /// The finding for the oldest open transaction. It is no problem while the transaction is young.
-pub(super) fn holds_back(known: &PartitionFacts, facts: &Facts) -> Option<Explanation> {
+pub(crate) fn holds_back(known: &PartitionFacts, facts: &Facts) -> Option<Explanation> {
     let (sentence, age) = oldest(known, facts)?;
     let reason = if age >= OPEN_LONG { Reason::BadClient } else { Reason::Serving };
     Some(Explanation {
@@ -41,7 +41,7 @@ pub(super) fn holds_back(known: &PartitionFacts, facts: &Facts) -> Option<Explan
 }
 
 /// The first few transactions whose markers this node cannot deliver.
-pub(super) fn unmarked(facts: &Facts) -> impl Iterator<Item = Explanation> {
+pub(crate) fn unmarked(facts: &Facts) -> impl Iterator<Item = Explanation> {
     facts.cluster.markers.iter().take(ALSO_MAX).map(|MarkerFacts { id, participant, error, lasts }| {
         let advice = match participant.starts_with("partition ") {
             true => format!("duramen explain {participant}"),

@@ -24,6 +24,7 @@ const SAVE_EMPTY_AFTER: u64 = 1024;
 pub struct ProducersFound {
     /// The entries up to here are applied to the table.
     pub upto: RaftIndex,
+    /// The producers as of `upto`.
     pub table: ProducerTable,
     /// Later entries with idempotent batches, in order: index, base offset and those batches.
     pub behind: Vec<(RaftIndex, Offset, Vec<ProducerBatch>)>,
@@ -49,7 +50,7 @@ pub struct Claim {
 
 /// The decision about an idempotent batch or a marker.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Judged {
+pub(crate) enum Judged {
     /// It must be stored, and counts as in progress from now on.
     New,
     /// It is already stored, from this offset on.
@@ -62,7 +63,7 @@ pub(super) enum Judged {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Sequences {
+pub(crate) struct Sequences {
     committed: ProducerTable,
     /// The entries up to here are applied.
     upto: RaftIndex,
@@ -80,7 +81,7 @@ pub(super) struct Sequences {
 }
 
 /// Whether the answer for `earlier` is also the answer for `batch`.
-pub(super) fn stands_for(earlier: &ProducerBatch, batch: &ProducerBatch) -> bool {
+pub(crate) fn stands_for(earlier: &ProducerBatch, batch: &ProducerBatch) -> bool {
     let key = |facts: &BatchFacts| (facts.epoch, facts.first_sequence, facts.record_count);
     earlier.facts.producer_id == batch.facts.producer_id
         && match (earlier.kind, batch.kind) {

@@ -1,7 +1,7 @@
 //! The raft actor's part in transactions: it publishes them for readers, keeps the table of producers small and
 //! saved, and lets markers pass a full disk.
 
-use super::{AppendRefused, ListProducers, RaftActor};
+use crate::actors::raft::{AppendRefused, ListProducers, RaftActor};
 use crate::log::producers::ProducerTable;
 use actix::prelude::*;
 use duramen_api::partition::ProduceError;
@@ -10,7 +10,7 @@ use duramen_model::{Disposition, RaftIndex};
 
 impl RaftActor {
     /// Applies committed entries to the table of producers. Call it before the high watermark passes them.
-    pub(super) fn apply_producers(&mut self, index: RaftIndex) {
+    pub(crate) fn apply_producers(&mut self, index: RaftIndex) {
         let ended = self.sequences.commit(index);
         self.plan.published.transactions().count_markers(ended);
         self.publish_transactions();
@@ -24,21 +24,21 @@ impl RaftActor {
 
     /// Whether the table has transactions, and is that of a snapshot to which the log is not reset yet. It may lack
     /// aborted transactions of the old log, so it is neither published nor saved.
-    pub(super) fn is_table_ahead(&self) -> bool {
+    pub(crate) fn is_table_ahead(&self) -> bool {
         let is_in_flight = self.appending.as_ref().is_some_and(|one| one.installed.is_some());
         (is_in_flight || self.writes.install.is_some())
             && self.sequences.committed().has_transactions()
     }
 
     /// Only recovery can tell which table belongs to a log whose reset may have failed.
-    pub(super) fn restart_for_table(&self, refusal: &AppendRefused, context: &mut Context<Self>) {
+    pub(crate) fn restart_for_table(&self, refusal: &AppendRefused, context: &mut Context<Self>) {
         let reason = format!("the leader's snapshot was not stored: {}", refusal.reason);
         self.env.fail(reason, Disposition::RebuildActor);
         context.stop();
     }
 
     /// The table, if housekeeping must save it.
-    pub(super) fn table_to_save(&mut self) -> Option<(RaftIndex, ProducerTable)> {
+    pub(crate) fn table_to_save(&mut self) -> Option<(RaftIndex, ProducerTable)> {
         if self.is_table_ahead() {
             return None;
         }
@@ -46,7 +46,7 @@ impl RaftActor {
     }
 
     /// Drops from the table what housekeeping has made superfluous.
-    pub(super) fn after_retention(&mut self) {
+    pub(crate) fn after_retention(&mut self) {
         let Some(view) = &self.view else { return };
         if !self.sequences.committed().has_transactions() || self.is_table_ahead() {
             return;
@@ -63,7 +63,7 @@ impl RaftActor {
 
     /// Rejects the pending proposals. A leader still stores markers, in the disk's reserve: an open
     /// transaction holds retention back, so the disk would stay full.
-    pub(super) fn propose_while_full(&mut self, full: &ProduceError, context: &mut Context<Self>) {
+    pub(crate) fn propose_while_full(&mut self, full: &ProduceError, context: &mut Context<Self>) {
         let answers = self.proposals.refuse_pending_records(full);
         self.record_answers(answers);
         if self.proposals.is_empty() {
