@@ -21,7 +21,10 @@ mod layout;
 mod lease;
 mod manifest;
 mod meter;
+pub(crate) mod node;
 mod nodes;
+#[doc(hidden)] // internal: public for the binary
+pub mod restore;
 mod reuse;
 mod run;
 #[cfg(all(test, debug_assertions))]

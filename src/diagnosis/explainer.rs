@@ -2,13 +2,13 @@
 //! levels, and explanations of why something waits.
 
 use crate::actors::log::{Excess, IoPool};
+use crate::backup::node::LastBackup;
 use crate::diagnosis::explain::{
     ClusterFacts, ElsewhereFacts, Explanation, Facts, Outlook, PartitionFacts, PortFacts,
     SlowedFacts, Subject, explain, symptoms,
 };
 use crate::log::journal::LogKey;
 use crate::node::access::certificates::Certificates;
-use crate::node::backup::LastBackup;
 use crate::node::cluster::advertise::is_loopback;
 use crate::node::integrity::Checker;
 use crate::node::metrics::groups::GroupMetrics;

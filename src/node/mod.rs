@@ -32,7 +32,6 @@
 //! ```
 
 pub(crate) mod access;
-pub(crate) mod backup;
 pub(crate) mod cluster;
 mod housekeeping;
 pub(crate) mod integrity;
@@ -40,12 +39,12 @@ pub(crate) mod metrics;
 mod mirror;
 #[doc(hidden)] // internal: public only for the example in tests/
 pub mod ports;
-#[doc(hidden)] // internal: public for the binary
-pub mod restore;
 mod running;
 pub(crate) mod services;
 pub(crate) mod start;
 
+#[doc(hidden)]
+pub use crate::backup::restore;
 #[doc(hidden)]
 pub use crate::replicas::ReconcileError as PlantError;
 pub use crate::replicas::{Partitions, ReconcileError};

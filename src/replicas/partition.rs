@@ -11,6 +11,7 @@ use crate::actors::log::{
 use crate::actors::plugins::Plugins;
 use crate::actors::raft::{self as raft_actor, EntryLimits, RaftActor, RaftOptions, RaftPlan};
 use crate::actors::tiering::StoreAccess;
+use crate::backup::restore::uploads::Uploads;
 use crate::history::History;
 use crate::history::runner::HistoryContext;
 use crate::log::batch::BatchLimits;
@@ -18,7 +19,6 @@ use crate::log::disk::Disk;
 use crate::log::journal::LogKey;
 use crate::log::scrub::Suspects;
 use crate::log::{LogOptions, Priority, SpaceAccount, frame};
-use crate::node::restore::uploads::Uploads;
 use crate::partition::gather::GatherOptions;
 use crate::partition::groups::{Groups, LocalReplica, Wanted};
 use crate::partition::handle::PartitionHandle;

@@ -5,7 +5,7 @@ use crate::cli::cluster::consent::Consent;
 use crate::cli::progress::Progress;
 use crate::cli::store_flags::StoreFlags;
 use crate::cli::{Class, Failure, path, stdout, table};
-use duramen::node::restore::{Findings, FoundPartition, Survivor, check_target};
+use duramen::backup::restore::{Findings, FoundPartition, Survivor, check_target};
 use duramen_model::escape::one_line;
 use serde_json::json;
 use std::io::IsTerminal;

@@ -44,7 +44,7 @@ const LOOK_EVERY_UNKNOWN: Duration = Duration::from_millis(10);
 /// The same while clients wait for it.
 const LOOK_EVERY_HELD: Duration = Duration::from_millis(1);
 /// This file exists while access control is on.
-pub(super) const MARK: &str = "ACCESS";
+pub(crate) const MARK: &str = "ACCESS";
 
 /// The authenticator, and what keeps its policy up to date.
 #[derive(Debug, Clone)]
@@ -316,7 +316,7 @@ impl Access {
 
 /// Saves in a data directory whether access control is on. Blocks.
 #[allow(clippy::disallowed_methods, reason = "the edge where the mark in the directory is kept")]
-pub(super) fn set_mark(directory: &Path, is_on: bool) -> io::Result<()> {
+pub(crate) fn set_mark(directory: &Path, is_on: bool) -> io::Result<()> {
     let mark = directory.join(MARK);
     if is_on == mark.exists() {
         return Ok(());
@@ -330,7 +330,7 @@ pub(super) fn set_mark(directory: &Path, is_on: bool) -> io::Result<()> {
 }
 
 /// Whether a node with these settings enforces the cluster's policy also after `acl off`.
-pub(super) fn is_enabled(settings: &Settings) -> bool {
+pub(crate) fn is_enabled(settings: &Settings) -> bool {
     // Programs that embed a node can start it with settings that were not checked.
     settings.access.enabled || settings.tls.client_certificates == ClientCertificates::Optional
 }

@@ -85,7 +85,7 @@ pub(crate) struct NodeMetrics {
     pub queue: Arc<QueueMetrics>,
     /// Transactions that this node coordinates.
     pub transactions: Arc<transactions::metrics::TransactionMetrics>,
-    pub backup: Arc<super::backup::LastBackup>,
+    pub backup: Arc<crate::backup::node::LastBackup>,
     pub space: Arc<space::DiskSpace>,
     /// The alerts after the latest round.
     pub alerts: Arc<ArcSwap<Alerts>>,

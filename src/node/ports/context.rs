@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 /// What front ends are built from.
 pub struct FrontendContext {
-    pub(in crate::node) root: Supervisor,
+    pub(crate) root: Supervisor,
     pub(crate) logger: Logger,
     pub(crate) topics: NodeTopics,
     pub(crate) groups: GroupParts,

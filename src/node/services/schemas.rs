@@ -1,7 +1,7 @@
 //! The schema registry on this node. Its internal topic is created with the first change.
 
 use super::hosts::{Hosts, NotCreated, Place};
-use crate::node::restore::TERM_STEP;
+use crate::backup::restore::TERM_STEP;
 use crate::replicas::topics::NodeTopics;
 use crate::tree::task;
 use duramen_api::control::ControlError;

@@ -24,6 +24,7 @@ use super::ports::{FrontendContext, Port, Ports, RequestedFaults, Sockets};
 use super::{ClusterView, MirrorPlan, Node, Surroundings, housekeeping, mirror};
 use crate::actors::log::IoPool;
 use crate::actors::replicator::Peers;
+use crate::backup::restore::uploads::Uploads;
 use crate::diagnosis::alerts::Alerter;
 use crate::diagnosis::condition::ConditionMonitor;
 use crate::diagnosis::explainer::{NodeExplainer, OwnLogger};
@@ -32,7 +33,6 @@ use crate::diagnosis::observer::Observer;
 use crate::history::runner::HistoryContext;
 use crate::log::SpaceAccount;
 use crate::log::disk::{Disk, PendingWrites, WatchedDisk};
-use crate::node::restore::uploads::Uploads;
 use crate::partition::groups::Groups;
 use crate::partition::peers::PeerPost;
 use crate::partition::table::IndexMemory;
@@ -475,7 +475,7 @@ impl Base {
             groups: Arc::new(GroupMetrics::new(Arc::clone(&self.clock))),
             queue: Arc::default(),
             transactions: Arc::default(),
-            backup: super::backup::LastBackup::load(&self.partition_context, &self.clock),
+            backup: crate::backup::node::LastBackup::load(&self.partition_context, &self.clock),
             space: DiskSpace::new(context),
             alerts: Arc::default(),
             plugins: Arc::clone(&self.partition_context.plugins),

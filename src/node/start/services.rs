@@ -2,8 +2,8 @@
 
 use super::Base;
 use crate::actors::tiering::Tiering;
+use crate::backup::node::{NodeBackups, NodeRestores};
 use crate::log::LogError;
-use crate::node::backup::{NodeBackups, NodeRestores};
 use crate::node::metrics::NodeMetrics;
 use crate::node::services::directory::NodeDirectory;
 use crate::node::services::groups::NodeGroups;

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::frontends::kafka::{Client, fetch};
+use duramen::backup::restore::restore;
 use duramen::log::batch::batches;
-use duramen::node::restore::restore;
 use duramen::testing::runtime;
 use duramen_store::{Location, Store, StoreOptions};
 

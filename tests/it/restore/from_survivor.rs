@@ -1,7 +1,7 @@
 //! `duramen recover`.
 
 use super::*;
-use duramen::node::restore::Survivor;
+use duramen::backup::restore::Survivor;
 use duramen::ops::settings::Settings;
 
 fn recover(old: &Path, new: &Path, flags: &str) -> (i32, String) {

@@ -13,7 +13,7 @@ use crate::harness::binary::run;
 use crate::partition_transactions::transactional;
 use duramen::api::partition::PartitionApi;
 use duramen::api::producers::Marker;
-use duramen::node::restore::{OnProgress, RestoreError, Restored};
+use duramen::backup::restore::{OnProgress, RestoreError, Restored};
 use duramen::ops::data_dir::{DataDir, UNFINISHED};
 use duramen::testing::{Cluster, TestNode, block_on, until_ok};
 use serde_json::Value;

@@ -18,7 +18,7 @@ mod transactions;
 
 use crate::cluster::Cluster;
 use crate::plan::Shape;
-use duramen::node::restore::LoweredPosition;
+use duramen::backup::restore::LoweredPosition;
 use duramen::testing::Chance;
 use futures_util::future::LocalBoxFuture;
 use std::rc::Rc;

@@ -1,6 +1,6 @@
 //! A node's part in restoring a topic into its cluster: it takes the files of partitions that no node has yet.
 
-use crate::node::restore::uploads::{PartitionUploads, UploadError, Uploads};
+use crate::backup::restore::uploads::{PartitionUploads, UploadError, Uploads};
 use crate::tree::task::blocking;
 use duramen_api::control::ControlApi;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// Cheap to clone.
 #[derive(Debug, Clone)]
-pub(in crate::node) struct NodeRestores {
+pub(crate) struct NodeRestores {
     pub uploads: Arc<Uploads>,
     pub control: Arc<dyn ControlApi>,
 }

@@ -43,7 +43,7 @@ pub(crate) struct Uploads {
 }
 
 /// The directory of one partition, locked.
-pub(in crate::node) struct PartitionUploads<'u> {
+pub(crate) struct PartitionUploads<'u> {
     uploads: &'u Uploads,
     group: GroupId,
     directory: PathBuf,
@@ -52,7 +52,7 @@ pub(in crate::node) struct PartitionUploads<'u> {
 
 /// Why an upload was not stored.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::node) enum UploadError {
+pub(crate) enum UploadError {
     #[error("{0}")]
     Invalid(&'static str),
     #[error("the file must be sent again from its start: {0}")]
