@@ -39,6 +39,7 @@ pub mod backup;
 pub mod diagnosis;
 #[doc(hidden)]
 pub mod history;
+mod hosting;
 #[doc(hidden)]
 pub mod partition;
 #[doc(hidden)]

@@ -7,15 +7,15 @@ use crate::diagnosis::explain::{
     ClusterFacts, ElsewhereFacts, Explanation, Facts, Outlook, PartitionFacts, PortFacts,
     SlowedFacts, Subject, explain, symptoms,
 };
+use crate::hosting::groups::metrics::GroupMetrics;
+use crate::hosting::queues::failures::ResultFailures;
 use crate::log::journal::LogKey;
 use crate::node::access::certificates::Certificates;
 use crate::node::cluster::advertise::is_loopback;
 use crate::node::integrity::Checker;
-use crate::node::metrics::groups::GroupMetrics;
 use crate::node::metrics::space::DiskSpace;
 use crate::node::metrics::throughput::Throughput;
 use crate::node::ports::{PortState, Ports};
-use crate::node::services::queue_failures::ResultFailures;
 use crate::replicas::Registry;
 use crate::replicas::group_health::{GroupHealth, name_of};
 use crate::replicas::shards::ShardView;

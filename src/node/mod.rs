@@ -40,7 +40,6 @@ mod mirror;
 #[doc(hidden)] // internal: public only for the example in tests/
 pub mod ports;
 mod running;
-pub(crate) mod services;
 pub(crate) mod start;
 
 #[doc(hidden)]

@@ -1,8 +1,8 @@
 //! Transactions on this node. Each transactional id belongs to a partition of an internal topic, and the node that
 //! leads the partition coordinates it. The topic is created when a client first asks for a coordinator.
 
+use crate::hosting::hosts::{Hosts, LOOK_INTERVAL};
 use crate::log::batch::Marker;
-use crate::node::services::hosts::{Hosts, LOOK_INTERVAL};
 use crate::replicas::topics::NodeTopics;
 use crate::transactions::metrics::TransactionMetrics;
 use duramen_api::groups::GroupsApi;

@@ -4,7 +4,7 @@
 use super::coordinator::{Coordinator, NodeTransactions, PARTITIONS};
 use super::markers::Unmarked;
 use crate::diagnosis::explain::MarkerFacts;
-use crate::node::services::hosts::Place;
+use crate::hosting::hosts::Place;
 use crate::tree::task::{self, Step};
 use duramen_api::partition::PartitionApi;
 use duramen_api::transactions::{Filter, Participant, Phase, Scope, TransactionsApi};

@@ -1,7 +1,7 @@
 //! The catalogue of the new cluster. Pure.
 
 use super::RestoreError;
-use crate::node::services::groups;
+use crate::hosting::groups;
 use duramen_api::schemas;
 use duramen_metadata::cluster::{
     Catalogue, Command, GroupMembers, Node, NodeState, PROTOCOL, Placement, Replica, ReplicaState,

@@ -9,9 +9,9 @@ use super::{
     LoweredPosition, OnProgress, RestoreError, Restored, RestoredAccess, RestoredPartition,
 };
 use crate::backup::SettingsAccess;
+use crate::hosting::groups;
 use crate::log::disk::{Disk, RealDisk};
 use crate::node::access::set_mark;
-use crate::node::services::groups;
 use crate::replicas::files::{CONTROLLER, PARTITIONS};
 use duramen_metadata::cluster::{Catalogue, CatalogueRecord, INTERNAL, Users};
 use duramen_model::{Clock, GroupId, Offset, Record, ReplicaId, SystemClock, Term, TopicName};

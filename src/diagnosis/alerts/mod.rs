@@ -2,10 +2,7 @@
 //! [`Reaction`]. Every few rounds it asks what `cluster health` and `explain node` call wrong.
 //! It reads only what partitions publish, so it works while a shard or a disk hangs.
 
-pub(crate) mod dead_letters;
 mod reactions;
-pub(crate) mod slow_shards;
-pub(crate) mod stuck_group;
 
 use super::explainer::NodeExplainer;
 use crate::diagnosis::health::HealthCheck;

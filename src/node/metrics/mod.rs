@@ -1,14 +1,11 @@
 //! All metrics of a node at one moment: counters, and what its parts know anyway. Asks no
 //! actor, so it answers even while a shard hangs.
 
-mod backlogs;
 pub(crate) mod cluster;
 mod compaction;
-pub(crate) mod groups;
 pub(super) mod instruments;
 pub(crate) mod journal;
 pub(super) mod open_files;
-pub(super) mod queues;
 pub(crate) mod space;
 mod tables;
 pub(crate) mod throughput;
@@ -20,6 +17,8 @@ use super::ports::{PortState, Ports};
 use crate::actors::log::IoPool;
 use crate::actors::plugins::Plugins;
 use crate::actors::replicator::Peers;
+use crate::hosting::groups::metrics::GroupMetrics;
+use crate::hosting::queues::metrics::QueueMetrics;
 use crate::replicas::shards::ShardView;
 use crate::replicas::topics::status_of;
 use crate::replicas::{LocalReplica, Registry};
@@ -37,12 +36,10 @@ use duramen_ops::crash::{CrashCounts, CrashStore};
 use duramen_ops::logger::LogControl;
 use duramen_ops::telemetry::process;
 use duramen_supervision::{ExitReason, Kind, State, TreeHandle, TreeStatus};
-use groups::GroupMetrics;
-use queues::QueueMetrics;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-const STATES: [PartitionState; 5] = [
+pub(crate) const STATES: [PartitionState; 5] = [
     PartitionState::Serving,
     PartitionState::Recovering,
     PartitionState::Restarting,

@@ -1,10 +1,10 @@
 //! Metrics of the shards that this node leads, by namespace. They are gathered now and then, and metrics show the latest.
 
 use super::backlogs::{Backlogs, STATES};
-use crate::diagnosis::alerts::dead_letters::DeadLetters;
-use crate::diagnosis::alerts::slow_shards::SlowShards;
-use crate::node::services::queue_failures::ResultFailures;
-use crate::node::services::queues::NodeQueues;
+use crate::hosting::queues::NodeQueues;
+use crate::hosting::queues::dead_letters::DeadLetters;
+use crate::hosting::queues::failures::ResultFailures;
+use crate::hosting::queues::slow_shards::SlowShards;
 use arc_swap::ArcSwap;
 use duramen_api::queue::{DEAD_SUFFIX, QueueApi, QueueStatus};
 use duramen_model::TopicName;

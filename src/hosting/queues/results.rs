@@ -3,8 +3,8 @@
 //!
 //! Each shard and target partition has a task of its own while results wait, so a partition that hangs delays no other.
 
-use super::hosts::Hosts;
-use super::queue_failures::{ResultFailures, Series};
+use super::failures::{ResultFailures, Series};
+use crate::hosting::hosts::Hosts;
 use crate::log::batch::BatchBuilder;
 use crate::replicas::topics::NodeTopics;
 use duramen_api::partition::{PendingAck, ProduceError, SequenceFault};

@@ -1,11 +1,8 @@
 //! Runs the replicated services on this node: consumer groups, transactions, the work queue and the directory of users' services.
 //! Their logic is in `duramen_services`; these modules connect it to internal topics and to the front ends.
 
-pub(super) mod directory;
+pub(crate) mod directory;
 pub(crate) mod groups;
-pub(super) mod headroom;
 pub(crate) mod hosts;
-pub(crate) mod queue_failures;
-mod queue_results;
-pub(super) mod queues;
-pub(super) mod schemas;
+pub(crate) mod queues;
+pub(crate) mod schemas;

@@ -1,7 +1,7 @@
 //! Metrics, histories and alerts of the consumer groups that this node coordinates. Coordinators and other nodes have to
 //! be asked for them, so they are gathered now and then, in ways that wake no Raft group.
 
-use crate::diagnosis::alerts::stuck_group::{LastActivity, StuckAlert};
+use crate::hosting::groups::stuck_group::{LastActivity, StuckAlert};
 use arc_swap::ArcSwap;
 use duramen_api::ends::EndsApi;
 use duramen_api::groups::share::{PROTOCOL_TYPE, ShareAnswer, ShareGroup, ShareRequest};
@@ -334,7 +334,7 @@ async fn describe(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::diagnosis::alerts::stuck_group::ALERT_AFTER;
+    use crate::hosting::groups::stuck_group::ALERT_AFTER;
     use duramen_api::ends::{Extent, PendingEnds};
     use duramen_api::groups::{
         Answering, CallerPermissions, DescribedMember, GroupRequest, Position, TopicPartition,

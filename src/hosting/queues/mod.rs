@@ -1,11 +1,16 @@
 //! The work queue on this node: each namespace is an internal topic, and the leader of each partition serves a shard.
 
+mod backlogs;
+mod dead_letters;
+pub(crate) mod failures;
+pub(crate) mod headroom;
+pub(crate) mod metrics;
 mod reads;
+mod results;
+mod slow_shards;
 
-use super::headroom::Headroom;
 use super::hosts::{Hosts, LOOK_INTERVAL, NotCreated, Place};
-use super::queue_results::QueueResults;
-use crate::node::metrics::queues::QueueMetrics;
+use crate::hosting::queues::metrics::QueueMetrics;
 use crate::replicas::topics::NodeTopics;
 use crate::tree::task;
 use duramen_api::confirm::is_confirmed;
@@ -25,7 +30,9 @@ use duramen_model::{Clock, TopicId, TopicName};
 use duramen_services::host::NotServed;
 use duramen_services::queue::{Answer, QueueShard, Recent, Request, SweepCursor};
 use duramen_supervision::Supervisor;
+use headroom::Headroom;
 use parking_lot::Mutex;
+use results::QueueResults;
 use slog::Logger;
 use std::fmt;
 use std::sync::Arc;

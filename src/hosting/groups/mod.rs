@@ -1,10 +1,12 @@
 //! Consumer groups on this node. Each group belongs to a partition of an internal topic, and the node that leads
 //! the partition coordinates the group. The topic is created when a client first asks for a group.
 
+pub(crate) mod metrics;
 mod share;
+mod stuck_group;
 
 use super::hosts::{Hosts, LOOK_INTERVAL, Place};
-use crate::node::metrics::groups::GroupMetrics;
+use crate::hosting::groups::metrics::GroupMetrics;
 use crate::replicas::topics::NodeTopics;
 use crate::tree::task;
 use duramen_api::ends::EndsApi;
