@@ -35,16 +35,23 @@ pub mod wire {
 pub mod actors;
 #[doc(hidden)]
 pub mod backup;
+mod clustering;
 #[doc(hidden)]
 pub mod diagnosis;
 #[doc(hidden)]
 pub mod history;
 mod hosting;
+mod integrity;
+mod metrics;
+mod mirror;
 #[doc(hidden)]
 pub mod partition;
 #[doc(hidden)]
+pub mod ports;
+#[doc(hidden)]
 pub mod raft;
 mod replicas;
+mod security;
 #[doc(hidden)]
 pub mod tiering;
 mod transactions;

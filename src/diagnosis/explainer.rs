@@ -3,22 +3,22 @@
 
 use crate::actors::log::{Excess, IoPool};
 use crate::backup::node::LastBackup;
+use crate::clustering::advertise::is_loopback;
 use crate::diagnosis::explain::{
     ClusterFacts, ElsewhereFacts, Explanation, Facts, Outlook, PartitionFacts, PortFacts,
     SlowedFacts, Subject, explain, symptoms,
 };
 use crate::hosting::groups::metrics::GroupMetrics;
 use crate::hosting::queues::failures::ResultFailures;
+use crate::integrity::Checker;
 use crate::log::journal::LogKey;
-use crate::node::access::certificates::Certificates;
-use crate::node::cluster::advertise::is_loopback;
-use crate::node::integrity::Checker;
-use crate::node::metrics::space::DiskSpace;
-use crate::node::metrics::throughput::Throughput;
-use crate::node::ports::{PortState, Ports};
+use crate::metrics::space::DiskSpace;
+use crate::metrics::throughput::Throughput;
+use crate::ports::{PortState, Ports};
 use crate::replicas::Registry;
 use crate::replicas::group_health::{GroupHealth, name_of};
 use crate::replicas::shards::ShardView;
+use crate::security::certificates::Certificates;
 use crate::transactions::metrics::TransactionMetrics;
 use duramen_api::observe::{Explainer, LogLevelControl, ShardsReport, Usage};
 use duramen_api::partition::PartitionState;

@@ -1,8 +1,8 @@
 //! Which logs the housekeeping actor looks after.
 
 use crate::actors::housekeeping::{self, HousekeepingActor, WatchedPartition};
+use crate::clustering::ClusterHome;
 use crate::log::SpaceAccount;
-use crate::node::cluster::ClusterHome;
 use crate::replicas::Registry;
 use duramen_supervision::{ActorThread, Supervisor};
 use std::sync::Arc;

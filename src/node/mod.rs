@@ -31,35 +31,29 @@
 //! └─ frontends                 one-for-one: grpc (vital), kafka, dns on shard 0; http (control thread)
 //! ```
 
-pub(crate) mod access;
-pub(crate) mod cluster;
 mod housekeeping;
-pub(crate) mod integrity;
-pub(crate) mod metrics;
-mod mirror;
-#[doc(hidden)] // internal: public only for the example in tests/
-pub mod ports;
 mod running;
-pub(crate) mod start;
+mod start;
 
 #[doc(hidden)]
 pub use crate::backup::restore;
+pub use crate::clustering::{controller, peers};
+pub use crate::mirror::MirrorPlan;
 #[doc(hidden)]
 pub use crate::replicas::ReconcileError as PlantError;
 pub use crate::replicas::{Partitions, ReconcileError};
-pub use crate::tree::NodeError;
-pub use cluster::{controller, peers};
+pub use crate::tree::{NodeError, Trace};
 pub use duramen_frontends::cluster::ClusterView;
-pub use mirror::MirrorPlan;
 #[doc(hidden)]
 pub use start::offline;
 
 use crate::actors::replicator::Peers;
+use crate::clustering::ClusterHome;
+use crate::clustering::handover::HandOver;
 use crate::log::disk::{Disk, PatientDisk, RealDisk};
-use access::certificates::Certificates;
+use crate::ports;
+use crate::security::certificates::Certificates;
 use arc_swap::ArcSwapOption;
-use cluster::ClusterHome;
-use cluster::handover::HandOver;
 use duramen_api::observe::ObserveApi;
 use duramen_model::{Clock, SystemClock};
 use duramen_observe::Hub;
@@ -71,9 +65,8 @@ use duramen_ops::settings::{Loaded, Settings};
 use duramen_ops::telemetry::Telemetry;
 use duramen_supervision::{ShardThreads, TreeHandle};
 use slog::Logger;
-use std::any::Any;
 use std::net::SocketAddr;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 /// What a node is started with beside its settings.
 #[derive(Debug)]
@@ -100,9 +93,6 @@ impl Surroundings {
     }
 }
 
-/// An object that must be gone once a node has stopped, with its name: for leak checks.
-pub type Trace = (&'static str, Weak<dyn Any + Send + Sync>);
-
 /// A running node. Dropping it without [`Node::shutdown`] is a crash as far as the disk is
 /// concerned: nothing acknowledged is lost.
 #[derive(Debug)]
@@ -111,24 +101,24 @@ pub struct Node {
     pub(crate) partitions: Partitions,
     shard_threads: ShardThreads,
     pub(crate) hub: Arc<Hub>,
-    observer: Arc<dyn ObserveApi>,
-    crashes: Arc<CrashStore>,
+    pub(crate) observer: Arc<dyn ObserveApi>,
+    pub(crate) crashes: Arc<CrashStore>,
     pub(crate) data_dir: Arc<DataDir>,
     pub(crate) rpc_addr: SocketAddr,
     http_addr: SocketAddr,
     pub(crate) ports: ports::Ports,
-    kafka_advertised: Arc<ArcSwapOption<String>>,
-    loaded: Arc<ArcSwapOption<Loaded>>,
+    pub(crate) kafka_advertised: Arc<ArcSwapOption<String>>,
+    pub(crate) loaded: Arc<ArcSwapOption<Loaded>>,
     pub(crate) logger: Logger,
-    telemetry: Option<Telemetry>,
+    pub(crate) telemetry: Option<Telemetry>,
     pub(crate) view: ClusterView,
     pub(crate) peers: Arc<Peers>,
     home: Option<Arc<ClusterHome>>,
     pub(crate) certificates: Option<Arc<Certificates>>,
     hand_over: HandOver,
-    audit: AuditLog,
+    pub(crate) audit: AuditLog,
     /// Whether the node started outside any cluster, with none to join.
-    is_new: bool,
+    pub(crate) is_new: bool,
 }
 
 impl Node {

@@ -1,9 +1,9 @@
 //! The API of a running node: its parts, its state, and its shutdown.
 
-use super::ports::readiness::CATALOGUE_PATIENCE;
 use super::{ClusterView, Node};
 use crate::actors::replicator::Peers;
 use crate::partition::handle::PartitionHandle;
+use crate::ports::readiness::CATALOGUE_PATIENCE;
 use crate::replicas::partition::Partition;
 use crate::replicas::{Partitions, journal};
 use crate::tree::CLOSE_GRACE;
@@ -14,7 +14,7 @@ use duramen_model::FIRST_TOPIC;
 use duramen_observe::Hub;
 use duramen_ops::crash::CrashStore;
 use duramen_ops::data_dir::DataDir;
-use duramen_ops::settings::HostPort;
+use duramen_ops::settings::{HostPort, Loaded};
 use duramen_supervision::{ShardThreads, TreeHandle};
 use slog::warn;
 use std::any::Any;
@@ -69,7 +69,7 @@ impl Node {
 
     /// All ports for clients.
     #[doc(hidden)]
-    pub fn ports(&self) -> &super::ports::Ports {
+    pub fn ports(&self) -> &crate::ports::Ports {
         &self.ports
     }
 
@@ -224,6 +224,11 @@ impl Node {
         if let Some(telemetry) = self.telemetry {
             telemetry.shutdown(grace.max(CLOSE_GRACE)).await;
         }
+    }
+
+    /// Has `/observe/settings` show these settings with their origin. Until then it shows those of the start.
+    pub fn show_settings(&self, loaded: &Loaded) {
+        self.loaded.store(Some(Arc::new(loaded.clone())));
     }
 }
 

@@ -430,8 +430,8 @@ impl Partitions {
     }
 
     /// Objects that must be gone once the node has stopped, with their names.
-    pub fn traces(&self) -> Vec<crate::node::Trace> {
-        let mut traces: Vec<crate::node::Trace> =
+    pub fn traces(&self) -> Vec<crate::tree::Trace> {
+        let mut traces: Vec<crate::tree::Trace> =
             vec![("the registry of partitions", Arc::downgrade(&self.0) as _)];
         for (_, _, local) in self.0.registry.all() {
             let Some(started) = local.started() else { continue };

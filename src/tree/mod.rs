@@ -8,10 +8,15 @@ pub use error::NodeError;
 
 use duramen_ops::settings::Settings;
 use duramen_supervision::{Exhausted, Intensity, Strategy, SupervisorSpec};
+use std::any::Any;
+use std::sync::Weak;
 use std::time::Duration;
 
 /// Extra time after the clients' grace period, in which a front end closes the remaining connections.
 pub(crate) const CLOSE_GRACE: Duration = Duration::from_secs(1);
+
+/// An object that must be gone once a node has stopped, with its name: for leak checks.
+pub type Trace = (&'static str, Weak<dyn Any + Send + Sync>);
 
 /// A supervisor with the node's limits on restarts.
 pub(crate) fn supervisor(

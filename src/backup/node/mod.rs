@@ -82,7 +82,7 @@ impl NodeBackups {
             last,
             noted: NotedCuts::default(),
             access: match settings.access.policy_file {
-                _ if crate::node::access::is_enabled(settings) => pb::AccessSetting::Enabled,
+                _ if crate::security::is_enabled(settings) => pb::AccessSetting::Enabled,
                 Some(_) => pb::AccessSetting::Files,
                 None => pb::AccessSetting::None,
             },

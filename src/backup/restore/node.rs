@@ -11,8 +11,8 @@ use super::{
 use crate::backup::SettingsAccess;
 use crate::hosting::groups;
 use crate::log::disk::{Disk, RealDisk};
-use crate::node::access::set_mark;
 use crate::replicas::files::{CONTROLLER, PARTITIONS};
+use crate::security::set_mark;
 use duramen_metadata::cluster::{Catalogue, CatalogueRecord, INTERNAL, Users};
 use duramen_model::{Clock, GroupId, Offset, Record, ReplicaId, SystemClock, Term, TopicName};
 use duramen_ops::data_dir::{Cluster, DataDir, FORMAT_VERSION, ReplicaRecord, Replicas};

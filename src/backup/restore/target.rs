@@ -5,8 +5,8 @@
 
 use super::RestoreError;
 use crate::log::disk::{Disk, RealDisk};
-use crate::node::access::MARK;
 use crate::replicas::files::{CONTROLLER, PARTITIONS};
+use crate::security::MARK;
 use duramen_ops::data_dir::{DataDirError, STANDBY, UNFINISHED, sync_directory};
 use rustix::fs::{FlockOperation, flock};
 use std::fs::{self, DirBuilder, File, OpenOptions};

@@ -6,7 +6,7 @@ mod reactions;
 
 use super::explainer::NodeExplainer;
 use crate::diagnosis::health::HealthCheck;
-use crate::node::metrics::NodeMetrics;
+use crate::metrics::NodeMetrics;
 use crate::replicas::partition::Partition;
 use crate::tree::task;
 use duramen_api::control::ControlApi;

@@ -1,6 +1,6 @@
 //! What a node does about its alerts.
 
-use crate::node::integrity::Checker;
+use crate::integrity::Checker;
 use duramen_api::control::ControlApi;
 use duramen_frontends::net::quota::Quotas;
 use duramen_metadata::cluster::{

@@ -6,7 +6,7 @@ mod stall;
 
 use crate::actors::raft::ConditionsChanged;
 use crate::log::disk::PendingWrites;
-use crate::node::metrics::NodeMetrics;
+use crate::metrics::NodeMetrics;
 use crate::partition::handle::PartitionHandle;
 use crate::partition::published::Phase;
 use crate::replicas::partition::PartitionContext;

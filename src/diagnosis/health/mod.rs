@@ -4,8 +4,8 @@
 mod lag;
 mod problems;
 
+use crate::integrity::Checker;
 use crate::log::SpaceAccount;
-use crate::node::integrity::Checker;
 use crate::partition::handle::PartitionHandle;
 use crate::partition::published::Phase;
 use crate::replicas::Registry;

@@ -2,10 +2,11 @@
 
 use super::has_controller;
 use crate::log::disk::RealDisk;
-use crate::node::access::certificates::Certificates;
-use crate::node::ports::dns;
-use crate::node::{Node, access};
+use crate::node::Node;
+use crate::ports::dns;
 use crate::replicas::partition::log_options;
+use crate::security;
+use crate::security::certificates::Certificates;
 use crate::tree::NodeError;
 use duramen_model::{Clock, SystemClock};
 use duramen_ops::data_dir::{DataDirError, inspect, inspect_ignoring_lock};
@@ -37,7 +38,7 @@ impl Node {
         has_controller(&RealDisk, &settings.data_dir, cluster.as_ref())?;
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
         let refused = Certificates::rehearse(settings, &clock, logger.new(o!("actor" => "node")))?;
-        let denied = access::rehearse(settings, &logger.new(o!("actor" => "node/access")));
+        let denied = security::rehearse(settings, &logger.new(o!("actor" => "node/access")));
         Ok(refused.into_iter().chain(denied).collect())
     }
 }

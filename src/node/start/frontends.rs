@@ -1,13 +1,13 @@
 //! Builds the APIs that front ends call, and starts the front ends.
 
 use super::Base;
+use crate::clustering::Cluster;
+use crate::clustering::membership::advertised_rpc;
+use crate::clustering::usage::UsageMeter;
 use crate::diagnosis::health::HealthCheck;
-use crate::node::cluster::Cluster;
-use crate::node::cluster::membership::advertised_rpc;
-use crate::node::cluster::usage::UsageMeter;
-use crate::node::integrity::NodeIntegrity;
-use crate::node::metrics::NodeMetrics;
-use crate::node::ports::{FrontendContext, Sockets};
+use crate::integrity::NodeIntegrity;
+use crate::metrics::NodeMetrics;
+use crate::ports::{FrontendContext, Sockets};
 use crate::replicas::compaction::NodeCompaction;
 use crate::replicas::ends::NodeEnds;
 use crate::replicas::topics::NodeTopics;

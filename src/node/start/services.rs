@@ -10,7 +10,7 @@ use crate::hosting::queues::NodeQueues;
 use crate::hosting::queues::headroom::Headroom;
 use crate::hosting::schemas::NodeSchemas;
 use crate::log::LogError;
-use crate::node::metrics::NodeMetrics;
+use crate::metrics::NodeMetrics;
 use crate::replicas::Registry;
 use crate::replicas::partition::PartitionContext;
 use crate::replicas::topics::NodeTopics;

@@ -1,6 +1,6 @@
 //! Requests on a connection of the Kafka port, answered by a node that has one empty partition.
 
-use crate::node::ports::port_limits;
+use crate::ports::port_limits;
 use bytes::Bytes;
 use duramen_api::control::{
     Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest,

@@ -3,8 +3,8 @@
 use duramen::frontends::grpc::RpcLimits;
 use duramen::frontends::http::HttpLimits;
 use duramen::frontends::kafka::KafkaLimits;
-use duramen::node::ports::port_limits;
 use duramen::ops::settings::Settings;
+use duramen::ports::port_limits;
 
 pub fn rpc_limits() -> RpcLimits {
     port_limits::rpc(&Settings::default())

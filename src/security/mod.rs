@@ -7,11 +7,11 @@
 //! current, but only for [`START_HOLD_MAX`], because an open cluster serves reads without a majority. A node that is cut
 //! off from the controller's leader denies after `access.stale_after`, because its policy may be out of date.
 
-pub(super) mod audit;
+pub(crate) mod audit;
 pub(crate) mod certificates;
-pub(super) mod freshness;
+pub(crate) mod freshness;
 
-use super::cluster::peer_proof;
+use crate::clustering::peer_proof;
 use crate::tree::task;
 use duramen_api::control::ControlApi;
 use duramen_frontends::net::authenticator::{Authenticator, START_HOLD_MAX, TokenShelf};
@@ -48,7 +48,7 @@ pub(crate) const MARK: &str = "ACCESS";
 
 /// The authenticator, and what keeps its policy up to date.
 #[derive(Debug, Clone)]
-pub(super) struct Access {
+pub(crate) struct Access {
     pub authenticator: Arc<Authenticator>,
     pub gate: Gate,
     tokens: TokenShelf,
@@ -337,7 +337,7 @@ pub(crate) fn is_enabled(settings: &Settings) -> bool {
 
 /// Logs the warnings of a start, and returns what would be denied, with the reasons. Files that the settings
 /// name and that cannot be used do not prevent a start. Blocks briefly.
-pub(super) fn rehearse(settings: &Settings, logger: &Logger) -> Vec<String> {
+pub(crate) fn rehearse(settings: &Settings, logger: &Logger) -> Vec<String> {
     warn_of_strangers(settings, logger);
     let evaluator = evaluator_of_files(&settings.access).and_then(Result::err);
     let keys = keys_of_tokens(&settings.access);

@@ -17,7 +17,7 @@ const RECORD_BYTES: u64 = 1024;
 
 /// Its references are weak, because the controller holds it.
 #[derive(Debug, Clone)]
-pub(in crate::node) struct UsageMeter {
+pub(crate) struct UsageMeter {
     pub control: Weak<dyn ControlApi>,
     pub ends: Weak<dyn EndsApi>,
     pub partitions: Registry,

@@ -2,7 +2,7 @@
 
 use super::limits::SharedLimits;
 use super::readiness::NodeReadiness;
-use crate::node::metrics::NodeMetrics;
+use crate::metrics::NodeMetrics;
 use crate::replicas::topics::NodeTopics;
 use arc_swap::ArcSwapOption;
 use duramen_api::observe::ObserveApi;
@@ -30,28 +30,28 @@ pub struct FrontendContext {
     pub(crate) topics: NodeTopics,
     pub(crate) groups: GroupParts,
     pub(crate) queue: Option<Arc<dyn QueueApi>>,
-    pub(in crate::node) peer: PeerService,
-    pub(in crate::node) admin: AdminService,
-    pub(in crate::node) info: Arc<NodeInfo>,
+    pub(crate) peer: PeerService,
+    pub(crate) admin: AdminService,
+    pub(crate) info: Arc<NodeInfo>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) invalid_requests: Arc<InvalidRequestLog>,
-    pub(in crate::node) observer: Arc<dyn ObserveApi>,
+    pub(crate) observer: Arc<dyn ObserveApi>,
     pub(crate) settings: Arc<Settings>,
-    pub(in crate::node) authenticator: Arc<Authenticator>,
-    pub(in crate::node) instruments: Instruments,
+    pub(crate) authenticator: Arc<Authenticator>,
+    pub(crate) instruments: Instruments,
     pub(crate) metrics: Arc<NodeMetrics>,
     pub(crate) limits: SharedLimits,
-    pub(in crate::node) faults: RequestedFaults,
-    pub(in crate::node) tls: Option<Arc<Tls>>,
+    pub(crate) faults: RequestedFaults,
+    pub(crate) tls: Option<Arc<Tls>>,
     pub(crate) links: NodeLinks,
     /// The address that Kafka's clients get for the node; `None`: the one that they used.
-    pub(in crate::node) kafka_advertised: Arc<ArcSwapOption<String>>,
+    pub(crate) kafka_advertised: Arc<ArcSwapOption<String>>,
     /// The settings with their origin, once they are known.
-    pub(in crate::node) loaded: Arc<ArcSwapOption<Loaded>>,
+    pub(crate) loaded: Arc<ArcSwapOption<Loaded>>,
 }
 
 /// The faults that tests have requested. One port injects them, and others change them.
-pub(in crate::node) struct RequestedFaults {
+pub(crate) struct RequestedFaults {
     pub dns: DnsFaults,
     pub kafka: KafkaFaults,
 }

@@ -3,25 +3,25 @@
 
 pub(crate) mod cluster;
 mod compaction;
-pub(super) mod instruments;
+pub(crate) mod instruments;
 pub(crate) mod journal;
-pub(super) mod open_files;
+pub(crate) mod open_files;
 pub(crate) mod space;
 mod tables;
 pub(crate) mod throughput;
 
-use super::access::certificates::Certificates;
-use super::mirror::Copies;
-use super::ports::limits::SharedLimits;
-use super::ports::{PortState, Ports};
 use crate::actors::log::IoPool;
 use crate::actors::plugins::Plugins;
 use crate::actors::replicator::Peers;
 use crate::hosting::groups::metrics::GroupMetrics;
 use crate::hosting::queues::metrics::QueueMetrics;
+use crate::mirror::Copies;
+use crate::ports::limits::SharedLimits;
+use crate::ports::{PortState, Ports};
 use crate::replicas::shards::ShardView;
 use crate::replicas::topics::status_of;
 use crate::replicas::{LocalReplica, Registry};
+use crate::security::certificates::Certificates;
 use crate::tiering;
 use crate::transactions;
 use arc_swap::ArcSwap;
@@ -56,7 +56,7 @@ const WHOLE_MAX: usize = 20;
 
 pub(crate) struct NodeMetrics {
     pub partitions: Registry,
-    pub checker: Arc<super::integrity::Checker>,
+    pub checker: Arc<crate::integrity::Checker>,
     pub instruments: Instruments,
     pub hub: Arc<Hub>,
     pub log_control: Option<LogControl>,

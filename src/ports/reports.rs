@@ -1,6 +1,5 @@
 //! The node's settings, crash reports and registered services as JSON, for the HTTP port.
 
-use crate::node::Node;
 use arc_swap::ArcSwapOption;
 use duramen_api::directory::{DirectoryApi, Registration};
 use duramen_frontends::http::{Report, Reports};
@@ -14,16 +13,9 @@ use std::sync::Arc;
 
 pub(crate) struct NodeReports {
     pub settings: Arc<Settings>,
-    /// See [`Node::show_settings`].
+    /// See `Node::show_settings`.
     pub loaded: Arc<ArcSwapOption<Loaded>>,
     pub directory: Option<Arc<dyn DirectoryApi>>,
-}
-
-impl Node {
-    /// Has `/observe/settings` show these settings with their origin. Until then it shows those of the start.
-    pub fn show_settings(&self, loaded: &Loaded) {
-        self.loaded.store(Some(Arc::new(loaded.clone())));
-    }
 }
 
 impl NodeReports {

@@ -1,6 +1,6 @@
 //! The process's open files: the count, the limit, and whether the settings fit the limit.
 
-use crate::node::ports::Ports;
+use crate::ports::Ports;
 use duramen_guards::Usage;
 use duramen_ops::settings::Settings;
 use rustix::process::{Resource, getrlimit};

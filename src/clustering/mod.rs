@@ -4,10 +4,10 @@
 pub(crate) mod advertise;
 mod calls;
 pub mod controller;
-pub(super) mod handover;
-pub(super) mod membership;
+pub(crate) mod handover;
+pub(crate) mod membership;
 pub mod peers;
-pub(super) mod usage;
+pub(crate) mod usage;
 
 use crate::actors::controller::{
     Control, ControlParts, Formation, FormationHost, FormationOptions, MaintenanceOptions,
@@ -44,7 +44,7 @@ use usage::UsageMeter;
 
 /// The parts of a node that deal with its cluster.
 #[derive(Clone)]
-pub(super) struct Cluster {
+pub(crate) struct Cluster {
     pub control: Arc<dyn ControlApi>,
     pub presence: PresenceBoard,
     pub addresses: Arc<Addresses>,
@@ -142,7 +142,7 @@ impl Cluster {
 }
 
 /// The proof for other nodes that this is a node, where certificates do not show it.
-pub(super) fn peer_proof(settings: &Settings) -> PeerProof {
+pub(crate) fn peer_proof(settings: &Settings) -> PeerProof {
     settings.gossip.key.as_ref().map_or_else(PeerProof::default, |key| PeerProof::of(&key.bytes()))
 }
 
@@ -169,7 +169,7 @@ fn node_self(settings: &Settings, me: &Me) -> NodeReport {
 }
 
 /// What changes when the node becomes a member.
-pub(super) struct ClusterHome {
+pub(crate) struct ClusterHome {
     context: PartitionContext,
     data_dir: Arc<DataDir>,
     parent: Supervisor,

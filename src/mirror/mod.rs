@@ -72,7 +72,7 @@ impl MirrorPlan {
 
 /// Why a mirror stopped copying.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(super) enum MirrorError {
+pub(crate) enum MirrorError {
     /// It may pass by itself.
     #[error("{0}")]
     Passing(String),
@@ -113,7 +113,7 @@ struct Progress {
 
 /// How far the copies are: for metrics.
 #[derive(Debug)]
-pub(super) struct Copies {
+pub(crate) struct Copies {
     topic: TopicName,
     clock: Arc<dyn Clock>,
     partitions: Mutex<BTreeMap<u32, Progress>>,
@@ -164,7 +164,7 @@ impl Copies {
 
 /// Copies the topic, on the control thread.
 #[derive(Debug)]
-pub(super) struct Mirror {
+pub(crate) struct Mirror {
     pub plan: MirrorPlan,
     pub context: PartitionContext,
     pub data_dir: Arc<DataDir>,
@@ -474,7 +474,7 @@ fn begin_at(context: &PartitionContext, plan: &PartitionPlan, start: Offset) -> 
 
 /// Checks that no node opens a mirror's data directory, and no mirror that
 /// of a node or of another topic. Blocks.
-pub(super) fn check(data_dir: &DataDir, plan: Option<&MirrorPlan>) -> Result<(), DataDirError> {
+pub(crate) fn check(data_dir: &DataDir, plan: Option<&MirrorPlan>) -> Result<(), DataDirError> {
     let path = data_dir.path().to_owned();
     match (plan, data_dir.mirror()?) {
         (None, None) => Ok(()),

@@ -2,14 +2,14 @@
 //! the log and the greeting all follow from that row. Gossip opens its own port.
 
 mod context;
-pub(super) mod dns;
+pub(crate) mod dns;
 mod grpc;
 mod http;
 mod kafka;
-pub(super) mod limits;
+pub(crate) mod limits;
 #[doc(hidden)]
 pub mod port_limits;
-pub(super) mod readiness;
+pub(crate) mod readiness;
 mod reports;
 
 pub use context::FrontendContext;
@@ -33,7 +33,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Weak};
 
 /// The protocols of every node.
-pub(super) static PORTS: &[&Port] = &[&grpc::PORT, &http::PORT, &kafka::PORT, &dns::PORT];
+pub(crate) static PORTS: &[&Port] = &[&grpc::PORT, &http::PORT, &kafka::PORT, &dns::PORT];
 
 /// How a node serves one protocol.
 #[derive(Debug)]
@@ -123,7 +123,7 @@ pub(crate) struct PortState {
 pub struct Ports(pub(super) Vec<PortState>);
 
 /// The sockets of [`Ports`], in the same order.
-pub(super) struct Sockets(Vec<Option<Socket>>);
+pub(crate) struct Sockets(Vec<Option<Socket>>);
 
 impl Ports {
     /// Opens the sockets of [`PORTS`], then those of `more`.
@@ -173,7 +173,7 @@ impl Ports {
 
     /// Lets each port close when its front end drains. Otherwise the system would go on accepting connections to which
     /// nothing responds, until the whole node has stopped.
-    pub(super) fn close_with_frontends(&self) {
+    pub(crate) fn close_with_frontends(&self) {
         for socket in self.0.iter().flat_map(|state| &state.bound).filter_map(Weak::upgrade) {
             socket.close();
         }
