@@ -1,18 +1,18 @@
 //! A small OTLP collector: takes what it is sent and keeps it.
 
-use opentelemetry_proto::tonic::collector::metrics::v1::metrics_service_server::{
+use duramen_ops::telemetry::pb::collector::metrics::v1::metrics_service_server::{
     MetricsService, MetricsServiceServer,
 };
-use opentelemetry_proto::tonic::collector::metrics::v1::{
+use duramen_ops::telemetry::pb::collector::metrics::v1::{
     ExportMetricsServiceRequest, ExportMetricsServiceResponse,
 };
-use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
+use duramen_ops::telemetry::pb::collector::trace::v1::trace_service_server::{
     TraceService, TraceServiceServer,
 };
-use opentelemetry_proto::tonic::collector::trace::v1::{
+use duramen_ops::telemetry::pb::collector::trace::v1::{
     ExportTraceServiceRequest, ExportTraceServiceResponse,
 };
-use opentelemetry_proto::tonic::trace::v1::Span;
+use duramen_ops::telemetry::pb::trace::v1::Span;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use tokio_stream::wrappers::TcpListenerStream;

@@ -8,7 +8,7 @@ use duramen::node::Node;
 use duramen::observe::metrics::catalogue::CATALOGUE;
 use duramen::ops::settings::{Settings, fields};
 use duramen::testing::until_ok;
-use opentelemetry_proto::tonic::trace::v1::Span;
+use duramen_ops::telemetry::pb::trace::v1::Span;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;

@@ -11,6 +11,10 @@ const BUFFER_BYTES: usize = 1 << 10;
 /// How much output is collected before it is sent (unit: bytes); tonic's default.
 const TOGETHER_BYTES: usize = 32 << 10;
 
+pub(super) fn buffer_settings() -> BufferSettings {
+    BufferSettings::new(BUFFER_BYTES, TOGETHER_BYTES)
+}
+
 /// A protobuf codec with small initial buffers.
 #[derive(Debug, Clone)]
 pub struct LeanCodec<T, U>(PhantomData<(T, U)>);
@@ -28,10 +32,10 @@ impl<T: Message + 'static, U: Message + Default + 'static> Codec for LeanCodec<T
     type Decoder = ProstDecoder<U>;
 
     fn encoder(&mut self) -> ProstEncoder<T> {
-        ProstCodec::<T, U>::raw_encoder(BufferSettings::new(BUFFER_BYTES, TOGETHER_BYTES))
+        ProstCodec::<T, U>::raw_encoder(buffer_settings())
     }
 
     fn decoder(&mut self) -> ProstDecoder<U> {
-        ProstCodec::<T, U>::raw_decoder(BufferSettings::new(BUFFER_BYTES, TOGETHER_BYTES))
+        ProstCodec::<T, U>::raw_decoder(buffer_settings())
     }
 }

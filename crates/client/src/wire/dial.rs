@@ -9,6 +9,7 @@ use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use std::error::Error;
 use std::io;
+use std::pin::Pin;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -58,9 +59,20 @@ pub async fn to_node(
 /// must prove that it is the expected one, and the connection ends when its certificate is no
 /// longer accepted. A lost connection is opened again, with the certificates in force then.
 ///
+/// The future is boxed so that the HTTP/2 client is compiled once, here. The code of an `async fn` is
+/// compiled again in each crate that awaits it, and at that crate's level of optimisation.
+///
 /// # Errors
 /// No server answers, or not the expected one.
-pub async fn connect(
+pub fn connect<'a>(
+    endpoint: Endpoint,
+    address: &'a str,
+    tls: Option<&'a ClientTls>,
+) -> Pin<Box<dyn Future<Output = Result<Channel, Failed>> + Send + 'a>> {
+    Box::pin(open_channel(endpoint, address, tls))
+}
+
+async fn open_channel(
     endpoint: Endpoint,
     address: &str,
     tls: Option<&ClientTls>,

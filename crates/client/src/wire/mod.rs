@@ -17,6 +17,7 @@ pub mod plugin;
 pub mod read_ahead;
 mod revocable;
 pub(crate) mod tls_rejection;
+mod unary;
 
 /// Generated from `proto/`.
 #[allow(missing_docs, clippy::all, clippy::pedantic)]
@@ -25,7 +26,7 @@ pub mod pb {
     pub mod log {
         /// `log.v1`
         pub mod v1 {
-            tonic::include_proto!("log.v1");
+            include!("generated/log.v1.rs");
         }
     }
     /// duramen's own interface.
@@ -34,15 +35,15 @@ pub mod pb {
         pub mod plugin {
             /// `duramen.plugin.v1`
             pub mod v1 {
-                tonic::include_proto!("duramen.plugin.v1");
+                include!("generated/duramen.plugin.v1.rs");
             }
         }
         /// `duramen.v1`
         pub mod v1 {
-            tonic::include_proto!("duramen.v1");
-            include!(concat!(env!("OUT_DIR"), "/peer/duramen.v1.rs"));
+            include!("generated/duramen.v1.rs");
+            include!("generated/duramen.v1.peer.rs");
         }
     }
     /// What a node serves of `proto/`, as an encoded `FileDescriptorSet`, for reflection.
-    pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+    pub const DESCRIPTORS: &[u8] = include_bytes!("generated/descriptors.bin");
 }

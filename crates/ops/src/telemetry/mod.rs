@@ -6,6 +6,8 @@
 
 mod files;
 mod otlp;
+#[doc(hidden)]
+pub mod pb;
 pub mod process;
 
 #[cfg(test)]

@@ -1,20 +1,20 @@
 //! Exports spans and metrics to a collector, with OTLP over gRPC.
 
-use duramen_observe::metrics::catalogue::{Family, Kind};
-use duramen_observe::metrics::{Sample, Snapshot, Value};
-use duramen_observe::{Attribute, SpanKind, SpanRecord};
-use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
-use opentelemetry_proto::tonic::collector::metrics::v1::metrics_service_client::MetricsServiceClient;
-use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
-use opentelemetry_proto::tonic::collector::trace::v1::trace_service_client::TraceServiceClient;
-use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue, any_value};
-use opentelemetry_proto::tonic::metrics::v1::number_data_point::Value as Number;
-use opentelemetry_proto::tonic::metrics::v1::{
+use super::pb::collector::metrics::v1::ExportMetricsServiceRequest;
+use super::pb::collector::metrics::v1::metrics_service_client::MetricsServiceClient;
+use super::pb::collector::trace::v1::ExportTraceServiceRequest;
+use super::pb::collector::trace::v1::trace_service_client::TraceServiceClient;
+use super::pb::common::v1::{AnyValue, InstrumentationScope, KeyValue, any_value};
+use super::pb::metrics::v1::number_data_point::Value as Number;
+use super::pb::metrics::v1::{
     AggregationTemporality, Gauge, Histogram, HistogramDataPoint, Metric, NumberDataPoint,
     ResourceMetrics, ScopeMetrics, Sum, metric::Data,
 };
-use opentelemetry_proto::tonic::resource::v1::Resource;
-use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status, span};
+use super::pb::resource::v1::Resource;
+use super::pb::trace::v1::{ResourceSpans, ScopeSpans, Span, Status, span};
+use duramen_observe::metrics::catalogue::{Family, Kind};
+use duramen_observe::metrics::{Sample, Snapshot, Value};
+use duramen_observe::{Attribute, SpanKind, SpanRecord};
 use std::time::Duration;
 use tokio::time::timeout;
 

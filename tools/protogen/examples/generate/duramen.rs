@@ -1,8 +1,8 @@
-//! Compiles the protobuf files with `protox`, so that a build needs no `protoc`. `proto` is a link to the
-//! folder at the top of the repository; `cargo package` copies the files.
+//! duramen's own protocols, from `proto/`.
 
-use std::error::Error;
-use std::path::PathBuf;
+use crate::{Files, Result, compile, unary};
+use prost::Message;
+use prost_types::{FileDescriptorProto, FileDescriptorSet};
 
 const FILES: [&str; 12] = [
     "proto/log/v1/log.proto",
@@ -87,45 +87,60 @@ const SHOWN_AS_JSON: &[&str] = &[
     "TransactionPartition",
 ];
 
-#[allow(clippy::disallowed_methods, reason = "a build script writes where Cargo tells it")]
-fn main() -> Result<(), Box<dyn Error>> {
-    println!("cargo:rerun-if-changed=proto");
-    let out = PathBuf::from(std::env::var("OUT_DIR")?);
+/// Optional fields that are left out of the JSON when they are not set.
+const OMITTED_IF_UNSET: &[&str] = &[
+    "KafkaFault.error",
+    "KafkaFault.delay_ms",
+    "KafkaFault.lose_answer",
+    "KafkaFault.disconnect",
+    "KafkaFault.topic",
+    "KafkaFault.client_id",
+    "GroupDescription.deliveries_max",
+    "GroupPartition.deliveries",
+];
+
+pub fn generate() -> Result<Files> {
     let descriptors = protox::compile(FILES, ["proto"])?;
-    let mut served = descriptors.clone();
-    served.file.retain(|file| !file.name().ends_with("/plugin.proto"));
-    std::fs::write(out.join("descriptors.bin"), prost::Message::encode_to_vec(&served))?;
+    let mut files = Files::new();
+
+    let served = select(&descriptors, |file| !file.name().ends_with("/plugin.proto"));
+    files.insert("descriptors.bin".into(), served.encode_to_vec());
+
     // Nodes check messages from other nodes before they decode them, so these have their own codec.
-    let is_peer = |name: &str| name.ends_with("/peer.proto");
-    let mut rest = descriptors;
-    let mut peer = rest.clone();
-    peer.file.retain(|file| is_peer(file.name()));
-    rest.file.retain(|file| !is_peer(file.name()));
-    let apart = out.join("peer");
-    std::fs::create_dir_all(&apart)?;
-    tonic_prost_build::configure()
-        .bytes(".")
-        .codec_path("crate::wire::peer::PeerCodec")
-        .out_dir(apart)
-        .compile_fds(peer)?;
+    let is_peer = |file: &FileDescriptorProto| file.name().ends_with("/peer.proto");
+    let builder =
+        tonic_prost_build::configure().bytes(".").codec_path("crate::wire::peer::PeerCodec");
+    for (name, source) in compile(builder, select(&descriptors, is_peer))? {
+        files.insert(name.replace(".rs", ".peer.rs"), source.into_bytes());
+    }
+
+    for (name, source) in compile(public_builder(), select(&descriptors, |file| !is_peer(file)))? {
+        files.insert(name, unary::use_shared_code(&source)?.into_bytes());
+    }
+    Ok(files)
+}
+
+fn select(
+    descriptors: &FileDescriptorSet,
+    is_wanted: impl Fn(&FileDescriptorProto) -> bool,
+) -> FileDescriptorSet {
+    let file = descriptors.file.iter().filter(|file| is_wanted(file)).cloned().collect();
+    FileDescriptorSet { file }
+}
+
+/// Configures the generator for everything but the protocol between nodes.
+fn public_builder() -> tonic_prost_build::Builder {
     let mut builder =
         tonic_prost_build::configure().bytes(".").codec_path("crate::wire::codec::LeanCodec");
     for message in SHOWN_AS_JSON {
         let path = format!(".duramen.v1.{message}");
         builder = builder.message_attribute(path, "#[derive(serde::Serialize)]");
     }
-    let of_faults = ["error", "delay_ms", "lose_answer", "disconnect", "topic", "client_id"];
-    let of_shares = ["GroupDescription.deliveries_max", "GroupPartition.deliveries"];
-    for field in of_faults
-        .map(|it| format!("KafkaFault.{it}"))
-        .into_iter()
-        .chain(of_shares.map(String::from))
-    {
+    for field in OMITTED_IF_UNSET {
         let path = format!(".duramen.v1.{field}");
         builder =
             builder.field_attribute(path, r#"#[serde(skip_serializing_if = "Option::is_none")]"#);
     }
-    // It has a password; `bearer.rs` has its `Debug`.
-    builder.skip_debug([".duramen.v1.SetUserRequest"]).compile_fds(rest)?;
-    Ok(())
+    // This message has a password. The client's `bearer.rs` has a `Debug` that hides it.
+    builder.skip_debug([".duramen.v1.SetUserRequest"])
 }
