@@ -136,7 +136,9 @@ fn only_tests_depend_on_the_simulated_kernel() {
     let crates = fs::read_dir(root().join("crates")).unwrap().map(|entry| entry.unwrap().path());
     for folder in crates.chain([root().to_owned()]) {
         let manifest = fs::read_to_string(folder.join("Cargo.toml")).unwrap();
-        for table in manifest.split("\n[").filter(|table| table.contains("\nduramen-sim")) {
+        // A profile sets a crate's optimisation level, and adds no dependency.
+        let tables = manifest.split("\n[").filter(|table| !table.starts_with("profile."));
+        for table in tables.filter(|table| table.contains("\nduramen-sim")) {
             assert!(table.starts_with("dev-dependencies]"), "{}", folder.display());
         }
     }
