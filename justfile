@@ -22,9 +22,13 @@ test:
 coverage *ARGS:
     .ci/check coverage {{ARGS}}
 
-# Checks that the protos compile with protoc. The build compiles them by itself.
+# Checks that the protos compile with protoc.
 compile-proto:
     .ci/check protos
+
+# Rewrites the generated Rust code after a change of a .proto file.
+generate-protos:
+    cargo run -p duramen-protogen --example generate
 
 # A static program, an archive and a Debian package, in target/dist.
 release:
@@ -36,7 +40,7 @@ bench *ARGS:
 
 # The micro-benchmarks of the cores.
 bench-cores:
-    cargo bench
+    cargo bench --bench '*'
 
 # A fuzz target (CONTRIBUTING.md) for so many seconds; without a name the list of them.
 fuzz TARGET="--list" SECONDS="60":

@@ -174,6 +174,31 @@ pub fn check(ledger: &Ledger, copies: &BTreeMap<u32, Vec<Copy>>) -> Vec<String> 
     wrong
 }
 
+/// Whether each partition holds its part of the file, line by line, and nothing else.
+pub fn as_it_was(parts: &[Vec<u8>], copies: &BTreeMap<u32, Vec<Copy>>) -> Vec<String> {
+    let mut wrong = Vec::new();
+    for (partition, part) in (0..).zip(parts) {
+        let lines = part.strip_suffix(b"\n").unwrap_or(part).split(|byte| *byte == b'\n');
+        let lines: Vec<&[u8]> = lines.collect();
+        for copy in copies.get(&partition).into_iter().flatten() {
+            let of_load = |value: &[u8]| read(value).is_some();
+            let stored = copy.values.iter().map(Vec::as_slice).filter(|value| !of_load(value));
+            let stored: Vec<&[u8]> = stored.collect();
+            if stored != lines {
+                let at = stored.iter().zip(&lines).position(|(stored, line)| stored != line);
+                wrong.push(format!(
+                    "partition {partition} on {}: {} records of {} lines, the first difference at \
+                     {at:?}",
+                    copy.node,
+                    stored.len(),
+                    lines.len()
+                ));
+            }
+        }
+    }
+    wrong
+}
+
 /// The value at this share (0 to 1) of the sorted values; 0 if there are none.
 pub fn percentile(values: &mut [u64], share: f64) -> u64 {
     values.sort_unstable();
@@ -215,6 +240,7 @@ pub fn prove() {
     other_bytes[1].digest += 1;
     assert!(judged(other_bytes).contains("hold other bytes"));
     prove_linearizable();
+    prove_as_it_was();
 }
 
 /// Asserts that a stale read, as from a lagging follower, is told from a valid one.
@@ -241,5 +267,23 @@ fn prove_linearizable() {
     ];
     for history in stale {
         assert_eq!(linearizable(&history).len(), 1, "the check does not see it: {history:?}");
+    }
+}
+
+/// Asserts that `as_it_was` detects a missing, doubled or changed line.
+fn prove_as_it_was() {
+    let part = b"one\n\ntwo\nthree".to_vec();
+    let judged = |lines: &[&str]| {
+        let values = lines.iter().map(|line| line.as_bytes().to_vec()).collect();
+        let copy = Copy { values, ..Copy::default() };
+        as_it_was(std::slice::from_ref(&part), &BTreeMap::from([(0, vec![copy])])).len()
+    };
+    assert_eq!(judged(&["one", "", "two", "three"]), 0);
+    for sin in [
+        &["one", "two", "three"][..],
+        &["one", "", "", "two", "three"],
+        &["one", "", "tvo", "three"],
+    ] {
+        assert_eq!(judged(sin), 1, "{sin:?}");
     }
 }

@@ -95,7 +95,6 @@ fn main() -> ExitCode {
         }
     };
     checker::prove();
-    show::prove();
     if arguments::own().next().is_none() {
         println!(
             "the checkers work; `-- --gate`, `-- --full` or the name of a rung injects faults"

@@ -1,7 +1,7 @@
 //! Show 1: `duramen produce` writes a real file to six partitions with three replicas,
 //! while leaders are killed. Every replica must then hold the file unchanged.
 
-use crate::checker::{self, Copy};
+use crate::checker;
 use crate::cluster::{Cluster, Net};
 use crate::load::Load;
 use crate::process::Process;
@@ -144,7 +144,7 @@ pub fn play(directory: &Path, kills: u32, flags: &[&str]) -> Result<(), Vec<Stri
     let (mut ledger, copies) = stage.end();
     ledger.is_shared = true;
     wrong.extend(checker::check(&ledger, &copies));
-    wrong.extend(as_it_was(&parts, &copies));
+    wrong.extend(checker::as_it_was(&parts, &copies));
     println!(
         "  {} bytes in {said} records through `duramen produce`, and {} of a library client, in \
          {lasted:.1?} with {kills} kills",
@@ -153,47 +153,4 @@ pub fn play(directory: &Path, kills: u32, flags: &[&str]) -> Result<(), Vec<Stri
     );
     crate::tell_gaps(&mut BTreeMap::from([("leader of a partition killed", gaps)]));
     if wrong.is_empty() { Ok(()) } else { Err(wrong) }
-}
-
-/// Whether each partition holds its part of the file, line by line, and nothing else.
-fn as_it_was(parts: &[Vec<u8>], copies: &BTreeMap<u32, Vec<Copy>>) -> Vec<String> {
-    let mut wrong = Vec::new();
-    for (partition, part) in (0..).zip(parts) {
-        let lines = part.strip_suffix(b"\n").unwrap_or(part).split(|byte| *byte == b'\n');
-        let lines: Vec<&[u8]> = lines.collect();
-        for copy in copies.get(&partition).into_iter().flatten() {
-            let of_load = |value: &[u8]| checker::read(value).is_some();
-            let stored = copy.values.iter().map(Vec::as_slice).filter(|value| !of_load(value));
-            let stored: Vec<&[u8]> = stored.collect();
-            if stored != lines {
-                let at = stored.iter().zip(&lines).position(|(stored, line)| stored != line);
-                wrong.push(format!(
-                    "partition {partition} on {}: {} records of {} lines, the first difference at \
-                     {at:?}",
-                    copy.node,
-                    stored.len(),
-                    lines.len()
-                ));
-            }
-        }
-    }
-    wrong
-}
-
-/// Asserts that `as_it_was` detects a missing, doubled or changed line.
-pub fn prove() {
-    let part = b"one\n\ntwo\nthree".to_vec();
-    let judged = |lines: &[&str]| {
-        let values = lines.iter().map(|line| line.as_bytes().to_vec()).collect();
-        let copy = Copy { values, ..Copy::default() };
-        as_it_was(std::slice::from_ref(&part), &BTreeMap::from([(0, vec![copy])])).len()
-    };
-    assert_eq!(judged(&["one", "", "two", "three"]), 0);
-    for sin in [
-        &["one", "two", "three"][..],
-        &["one", "", "", "two", "three"],
-        &["one", "", "tvo", "three"],
-    ] {
-        assert_eq!(judged(sin), 1, "{sin:?}");
-    }
 }

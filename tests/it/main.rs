@@ -10,6 +10,8 @@ mod background_work;
 mod backup;
 mod bad_days;
 mod bench;
+mod build;
+mod checkers;
 mod cluster;
 mod compaction;
 mod confirmation;

@@ -13,6 +13,8 @@
 //!
 //! It needs Linux on x86-64 with glibc. Elsewhere only [`simulate`] exists, and runs its test on the real kernel.
 
+#![cfg(feature = "kernel")]
+
 #[cfg(all(target_os = "linux", target_arch = "x86_64", target_env = "gnu"))]
 mod boundary;
 #[cfg(all(target_os = "linux", target_arch = "x86_64", target_env = "gnu"))]
