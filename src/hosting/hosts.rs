@@ -8,6 +8,7 @@ use crate::replicas::topics::NodeTopics;
 use crate::tree::task::{self, Step};
 use arc_swap::ArcSwap;
 use duramen_api::control::ControlError;
+use duramen_api::partition::Partition;
 use duramen_metadata::cluster::{
     Catalogue, Command, INTERNAL, INTERNAL_SINCE, OnBehalf, RejectionKind, Topic, TopicSettings,
 };
@@ -280,7 +281,7 @@ impl<S: Service> Hosts<S> {
             self.update(|running| running.retain(|_, listed| *listed != handle));
         });
         let create = || (self.create)(hosted.0, hosted.1);
-        host::run(replica, create, requests, Arc::clone(&self.clock)).await;
+        host::run(Partition::new(replica), create, requests, Arc::clone(&self.clock)).await;
     }
 
     fn update(&self, change: impl Fn(&mut Running<S>)) {

@@ -8,6 +8,7 @@ use arc_swap::ArcSwapOption;
 use duramen_api::observe::ObserveApi;
 use duramen_api::queue::QueueApi;
 use duramen_api::readiness::NodeInfo;
+use duramen_api::topics::Topics;
 use duramen_frontends::backend::Backend;
 use duramen_frontends::dns::DnsFaults;
 use duramen_frontends::grpc::{AdminService, GroupParts, PeerService};
@@ -71,14 +72,10 @@ impl FrontendContext {
     }
 
     /// The node as the front end with this name and these counters sees it.
-    pub(super) fn backend(
-        &self,
-        name: &str,
-        counters: &Arc<ConnectionCounters>,
-    ) -> Backend<NodeTopics> {
+    pub(super) fn backend(&self, name: &str, counters: &Arc<ConnectionCounters>) -> Backend {
         let (partitions, groups) = (self.topics.partitions.clone(), self.topics.groups.clone());
         Backend {
-            topics: self.topics.clone(),
+            topics: Topics::new(self.topics.clone()),
             node: Arc::clone(&self.info),
             readiness: Arc::new(NodeReadiness::new(partitions, groups, self.root.handle())),
             clock: Arc::clone(&self.clock),

@@ -1,6 +1,6 @@
 //! The DNS port and its record file. The file is read at the start, and again when it has changed.
 
-use super::{FrontendContext, NodeBackend, NodeError, NodeTopics, Port, Socket};
+use super::{FrontendContext, NodeBackend, NodeError, Port, Socket};
 use crate::tree::task;
 use arc_swap::ArcSwap;
 use duramen_frontends::dns::{DnsFrontend, DnsLimits, PROTOCOL, Records};
@@ -56,7 +56,7 @@ fn frontend(
     context: &FrontendContext,
     backend: NodeBackend,
     records: Arc<ArcSwap<Records>>,
-) -> DnsFrontend<NodeTopics> {
+) -> DnsFrontend {
     let Settings { dns, shutdown, .. } = &*context.settings;
     let limits = DnsLimits { queries_per_second: dns.queries_per_second, grace: shutdown.grace };
     DnsFrontend {

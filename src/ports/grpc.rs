@@ -1,6 +1,6 @@
 //! The gRPC port, for clients and other nodes.
 
-use super::{FrontendContext, NodeBackend, NodeError, NodeTopics, Port, Socket, port_limits};
+use super::{FrontendContext, NodeBackend, NodeError, Port, Socket, port_limits};
 use duramen_frontends::grpc::{GrpcFrontend, PROTOCOL, RpcLimits};
 use duramen_ops::settings::Settings;
 
@@ -17,10 +17,7 @@ fn open(settings: &Settings) -> Result<Option<Socket>, NodeError> {
     Ok(Some(Socket::new(PORT.listen(settings.rpc.addr)?, frontend, GrpcFrontend::serve)))
 }
 
-pub(super) fn frontend(
-    context: &FrontendContext,
-    backend: NodeBackend,
-) -> GrpcFrontend<NodeTopics> {
+pub(super) fn frontend(context: &FrontendContext, backend: NodeBackend) -> GrpcFrontend {
     context.admit_workers(&backend.counters);
     let limits = RpcLimits {
         calls: context.limits.calls.clone(),

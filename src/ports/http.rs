@@ -1,7 +1,7 @@
 //! The HTTP port, for clients, probes and the console.
 
 use super::reports::NodeReports;
-use super::{FrontendContext, NodeBackend, NodeError, NodeTopics, Port, Socket, grpc, port_limits};
+use super::{FrontendContext, NodeBackend, NodeError, Port, Socket, grpc, port_limits};
 use duramen_frontends::http::{HostNames, HttpFrontend, HttpLimits, PROTOCOL};
 use duramen_observe::metrics::Measure;
 use duramen_ops::settings::Settings;
@@ -20,7 +20,7 @@ fn open(settings: &Settings) -> Result<Option<Socket>, NodeError> {
     Ok(Some(Socket::new(PORT.listen(settings.http.addr)?, frontend, HttpFrontend::serve)))
 }
 
-fn frontend(context: &FrontendContext, backend: NodeBackend) -> HttpFrontend<NodeTopics> {
+fn frontend(context: &FrontendContext, backend: NodeBackend) -> HttpFrontend {
     context.admit_workers(&backend.counters);
     let limits = HttpLimits {
         request_budget: context.limits.request_budget.clone(),

@@ -1,6 +1,6 @@
 //! The port for Kafka's clients.
 
-use super::{FrontendContext, NodeBackend, NodeError, NodeTopics, Port, Socket, port_limits};
+use super::{FrontendContext, NodeBackend, NodeError, Port, Socket, port_limits};
 use duramen_frontends::kafka::{
     KafkaFrontend, KafkaLimits, NamedListener, PROTOCOL, listener_label,
 };
@@ -51,7 +51,7 @@ fn frontend(
     context: &FrontendContext,
     backend: NodeBackend,
     listeners: Vec<Arc<NamedListener>>,
-) -> KafkaFrontend<NodeTopics> {
+) -> KafkaFrontend {
     let limits = KafkaLimits {
         request_budget: context.limits.request_budget.clone(),
         advertised: Arc::clone(&context.kafka_advertised),

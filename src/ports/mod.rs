@@ -17,7 +17,6 @@ pub(crate) use context::RequestedFaults;
 
 use crate::actors::task::{self as task_actor, Serve, TaskActor};
 use crate::replicas::shards::Shards;
-use crate::replicas::topics::NodeTopics;
 use crate::tree::{CLOSE_GRACE, NodeError};
 use duramen_frontends::backend::Backend;
 use duramen_frontends::net::bound_socket::BoundSocket;
@@ -67,7 +66,7 @@ impl Port {
 }
 
 /// The node as one of its front ends sees it.
-pub type NodeBackend = Backend<NodeTopics>;
+pub type NodeBackend = Backend;
 
 /// A listening socket that nothing serves yet.
 pub struct Socket {

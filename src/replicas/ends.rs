@@ -1,12 +1,12 @@
 //! Where partitions begin and end, and how old a record is: from the replica here if it leads, otherwise from the node that does.
 
 use super::topics::NodeTopics;
-use crate::partition::handle::PartitionHandle;
+use duramen_api::control::ControlApi;
 use duramen_api::current_topic::partition_by_id;
 use duramen_api::ends::{EndsApi, Extent, PendingEnds, PendingExtents, Sought, TIMES_MAX};
 use duramen_api::groups::TopicPartition;
-use duramen_api::partition::PartitionApi;
-use duramen_api::topics::{Found, TopicsApi};
+use duramen_api::partition::{Partition, PartitionApi};
+use duramen_api::topics::{Found, Topics};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::ENDS_MAX;
 use duramen_frontends::links::{NodeLinks, OWN};
@@ -14,6 +14,7 @@ use duramen_model::{NodeId, Offset, Timestamp, TopicId, TopicName};
 use futures_util::future::join_all;
 use pb::peer_client::PeerClient;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
@@ -25,7 +26,8 @@ const READING_MAX: Duration = Duration::from_millis(500);
 /// Clones share the connections to other nodes.
 #[derive(Debug, Clone)]
 pub(crate) struct NodeEnds {
-    topics: NodeTopics,
+    topics: Topics,
+    control: Arc<dyn ControlApi>,
     links: NodeLinks,
 }
 
@@ -34,11 +36,12 @@ type Asked = Vec<(usize, Sought)>;
 
 impl NodeEnds {
     pub fn new(topics: NodeTopics, links: NodeLinks) -> Self {
-        Self { topics, links }
+        let control = Arc::clone(&topics.groups.view.control);
+        Self { topics: Topics::new(topics), control, links }
     }
 
     /// This node's replica, unless the catalogue lists another topic under its name.
-    fn replica(&self, at: &TopicPartition) -> Option<PartitionHandle> {
+    fn replica(&self, at: &TopicPartition) -> Option<Partition> {
         let name = at.topic.as_str();
         let found = match self.topic_id(&at.topic) {
             Some(id) => partition_by_id(&self.topics, name, id.0, at.partition).ok()?,
@@ -105,7 +108,7 @@ impl NodeEnds {
     }
 
     async fn call(&self, address: &str, asked: &[(usize, Sought)]) -> Option<pb::EndsResponse> {
-        let cluster_id = self.topics.control().catalogue().cluster_id.clone();
+        let cluster_id = self.control.catalogue().cluster_id.clone();
         let partitions = asked.iter().map(|(_, (at, offset))| pb::PartitionName {
             topic: at.topic.to_string(),
             partition: at.partition,
@@ -161,7 +164,7 @@ impl EndsApi for NodeEnds {
                 // The end that a follower knows may be a moment old. It counts only if the leader cannot be asked.
                 extents[position] = node.extent_here(&at);
                 let leader = node.topics.leader(at.topic.as_str(), at.partition);
-                let other = leader.filter(|known| Some(known.node) != node.topics.control().node());
+                let other = leader.filter(|known| Some(known.node) != node.control.node());
                 if let Some(leader) = other {
                     elsewhere.entry(leader.node).or_default().push((position, (at, offset)));
                 }
@@ -180,11 +183,11 @@ impl EndsApi for NodeEnds {
     }
 
     fn partitions(&self, topic: &TopicName) -> u32 {
-        let catalogue = self.topics.control().catalogue();
+        let catalogue = self.control.catalogue();
         catalogue.topics.get(topic).map_or(0, |topic| topic.partitions.len() as u32)
     }
 
     fn topic_id(&self, topic: &TopicName) -> Option<TopicId> {
-        self.topics.control().catalogue().topics.get(topic).map(|topic| topic.id)
+        self.control.catalogue().topics.get(topic).map(|topic| topic.id)
     }
 }

@@ -29,6 +29,7 @@ use crate::replicas::shards::Shards;
 use crate::tiering::TierState;
 use crate::tree::supervisor;
 use duramen_api::leadership::Leadership;
+use duramen_api::partition::Partition as PartitionObject;
 use duramen_guards::tls::ClientTls;
 use duramen_metadata::cluster::{INTERNAL, TopicSettings};
 use duramen_model::{Clock, Durability, GroupId, ReplicaId, TopicName};
@@ -191,6 +192,8 @@ impl PartitionPlan {
 pub(crate) struct Partition {
     pub path: ActorPath,
     pub handle: PartitionHandle,
+    /// `handle` as front ends take it. It is made once, so that a lookup does not allocate.
+    pub object: PartitionObject,
     pub log: ActorRef<LogActor>,
     pub plan: Arc<LogPlan>,
     pub metrics: Arc<LogMetrics>,
@@ -274,7 +277,8 @@ impl Partition {
             instruments.clone(),
         );
         let settings = Arc::new(Mutex::new(wanted.settings.clone()));
-        let partition = Self { path, handle, log, plan, metrics, supervisor, settings };
+        let object = PartitionObject::new(handle.clone());
+        let partition = Self { path, handle, object, log, plan, metrics, supervisor, settings };
         partition.configure_appends(context, wanted, &log_settings)?;
         Ok(partition)
     }

@@ -3,7 +3,7 @@
 use super::partition::{Partition, PartitionPlan};
 use crate::partition::handle::PartitionHandle;
 use arc_swap::ArcSwap;
-use duramen_api::partition::PartitionState;
+use duramen_api::partition::{Partition as PartitionObject, PartitionState};
 use duramen_metadata::cluster::INTERNAL;
 use duramen_model::{GroupId, TopicName};
 use duramen_supervision::ActorPath;
@@ -102,14 +102,24 @@ impl Registry {
     }
 
     /// As [`Registry::get`], for clients: an internal topic can only be read, and one that is being restored is hidden.
-    pub fn get_for_clients(&self, topic: &str, partition: u32) -> Option<PartitionHandle> {
+    /// `read_only` is the reason why this node accepts no records at all.
+    pub fn get_for_clients(
+        &self,
+        topic: &str,
+        partition: u32,
+        read_only: Option<&Arc<str>>,
+    ) -> Option<PartitionObject> {
         let table = self.0.table.load();
         let local = table.get(topic)?.get(&partition).filter(|local| !local.is_hidden())?;
-        let handle = local.started()?.handle.clone();
-        if !local.plan.settings.0.contains_key(INTERNAL) {
-            return Some(handle);
-        }
-        Some(handle.read_only("only the node itself appends to an internal topic".into()))
+        let started = local.started()?;
+        let reason = match read_only {
+            Some(reason) => Arc::clone(reason),
+            None if local.plan.settings.0.contains_key(INTERNAL) => {
+                "only the node itself appends to an internal topic".into()
+            }
+            None => return Some(started.object.clone()),
+        };
+        Some(PartitionObject::new(started.handle.clone().read_only(reason)))
     }
 
     pub fn local(&self, topic: &str, partition: u32) -> Option<Arc<LocalReplica>> {

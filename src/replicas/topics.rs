@@ -2,7 +2,6 @@
 //! from the catalogue and the table of leaders.
 
 use super::{LocalReplica, Registry, ReplicaSlot};
-use crate::partition::handle::PartitionHandle;
 use crate::replicas::group_health::GroupHealth;
 use duramen_api::compaction::CompactionStatus;
 use duramen_api::conditions::NodeCondition;
@@ -145,14 +144,9 @@ pub(crate) fn status_of(local: &LocalReplica) -> PartitionStatus {
 }
 
 impl TopicsApi for NodeTopics {
-    type Partition = PartitionHandle;
-
-    fn partition(&self, topic: &str, partition: u32) -> Result<Found<PartitionHandle>, TopicError> {
-        match self.partitions.get_for_clients(topic, partition) {
-            Some(handle) => Ok(Found::Here(match &self.read_only {
-                Some(reason) => handle.read_only(Arc::clone(reason)),
-                None => handle,
-            })),
+    fn partition(&self, topic: &str, partition: u32) -> Result<Found, TopicError> {
+        match self.partitions.get_for_clients(topic, partition, self.read_only.as_ref()) {
+            Some(here) => Ok(Found::Here(here)),
             None => self.elsewhere(topic, partition).map(Found::Elsewhere),
         }
     }

@@ -2,7 +2,6 @@
 //! controls the node's disk can forge its own files, but not the copies on other nodes. After a crash
 //! a line may be copied twice; its number shows that.
 
-use crate::replicas::topics::NodeTopics;
 use crate::tree::task;
 use duramen_api::control::ControlApi;
 use duramen_api::topics::TopicError;
@@ -32,7 +31,7 @@ const LOG_AFTER_FAILURES: u32 = 5;
 #[derive(Debug, Clone)]
 pub(crate) struct AuditCopy {
     pub audit: AuditLog,
-    pub route: Route<NodeTopics>,
+    pub route: Route,
     pub control: Arc<dyn ControlApi>,
     pub gate: Gate,
     pub clock: Arc<dyn Clock>,

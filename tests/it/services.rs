@@ -3,7 +3,7 @@
 
 use crate::frontends::memory::MemoryPartition;
 use bytes::Bytes;
-use duramen::api::partition::{PartitionApi, ProduceError};
+use duramen::api::partition::{Partition, PartitionApi, ProduceError};
 use duramen::model::{Record, SystemClock, Timestamp};
 use duramen::ops::settings::ByteSize;
 use duramen::services::fold::{Change, Moment, Service, Step, Ticket};
@@ -60,8 +60,9 @@ impl Service for Counters {
 }
 
 /// Runs the service on a partition, on the current runtime.
-pub fn serve<P: PartitionApi>(partition: P) -> ServiceHandle<Counters> {
+pub fn serve(partition: impl PartitionApi) -> ServiceHandle<Counters> {
     let (handle, requests) = host::channel(None);
+    let partition = Partition::new(partition);
     tokio::spawn(host::run(partition, Counters::default, requests, Arc::new(SystemClock::new())));
     handle
 }

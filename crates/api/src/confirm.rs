@@ -3,7 +3,7 @@
 
 use super::control::Answering;
 use super::partition::{PartitionApi, ReadError};
-use super::topics::{TopicError, TopicsApi};
+use super::topics::{TopicError, Topics};
 use duramen_model::{Offset, Term};
 use std::pin::pin;
 use std::time::Duration;
@@ -61,11 +61,7 @@ pub async fn catch_up_to<P: PartitionApi>(partition: &P, offset: Offset) -> Resu
 ///
 /// # Errors
 /// [`TopicError::NotKnownYet`].
-pub async fn learn_of<T: TopicsApi>(
-    topics: &T,
-    topic: &str,
-    partition: u32,
-) -> Result<(), TopicError> {
+pub async fn learn_of(topics: &Topics, topic: &str, partition: u32) -> Result<(), TopicError> {
     if topics.may_lack(topic, partition) && !is_confirmed(topics.confirm_catalogue()).await {
         return Err(TopicError::NotKnownYet { topic: topic.into() });
     }

@@ -6,7 +6,7 @@
 
 use super::confirm::{is_confirmed, learn_of};
 use super::keys::KeyedTopic;
-use super::topics::{Found, TopicError, TopicsApi};
+use super::topics::{Found, TopicError, Topics};
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::TopicName;
 
@@ -64,7 +64,7 @@ impl CurrentTopic {
     ///
     /// # Errors
     /// [`ResolveError`].
-    pub async fn confirm<T: TopicsApi>(topics: &T, name: &str) -> Result<Self, ResolveError> {
+    pub async fn confirm(topics: &Topics, name: &str) -> Result<Self, ResolveError> {
         TopicName::new(name).map_err(TopicError::from)?;
         if is_injected(InjectedBug::CatalogueNotConfirmed) {
             learn_of(topics, name, 0).await?;
@@ -79,11 +79,7 @@ impl CurrentTopic {
     ///
     /// # Errors
     /// [`ResolveError`].
-    pub async fn forwarded<T: TopicsApi>(
-        topics: &T,
-        name: &str,
-        id: u32,
-    ) -> Result<Self, ResolveError> {
+    pub async fn forwarded(topics: &Topics, name: &str, id: u32) -> Result<Self, ResolveError> {
         // A table keeps its number of partitions. Other topics can grow, or become tables.
         if let Some(table) = topics.keyed(name).filter(|known| known.id == id && known.is_table) {
             return Ok(Self(table));
@@ -106,11 +102,7 @@ impl TopicToRead {
     ///
     /// # Errors
     /// The topic does not exist, or this node cannot tell.
-    pub async fn stale<T: TopicsApi>(
-        topics: &T,
-        name: &str,
-        partition: u32,
-    ) -> Result<Self, ResolveError> {
+    pub async fn stale(topics: &Topics, name: &str, partition: u32) -> Result<Self, ResolveError> {
         learn_of(topics, name, partition).await?;
         match listed(topics, name) {
             Err(TopicError::NotKnownYet { topic }) if !topics.is_current() => {
@@ -129,7 +121,7 @@ impl TopicToRead {
     }
 }
 
-fn listed<T: TopicsApi>(topics: &T, name: &str) -> Result<KeyedTopic, TopicError> {
+fn listed(topics: &Topics, name: &str) -> Result<KeyedTopic, TopicError> {
     match topics.keyed(name) {
         Some(topic) => Ok(topic),
         None => {
@@ -144,12 +136,12 @@ fn listed<T: TopicsApi>(topics: &T, name: &str) -> Result<KeyedTopic, TopicError
 ///
 /// # Errors
 /// [`ResolveError`].
-pub fn partition_by_id<T: TopicsApi>(
-    topics: &T,
+pub fn partition_by_id(
+    topics: &Topics,
     name: &str,
     id: u32,
     partition: u32,
-) -> Result<Found<T::Partition>, ResolveError> {
+) -> Result<Found, ResolveError> {
     // Replicas start and stop on another thread, so the id is checked on both sides of the lookup.
     let has_other_replica = || ![0, id].contains(&topics.topic_id(name, partition));
     let had_other_replica = has_other_replica();

@@ -25,6 +25,7 @@ pub mod names;
 pub mod observe;
 pub mod partition;
 mod partition_errors;
+mod partition_object;
 mod parts;
 pub mod plugins;
 pub mod presence;

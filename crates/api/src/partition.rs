@@ -1,10 +1,11 @@
 //! The interface between front ends and a partition: what a protocol may ask, and the answers.
 //!
-//! Front ends are written against [`PartitionApi`] and know neither actors, mailboxes nor files.
+//! Front ends call [`PartitionApi`] on a [`Partition`], and know neither actors, mailboxes nor files.
 
 use super::current_topic::{CurrentTopic, TopicToRead};
 use super::keys::{KeyError, KeyWrite, Written};
 pub use super::partition_errors::{ProduceError, ReadError, SequenceFault};
+pub use super::partition_object::Partition;
 use super::producers::{Marker, OpenTransaction, ProducerState, unsupported};
 use super::readers::Reader;
 pub use super::reads::{Isolation, Page, until_stable};
@@ -19,6 +20,9 @@ use std::task::{Context, Poll};
 use tokio::sync::{oneshot, watch};
 
 /// Everything a front end may do with a partition. Cheap to clone, callable from any thread.
+///
+/// The default methods suit only a test double without transactions, replicas or tiering. They exist because the trait
+/// is released with them. A real implementation denies `clippy::missing_trait_methods`, so that it cannot inherit one.
 pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     /// Checks, admits and queues records; never waits. The answer comes through [`PendingAck`].
     ///

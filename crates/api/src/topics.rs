@@ -4,7 +4,7 @@
 use super::compaction::CompactionStatus;
 use super::conditions::NodeCondition;
 use super::keys::KeyedTopic;
-use super::partition::{LeaderHint, PartitionApi, PartitionStatus};
+use super::partition::{LeaderHint, Partition, PartitionStatus};
 use duramen_model::{NodeId, Term};
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,16 +12,42 @@ use std::time::Duration;
 /// How many items of a list an error message names.
 const NAMED_MAX: usize = 5;
 
-/// Everything a front end may ask about topics. Cheap to clone, callable from any thread.
-pub trait TopicsApi: Clone + Send + Sync + Unpin + 'static {
-    /// A handle to a partition of this node.
-    type Partition: PartitionApi;
+/// The topics of a node, as front ends hold them. Cheap to clone.
+///
+/// It is not generic, so the front ends are compiled once, in their own crates.
+#[derive(Clone)]
+pub struct Topics(Arc<dyn TopicsApi>);
 
+impl Topics {
+    /// Wraps an implementation.
+    pub fn new(topics: impl TopicsApi) -> Self {
+        Self(Arc::new(topics))
+    }
+}
+
+impl std::ops::Deref for Topics {
+    type Target = dyn TopicsApi;
+
+    fn deref(&self) -> &Self::Target {
+        &*self.0
+    }
+}
+
+impl std::fmt::Debug for Topics {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Topics").finish_non_exhaustive()
+    }
+}
+
+/// Everything a front end may ask about topics. Callable from any thread.
+///
+/// A method has a default only if its result follows from other methods.
+pub trait TopicsApi: Send + Sync + 'static {
     /// Finds a partition. Called for every request.
     ///
     /// # Errors
     /// An invalid topic name, an unknown topic or an unknown partition, checked in this order.
-    fn partition(&self, topic: &str, partition: u32) -> Result<Found<Self::Partition>, TopicError>;
+    fn partition(&self, topic: &str, partition: u32) -> Result<Found, TopicError>;
 
     /// The partitions of a topic on this node, with their status. Includes those that could not be started.
     ///
@@ -30,9 +56,7 @@ pub trait TopicsApi: Clone + Send + Sync + Unpin + 'static {
     fn here(&self, topic: &str) -> Result<Vec<(u32, PartitionStatus)>, TopicError>;
 
     /// The compaction of a partition's replica on this node; `None` if it has no cold files and makes none.
-    fn compaction(&self, _topic: &str, _partition: u32) -> Option<CompactionStatus> {
-        None
-    }
+    fn compaction(&self, topic: &str, partition: u32) -> Option<CompactionStatus>;
 
     /// The leader of a partition, as far as this node knows.
     fn leader(&self, topic: &str, partition: u32) -> Option<LeaderHint>;
@@ -40,20 +64,16 @@ pub trait TopicsApi: Clone + Send + Sync + Unpin + 'static {
     /// Waits a moment if the partition is electing a leader, until that is known.
     fn until_elected(
         &self,
-        _topic: &str,
-        _partition: u32,
-    ) -> std::pin::Pin<Box<dyn Future<Output = ()> + Send + '_>> {
-        Box::pin(std::future::ready(()))
-    }
+        topic: &str,
+        partition: u32,
+    ) -> std::pin::Pin<Box<dyn Future<Output = ()> + Send + '_>>;
 
     /// The number of the topic that a partition here belongs to; 0 where that is not known. A topic
     /// that is deleted and created again under the same name has another number.
-    fn topic_id(&self, _topic: &str, _partition: u32) -> u32 {
-        0
-    }
+    fn topic_id(&self, topic: &str, partition: u32) -> u32;
 
     /// If this node leads the partition, hands leadership over to a replica that has caught up. Does not wait.
-    fn hand_over(&self, _topic: &str, _partition: u32, _to: duramen_model::ReplicaId) {}
+    fn hand_over(&self, topic: &str, partition: u32, to: duramen_model::ReplicaId);
 
     /// The address of a node for clients; empty if it is not known.
     fn address_of(&self, node: NodeId) -> String;
@@ -74,9 +94,7 @@ pub trait TopicsApi: Clone + Send + Sync + Unpin + 'static {
     }
 
     /// Whether the partition exists and, as far as this node knows, has never had a leader.
-    fn awaits_first_leader(&self, _topic: &str, _partition: u32) -> bool {
-        false
-    }
+    fn awaits_first_leader(&self, topic: &str, partition: u32) -> bool;
 
     /// Whether this node reaches no majority of the nodes. The others may then serve without it.
     fn is_cut_off(&self) -> bool {
@@ -94,15 +112,11 @@ pub trait TopicsApi: Clone + Send + Sync + Unpin + 'static {
     }
 
     /// For how long gossip has seen a node that does not answer as it does now; `None` if that is not known.
-    fn absent_for(&self, _node: NodeId) -> Option<Duration> {
-        None
-    }
+    fn absent_for(&self, node: NodeId) -> Option<Duration>;
 
     /// Returns the condition that a node has reported.
     #[doc(hidden)]
-    fn condition_of(&self, _node: NodeId) -> Arc<NodeCondition> {
-        Arc::default()
-    }
+    fn condition_of(&self, node: NodeId) -> Arc<NodeCondition>;
 
     /// One topic of that view.
     fn topic(&self, name: &str) -> Option<TopicView> {
@@ -111,25 +125,16 @@ pub trait TopicsApi: Clone + Send + Sync + Unpin + 'static {
 
     /// What requests by key need to know of a topic.
     #[doc(hidden)]
-    fn keyed(&self, name: &str) -> Option<KeyedTopic> {
-        let topic = self.topic(name)?;
-        Some(KeyedTopic::new("", topic.id, topic.partitions.len() as u32, false))
-    }
+    fn keyed(&self, name: &str) -> Option<KeyedTopic>;
 
     /// Whether the cluster view is at least as new as the start of this node.
-    fn is_current(&self) -> bool {
-        true
-    }
+    fn is_current(&self) -> bool;
 
     /// Whether the partition is missing from a catalogue that may be behind. Called for every request.
-    fn may_lack(&self, _topic: &str, _partition: u32) -> bool {
-        false
-    }
+    fn may_lack(&self, topic: &str, partition: u32) -> bool;
 
     /// As [`ControlApi::confirm`](super::control::ControlApi::confirm).
-    fn confirm_catalogue(&self) -> super::control::Answering<()> {
-        Box::pin(std::future::ready(Ok(())))
-    }
+    fn confirm_catalogue(&self) -> super::control::Answering<()>;
 }
 
 /// Whether at most half of the nodes answer.
@@ -138,10 +143,10 @@ fn is_minority(nodes: &[NodeAt]) -> bool {
 }
 
 /// Where a partition is.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Found<P> {
+#[derive(Debug, Clone)]
+pub enum Found {
     /// A replica is here.
-    Here(P),
+    Here(Partition),
     /// Only other nodes have replicas.
     Elsewhere(Elsewhere),
 }

@@ -14,7 +14,7 @@ use crate::net::quota::Quotas;
 use duramen_api::observe::ObserveApi;
 use duramen_api::queue::QueueApi;
 use duramen_api::readiness::{NodeInfo, Readiness};
-use duramen_api::topics::TopicsApi;
+use duramen_api::topics::Topics;
 use duramen_guards::tls::Tls;
 use duramen_model::Clock;
 use duramen_observe::{Instruments, InvalidRequestLog};
@@ -25,9 +25,9 @@ use std::time::Duration;
 
 /// The parts of a node that a front end uses. Cheap to clone.
 #[derive(Clone)]
-pub struct Backend<T> {
+pub struct Backend {
     /// Finds the partitions that requests name.
-    pub topics: T,
+    pub topics: Topics,
     /// The node's identity, address and version.
     pub node: Arc<NodeInfo>,
     /// The condition of the node's parts.
@@ -56,15 +56,15 @@ pub struct Backend<T> {
     pub logger: Logger,
 }
 
-impl<T: TopicsApi> Backend<T> {
+impl Backend {
     /// The way to partitions. If `forward` is set, appends of at most `bytes_max` go on to leaders on other nodes.
-    pub(super) fn route(&self, forward: bool, bytes_max: usize) -> Route<T> {
+    pub(super) fn route(&self, forward: bool, bytes_max: usize) -> Route {
         let forwarder = forward.then(|| Forwarder::new(bytes_max, self.links.clone()));
         Route { topics: self.topics.clone(), forwarder, quotas: self.quotas.clone() }
     }
 
     /// Serves requests by key.
-    pub(super) fn keys(&self, route: Route<T>) -> Keys<T> {
+    pub(super) fn keys(&self, route: Route) -> Keys {
         Keys { route, links: self.links.clone(), clock: Arc::clone(&self.clock) }
     }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use duramen_api::current_topic::{CurrentTopic, ResolveError, TopicToRead, partition_by_id};
 use duramen_api::keys::{ANSWER_BYTES_MAX, Condition, KeyError, KeyWrite, KeyedTopic, Written};
 use duramen_api::partition::{PartitionApi, ProduceError};
-use duramen_api::topics::{Found, TopicsApi};
+use duramen_api::topics::Found;
 use duramen_client::KEYS_MAX;
 use duramen_client::wire::convert::{record_from_duramen, record_to_duramen};
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -47,13 +47,13 @@ impl Asker<'_> {
 }
 
 #[derive(Clone)]
-pub struct Keys<T> {
-    pub route: Route<T>,
+pub struct Keys {
+    pub route: Route,
     pub links: NodeLinks,
     pub clock: Arc<dyn Clock>,
 }
 
-impl<T: TopicsApi> Keys<T> {
+impl Keys {
     /// One state for each key of the request.
     pub async fn get(
         &self,

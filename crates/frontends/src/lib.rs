@@ -2,7 +2,7 @@
 //! of a node. Internal to duramen.
 //!
 //! Front ends hold no state of the log. They check requests, pass them on through
-//! [`duramen_api::topics::TopicsApi`] and [`duramen_api::partition::PartitionApi`], and translate the answers.
+//! [`duramen_api::topics::Topics`] and [`duramen_api::partition::Partition`], and translate the answers.
 
 pub mod backend;
 pub mod backup;

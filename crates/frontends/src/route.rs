@@ -7,9 +7,9 @@ use crate::refusal::Refusal;
 use bytes::Bytes;
 use duramen_api::current_topic::{CurrentTopic, partition_by_id};
 use duramen_api::partition::{
-    LeaderHint, PartitionApi, PendingAck, ProduceError, ReadError, until_stable,
+    LeaderHint, Partition, PartitionApi, PendingAck, ProduceError, ReadError, until_stable,
 };
-use duramen_api::topics::{Found, TopicError, TopicsApi};
+use duramen_api::topics::{Found, TopicError, Topics};
 use duramen_client::wire::convert::record_to_duramen;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Offset, Record};
@@ -20,9 +20,9 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// The way to partitions, here or at their leaders.
 #[derive(Debug, Clone)]
-pub struct Route<T> {
+pub struct Route {
     /// Finds partitions and their leaders.
-    pub topics: T,
+    pub topics: Topics,
     /// Forwards appends to leaders on other nodes; `None` if that is turned off.
     pub forwarder: Option<Forwarder>,
     /// Limits what each client appends and reads.
@@ -75,7 +75,7 @@ pub enum NotRead {
     Read(#[from] ReadError),
 }
 
-impl<T: TopicsApi> Route<T> {
+impl Route {
     /// Appends records here if this node leads the partition; otherwise forwards them to the leader,
     /// in the name of the client `forward_for`. `None`: do not forward, or not again. Never waits.
     /// The request counts for the quota of `client`.
@@ -164,7 +164,7 @@ impl<T: TopicsApi> Route<T> {
         topic: &str,
         partition: u32,
         client: &AuthContext,
-    ) -> Result<T::Partition, NotRead> {
+    ) -> Result<Partition, NotRead> {
         self.quotas.admit_read(Some(client))?;
         match self.topics.partition(topic, partition)? {
             Found::Here(here) => Ok(here),
@@ -192,7 +192,7 @@ impl<T: TopicsApi> Route<T> {
         partition: u32,
         client: &AuthContext,
         time: Duration,
-    ) -> Result<T::Partition, Refusal> {
+    ) -> Result<Partition, Refusal> {
         let current = CurrentTopic::confirm(&self.topics, topic).await?;
         partition_by_id(&self.topics, topic, current.layout().id, partition)?;
         let replica = self.readable(topic, partition, client)?;
@@ -256,7 +256,7 @@ fn request(
 ///
 /// # Errors
 /// The leader cannot be asked, the replica is too far behind, or a transaction stays open.
-async fn catch_up<P: PartitionApi>(partition: &P, time: Duration) -> Result<(), ReadError> {
+async fn catch_up(partition: &Partition, time: Duration) -> Result<(), ReadError> {
     let unavailable = |message: &str| ReadError::Unavailable {
         message: message.into(),
         retry_after: RETRY_AFTER,

@@ -9,7 +9,7 @@
 use super::fold::{Change, LiveRecords, Moment, Service, Step, Ticket};
 use bytes::Bytes;
 use duramen_api::confirm::{Unconfirmed, confirm_leadership};
-use duramen_api::partition::{PartitionApi, ProduceError, ReadError};
+use duramen_api::partition::{Partition, PartitionApi, ProduceError, ReadError};
 use duramen_api::readers::Reader;
 use duramen_model::{Clock, Offset, Record, Term};
 use duramen_observe::{Answer, Handled, MailLoad, Receipt, Recorder, Stamp};
@@ -126,8 +126,8 @@ pub fn channel<S: Service>(recorder: Option<Arc<Recorder>>) -> (ServiceHandle<S>
 
 /// Runs a service until its partition leaves this node or all handles are dropped. `create` makes an empty one:
 /// at the start, and whenever its state must be read from the log again.
-pub async fn run<P: PartitionApi, S: Service>(
-    partition: P,
+pub async fn run<S: Service>(
+    partition: Partition,
     create: impl Fn() -> S,
     mut requests: Requests<S>,
     clock: Arc<dyn Clock>,
@@ -177,8 +177,8 @@ enum Folded {
     Failed(Duration),
 }
 
-struct Replica<P, S: Service> {
-    partition: P,
+struct Replica<S: Service> {
+    partition: Partition,
     service: S,
     live: LiveRecords<S::Key>,
     /// Shows the service among the partition's readers, and notices when the partition is gone.
@@ -190,7 +190,7 @@ struct Replica<P, S: Service> {
     round: Option<Receipt>,
 }
 
-impl<P: PartitionApi, S: Service> Replica<P, S> {
+impl<S: Service> Replica<S> {
     /// Folds the log as it grows, until a request comes that this replica can serve.
     async fn follow(
         &mut self,

@@ -100,14 +100,15 @@ impl NodeQueues {
     /// What appends the results of finished messages.
     pub fn results(
         &self,
-        route: Route<NodeTopics>,
+        route: Route,
         metrics: &QueueMetrics,
         clock: Arc<dyn Clock>,
         logger: Logger,
     ) -> QueueResults {
         let (hosts, wanted) = (Arc::clone(&self.hosts), Arc::clone(&self.results_wanted));
         let failures = Arc::clone(&metrics.failures);
-        QueueResults { hosts, route, wanted, failures, clock, logger }
+        let control = Arc::clone(&self.topics.groups.view.control);
+        QueueResults { hosts, route, control, wanted, failures, clock, logger }
     }
 
     /// Runs the namespaces below `root`. On the shard's thread, a request changes threads on its way only if it

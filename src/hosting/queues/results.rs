@@ -6,7 +6,7 @@
 use super::failures::{ResultFailures, Series};
 use crate::hosting::hosts::Hosts;
 use crate::log::batch::BatchBuilder;
-use crate::replicas::topics::NodeTopics;
+use duramen_api::control::ControlApi;
 use duramen_api::partition::{PendingAck, ProduceError, SequenceFault};
 use duramen_api::queue::Xid;
 use duramen_frontends::route::{NotTaken, Route, ToAppend};
@@ -44,7 +44,8 @@ const NOT_UPGRADED: &str = "they need new sequence numbers, and too many wait fo
 #[derive(Clone)]
 pub(crate) struct QueueResults {
     pub hosts: Arc<Hosts<QueueShard>>,
-    pub route: Route<NodeTopics>,
+    pub route: Route,
+    pub control: Arc<dyn ControlApi>,
     /// A message was finished with a result.
     pub wanted: Arc<Notify>,
     pub failures: Arc<ResultFailures>,
@@ -193,7 +194,7 @@ impl Appender {
     }
 
     fn is_upgraded(&self) -> bool {
-        self.results.route.topics.control().catalogue().protocol >= FIRST_NUMBER_SINCE
+        self.results.control.catalogue().protocol >= FIRST_NUMBER_SINCE
     }
 
     /// Appends results, and returns how many of the first ones are stored. The error is that of the very first: the
@@ -257,7 +258,7 @@ impl Appender {
     }
 
     fn topic(&self) -> Result<TopicName, NotAppended> {
-        topic_with_number(&self.results.route.topics.control().catalogue(), self.target.0)
+        topic_with_number(&self.results.control.catalogue(), self.target.0)
     }
 
     /// The target, for people.

@@ -16,6 +16,7 @@ use crate::transactions::coordinator::NodeTransactions;
 use crate::tree::supervisor;
 use duramen_api::ends::EndsApi;
 use duramen_api::readiness::NodeInfo;
+use duramen_api::topics::Topics;
 use duramen_frontends::compaction::CompactionApi;
 use duramen_frontends::forward::Forwarder;
 use duramen_frontends::grpc::{AdminService, PeerParts, PeerService};
@@ -27,11 +28,11 @@ use std::sync::Arc;
 
 impl Base {
     /// The way to partitions for records of the node itself.
-    pub(super) fn route(&self, topics: &NodeTopics) -> Route<NodeTopics> {
+    pub(super) fn route(&self, topics: &NodeTopics) -> Route {
         let request_max = self.settings.rpc.message_bytes_max.len();
         let forwarder = Forwarder::new(request_max, self.links.clone());
         let forwarder = self.settings.rpc.forward.then_some(forwarder);
-        Route { topics: topics.clone(), forwarder, quotas: Quotas::default() }
+        Route { topics: Topics::new(topics.clone()), forwarder, quotas: Quotas::default() }
     }
 
     /// The controller uses them too, to find out which partitions are cheap to move.

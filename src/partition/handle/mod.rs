@@ -289,6 +289,7 @@ impl PartitionHandle {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl PartitionApi for PartitionHandle {
     fn propose_records(&self, mut records: Vec<Record>) -> Result<PendingAck, ProduceError> {
         let mut now = None;

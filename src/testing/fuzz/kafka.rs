@@ -2,21 +2,27 @@
 
 use crate::ports::port_limits;
 use bytes::Bytes;
+use duramen_api::compaction::CompactionStatus;
+use duramen_api::conditions::NodeCondition;
 use duramen_api::control::{
     Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest,
 };
 use duramen_api::groups::{self, GroupAnswer, GroupError, GroupRequest, GroupsApi, ListedGroup};
+use duramen_api::keys::KeyedTopic;
 use duramen_api::partition::{
-    Ack, Chunk, LeaderHint, PartitionApi, PartitionStatus, PendingAck, ProduceError, ReadError,
+    Ack, Chunk, LeaderHint, Partition, PartitionApi, PartitionStatus, PendingAck, ProduceError,
+    ReadError,
 };
 use duramen_api::topics::{
-    ClusterView, Found, NodeAt, PartitionView, TopicError, TopicView, TopicsApi,
+    ClusterView, Found, NodeAt, PartitionView, TopicError, TopicView, Topics, TopicsApi,
 };
 use duramen_frontends::kafka::fuzz::converse;
 use duramen_metadata::cluster::{Catalogue, Command, OnBehalf, Outcome};
-use duramen_model::{Durability, NodeId, Offset, Record, Term, Timestamp};
+use duramen_model::{Durability, NodeId, Offset, Record, ReplicaId, Term, Timestamp};
 use duramen_ops::settings::Settings;
+use futures_util::future::BoxFuture;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 
@@ -35,8 +41,9 @@ pub(super) fn run(bytes: &[u8]) {
     let (control, groups) = (Arc::new(IdleServices), Arc::new(IdleServices));
     let limits = port_limits::kafka(&Settings::default());
     // An error is the end of a connection, which most inputs lead to.
-    let _ =
-        RUNTIME.with(|runtime| runtime.block_on(converse(Empty, control, groups, limits, stream)));
+    let _ = RUNTIME.with(|runtime| {
+        runtime.block_on(converse(Topics::new(Empty), control, groups, limits, stream))
+    });
     let asked = numbers(bytes, PREFIX_BYTES);
     let mut asked = asked.into_iter();
     for answered in numbers(&answers, 0) {
@@ -108,11 +115,9 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
 struct Empty;
 
 impl TopicsApi for Empty {
-    type Partition = Self;
-
-    fn partition(&self, topic: &str, partition: u32) -> Result<Found<Self>, TopicError> {
+    fn partition(&self, topic: &str, partition: u32) -> Result<Found, TopicError> {
         match (topic, partition) {
-            (TOPIC, 0) => Ok(Found::Here(self.clone())),
+            (TOPIC, 0) => Ok(Found::Here(Partition::new(self.clone()))),
             _ => Err(TopicError::unknown_topic(topic, [TOPIC].into_iter())),
         }
     }
@@ -139,6 +144,49 @@ impl TopicsApi for Empty {
             topics: vec![TopicView { name: TOPIC.into(), id: 1, partitions: vec![partition] }],
             controller_leader: Some(id),
         }
+    }
+
+    fn compaction(&self, _: &str, _: u32) -> Option<CompactionStatus> {
+        None
+    }
+
+    fn until_elected(&self, _: &str, _: u32) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
+    fn topic_id(&self, _: &str, _: u32) -> u32 {
+        0
+    }
+
+    fn hand_over(&self, _: &str, _: u32, _: ReplicaId) {}
+
+    fn awaits_first_leader(&self, _: &str, _: u32) -> bool {
+        false
+    }
+
+    fn absent_for(&self, _: NodeId) -> Option<Duration> {
+        None
+    }
+
+    fn condition_of(&self, _: NodeId) -> Arc<NodeCondition> {
+        Arc::default()
+    }
+
+    fn keyed(&self, name: &str) -> Option<KeyedTopic> {
+        let topic = self.topic(name)?;
+        Some(KeyedTopic::new("", topic.id, topic.partitions.len() as u32, false))
+    }
+
+    fn is_current(&self) -> bool {
+        true
+    }
+
+    fn may_lack(&self, _: &str, _: u32) -> bool {
+        false
+    }
+
+    fn confirm_catalogue(&self) -> Answering<()> {
+        Box::pin(std::future::ready(Ok(())))
     }
 }
 

@@ -4,7 +4,7 @@
 use crate::harness::{self, binary::http, on_a_system, silent};
 use duramen::access::Action;
 use duramen::api::partition::PartitionApi;
-use duramen::api::topics::{Found, TopicsApi};
+use duramen::api::topics::Found;
 use duramen::model::Record;
 use duramen::net::authenticator::Credentials;
 use duramen::net::counted::counted;

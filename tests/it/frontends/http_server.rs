@@ -83,8 +83,7 @@ impl HttpServer {
         let partition = MemoryPartition::new();
         let socket = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = socket.local_addr().unwrap();
-        let backend = backend(&partition, address);
-        let topics = backend.topics.clone();
+        let (backend, topics) = backend(&partition, address);
         let counters = Arc::clone(&backend.counters);
         let metrics = backend.instruments.metrics.protocol(&PROTOCOL);
         let readiness = Arc::<ReportedReadiness>::default();

@@ -78,9 +78,8 @@ impl Server {
         let (partition, socket) =
             (MemoryPartition::new(), TcpListener::bind("127.0.0.1:0").unwrap());
         let address = socket.local_addr().unwrap();
-        let backend = super::server::backend(&partition, address);
-        let (invalid_requests, topics) =
-            (Arc::clone(&backend.invalid_requests), backend.topics.clone());
+        let (backend, topics) = super::server::backend(&partition, address);
+        let invalid_requests = Arc::clone(&backend.invalid_requests);
         let frontend = KafkaFrontend {
             backend: Backend { quotas, ..backend },
             control: Arc::new(Controller::of_nodes(&[N1])),

@@ -5,6 +5,7 @@ use super::limits::rpc_limits;
 use super::memory::MemoryPartition;
 use super::topics::MemoryTopics;
 use duramen::api::readiness::{NodeInfo, Readiness};
+use duramen::api::topics::Topics;
 use duramen::frontends::backend::Backend;
 use duramen::frontends::grpc::{GrpcFrontend, PROTOCOL, PeerService, RpcLimits};
 use duramen::frontends::links::NodeLinks;
@@ -64,8 +65,7 @@ impl Server {
     ) -> Self {
         let partition = MemoryPartition::new();
         let address = socket.local_addr().unwrap();
-        let backend = backend(&partition, address);
-        let topics = backend.topics.clone();
+        let (backend, topics) = backend(&partition, address);
         let counters = Arc::clone(&backend.counters);
         let metrics = backend.instruments.metrics.protocol(&PROTOCOL);
         let readiness = Arc::<ReportedReadiness>::default();
@@ -98,13 +98,14 @@ impl Server {
     }
 }
 
-/// A node that has this partition, for a front end at this address.
-pub fn backend(partition: &MemoryPartition, address: SocketAddr) -> Backend<MemoryTopics> {
+/// A node that has this partition, for a front end at this address. The test changes the node through its topics.
+pub fn backend(partition: &MemoryPartition, address: SocketAddr) -> (Backend, MemoryTopics) {
     let clock = Arc::new(ManualClock::at(Timestamp(NOW_MS)));
     let logger = slog::Logger::root(slog::Discard, slog::o!());
     let (node_id, rpc_addr) = ("node-under-test".to_owned(), address.to_string());
-    Backend {
-        topics: MemoryTopics::of_one(partition, &node_id, &rpc_addr),
+    let topics = MemoryTopics::of_one(partition, &node_id, &rpc_addr);
+    let backend = Backend {
+        topics: Topics::new(topics.clone()),
         node: Arc::new(NodeInfo { node_id, name: "n1".into(), rpc_addr, version: "1.2.3".into() }),
         readiness: Arc::<ReportedReadiness>::default(),
         clock: clock.clone(),
@@ -118,5 +119,6 @@ pub fn backend(partition: &MemoryPartition, address: SocketAddr) -> Backend<Memo
         links: NodeLinks::new(None, PeerProof::default(), rpc_limits().streams_max),
         kafka_faults: Default::default(),
         logger,
-    }
+    };
+    (backend, topics)
 }

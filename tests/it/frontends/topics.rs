@@ -1,13 +1,19 @@
 //! Topics in memory: the test decides which partitions are on this node, and who leads them.
 
 use super::memory::MemoryPartition;
-use duramen::api::partition::{LeaderHint, PartitionApi, PartitionStatus};
+use duramen::api::compaction::CompactionStatus;
+use duramen::api::conditions::NodeCondition;
+use duramen::api::control::Answering;
+use duramen::api::keys::KeyedTopic;
+use duramen::api::partition::{LeaderHint, Partition, PartitionApi, PartitionStatus};
 use duramen::api::topics::{
     ClusterView, Elsewhere, Found, NodeAt, PartitionView, TopicError, TopicView, TopicsApi,
 };
-use duramen::model::{NodeId, Term, TopicName};
+use duramen::model::{NodeId, ReplicaId, Term, TopicName};
+use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 type PartitionKey = (String, u32);
 
@@ -59,13 +65,11 @@ impl MemoryTopics {
 }
 
 impl TopicsApi for MemoryTopics {
-    type Partition = MemoryPartition;
-
-    fn partition(&self, topic: &str, partition: u32) -> Result<Found<MemoryPartition>, TopicError> {
+    fn partition(&self, topic: &str, partition: u32) -> Result<Found, TopicError> {
         let place = (topic.to_owned(), partition);
         let state = self.0.lock().unwrap();
         match state.partitions.get(&place) {
-            Some(Some(here)) => Ok(Found::Here(here.clone())),
+            Some(Some(here)) => Ok(Found::Here(Partition::new(here.clone()))),
             Some(None) => Ok(Found::Elsewhere(Elsewhere {
                 leader: state.leaders.get(&place).cloned(),
                 nodes: state.nodes.iter().filter(|node| node.id.0 != 1).cloned().collect(),
@@ -123,5 +127,48 @@ impl TopicsApi for MemoryTopics {
         }
         let (cluster_id, nodes) = ("c1".to_owned(), state.nodes.clone());
         ClusterView { cluster_id, nodes, topics, controller_leader: Some(NodeId(1)) }
+    }
+
+    fn compaction(&self, _: &str, _: u32) -> Option<CompactionStatus> {
+        None
+    }
+
+    fn until_elected(&self, _: &str, _: u32) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
+    fn topic_id(&self, _: &str, _: u32) -> u32 {
+        0
+    }
+
+    fn hand_over(&self, _: &str, _: u32, _: ReplicaId) {}
+
+    fn awaits_first_leader(&self, _: &str, _: u32) -> bool {
+        false
+    }
+
+    fn absent_for(&self, _: NodeId) -> Option<Duration> {
+        None
+    }
+
+    fn condition_of(&self, _: NodeId) -> Arc<NodeCondition> {
+        Arc::default()
+    }
+
+    fn keyed(&self, name: &str) -> Option<KeyedTopic> {
+        let topic = self.topic(name)?;
+        Some(KeyedTopic::new("", topic.id, topic.partitions.len() as u32, false))
+    }
+
+    fn is_current(&self) -> bool {
+        true
+    }
+
+    fn may_lack(&self, _: &str, _: u32) -> bool {
+        false
+    }
+
+    fn confirm_catalogue(&self) -> Answering<()> {
+        Box::pin(std::future::ready(Ok(())))
     }
 }

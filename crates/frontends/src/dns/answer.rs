@@ -10,7 +10,6 @@ use crate::calls::{CallHead, Calls};
 use crate::net::authenticator::{Authenticator, Credentials};
 use crate::net::quota::{QuotaClient, QuotaUsage};
 use arc_swap::ArcSwap;
-use duramen_api::topics::TopicsApi;
 use duramen_metadata::access::{ANYONE, Action};
 use duramen_model::{Caller, Chance, Clock, LogThrottle};
 use duramen_observe::metrics::Outcome;
@@ -36,9 +35,9 @@ pub enum Transport {
     Tcp,
 }
 
-pub struct Resolver<T> {
+pub struct Resolver {
     pub records: Arc<ArcSwap<Records>>,
-    pub members: Members<T>,
+    pub members: Members,
     /// `None`: all other names are refused.
     pub upstream: Option<Upstream>,
     pub machine: MachineResolver,
@@ -70,7 +69,7 @@ enum Known {
     Elsewhere,
 }
 
-impl<T: TopicsApi> Resolver<T> {
+impl Resolver {
     /// The answer to a packet; `None`: it gets none.
     pub async fn answer(
         &self,

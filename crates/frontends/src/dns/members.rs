@@ -4,7 +4,7 @@
 use crate::kafka::KAFKA_LABEL;
 use duramen_api::control::ControlApi;
 use duramen_api::directory::DirectoryApi;
-use duramen_api::topics::{NodeAt, TopicsApi};
+use duramen_api::topics::{NodeAt, Topics};
 use hickory_proto::rr::rdata::{CNAME, SOA, SRV};
 use hickory_proto::rr::{Name, RData, Record};
 use std::collections::BTreeSet;
@@ -61,14 +61,14 @@ impl ZoneName {
 }
 
 #[derive(Debug)]
-pub struct Members<T> {
-    pub topics: T,
+pub struct Members {
+    pub topics: Topics,
     pub control: Arc<dyn ControlApi>,
     /// `None`: there are no services.
     pub directory: Option<Arc<dyn DirectoryApi>>,
 }
 
-impl<T: TopicsApi> Members<T> {
+impl Members {
     /// The records of a name; `None` if there is no such node or topic.
     pub fn records(&self, name: &Name, asked: &ZoneName) -> Option<Vec<Record>> {
         let data: Vec<RData> = match asked {

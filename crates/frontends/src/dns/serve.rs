@@ -16,7 +16,6 @@ use crate::net::quota::{QuotaLimits, QuotaUsage};
 use arc_swap::ArcSwap;
 use duramen_api::control::ControlApi;
 use duramen_api::directory::DirectoryApi;
-use duramen_api::topics::TopicsApi;
 use duramen_observe::metrics::ProtocolMetrics;
 use parking_lot::Mutex;
 use slog::{Logger, debug};
@@ -51,9 +50,9 @@ pub struct DnsLimits {
 
 /// The DNS front end of a node.
 #[derive(Clone)]
-pub struct DnsFrontend<T> {
+pub struct DnsFrontend {
     /// The node.
-    pub backend: Backend<T>,
+    pub backend: Backend,
     /// The catalogue.
     pub control: Arc<dyn ControlApi>,
     /// The services of users; `None`: the node has none.
@@ -70,7 +69,7 @@ pub struct DnsFrontend<T> {
     pub limits: DnsLimits,
 }
 
-impl<T: TopicsApi> DnsFrontend<T> {
+impl DnsFrontend {
     /// Answers queries on both sockets until the drain begins. Then TCP connections may finish within the grace
     /// time.
     ///
@@ -109,7 +108,7 @@ impl<T: TopicsApi> DnsFrontend<T> {
         tokio::join!(connections, packets).0
     }
 
-    fn resolver(self) -> Resolver<T> {
+    fn resolver(self) -> Resolver {
         let Backend { topics, authenticator, instruments, clock, logger, .. } = self.backend;
         let requests = Some(self.limits.queries_per_second);
         Resolver {
@@ -131,8 +130,8 @@ impl<T: TopicsApi> DnsFrontend<T> {
 }
 
 /// Answers the queries on a connection, one after the other.
-async fn converse<T: TopicsApi>(
-    resolver: &Resolver<T>,
+async fn converse(
+    resolver: &Resolver,
     Admitted { stream, peer, drain, slot, .. }: Admitted,
     metrics: Arc<ProtocolMetrics>,
     idle_max: Duration,
@@ -152,13 +151,13 @@ async fn converse<T: TopicsApi>(
 }
 
 /// The UDP half of the port.
-struct Packets<T> {
-    resolver: Arc<Resolver<T>>,
+struct Packets {
+    resolver: Arc<Resolver>,
     socket: Arc<UdpSocket>,
     metrics: Arc<ProtocolMetrics>,
 }
 
-impl<T: TopicsApi> Packets<T> {
+impl Packets {
     /// Answers at once what this node knows. Only queries that wait for something get a task.
     async fn answer(&self, waiting_max: usize, logger: &Logger) {
         let mut waiting = JoinSet::new();

@@ -4,7 +4,7 @@ use crate::net::authenticator::StreamPass;
 use crate::net::drain::Drain;
 use crate::net::quota::Quotas;
 use crate::refusal::Refusal;
-use duramen_api::partition::{Isolation, PartitionApi, until_stable};
+use duramen_api::partition::{Isolation, Partition, PartitionApi, until_stable};
 use duramen_api::readers::{Gone, Reader, ReaderWait};
 use duramen_metadata::access::{Action, Denied};
 use duramen_metadata::cluster::Flow;
@@ -12,8 +12,8 @@ use duramen_model::Offset;
 use std::net::SocketAddr;
 use tokio::sync::watch;
 
-pub struct Cursor<P> {
-    pub partition: P,
+pub struct Cursor {
+    pub partition: Partition,
     /// The offset that the client gets next.
     pub next: Offset,
     /// What the client sees of transactions; at first [`Isolation::Committed`].
@@ -28,17 +28,17 @@ pub struct Cursor<P> {
 }
 
 /// Where reads with this isolation end at present.
-pub fn end_for<P: PartitionApi>(partition: &P, isolation: Isolation) -> Offset {
+pub fn end_for(partition: &Partition, isolation: Isolation) -> Offset {
     match isolation {
         Isolation::Everything => partition.high_watermark(),
         Isolation::Committed | Isolation::CommittedWithMarkers => partition.stable_offset(),
     }
 }
 
-impl<P: PartitionApi> Cursor<P> {
+impl Cursor {
     /// For the client at `peer`, which reads a partition of `topic` from `next` on.
     pub fn new(
-        partition: P,
+        partition: Partition,
         topic: String,
         next: Offset,
         peer: Option<SocketAddr>,

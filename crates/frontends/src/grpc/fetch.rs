@@ -12,7 +12,7 @@ use crate::net::drain::Drain;
 use crate::net::quota::Quotas;
 use crate::refusal::Refusal;
 use duramen_api::confirm::catch_up_to;
-use duramen_api::partition::{Isolation, PartitionApi, ReadError};
+use duramen_api::partition::{Isolation, Partition, PartitionApi, ReadError};
 use duramen_api::readers::ReaderWait;
 use duramen_client::wire::convert::record_to_duramen;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -51,8 +51,8 @@ pub struct FetchContext {
 }
 
 /// A fetch in progress: its position in the partition, and what it still has to read.
-pub struct Fetch<P> {
-    cursor: Cursor<P>,
+pub struct Fetch {
+    cursor: Cursor,
     format: pb::FetchFormat,
     filter: Option<KeyFilter>,
     /// Whether the client expects holes.
@@ -66,10 +66,10 @@ pub struct Fetch<P> {
     message: MessageLimit,
 }
 
-impl<P: PartitionApi> Fetch<P> {
+impl Fetch {
     /// Finds where to begin. Topic and partition have been checked.
     pub async fn begin(
-        partition: P,
+        partition: Partition,
         request: pb::FetchRequest,
         limits: FetchLimits,
         drain: Drain,

@@ -1,7 +1,7 @@
 //! What holes in a partition's offsets mean for a fetch: for clients that expect none, and for counting back.
 
 use crate::refusal::Refusal;
-use duramen_api::partition::{Chunk, PartitionApi};
+use duramen_api::partition::{Chunk, Partition, PartitionApi};
 use duramen_model::{Offset, batch};
 use std::ops::Range;
 
@@ -44,7 +44,7 @@ pub fn before_hole(chunk: Chunk, from: Offset) -> Result<Chunk, Refusal> {
 
 /// The offset of the record that is `count` records before the end of `log`; its start if there are fewer. Beyond the
 /// limits above, and where a read fails, each offset counts as a record.
-pub async fn before_end<P: PartitionApi>(partition: &P, log: Range<Offset>, count: u64) -> Offset {
+pub async fn before_end(partition: &Partition, log: Range<Offset>, count: u64) -> Offset {
     let back = |from: Offset, count: u64| Offset(from.0.saturating_sub(count)).max(log.start);
     let (mut end, mut missing, mut step) = (log.end, count, count);
     let mut budget = Budget { bytes: COUNTED_BYTES_MAX, reads: COUNTING_READS_MAX };
@@ -66,8 +66,8 @@ struct Budget {
 }
 
 /// The offsets in a range that have a record; `None` if they cannot be read, or not within the budget.
-async fn offsets_in<P: PartitionApi>(
-    partition: &P,
+async fn offsets_in(
+    partition: &Partition,
     range: Range<Offset>,
     budget: &mut Budget,
 ) -> Option<Vec<Offset>> {

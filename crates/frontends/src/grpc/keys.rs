@@ -4,18 +4,17 @@ use super::{Answer, deadline};
 use crate::keys::{Asker, Keys};
 use crate::links::{FORWARDED, forwarded_topic_id};
 use crate::net::authenticator::AuthContext;
-use duramen_api::topics::TopicsApi;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use std::time::Duration;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response};
 
-pub struct KeysService<T> {
-    pub keys: Keys<T>,
+pub struct KeysService {
+    pub keys: Keys,
     pub wait_max: Duration,
 }
 
-impl<T> KeysService<T> {
+impl KeysService {
     fn asker<'a>(&self, auth: &'a AuthContext, metadata: &MetadataMap) -> Asker<'a> {
         let time = deadline::at_most(self.wait_max, metadata);
         let is_forwarded = metadata.contains_key(FORWARDED);
@@ -24,7 +23,7 @@ impl<T> KeysService<T> {
 }
 
 #[tonic::async_trait]
-impl<T: TopicsApi> pb::keys_server::Keys for KeysService<T> {
+impl pb::keys_server::Keys for KeysService {
     async fn get_keys(&self, request: Request<pb::GetKeysRequest>) -> Answer<pb::GetKeysResponse> {
         let auth = AuthContext::of(request.extensions());
         let by = self.asker(&auth, request.metadata());

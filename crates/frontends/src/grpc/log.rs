@@ -16,11 +16,11 @@ use crate::route::{Route, ToAppend};
 use duramen_api::confirm::learn_of;
 use duramen_api::current_topic::partition_by_id;
 use duramen_api::partition::{
-    Ack, PartitionApi, PartitionStatus, PendingAck, ProduceError, ReplicaProgress,
+    Ack, Partition, PartitionApi, PartitionStatus, PendingAck, ProduceError, ReplicaProgress,
 };
 use duramen_api::readiness::NodeInfo;
 use duramen_api::tiering::TieringStatus;
-use duramen_api::topics::{ClusterView, TopicsApi};
+use duramen_api::topics::ClusterView;
 use duramen_client::wire::convert::{AUDIT_KEY, record_from_duramen};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::{Action, Denied};
@@ -30,8 +30,8 @@ use std::time::Duration;
 use tonic::{Request, Response, Status, Streaming};
 
 /// Serves `duramen.v1.Log`.
-pub struct DuramenLog<T> {
-    pub proposer: Proposer<T>,
+pub struct DuramenLog {
+    pub proposer: Proposer,
     pub node: Arc<NodeInfo>,
     /// Knows the node's place in its cluster; `None` if it has none.
     pub admin: Option<AdminService>,
@@ -43,11 +43,8 @@ pub struct DuramenLog<T> {
     pub calls: Arc<Calls>,
 }
 
-impl<T: TopicsApi> DuramenLog<T> {
-    async fn fetch_from(
-        &self,
-        request: Request<pb::FetchRequest>,
-    ) -> Result<Fetch<T::Partition>, Refusal> {
+impl DuramenLog {
+    async fn fetch_from(&self, request: Request<pb::FetchRequest>) -> Result<Fetch, Refusal> {
         let client = request.extensions().get::<Client>().cloned();
         let mut pass = AuthContext::of(request.extensions()).pass(false);
         let message = MessageLimit::of(request.metadata())?;
@@ -84,8 +81,8 @@ impl<T: TopicsApi> DuramenLog<T> {
 }
 
 #[tonic::async_trait]
-impl<T: TopicsApi> pb::log_server::Log for DuramenLog<T> {
-    type ProduceStream = AckStream<Proposer<T>>;
+impl pb::log_server::Log for DuramenLog {
+    type ProduceStream = AckStream<Proposer>;
 
     async fn produce(
         &self,
@@ -240,7 +237,7 @@ fn tiering(status: TieringStatus) -> pb::Tiering {
     }
 }
 
-fn with_transactions(described: pb::Partition, here: &impl PartitionApi) -> pb::Partition {
+fn with_transactions(described: pb::Partition, here: &Partition) -> pb::Partition {
     let stable_offset = Some(here.stable_offset().0.min(described.high_watermark));
     let oldest_transaction = here.open_transactions().first().map(|open| pb::OldestTransaction {
         producer_id: open.producer_id,
@@ -291,8 +288,8 @@ fn metadata(view: ClusterView, asked: &[String]) -> pb::MetadataResponse {
 
 /// Turns a produce request into a proposal, and its outcome into a response.
 #[derive(Clone)]
-pub struct Proposer<T> {
-    pub route: Route<T>,
+pub struct Proposer {
+    pub route: Route,
     pub clock: Arc<dyn Clock>,
     /// The client of a stream, to note its mistakes: the stream's status does not show them.
     pub client: Option<Client>,
@@ -304,7 +301,7 @@ pub struct Proposer<T> {
     pub pass: Option<StreamPass>,
 }
 
-impl<T: TopicsApi> Proposer<T> {
+impl Proposer {
     /// Catches up with the catalogue, if that lacks the partition. A client without the permission learns nothing by that.
     fn learning(&self, request: &pb::ProduceRequest, pass: &StreamPass) -> Option<Preparing> {
         let (topics, topic, partition) = (&self.route.topics, &request.topic, request.partition);
@@ -355,7 +352,7 @@ impl<T: TopicsApi> Proposer<T> {
     }
 }
 
-impl<T: TopicsApi> Dialect for Proposer<T> {
+impl Dialect for Proposer {
     type Request = pb::ProduceRequest;
     type Response = pb::ProduceResponse;
     /// The correlation id.

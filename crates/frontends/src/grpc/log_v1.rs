@@ -13,9 +13,8 @@ use crate::net::authenticator::{AuthContext, StreamPass};
 use crate::net::drain::Drain;
 use crate::refusal::Refusal;
 use crate::route::{NotTaken, Route, ToAppend};
-use duramen_api::partition::{Ack, PartitionApi, PendingAck, ProduceError, ReadError};
+use duramen_api::partition::{Ack, Partition, PartitionApi, PendingAck, ProduceError, ReadError};
 use duramen_api::readers::ReaderWait;
-use duramen_api::topics::TopicsApi;
 use duramen_client::wire::convert::{record_from_book, record_to_book};
 use duramen_client::wire::pb::log::v1 as pb;
 use duramen_metadata::access::{Action, Denied};
@@ -30,8 +29,8 @@ const READ_AHEAD_RECORDS: usize = 1024;
 const READ_AHEAD_BYTES: usize = 256 << 10;
 
 /// Serves `log.v1.Log` from the first partition of the first topic.
-pub struct LogV1<T> {
-    pub route: Route<T>,
+pub struct LogV1 {
+    pub route: Route,
     pub clock: Arc<dyn Clock>,
     pub outstanding_max: usize,
     /// The longest that one unary call may wait for its answer.
@@ -40,8 +39,8 @@ pub struct LogV1<T> {
     pub calls: Arc<Calls>,
 }
 
-impl<T: TopicsApi> LogV1<T> {
-    fn readable(&self, client: &AuthContext) -> Result<T::Partition, Status> {
+impl LogV1 {
+    fn readable(&self, client: &AuthContext) -> Result<Partition, Status> {
         let partition = self.route.readable(FIRST_TOPIC, 0, client).map_err(Refusal::from)?;
         partition.readable().map_err(status)?;
         Ok(partition)
@@ -49,8 +48,8 @@ impl<T: TopicsApi> LogV1<T> {
 }
 
 /// Proposes a record to the leader, on this node or another.
-fn propose<T: TopicsApi>(
-    route: &Route<T>,
+fn propose(
+    route: &Route,
     record: Record,
     is_forwarded: bool,
     pass: &mut StreamPass,
@@ -79,7 +78,7 @@ fn refused(error: ProduceError) -> Refusal {
 }
 
 #[tonic::async_trait]
-impl<T: TopicsApi> pb::log_server::Log for LogV1<T> {
+impl pb::log_server::Log for LogV1 {
     async fn produce(&self, request: Request<pb::ProduceRequest>) -> Answer<pb::ProduceResponse> {
         let time = deadline::at_most(self.wait_max, request.metadata());
         let call = request.extensions().get().copied().unwrap_or_default();
@@ -136,7 +135,7 @@ impl<T: TopicsApi> pb::log_server::Log for LogV1<T> {
         Ok(Response::new(Box::pin(records)))
     }
 
-    type ProduceStreamStream = AckStream<LogV1Dialect<T>>;
+    type ProduceStreamStream = AckStream<LogV1Dialect>;
 
     async fn produce_stream(
         &self,
@@ -181,14 +180,14 @@ fn status(error: ReadError) -> Status {
 }
 
 /// A produce stream of `log.v1`: a refusal ends it.
-pub struct LogV1Dialect<T> {
-    route: Route<T>,
+pub struct LogV1Dialect {
+    route: Route,
     clock: Arc<dyn Clock>,
     is_forwarded: bool,
     pass: StreamPass,
 }
 
-impl<T: TopicsApi> Dialect for LogV1Dialect<T> {
+impl Dialect for LogV1Dialect {
     type Request = pb::ProduceRequest;
     type Response = pb::ProduceResponse;
     type Tag = ();
@@ -214,14 +213,14 @@ impl<T: TopicsApi> Dialect for LogV1Dialect<T> {
 }
 
 /// Reads from an offset onward, without end. Waits for an offset beyond the log's end, as the reference server does.
-struct Follower<P> {
-    cursor: Cursor<P>,
+struct Follower {
+    cursor: Cursor,
     ahead: VecDeque<(Offset, Record)>,
     /// The largest message that the client accepts.
     message: MessageLimit,
 }
 
-impl<P: PartitionApi> Follower<P> {
+impl Follower {
     async fn next(&mut self) -> Result<(Offset, Record), Status> {
         let cursor = &mut self.cursor;
         loop {

@@ -28,7 +28,6 @@ use crate::net::listener::{Admitted, Listener};
 use crate::net::request_body::{MessageMax, RequestBudget};
 use crate::net::stream::Stream;
 use duramen_api::queue::QueueApi;
-use duramen_api::topics::TopicsApi;
 use duramen_client::wire::pb;
 use duramen_client::wire::pb::duramen::v1::admin_server::AdminServer;
 use duramen_client::wire::pb::duramen::v1::groups_server::GroupsServer;
@@ -140,9 +139,9 @@ impl RpcLimits {
 
 /// The gRPC front end of a node.
 #[derive(Clone)]
-pub struct GrpcFrontend<T> {
+pub struct GrpcFrontend {
     /// The node that it serves.
-    pub backend: Backend<T>,
+    pub backend: Backend,
     /// The limits for clients.
     pub limits: RpcLimits,
     /// Takes messages from other nodes; `None`: the node has no peers.
@@ -157,7 +156,7 @@ pub struct GrpcFrontend<T> {
     pub dns_faults: Option<DnsFaults>,
 }
 
-impl<T: TopicsApi> GrpcFrontend<T> {
+impl GrpcFrontend {
     /// Serves connections until the drain begins. Then the health service reports
     /// it, clients are asked to close, endless streams end, and open calls may
     /// finish within the grace time. Dropping the future closes everything at once.
@@ -199,11 +198,11 @@ impl<T: TopicsApi> GrpcFrontend<T> {
     }
 
     /// The services for clients, as the HTTP port offers them.
-    pub(crate) fn web(self, drain: Drain) -> GrpcWeb<T> {
+    pub(crate) fn web(self, drain: Drain) -> GrpcWeb {
         GrpcWeb::new(move || self.for_clients(&drain).with(self.transactions()))
     }
 
-    fn dispatch(&self, health: &HealthSwitch, drain: &Drain) -> Dispatch<LogV1<T>, DuramenLog<T>> {
+    fn dispatch(&self, health: &HealthSwitch, drain: &Drain) -> Dispatch<LogV1, DuramenLog> {
         let reflection = || {
             tonic_reflection::server::Builder::configure()
                 .register_encoded_file_descriptor_set(pb::DESCRIPTORS)
@@ -229,7 +228,7 @@ impl<T: TopicsApi> GrpcFrontend<T> {
         self.admin.as_ref().and_then(TransactionsService::of).map(TransactionsServer::new)
     }
 
-    fn for_clients(&self, drain: &Drain) -> Dispatch<LogV1<T>, DuramenLog<T>> {
+    fn for_clients(&self, drain: &Drain) -> Dispatch<LogV1, DuramenLog> {
         let (backend, limits) = (&self.backend, &self.limits);
         let calls = Arc::new(Calls::new(backend.instruments.clone(), &PROTOCOL));
         let route = backend.route(limits.forward, limits.message_bytes_max);

@@ -5,7 +5,6 @@ use super::dispatch::{Client, Dispatch};
 use super::log::DuramenLog;
 use super::log_v1::LogV1;
 use bytes::Bytes;
-use duramen_api::topics::TopicsApi;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method, Request, Response};
 use http_body::Frame;
@@ -62,15 +61,15 @@ const OFFERED: &[&str] = &[
     "Observe/ListDnsFaults",
 ];
 
-type Services<T> = Dispatch<LogV1<T>, DuramenLog<T>>;
+type Services = Dispatch<LogV1, DuramenLog>;
 type Lazy<S> = LazyLock<S, Box<dyn FnOnce() -> S + Send>>;
 
 /// Clones share the services, which the first call builds: most nodes never get one.
 #[derive(Clone)]
-pub struct GrpcWeb<T: TopicsApi>(Arc<Lazy<Services<T>>>);
+pub struct GrpcWeb(Arc<Lazy<Services>>);
 
-impl<T: TopicsApi> GrpcWeb<T> {
-    pub(super) fn new(services: impl FnOnce() -> Services<T> + Send + 'static) -> Self {
+impl GrpcWeb {
+    pub(super) fn new(services: impl FnOnce() -> Services + Send + 'static) -> Self {
         Self(Arc::new(LazyLock::new(Box::new(services))))
     }
 

@@ -10,7 +10,6 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::{Extension, State};
 use duramen_api::directory::DIRECTORY_TOPIC;
-use duramen_api::topics::TopicsApi;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::Action;
 use pb::admin_client::AdminClient;
@@ -34,8 +33,8 @@ pub struct Deregistration {
 }
 
 /// `POST`.
-pub async fn register<T: TopicsApi>(
-    State(app): State<Arc<App<T>>>,
+pub async fn register(
+    State(app): State<Arc<App>>,
     Extension(auth): Extension<AuthContext>,
     body: Body,
 ) -> Result<Json<Value>, HttpError> {
@@ -59,8 +58,8 @@ pub async fn register<T: TopicsApi>(
 }
 
 /// `DELETE`.
-pub async fn deregister<T: TopicsApi>(
-    State(app): State<Arc<App<T>>>,
+pub async fn deregister(
+    State(app): State<Arc<App>>,
     Extension(auth): Extension<AuthContext>,
     body: Body,
 ) -> Result<Json<pb::ServiceRegistrations>, HttpError> {

@@ -7,7 +7,6 @@ use crate::net::authenticator::AuthContext;
 use axum::Json;
 use axum::body::Body;
 use axum::extract::{Extension, State};
-use duramen_api::topics::TopicsApi;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use serde::Deserialize;
 use serde_json::Value;
@@ -28,15 +27,13 @@ pub struct NewFault {
 }
 
 /// `GET`.
-pub async fn list<T: TopicsApi>(
-    State(app): State<Arc<App<T>>>,
-) -> Result<Json<pb::KafkaFaults>, HttpError> {
+pub async fn list(State(app): State<Arc<App>>) -> Result<Json<pb::KafkaFaults>, HttpError> {
     Ok(Json(app.backend.kafka_faults.list()?))
 }
 
 /// `POST`.
-pub async fn add<T: TopicsApi>(
-    State(app): State<Arc<App<T>>>,
+pub async fn add(
+    State(app): State<Arc<App>>,
     Extension(auth): Extension<AuthContext>,
     body: Body,
 ) -> Result<Json<pb::KafkaFaults>, HttpError> {
@@ -58,8 +55,8 @@ pub async fn add<T: TopicsApi>(
 }
 
 /// `DELETE`.
-pub async fn clear<T: TopicsApi>(
-    State(app): State<Arc<App<T>>>,
+pub async fn clear(
+    State(app): State<Arc<App>>,
     Extension(auth): Extension<AuthContext>,
 ) -> Result<Json<pb::KafkaFaults>, HttpError> {
     Ok(Json(app.backend.kafka_faults.clear(&auth)?))

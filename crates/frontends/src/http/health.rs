@@ -6,7 +6,6 @@ use crate::grpc::Client;
 use axum::extract::{Extension, RawQuery, State};
 use axum::response::{IntoResponse, Response};
 use duramen_api::readiness::{Condition, SubsystemStatus};
-use duramen_api::topics::TopicsApi;
 use duramen_model::Proof;
 use http::StatusCode;
 use std::fmt::Write;
@@ -20,8 +19,8 @@ pub async fn livez() -> &'static str {
 /// Serves `/readyz[?verbose]`. The status is 503 only when a part does not work
 /// at all. A part that works partly (a quarantined partition can be read) shows
 /// in the verbose form only: taking the node out of service would help nobody.
-pub async fn readyz<T: TopicsApi>(
-    State(app): State<Arc<App<T>>>,
+pub async fn readyz(
+    State(app): State<Arc<App>>,
     Extension(client): Extension<Client>,
     RawQuery(query): RawQuery,
 ) -> Response {

@@ -11,7 +11,6 @@ use axum::extract::rejection::QueryRejection;
 use axum::extract::{Extension, Query, State};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use duramen_api::topics::TopicsApi;
 use duramen_client::wire::convert::durability_from_wire;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::Action;
@@ -52,12 +51,12 @@ fn decoded(uri: &Uri) -> (String, Bytes) {
     (percent_decode_str(topic).decode_utf8_lossy().into(), percent_decode_str(key).collect())
 }
 
-fn asker<'a, T>(app: &App<T>, auth: &'a AuthContext) -> Asker<'a> {
+fn asker<'a>(app: &App, auth: &'a AuthContext) -> Asker<'a> {
     Asker { auth, time: app.limits.request_deadline, is_forwarded: false, topic_id: None }
 }
 
-pub async fn get<T: TopicsApi>(
-    State(app): State<Arc<App<T>>>,
+pub async fn get(
+    State(app): State<Arc<App>>,
     Extension(auth): Extension<AuthContext>,
     uri: Uri,
     headers: HeaderMap,
@@ -101,8 +100,8 @@ pub async fn get<T: TopicsApi>(
 }
 
 /// PUT and DELETE.
-pub async fn write<T: TopicsApi>(
-    State(app): State<Arc<App<T>>>,
+pub async fn write(
+    State(app): State<Arc<App>>,
     Extension(auth): Extension<AuthContext>,
     (method, uri, headers): (Method, Uri, HeaderMap),
     body: Body,

@@ -14,7 +14,6 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use duramen_api::partition::{PartitionApi, ReadError};
-use duramen_api::topics::TopicsApi;
 use duramen_metadata::access::{Action, Denied};
 use duramen_model::{FIRST_TOPIC, Offset, Record};
 use duramen_observe::Call;
@@ -68,7 +67,7 @@ struct OutRecord {
 }
 
 /// Serves `/`.
-pub async fn handle<T: TopicsApi>(State(app): State<Arc<App<T>>>, request: Request) -> Response {
+pub async fn handle(State(app): State<Arc<App>>, request: Request) -> Response {
     if let Some(response) = super::schemas::root(&request) {
         return response;
     }
@@ -101,8 +100,8 @@ pub async fn handle<T: TopicsApi>(State(app): State<Arc<App<T>>>, request: Reque
     answered.unwrap_or_else(|refused| refused)
 }
 
-async fn produce<T: TopicsApi>(
-    app: &App<T>,
+async fn produce(
+    app: &App,
     call: Call,
     auth: &AuthContext,
     body: Bytes,
@@ -128,11 +127,7 @@ async fn produce<T: TopicsApi>(
     Ok(json(&Produced { offset: ack.base_offset.0 }))
 }
 
-async fn consume<T: TopicsApi>(
-    app: &App<T>,
-    auth: &AuthContext,
-    body: Bytes,
-) -> Result<Response, Response> {
+async fn consume(app: &App, auth: &AuthContext, body: Bytes) -> Result<Response, Response> {
     let offset = offset_in(&body).map_err(bad_request)?;
     let not_found = || text(StatusCode::NOT_FOUND, "offset not found");
     let failed = |error: ReadError| match error {

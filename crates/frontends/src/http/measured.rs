@@ -5,7 +5,6 @@ use crate::calls::{CallHead, Calls};
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use duramen_api::topics::TopicsApi;
 use duramen_observe::metrics::{Outcome, Protocol, TEXT_CONTENT_TYPE};
 use http::{Method, StatusCode, header};
 use std::sync::Arc;
@@ -34,7 +33,7 @@ pub static PROTOCOL: Protocol = Protocol {
 };
 
 /// Serves `/metrics`, in Prometheus' text format.
-pub async fn metrics<T: TopicsApi>(State(app): State<Arc<App<T>>>) -> impl IntoResponse {
+pub async fn metrics(State(app): State<Arc<App>>) -> impl IntoResponse {
     ([(header::CONTENT_TYPE, TEXT_CONTENT_TYPE)], app.measure.snapshot().text())
 }
 

@@ -8,7 +8,6 @@ use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use duramen_api::observe::{ObserveApi, Subject};
-use duramen_api::topics::TopicsApi;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_observe::Pattern;
 use http::StatusCode;
@@ -31,8 +30,8 @@ pub struct ExplainQuery {
 }
 
 /// Serves `/observe/tree[?pattern=GLOB]`.
-pub async fn tree<T: TopicsApi>(
-    State(app): State<Arc<App<T>>>,
+pub async fn tree(
+    State(app): State<Arc<App>>,
     query: Result<Query<TreeQuery>, QueryRejection>,
 ) -> Result<Json<pb::TreeResponse>, HttpError> {
     let Query(TreeQuery { pattern }) = query.map_err(odd_query)?;
@@ -44,8 +43,8 @@ pub async fn tree<T: TopicsApi>(
 }
 
 /// Serves `/observe/explain[?partition=NAME|actor=PATH]`.
-pub async fn explain<T: TopicsApi>(
-    State(app): State<Arc<App<T>>>,
+pub async fn explain(
+    State(app): State<Arc<App>>,
     query: Result<Query<ExplainQuery>, QueryRejection>,
 ) -> Result<Json<pb::Explanation>, HttpError> {
     let Query(ExplainQuery { partition, actor }) = query.map_err(odd_query)?;
@@ -61,13 +60,11 @@ pub async fn explain<T: TopicsApi>(
 }
 
 /// Serves `/observe/alerts`.
-pub async fn alerts<T: TopicsApi>(
-    State(app): State<Arc<App<T>>>,
-) -> Result<Json<pb::AlertsResponse>, HttpError> {
+pub async fn alerts(State(app): State<Arc<App>>) -> Result<Json<pb::AlertsResponse>, HttpError> {
     Ok(Json(words::alerts(observer(&app)?)))
 }
 
-fn observer<T: TopicsApi>(app: &App<T>) -> Result<&dyn ObserveApi, HttpError> {
+fn observer(app: &App) -> Result<&dyn ObserveApi, HttpError> {
     app.backend.observer.as_deref().ok_or_else(|| {
         let message = "this port does not show the inside of the node";
         HttpError::new(StatusCode::NOT_FOUND, "no_such_path", message)

@@ -13,8 +13,7 @@ use axum::extract::rejection::QueryRejection;
 use axum::extract::{Extension, Path, Query, State};
 use axum::response::{IntoResponse, Response};
 use duramen_api::confirm::learn_of;
-use duramen_api::partition::{Ack, Page, PartitionApi, ProduceError, until_stable};
-use duramen_api::topics::TopicsApi;
+use duramen_api::partition::{Ack, Page, Partition, PartitionApi, ProduceError, until_stable};
 use duramen_metadata::access::Action;
 use duramen_model::{Offset, Timestamp};
 use duramen_observe::Call;
@@ -131,8 +130,8 @@ pub struct Found {
 }
 
 /// Appends the records of one request. Answers once they are as safe as the answer's `durability` says.
-pub async fn append<T: TopicsApi>(
-    State(app): State<Arc<App<T>>>,
+pub async fn append(
+    State(app): State<Arc<App>>,
     Path(topic): Path<String>,
     Extension(call): Extension<Call>,
     auth: Option<Extension<AuthContext>>,
@@ -177,8 +176,8 @@ pub async fn append<T: TopicsApi>(
 }
 
 /// Reads from an offset, a time or the start; waits for records at the end when asked to.
-pub async fn read<T: TopicsApi>(
-    State(app): State<Arc<App<T>>>,
+pub async fn read(
+    State(app): State<Arc<App>>,
     Path(topic): Path<String>,
     auth: Option<Extension<AuthContext>>,
     query: Result<Query<Read>, QueryRejection>,
@@ -242,12 +241,7 @@ pub async fn read<T: TopicsApi>(
 
 /// Waits until the stable offset is beyond `from`, the time is up, or the node stops.
 /// Does not wait for an offset beyond the end: reading it is an error at once.
-async fn wait_at_end<T: TopicsApi>(
-    app: &App<T>,
-    partition: &T::Partition,
-    from: Offset,
-    time: Duration,
-) {
+async fn wait_at_end(app: &App, partition: &Partition, from: Offset, time: Duration) {
     if time.is_zero() || from > partition.high_watermark() {
         return;
     }

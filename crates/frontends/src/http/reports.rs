@@ -4,7 +4,6 @@ use super::error::{HttpError, Noted, no_such_path};
 use super::serve::App;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
-use duramen_api::topics::TopicsApi;
 use http::{StatusCode, Uri, header};
 use std::io;
 use std::sync::Arc;
@@ -32,7 +31,7 @@ pub trait Reports: Send + Sync {
 }
 
 /// Serves `/observe/settings`, `/observe/crashes[/NAME]` and `/observe/services`.
-pub async fn serve<T: TopicsApi>(State(app): State<Arc<App<T>>>, uri: Uri) -> Response {
+pub async fn serve(State(app): State<Arc<App>>, uri: Uri) -> Response {
     let report = match uri.path() {
         "/observe/settings" => Some(Report::Settings),
         "/observe/crashes" => Some(Report::Crashes),

@@ -7,7 +7,6 @@ use crate::schemas::{self, Client};
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use duramen_api::topics::TopicsApi;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use http::{Method, StatusCode, header};
 use http_body::Body;
@@ -17,10 +16,7 @@ const CONTENT_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 const MEDIA_TYPE_PREFIX: &str = "application/vnd.schemaregistry";
 
 /// Answers all paths that have no route.
-pub async fn serve_or_reject<T: TopicsApi>(
-    State(app): State<Arc<App<T>>>,
-    request: Request,
-) -> Response {
+pub async fn serve_or_reject(State(app): State<Arc<App>>, request: Request) -> Response {
     let (head, body) = request.into_parts();
     let Some(target) = head.uri.path_and_query().filter(|it| schemas::serves(it.path())) else {
         return no_such_path(&head.uri);

@@ -31,7 +31,6 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, post};
 use duramen_api::directory::DirectoryApi;
 use duramen_api::queue::QueueApi;
-use duramen_api::topics::TopicsApi;
 use duramen_observe::metrics::{Measure, ProtocolMetrics};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -82,9 +81,9 @@ pub struct HttpLimits {
 
 /// The HTTP front end of a node.
 #[derive(Clone)]
-pub struct HttpFrontend<T> {
+pub struct HttpFrontend {
     /// The node that it serves.
-    pub backend: Backend<T>,
+    pub backend: Backend,
     /// The limits for clients.
     pub limits: HttpLimits,
     /// What `/metrics` shows.
@@ -96,16 +95,16 @@ pub struct HttpFrontend<T> {
     /// The schema registry; `None`: the node has none.
     pub schemas: Option<Arc<SchemaRegistry>>,
     /// The services that are offered as gRPC-Web; `None`: there are none.
-    pub grpc: Option<GrpcFrontend<T>>,
+    pub grpc: Option<GrpcFrontend>,
     /// Settings, crash reports and registered services; `None`: the port does not show them.
     pub reports: Option<Arc<dyn Reports>>,
 }
 
 /// What the handlers share.
-pub struct App<T> {
-    pub backend: Backend<T>,
-    pub route: Route<T>,
-    pub keys: Keys<T>,
+pub struct App {
+    pub backend: Backend,
+    pub route: Route,
+    pub keys: Keys,
     pub limits: HttpLimits,
     pub drain: Drain,
     pub calls: Arc<Calls>,
@@ -118,7 +117,7 @@ pub struct App<T> {
     pub turn: AtomicU32,
 }
 
-impl<T: TopicsApi> HttpFrontend<T> {
+impl HttpFrontend {
     /// Serves connections until the drain begins. Then `/readyz` reports it, connections take no further request,
     /// and open requests may finish within the grace time. Dropping the future closes everything at once.
     ///
@@ -192,18 +191,18 @@ struct Accepted {
     slot: ConnectionSlot,
 }
 
-fn router<T: TopicsApi>(app: App<T>) -> Router {
+fn router(app: App) -> Router {
     let authenticator = Arc::clone(&app.backend.authenticator);
     let admit = axum::middleware::from_fn_with_state(authenticator, admit::admit);
     let note = axum::middleware::from_fn_with_state(Arc::clone(&app.calls), measured::note);
     Router::new()
-        .route("/", any(log_v1::handle::<T>))
-        .route("/metrics", get(measured::metrics::<T>))
+        .route("/", any(log_v1::handle))
+        .route("/metrics", get(measured::metrics))
         .route("/livez", get(health::livez))
-        .route("/readyz", get(health::readyz::<T>))
+        .route("/readyz", get(health::readyz))
         .route("/openapi.json", get(openapi::serve))
-        .route("/v1/services", post(directory::register::<T>).delete(directory::deregister::<T>))
-        .route("/v1/faults", get(faults::list::<T>).post(faults::add).delete(faults::clear))
+        .route("/v1/services", post(directory::register).delete(directory::deregister))
+        .route("/v1/faults", get(faults::list).post(faults::add).delete(faults::clear))
         .route("/ns", get(namespaces::list).post(namespaces::create))
         .route("/ns/resize", post(namespaces::resize))
         .route("/ns/delete", post(namespaces::delete))
@@ -219,38 +218,35 @@ fn router<T: TopicsApi>(app: App<T>) -> Router {
         .route("/queue/list", post(inspect::list))
         .route("/queue/redrive", post(inspect::redrive))
         .route("/queue/purge", post(inspect::purge))
-        .route("/observe/tree", get(observe::tree::<T>))
-        .route("/observe/explain", get(observe::explain::<T>))
-        .route("/observe/alerts", get(observe::alerts::<T>))
-        .route("/observe/{*report}", get(reports::serve::<T>))
+        .route("/observe/tree", get(observe::tree))
+        .route("/observe/explain", get(observe::explain))
+        .route("/observe/alerts", get(observe::alerts))
+        .route("/observe/{*report}", get(reports::serve))
         .route(
             "/v1/topics/{topic}/records",
-            get(records::read::<T>).post(records::append::<T>).fallback(error::method_not_allowed),
+            get(records::read).post(records::append).fallback(error::method_not_allowed),
         )
         .route(
             "/v1/topics/{topic}/keys/{*key}",
-            get(keys::get::<T>)
-                .put(keys::write::<T>)
-                .delete(keys::write::<T>)
-                .fallback(keys::method_not_allowed),
+            get(keys::get).put(keys::write).delete(keys::write).fallback(keys::method_not_allowed),
         )
-        .fallback(schemas::serve_or_reject::<T>)
+        .fallback(schemas::serve_or_reject)
         .layer(admit)
         .layer(note)
         .with_state(Arc::new(app))
 }
 
 /// What answers the requests of all connections.
-struct Port<T: TopicsApi> {
+struct Port {
     authenticator: Arc<Authenticator>,
     /// `None` with TLS.
     host_names: Option<HostNames>,
     crowding: Crowding,
-    web: Option<GrpcWeb<T>>,
+    web: Option<GrpcWeb>,
     router: Router,
 }
 
-impl<T: TopicsApi> Port<T> {
+impl Port {
     /// Answers a request if the port has room for it. `is_kept`: its connection is beyond the limit.
     async fn admit(
         self: Arc<Self>,

@@ -9,7 +9,7 @@ use crate::route::{NotTaken, ToAppend};
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use duramen_api::partition::ProduceError;
-use duramen_api::topics::TopicsApi;
+use duramen_api::topics::Topics;
 use duramen_client::partition_of_key;
 use duramen_model::Record;
 use duramen_observe::Call;
@@ -56,8 +56,8 @@ struct Stored<'a> {
 }
 
 /// Appends each record to its partition, and waits for all of them.
-pub async fn append<T: TopicsApi>(
-    app: &App<T>,
+pub async fn append(
+    app: &App,
     Spread { topic, by_key, forward_for, auth, call }: Spread<'_>,
     records: Vec<Record>,
 ) -> Result<Response, HttpError> {
@@ -99,7 +99,7 @@ pub async fn append<T: TopicsApi>(
 }
 
 /// How many partitions a topic has. An outdated number would separate records that have the same key.
-fn partitions(topics: &impl TopicsApi, topic: &str) -> Result<u32, Refusal> {
+fn partitions(topics: &Topics, topic: &str) -> Result<u32, Refusal> {
     let known = topics.is_current().then(|| topics.topic(topic)).flatten();
     known.map(|view| view.partitions.len() as u32).filter(|count| *count > 0).ok_or_else(|| {
         Refusal::unavailable("this node does not know the topic's partitions yet: ask again")

@@ -6,7 +6,6 @@ use super::errors::{Code, OK};
 use super::operators::refused;
 use super::session::Session;
 use duramen_api::control::ControlError;
-use duramen_api::topics::TopicsApi;
 use duramen_metadata::access::{ANYONE, Acl, Effect, Named, Operation, Policy, Resource, Rule};
 use duramen_metadata::cluster::{AccessChange, Command, RejectionKind};
 use kafka_protocol::messages::create_acls_request::AclCreation;
@@ -151,7 +150,7 @@ fn select(policy: &Policy, filters: &[Filter]) -> (Policy, Vec<Vec<Binding>>) {
     (selected, found)
 }
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     async fn change_policy(&self, change: AccessChange) -> Result<(), ControlError> {
         self.change(Command::Access(change)).await?;
         let generation = self.app.control.catalogue().access.generation;
@@ -184,10 +183,7 @@ impl<T: TopicsApi> Session<T> {
 }
 
 /// Adds the valid rules of a request, all or none of them.
-pub async fn create<T: TopicsApi>(
-    session: &mut Session<T>,
-    asked: CreateAclsRequest,
-) -> CreateAclsResponse {
+pub async fn create(session: &mut Session, asked: CreateAclsRequest) -> CreateAclsResponse {
     let allowed = session.may_administer();
     let rules = asked.creations.iter().map(|one| allowed.clone().and_then(|()| rule_of(one)));
     let rules: Vec<_> = rules.collect();
@@ -205,10 +201,7 @@ pub async fn create<T: TopicsApi>(
 }
 
 /// Shows the rules that a filter matches, also while access control is off.
-pub async fn describe<T: TopicsApi>(
-    session: &mut Session<T>,
-    asked: DescribeAclsRequest,
-) -> DescribeAclsResponse {
+pub async fn describe(session: &mut Session, asked: DescribeAclsRequest) -> DescribeAclsResponse {
     let filter = Filter::default()
         .with_resource_type_filter(asked.resource_type_filter)
         .with_resource_name_filter(asked.resource_name_filter)
@@ -246,10 +239,7 @@ pub async fn describe<T: TopicsApi>(
 }
 
 /// Deletes the rules that filters match, all or none of them.
-pub async fn delete<T: TopicsApi>(
-    session: &mut Session<T>,
-    asked: DeleteAclsRequest,
-) -> DeleteAclsResponse {
+pub async fn delete(session: &mut Session, asked: DeleteAclsRequest) -> DeleteAclsResponse {
     let deleted = session.delete_rules(&asked.filters).await;
     let failure = code_and_text(&deleted);
     let mut deleted = deleted.unwrap_or_default().into_iter();

@@ -4,7 +4,6 @@ use super::errors::{Code, OK, of_control, of_denied};
 use super::session::Session;
 use crate::cluster::wait_until;
 use duramen_api::control::ControlError;
-use duramen_api::topics::TopicsApi;
 use duramen_metadata::access::Action;
 use duramen_metadata::cluster::Command;
 use duramen_model::TopicName;
@@ -57,7 +56,7 @@ pub fn refused(error: &ControlError) -> KafkaError {
     (of_control(error), error.to_string())
 }
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     /// Checks that the client may change a topic. Without access control only this machine's clients may, unless the
     /// node's settings say otherwise.
     pub fn may_change(&self, action: Action, topic: &str) -> Result<TopicName, KafkaError> {
@@ -126,8 +125,8 @@ impl<T: TopicsApi> Session<T> {
 }
 
 /// Deletes topics with all their records.
-pub async fn delete_topics<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn delete_topics(
+    session: &mut Session,
     asked: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
     let named = asked.topic_names.into_iter();

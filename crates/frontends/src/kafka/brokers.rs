@@ -2,7 +2,7 @@
 
 use super::session::{App, Session};
 use crate::net::bound_socket::BoundSocket;
-use duramen_api::topics::{NodeAt, TopicsApi};
+use duramen_api::topics::NodeAt;
 use duramen_model::NodeId;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -59,8 +59,8 @@ pub fn broker_id(node: NodeId) -> i32 {
 }
 
 /// How a client has reached this node. That decides which addresses it gets.
-pub struct ClientRoute<T> {
-    pub app: Arc<App<T>>,
+pub struct ClientRoute {
+    pub app: Arc<App>,
     /// The address that it used.
     pub local: SocketAddr,
     /// The listener with that address; `None`: it is that of `kafka.addr`.
@@ -69,8 +69,8 @@ pub struct ClientRoute<T> {
     pub is_here: bool,
 }
 
-impl<T> ClientRoute<T> {
-    pub fn new(app: Arc<App<T>>, peer: SocketAddr, local: SocketAddr) -> Self {
+impl ClientRoute {
+    pub fn new(app: Arc<App>, peer: SocketAddr, local: SocketAddr) -> Self {
         let listener = app.listeners.iter().find(|named| named.accepts_at(local)).cloned();
         let peer = peer.ip().to_canonical();
         let is_here = peer.is_loopback() || peer == local.ip().to_canonical();
@@ -78,7 +78,7 @@ impl<T> ClientRoute<T> {
     }
 }
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     /// This node's number; -1 until it has one.
     pub fn own_id(&self) -> i32 {
         self.app.control.node().map_or(-1, broker_id)
@@ -100,7 +100,7 @@ impl<T: TopicsApi> Session<T> {
     }
 }
 
-impl<T: TopicsApi> ClientRoute<T> {
+impl ClientRoute {
     /// Those of the nodes that have an address for this client.
     pub fn brokers(&self, nodes: Vec<NodeAt>) -> Vec<Broker> {
         let catalogue = self.app.control.catalogue();

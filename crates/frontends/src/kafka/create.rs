@@ -5,7 +5,6 @@ use super::configs::{Edit, TopicConfigs};
 use super::errors::Code;
 use super::session::Session;
 use duramen_api::control::ControlError;
-use duramen_api::topics::TopicsApi;
 use duramen_metadata::access::Action;
 use duramen_metadata::cluster::{
     Catalogue, Command, RejectionKind, TopicSettings, check_replication,
@@ -106,7 +105,7 @@ fn if_choice(nodes: Option<Vec<Vec<NodeId>>>, catalogue: &Catalogue) -> Option<V
     nodes.filter(|_| catalogue.active_nodes().nth(1).is_some())
 }
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     async fn until_current_within(&self, deadline: Deadline) -> Result<(), KafkaError> {
         let late = |_| (Code::RequestTimedOut, "this node does not know all topics yet".to_owned());
         tokio::time::timeout(deadline.left(), self.until_current()).await.map_err(late)?
@@ -261,8 +260,8 @@ fn distinct<E>(entries: &[E], name: fn(&E) -> &Named) -> Vec<(&E, bool)> {
 }
 
 /// Creates topics, all at once.
-pub async fn create_topics<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn create_topics(
+    session: &mut Session,
     asked: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
     let (session, is_trial) = (&*session, asked.validate_only);
@@ -294,8 +293,8 @@ pub async fn create_topics<T: TopicsApi>(
 }
 
 /// Adds partitions to topics, to all at once.
-pub async fn create_partitions<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn create_partitions(
+    session: &mut Session,
     asked: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
     let (session, is_trial) = (&*session, asked.validate_only);

@@ -4,8 +4,8 @@ use super::admin::KafkaError;
 use super::errors::{Code, OK, of_control, of_read, of_topic};
 use super::session::Session;
 use crate::cluster::wait_until;
-use duramen_api::partition::PartitionApi;
-use duramen_api::topics::{Found, TopicsApi};
+use duramen_api::partition::{Partition, PartitionApi};
+use duramen_api::topics::Found;
 use duramen_metadata::access::Action;
 use duramen_metadata::cluster::Command;
 use duramen_model::{Offset, TopicName};
@@ -22,10 +22,7 @@ use std::collections::BTreeMap;
 const HIGH_WATERMARK: i64 = -1;
 
 /// Deletes records, one topic after the other.
-pub async fn answer<T: TopicsApi>(
-    session: &mut Session<T>,
-    asked: DeleteRecordsRequest,
-) -> DeleteRecordsResponse {
+pub async fn answer(session: &mut Session, asked: DeleteRecordsRequest) -> DeleteRecordsResponse {
     let mut topics = Vec::with_capacity(asked.topics.len());
     for topic in asked.topics {
         let partitions = session.delete_in(&topic).await;
@@ -46,7 +43,7 @@ pub async fn answer<T: TopicsApi>(
     DeleteRecordsResponse::default().with_topics(topics)
 }
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     /// For each partition of the request, the first offset that is left.
     async fn delete_in(&self, asked: &DeleteRecordsTopic) -> Vec<Result<Offset, Code>> {
         let topic = match self.may_change(Action::Delete, &asked.name) {
@@ -75,7 +72,7 @@ impl<T: TopicsApi> Session<T> {
         &self,
         topic: &TopicName,
         asked: &DeleteRecordsPartition,
-    ) -> Result<(u32, Offset, T::Partition), Code> {
+    ) -> Result<(u32, Offset, Partition), Code> {
         let number =
             u32::try_from(asked.partition_index).map_err(|_| Code::UnknownTopicOrPartition)?;
         let found = self.app.topics.partition(topic.as_str(), number);

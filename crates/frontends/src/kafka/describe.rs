@@ -4,7 +4,6 @@ use super::admin::{KafkaError, code_and_text};
 use super::configs::{Config, Edit, Edits, TopicConfigs};
 use super::errors::{Code, of_control, of_denied};
 use super::session::Session;
-use duramen_api::topics::TopicsApi;
 use duramen_metadata::access::{ANYONE, Action, Denied};
 use duramen_metadata::cluster::Command;
 use duramen_model::TopicName;
@@ -39,7 +38,7 @@ const SUBTRACT: i8 = 3;
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     /// Looks at the settings of a topic.
     fn with_configs<R>(
         &self,
@@ -127,8 +126,8 @@ impl<T: TopicsApi> Session<T> {
 }
 
 /// Shows the settings of topics, groups and nodes.
-pub async fn describe_configs<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn describe_configs(
+    session: &mut Session,
     asked: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
     let current = session.until_current().await;
@@ -182,8 +181,8 @@ fn described(config: Config, kind: i8, with_synonyms: bool) -> DescribeConfigsRe
 
 /// Lists the topics, the nodes, and the groups that have settings. Version 0 asks for the subscriptions to clients'
 /// metrics, of which there are none.
-pub async fn list_config_resources<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn list_config_resources(
+    session: &mut Session,
     asked: ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {
     let mut response = ListConfigResourcesResponse::default();
@@ -210,8 +209,8 @@ pub async fn list_config_resources<T: TopicsApi>(
 }
 
 /// Changes single settings.
-pub async fn incremental_alter_configs<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn incremental_alter_configs(
+    session: &mut Session,
     asked: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
     let mut responses = Vec::with_capacity(asked.resources.len());
@@ -245,8 +244,8 @@ pub async fn incremental_alter_configs<T: TopicsApi>(
 }
 
 /// Replaces all settings of a topic.
-pub async fn alter_configs<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn alter_configs(
+    session: &mut Session,
     asked: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
     let mut responses = Vec::with_capacity(asked.resources.len());
@@ -268,8 +267,8 @@ pub async fn alter_configs<T: TopicsApi>(
 }
 
 /// Shows the nodes.
-pub async fn describe_cluster<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn describe_cluster(
+    session: &mut Session,
     asked: DescribeClusterRequest,
 ) -> DescribeClusterResponse {
     let mut response = DescribeClusterResponse::default();

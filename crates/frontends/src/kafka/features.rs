@@ -3,7 +3,6 @@
 use super::admin::code_and_text;
 use super::errors::Code;
 use super::session::Session;
-use duramen_api::topics::TopicsApi;
 use duramen_model::{PROTOCOL_MIN, SHARE_GROUPS_SINCE, TRANSACTIONS_SINCE, USERS_SINCE};
 use kafka_protocol::messages::api_versions_response::{FinalizedFeatureKey, SupportedFeatureKey};
 use kafka_protocol::messages::{
@@ -40,10 +39,7 @@ pub fn announce(response: &mut ApiVersionsResponse, protocol: Option<u32>) {
 }
 
 /// Rejects every change.
-pub async fn update<T: TopicsApi>(
-    session: &mut Session<T>,
-    _: UpdateFeaturesRequest,
-) -> UpdateFeaturesResponse {
+pub async fn update(session: &mut Session, _: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
     let message = "features follow from the cluster's protocol, which `duramen cluster \
         finish-upgrade` raises; they cannot be set or lowered";
     let refusal = Err::<(), _>((Code::InvalidUpdateVersion, message.into()));

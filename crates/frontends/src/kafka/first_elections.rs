@@ -2,7 +2,7 @@
 //! clients do not expect `LEADER_NOT_AVAILABLE` from a topic that another client has just created.
 
 use super::session::Session;
-use duramen_api::topics::{TopicView, TopicsApi};
+use duramen_api::topics::TopicView;
 use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -32,7 +32,7 @@ impl FirstElections {
     }
 }
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     /// Waits until the partitions that have never had a leader have one, and updates their topics.
     pub(super) async fn await_first_leaders(&self, views: Vec<&mut TopicView>) {
         let topics = &self.app.topics;

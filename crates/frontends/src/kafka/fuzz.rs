@@ -14,7 +14,7 @@ use crate::net::drain::Drain;
 use crate::net::quota::Quotas;
 use duramen_api::control::ControlApi;
 use duramen_api::groups::GroupsApi;
-use duramen_api::topics::TopicsApi;
+use duramen_api::topics::Topics;
 use duramen_observe::Instruments;
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -23,8 +23,8 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 /// Answers all requests on the stream. No request waits for records, or creates a topic on first use.
-pub async fn converse<T: TopicsApi>(
-    topics: T,
+pub async fn converse(
+    topics: Topics,
     control: Arc<dyn ControlApi>,
     groups: Arc<dyn GroupsApi>,
     limits: KafkaLimits,

@@ -4,8 +4,8 @@ use super::errors::{Code, of_denied, of_read, of_topic};
 use super::metadata::epoch;
 use super::session::Session;
 use duramen_api::confirm::{Unconfirmed, confirm_leadership};
-use duramen_api::partition::PartitionApi;
-use duramen_api::topics::{Found, TopicsApi};
+use duramen_api::partition::{Partition, PartitionApi};
+use duramen_api::topics::Found;
 use duramen_metadata::access::Action;
 use duramen_model::Offset;
 use std::cmp::Ordering;
@@ -14,24 +14,20 @@ use std::time::Duration;
 /// The leader epoch of a client that knows none.
 pub const NO_EPOCH: i32 = -1;
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     /// The replica that leads a partition, for a client that may read it and knows this leader epoch.
     pub(super) fn leader_to_read(
         &mut self,
         topic: &str,
         partition: i32,
         known_epoch: i32,
-    ) -> Result<T::Partition, Code> {
+    ) -> Result<Partition, Code> {
         let here = self.replica_here(topic, partition)?;
         check_leads(&here, known_epoch).map(|()| here)
     }
 
     /// This node's replica of a partition, for a client that may read it.
-    pub(super) fn replica_here(
-        &mut self,
-        topic: &str,
-        partition: i32,
-    ) -> Result<T::Partition, Code> {
+    pub(super) fn replica_here(&mut self, topic: &str, partition: i32) -> Result<Partition, Code> {
         self.pass.check(Action::Consume, topic).map_err(|denied| of_denied(&denied))?;
         let partition = u32::try_from(partition).map_err(|_| Code::UnknownTopicOrPartition)?;
         match self.app.topics.partition(topic, partition).map_err(|error| of_topic(&error))? {
@@ -42,7 +38,7 @@ impl<T: TopicsApi> Session<T> {
 }
 
 /// Checks that a replica can be read, and leads in the epoch that the client knows.
-pub fn check_leads<P: PartitionApi>(here: &P, known_epoch: i32) -> Result<(), Code> {
+pub fn check_leads(here: &Partition, known_epoch: i32) -> Result<(), Code> {
     if here.is_follower() {
         return Err(Code::NotLeaderOrFollower);
     }
@@ -59,10 +55,7 @@ pub fn check_leads<P: PartitionApi>(here: &P, known_epoch: i32) -> Result<(), Co
 }
 
 /// The end of a partition, once a majority has confirmed that this replica leads. Waits at most for `time`.
-pub async fn confirmed_end<P: PartitionApi>(
-    here: &P,
-    time: Duration,
-) -> Result<Offset, Unconfirmed> {
+pub async fn confirmed_end(here: &Partition, time: Duration) -> Result<Offset, Unconfirmed> {
     let Some(term) = here.leads() else {
         // Succeeds for a partition that is out of service and has no other replica.
         let end = tokio::time::timeout(time, here.read_index()).await.ok().and_then(Result::ok);

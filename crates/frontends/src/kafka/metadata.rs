@@ -9,7 +9,7 @@ use super::session::Session;
 use crate::cluster::CATALOGUE_BEHIND;
 use crate::net::authenticator::AuthContext;
 use duramen_api::queue;
-use duramen_api::topics::{PartitionView, TopicView, TopicsApi};
+use duramen_api::topics::{PartitionView, TopicView, Topics};
 use duramen_metadata::access::{Action, Denied};
 use duramen_metadata::cluster::Catalogue;
 use duramen_model::{GroupId, NodeId, Term};
@@ -29,8 +29,8 @@ type Found = Result<TopicView, (Code, Option<StrBytes>, Uuid)>;
 ///
 /// # Errors
 /// The node does not know its cluster, or is asked for all topics and does not know them: a list cannot say that.
-pub async fn answer<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn answer(
+    session: &mut Session,
     asked: MetadataRequest,
 ) -> Result<MetadataResponse, Unanswerable> {
     let informed = session.until_informed().await;
@@ -111,7 +111,7 @@ fn lacks_leader(topic: &MetadataResponseTopic) -> bool {
     topic.error_code == missing || codes.any(|code| code == missing)
 }
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     /// The topics that the client may know of, without the namespaces of the work queue: a pattern would match them, and
     /// its consumer would get the queue's own records.
     pub(super) fn all_topics(&self) -> Result<Vec<TopicView>, Denied> {
@@ -199,7 +199,7 @@ impl<T: TopicsApi> Session<T> {
 fn describe(
     topic: TopicView,
     there: &BTreeSet<i32>,
-    topics: &impl TopicsApi,
+    topics: &Topics,
     catalogue: &Catalogue,
 ) -> MetadataResponseTopic {
     let known = catalogue.topics.get(topic.name.as_str());

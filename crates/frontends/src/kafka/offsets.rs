@@ -7,8 +7,7 @@ use super::leader::confirmed_end;
 use super::metadata::epoch;
 use super::session::Session;
 use duramen_api::confirm::Unconfirmed;
-use duramen_api::partition::{Isolation, PartitionApi, ReadError};
-use duramen_api::topics::TopicsApi;
+use duramen_api::partition::{Isolation, Partition, PartitionApi, ReadError};
 use duramen_model::batch::{self, BatchLimits};
 use duramen_model::{Offset, Timestamp};
 use kafka_protocol::messages::list_offsets_response::{
@@ -35,10 +34,7 @@ const NONE: (i64, i64) = (-1, -1);
 /// The first version of `ListOffsets` whose clients know `OFFSET_NOT_AVAILABLE`.
 const NOT_AVAILABLE_SINCE: i16 = 5;
 
-pub async fn answer<T: TopicsApi>(
-    session: &mut Session<T>,
-    asked: ListOffsetsRequest,
-) -> ListOffsetsResponse {
+pub async fn answer(session: &mut Session, asked: ListOffsetsRequest) -> ListOffsetsResponse {
     let isolation = isolation_of(asked.isolation_level);
     let mut topics = Vec::with_capacity(asked.topics.len());
     for topic in asked.topics {
@@ -77,8 +73,8 @@ pub async fn answer<T: TopicsApi>(
 
 /// Answers with the end of the partition, whatever epoch is asked for. Consumers read on if they are not beyond it: no
 /// record that could be read is ever replaced.
-pub async fn epoch_ends<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn epoch_ends(
+    session: &mut Session,
     asked: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
     let mut topics = Vec::with_capacity(asked.topics.len());
@@ -112,7 +108,7 @@ pub async fn epoch_ends<T: TopicsApi>(
     OffsetForLeaderEpochResponse::default().with_topics(topics)
 }
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     /// The leader epoch for clients that know of such; -1 where no leader is known.
     fn epoch(&self, topic: &str, partition: i32) -> i32 {
         if self.version < 4 {
@@ -164,7 +160,7 @@ impl<T: TopicsApi> Session<T> {
 }
 
 /// The last offset that the store was seen to have; none if it has no record of the partition.
-fn latest_tiered<P: PartitionApi>(partition: &P) -> Result<(i64, i64), ReadError> {
+fn latest_tiered(partition: &Partition) -> Result<(i64, i64), ReadError> {
     // The start is known once the store was listed.
     let start = partition.known_start()?;
     let end = partition.tiering().map(|tiering| tiering.stored_end).filter(|end| *end > start);
@@ -173,15 +169,12 @@ fn latest_tiered<P: PartitionApi>(partition: &P) -> Result<(i64, i64), ReadError
 
 /// The first record at or after a time. As in Kafka, markers and aborted records count: a consumer that starts at
 /// one gets the next record that it may see.
-async fn since<P: PartitionApi>(partition: &P, at: Timestamp) -> Result<(i64, i64), ReadError> {
+async fn since(partition: &Partition, at: Timestamp) -> Result<(i64, i64), ReadError> {
     first_from(partition, partition.find_time(at).await?).await
 }
 
 /// The time and the offset of the first record or marker from an offset on.
-async fn first_from<P: PartitionApi>(
-    partition: &P,
-    mut from: Offset,
-) -> Result<(i64, i64), ReadError> {
+async fn first_from(partition: &Partition, mut from: Offset) -> Result<(i64, i64), ReadError> {
     loop {
         let chunk = partition.read_isolated(from, 1, Isolation::Everything).await?;
         for decoded in batch::records(chunk.batches, BatchLimits::STORED) {
@@ -200,7 +193,7 @@ async fn first_from<P: PartitionApi>(
 }
 
 /// The first record with the newest time. The last record mostly has it; otherwise the time is found by bisection.
-async fn newest<P: PartitionApi>(partition: &P) -> Result<(i64, i64), ReadError> {
+async fn newest(partition: &Partition) -> Result<(i64, i64), ReadError> {
     let end = partition.high_watermark();
     if end <= partition.start_offset() {
         return Ok(NONE);

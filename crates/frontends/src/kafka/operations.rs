@@ -2,7 +2,6 @@
 //! permission is not audited here: the client has tried nothing.
 
 use super::session::Session;
-use duramen_api::topics::TopicsApi;
 use duramen_metadata::access::{ANYONE, Action, Named, Operation};
 use duramen_model::Proof;
 
@@ -15,7 +14,7 @@ fn bits<const N: usize>(operations: [(Operation, bool); N]) -> i32 {
     operations.into_iter().map(|(operation, may)| i32::from(may) << operation as u8).sum()
 }
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     /// Whether the client may change nothing, because access control is off and it is on another machine.
     pub(super) fn is_stranger(&self) -> bool {
         let is_unknown = self.auth.caller().proof == Proof::None && !self.route.is_here;

@@ -20,7 +20,7 @@ use super::topics::Topic;
 use super::transactions::transactional_producer;
 use bytes::Bytes;
 use duramen_api::partition::{Ack, PartitionApi, PendingAck, ProduceError};
-use duramen_api::topics::{Found, TopicsApi};
+use duramen_api::topics::Found;
 use duramen_api::transactions::{Enlist, TransactionError};
 use duramen_metadata::access::Action;
 use duramen_metadata::cluster::Flow;
@@ -85,17 +85,13 @@ enum Kind {
 }
 
 /// Proposes all batches of a request, and answers it later.
-pub fn propose<'s, T: TopicsApi>(
-    session: &'s mut Session<T>,
-    request: Request,
-    api: &'static Api<T>,
-) -> Beginning<'s> {
+pub fn propose<'s>(session: &'s mut Session, request: Request, api: &'static Api) -> Beginning<'s> {
     session.has_produced = true;
     Box::pin(propose_all(session, api.is_flexible(request.version), request))
 }
 
-async fn propose_all<T: TopicsApi>(
-    session: &mut Session<T>,
+async fn propose_all(
+    session: &mut Session,
     is_flexible: bool,
     request: Request,
 ) -> Answering<'static> {
@@ -160,8 +156,8 @@ async fn propose_all<T: TopicsApi>(
 }
 
 /// Applies a requested fault. If it ends the connection, no later request is read: its answer would be lost too.
-async fn inject<T: TopicsApi>(
-    session: &mut Session<T>,
+async fn inject(
+    session: &mut Session,
     request: &Request,
     asked: &[(Topic, Vec<(i32, Bytes)>)],
 ) -> Result<Injected, Unanswerable> {
@@ -172,8 +168,8 @@ async fn inject<T: TopicsApi>(
     injected
 }
 
-fn read<T: TopicsApi>(
-    session: &Session<T>,
+fn read(
+    session: &Session,
     request: &Request,
     is_flexible: bool,
 ) -> Result<ProduceState, Unanswerable> {
@@ -212,7 +208,7 @@ fn as_named(topic: &Topic) -> &[u8] {
     }
 }
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     /// Notes the batches for one partition, which are yet to be proposed.
     fn part(&self, topic: &Topic, index: i32, batches: Bytes) -> Part {
         let numbered = self.pipelines.begin(as_named(topic), index, &batches, Instant::now());
@@ -409,8 +405,8 @@ async fn no_answer(
     Ok(None)
 }
 
-async fn answer<T: TopicsApi>(
-    route: Arc<ClientRoute<T>>,
+async fn answer(
+    route: Arc<ClientRoute>,
     request: Request,
     is_flexible: bool,
     topics: Vec<(Topic, Vec<Part>)>,

@@ -2,14 +2,10 @@
 
 use super::session::Session;
 use super::transactions;
-use duramen_api::topics::TopicsApi;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 
 /// Draws an id. 63 random bits: no two producers ever get the same, and nothing has to be stored.
-pub async fn answer<T: TopicsApi>(
-    session: &mut Session<T>,
-    asked: InitProducerIdRequest,
-) -> InitProducerIdResponse {
+pub async fn answer(session: &mut Session, asked: InitProducerIdRequest) -> InitProducerIdResponse {
     if let Some(id) = &asked.transactional_id {
         return transactions::init(session, id, &asked).await;
     }

@@ -5,7 +5,6 @@ use super::leader::{NO_EPOCH, confirmed_end};
 use super::session::Session;
 use duramen_api::partition::PartitionApi;
 use duramen_api::producers::ProducerState;
-use duramen_api::topics::TopicsApi;
 use kafka_protocol::messages::describe_producers_response::{
     self as response, PartitionResponse, TopicResponse,
 };
@@ -14,8 +13,8 @@ use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersRespon
 /// Once an answer has this many producers, further partitions get an error. A request may name one many times.
 const PRODUCERS_MAX: usize = 200_000;
 
-pub async fn describe<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn describe(
+    session: &mut Session,
     asked: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
     let (mut topics, mut listed) = (Vec::with_capacity(asked.topics.len()), 0);
@@ -43,7 +42,7 @@ pub async fn describe<T: TopicsApi>(
     DescribeProducersResponse::default().with_topics(topics)
 }
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     async fn producers_of(&mut self, topic: &str, index: i32) -> Result<Vec<ProducerState>, Code> {
         let here = self.leader_to_read(topic, index, NO_EPOCH)?;
         let confirmed = confirmed_end(&here, self.app.limits.request_deadline).await;

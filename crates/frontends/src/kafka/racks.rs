@@ -5,8 +5,7 @@ use super::brokers::{RACK_LABEL, broker_id};
 use super::errors::{Code, of_read};
 use super::session::Session;
 use duramen_api::conditions::Handicap;
-use duramen_api::partition::{PartitionApi, ReplicaProgress};
-use duramen_api::topics::TopicsApi;
+use duramen_api::partition::{Partition, PartitionApi, ReplicaProgress};
 use duramen_model::USERS_SINCE;
 use std::collections::HashMap;
 use std::time::Duration;
@@ -51,7 +50,7 @@ fn keeps_up(progress: &ReplicaProgress) -> bool {
     progress.is_active && !progress.is_learner && progress.lag <= LAG_MAX
 }
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     /// The rack of this node.
     pub(super) fn own_rack(&self) -> Option<String> {
         let control = &self.app.control;
@@ -61,7 +60,7 @@ impl<T: TopicsApi> Session<T> {
     /// Checks that a follower may serve a consumer in its rack: it is not behind.
     pub(super) async fn check_follower(
         &mut self,
-        here: &T::Partition,
+        here: &Partition,
         topic: &str,
         partition: i32,
     ) -> Result<(), Code> {

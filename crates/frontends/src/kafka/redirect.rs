@@ -7,7 +7,6 @@ use super::brokers::{Broker, ClientRoute, broker_id};
 use super::fields::Writer;
 use super::metadata::epoch;
 use duramen_api::leadership::ELECTION_WAIT_MAX;
-use duramen_api::topics::TopicsApi;
 use tokio::time::{Instant, timeout_at};
 
 /// A partition's leader, as clients know it.
@@ -50,9 +49,9 @@ impl Redirects {
     }
 
     /// The leader of a partition that the client has a permission for, if the client can reach it.
-    pub async fn leader<T: TopicsApi>(
+    pub async fn leader(
         &mut self,
-        route: &ClientRoute<T>,
+        route: &ClientRoute,
         topic: &str,
         index: i32,
     ) -> Option<CurrentLeader> {

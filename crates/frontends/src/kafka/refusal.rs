@@ -2,7 +2,7 @@
 
 use super::errors::{Code, of_produce, outcome_of};
 use bytes::Bytes;
-use duramen_api::partition::{FaultKind, PartitionApi, ProduceError, RecordFault};
+use duramen_api::partition::{FaultKind, Partition, PartitionApi, ProduceError, RecordFault};
 use duramen_model::batch::{self, BatchError};
 use duramen_observe::metrics::Outcome;
 use std::time::Duration;
@@ -34,7 +34,7 @@ impl NotStored {
     }
 
     /// For batches that a partition has rejected when they were proposed.
-    pub fn of_batches(error: ProduceError, partition: &impl PartitionApi, raw: &Bytes) -> Self {
+    pub fn of_batches(error: ProduceError, partition: &Partition, raw: &Bytes) -> Self {
         let refusal = Self::from(error);
         match refusal.code {
             // Damaged on the way: clients send it again.

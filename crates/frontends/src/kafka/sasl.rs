@@ -10,7 +10,6 @@ use super::frame::Answer;
 use super::session::Session;
 use crate::cluster::wait_until;
 use crate::net::authenticator::{AuthContext, PendingScram};
-use duramen_api::topics::TopicsApi;
 use duramen_metadata::access::scram::{Scram, ScramError};
 use duramen_metadata::access::{Denied, is_token};
 use duramen_model::Proof;
@@ -131,8 +130,8 @@ pub fn mechanisms() -> Vec<&'static str> {
 }
 
 /// Agrees on the mechanism.
-pub async fn handshake<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn handshake(
+    session: &mut Session,
     asked: SaslHandshakeRequest,
 ) -> SaslHandshakeResponse {
     let all = mechanisms().into_iter().map(StrBytes::from_static_str);
@@ -163,8 +162,8 @@ pub async fn handshake<T: TopicsApi>(
 ///
 /// # Errors
 /// The node does not know the users yet.
-pub async fn authenticate<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn authenticate(
+    session: &mut Session,
     asked: SaslAuthenticateRequest,
 ) -> Result<SaslAuthenticateResponse, Unanswerable> {
     match session.sign_in(&asked.auth_bytes).await {
@@ -180,10 +179,7 @@ pub async fn authenticate<T: TopicsApi>(
 ///
 /// # Errors
 /// Any failure. Raw tokens have no error code, so it closes the connection.
-pub async fn authenticate_raw<T: TopicsApi>(
-    session: &mut Session<T>,
-    token: &[u8],
-) -> Result<Answer, Unanswerable> {
+pub async fn authenticate_raw(session: &mut Session, token: &[u8]) -> Result<Answer, Unanswerable> {
     let reply = session.sign_in(token).await.map_err(|error| match error {
         SignInError::Rejected(_, reason) => {
             Unanswerable::Invalid(format!("its SASL authentication failed: {reason}"))
@@ -216,7 +212,7 @@ fn refused(code: Code, message: String) -> SaslAuthenticateResponse {
     response.with_error_message(Some(message.into()))
 }
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     /// Verifies a message. From then on the connection acts for the name that it proves; a later sign-in must have the
     /// same name.
     async fn sign_in(&mut self, message: &[u8]) -> Result<Reply, SignInError> {

@@ -21,7 +21,6 @@ use crate::net::listener::Admitted;
 use duramen_api::control::ControlApi;
 use duramen_api::ends::EndsApi;
 use duramen_api::groups::GroupsApi;
-use duramen_api::topics::TopicsApi;
 use duramen_api::transactions::TransactionsApi;
 use duramen_metadata::access::Denied;
 use duramen_observe::metrics::{Outcome, ProtocolMetrics};
@@ -46,9 +45,9 @@ const UNPROVEN: &str = "access control is on, and the client has not proved its 
 
 /// The Kafka front end of a node.
 #[derive(Clone)]
-pub struct KafkaFrontend<T> {
+pub struct KafkaFrontend {
     /// The node.
-    pub backend: Backend<T>,
+    pub backend: Backend,
     /// The catalogue, and the way to change it.
     pub control: Arc<dyn ControlApi>,
     /// Consumer groups.
@@ -63,7 +62,7 @@ pub struct KafkaFrontend<T> {
     pub listeners: Vec<Arc<NamedListener>>,
 }
 
-impl<T: TopicsApi> KafkaFrontend<T> {
+impl KafkaFrontend {
     /// Serves connections until the drain begins. Then open requests may finish within the grace time. Dropping the
     /// future closes everything at once.
     ///
@@ -129,8 +128,8 @@ impl<T: TopicsApi> KafkaFrontend<T> {
     }
 }
 
-async fn converse<T: TopicsApi>(
-    app: Arc<App<T>>,
+async fn converse(
+    app: Arc<App>,
     Admitted { stream, peer, caller, drain, slot, .. }: Admitted,
     authenticator: &Arc<Authenticator>,
     metrics: Arc<ProtocolMetrics>,
@@ -149,8 +148,8 @@ async fn converse<T: TopicsApi>(
 }
 
 /// A connection: its requests, and the answers that are due.
-pub(super) struct Conversation<T, S> {
-    pub session: Session<T>,
+pub(super) struct Conversation<S> {
+    pub session: Session,
     pub frames: Frames<S>,
     pub slot: ConnectionSlot,
     /// In the order of their requests.
@@ -164,7 +163,7 @@ pub(super) struct Waiting {
     _held: (ConnectionCall, Option<Reservation>),
 }
 
-impl<T: TopicsApi, S: AsyncRead + AsyncWrite + Unpin> Conversation<T, S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> Conversation<S> {
     /// Answers requests until the client or the drain ends the connection. What came before a
     /// request that cannot be read is answered too.
     pub async fn run(mut self, drain: Drain) -> Result<(), FrameError> {
@@ -220,8 +219,8 @@ impl<T: TopicsApi, S: AsyncRead + AsyncWrite + Unpin> Conversation<T, S> {
     /// Verifies a raw SASL token. It is counted as a `SaslAuthenticate` request, and like that does not protect the
     /// connection from eviction.
     async fn serve_raw_token(&mut self, token: Frame) -> Result<(), FrameError> {
-        let found = Api::<T>::find(ApiKey::SaslAuthenticate as i16);
-        let method = found.map_or(Api::<T>::ALL.len(), |(method, _)| method);
+        let found = Api::find(ApiKey::SaslAuthenticate as i16);
+        let method = found.map_or(Api::ALL.len(), |(method, _)| method);
         let call = self.session.app.calls.open(CallHead { method, trace: None });
         let _on_connection = self.slot.call();
         let stops = stopping(self.session.app.drain.clone());
@@ -234,8 +233,8 @@ impl<T: TopicsApi, S: AsyncRead + AsyncWrite + Unpin> Conversation<T, S> {
 
     async fn serve(&mut self, Frame { bytes, reservation }: Frame) -> Result<(), FrameError> {
         let request = Request::of(bytes)?;
-        let found = Api::<T>::find(request.key);
-        let method = found.map_or(Api::<T>::ALL.len(), |(method, _)| method);
+        let found = Api::find(request.key);
+        let method = found.map_or(Api::ALL.len(), |(method, _)| method);
         let call = self.session.app.calls.open(CallHead { method, trace: None });
         let (api, on_connection) = match self.admit(&request, found.map(|(_, api)| api)) {
             Ok(admitted) => admitted,
@@ -275,9 +274,9 @@ impl<T: TopicsApi, S: AsyncRead + AsyncWrite + Unpin> Conversation<T, S> {
     /// Begins a request. If that has to wait, earlier requests are answered meanwhile.
     async fn begin(
         &mut self,
-        begin: for<'s> fn(&'s mut Session<T>, Request, &'static Api<T>) -> Beginning<'s>,
+        begin: for<'s> fn(&'s mut Session, Request, &'static Api) -> Beginning<'s>,
         request: Request,
-        api: &'static Api<T>,
+        api: &'static Api,
         call: &OpenCall,
     ) -> Result<Answering<'static>, FrameError> {
         let app = &self.session.app;
@@ -301,8 +300,8 @@ impl<T: TopicsApi, S: AsyncRead + AsyncWrite + Unpin> Conversation<T, S> {
     fn admit(
         &self,
         request: &Request,
-        api: Option<&'static Api<T>>,
-    ) -> Result<(&'static Api<T>, ConnectionCall), Unanswerable> {
+        api: Option<&'static Api>,
+    ) -> Result<(&'static Api, ConnectionCall), Unanswerable> {
         let Request { key, version, .. } = *request;
         let is_hello = key == ApiKey::ApiVersions as i16;
         let Some(api) = api.filter(|api| api.speaks(version) || is_hello) else {

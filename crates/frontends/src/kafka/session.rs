@@ -25,7 +25,7 @@ use arc_swap::ArcSwapOption;
 use duramen_api::control::ControlApi;
 use duramen_api::ends::EndsApi;
 use duramen_api::groups::{CallerPermissions, GroupsApi};
-use duramen_api::topics::{TopicError, TopicsApi};
+use duramen_api::topics::{TopicError, Topics};
 use duramen_api::transactions::TransactionsApi;
 use duramen_metadata::access::{Action, Denied};
 use duramen_metadata::cluster::Flow;
@@ -81,9 +81,9 @@ pub struct KafkaLimits {
 }
 
 /// What all connections share.
-pub struct App<T> {
+pub struct App {
     /// Finds partitions and their leaders.
-    pub topics: T,
+    pub topics: Topics,
     /// The catalogue, and the way to change it.
     pub control: Arc<dyn ControlApi>,
     /// Consumer groups.
@@ -110,11 +110,11 @@ pub struct App<T> {
 }
 
 /// A connection's client.
-pub struct Session<T> {
-    pub app: Arc<App<T>>,
+pub struct Session {
+    pub app: Arc<App>,
     /// The client's address.
     pub peer: SocketAddr,
-    pub route: Arc<ClientRoute<T>>,
+    pub route: Arc<ClientRoute>,
     /// The client as its connection alone proves it.
     pub connection: AuthContext,
     /// How far its sign-in is.
@@ -149,8 +149,8 @@ pub struct Session<T> {
     pub shares: OpenedSessions,
 }
 
-impl<T> Session<T> {
-    pub fn new(app: Arc<App<T>>, peer: SocketAddr, local: SocketAddr, auth: AuthContext) -> Self {
+impl Session {
+    pub fn new(app: Arc<App>, peer: SocketAddr, local: SocketAddr, auth: AuthContext) -> Self {
         Self {
             route: Arc::new(ClientRoute::new(Arc::clone(&app), peer, local)),
             shares: OpenedSessions::new(app.shares.clone()),
@@ -196,7 +196,7 @@ impl<T> Session<T> {
     }
 }
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     /// Gives a node that has just started a moment to learn all topics and the policy.
     pub async fn until_informed(&self) -> Result<(), Unanswerable> {
         let (topics, auth) = (&self.app.topics, &self.auth);
@@ -226,7 +226,7 @@ impl<T: TopicsApi> Session<T> {
     }
 }
 
-impl<T: TopicsApi> Connection for Session<T> {
+impl Connection for Session {
     fn groups(&self) -> &dyn GroupsApi {
         &*self.app.groups
     }

@@ -9,7 +9,6 @@ use super::{
 };
 use crate::net::authenticator::Needed;
 use bytes::BytesMut;
-use duramen_api::topics::TopicsApi;
 use duramen_metadata::access::Action;
 use duramen_observe::metrics::Protocol;
 use kafka_protocol::messages::ApiKey;
@@ -28,7 +27,7 @@ pub type Answering<'s> =
 pub type Beginning<'s> = Pin<Box<dyn Future<Output = Answering<'static>> + Send + 's>>;
 
 /// A request that is answered.
-pub struct Api<T: 'static> {
+pub struct Api {
     pub key: ApiKey,
     /// The oldest and the newest version.
     pub versions: (i16, i16),
@@ -36,15 +35,15 @@ pub struct Api<T: 'static> {
     pub flexible_from: i16,
     /// What the caller needs, asked before anything is done.
     pub needed: Needed,
-    pub serve: Serve<T>,
+    pub serve: Serve,
 }
 
 /// How a request is answered.
-pub enum Serve<T: 'static> {
+pub enum Serve {
     /// At once, without a wait for the answers to earlier requests.
-    AtOnce(for<'s> fn(&'s mut Session<T>, Request, &'static Api<T>) -> Beginning<'s>),
+    AtOnce(for<'s> fn(&'s mut Session, Request, &'static Api) -> Beginning<'s>),
     /// Once all earlier requests are answered.
-    InTurn(for<'s> fn(&'s mut Session<T>, Request, &'static Api<T>) -> Answering<'s>),
+    InTurn(for<'s> fn(&'s mut Session, Request, &'static Api) -> Answering<'s>),
 }
 
 /// Serves a message of `kafka-protocol` of this [`shape`] by a function from request to response. With `try` the
@@ -85,7 +84,7 @@ macro_rules! apis {
             methods: &[$(($label, concat!("Kafka/", stringify!($key))),)+ ("other", "other")],
         };
 
-        impl<T: TopicsApi> Api<T> {
+        impl Api {
             /// All of them, in the order of the protocol's methods.
             pub const ALL: &'static [Self] = &[$(Self {
                 key: ApiKey::$key,
@@ -216,7 +215,7 @@ apis! {
         => typed!("s [ s ]", share::delete_offsets);
 }
 
-impl<T: TopicsApi> Api<T> {
+impl Api {
     /// The row of a request, with the index of its method.
     pub fn find(key: i16) -> Option<(usize, &'static Self)> {
         Self::ALL.iter().enumerate().find(|(_, api)| api.key as i16 == key)

@@ -8,7 +8,7 @@ use crate::kafka::topic_uuid::topic_uuid;
 use arc_swap::ArcSwap;
 use duramen_api::control::ControlError;
 use duramen_api::partition::PartitionApi;
-use duramen_api::topics::{Found, TopicView, TopicsApi};
+use duramen_api::topics::{Found, TopicView};
 use duramen_metadata::access::Action;
 use duramen_metadata::cluster::{Catalogue, Command, RejectionKind, TopicSettings};
 use duramen_model::TopicName;
@@ -31,10 +31,10 @@ pub enum Topic {
 
 impl Topic {
     /// Reads the topic of a request.
-    pub fn read<T: TopicsApi>(
+    pub fn read(
         request: &mut Reader,
         has_id: bool,
-        session: &Session<T>,
+        session: &Session,
     ) -> Result<Self, Unanswerable> {
         if !has_id {
             return Ok(Self::Named(request.text()?.unwrap_or_default()));
@@ -73,7 +73,7 @@ pub struct IdTable {
     listed_from: Weak<Catalogue>,
 }
 
-impl<T: TopicsApi> App<T> {
+impl App {
     /// The id of the topic with this number.
     pub fn id_of(&self, number: u32) -> TopicUuid {
         topic_uuid(&self.control.catalogue().cluster_id, number)
@@ -112,7 +112,7 @@ impl<T: TopicsApi> App<T> {
     }
 }
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     /// Creates a topic for a client that is about to use it, if that is turned on, and waits until it can be used.
     pub async fn on_first_use(&self, name: &str) -> Result<TopicView, Code> {
         let unknown = Code::UnknownTopicOrPartition;

@@ -6,7 +6,6 @@ use super::session::Session;
 use crate::net::authenticator::alter_user;
 use crate::users;
 use duramen_api::control::ControlError;
-use duramen_api::topics::TopicsApi;
 use duramen_metadata::access::scram::{SaltedKeys, Scram};
 use duramen_metadata::access::{ANYONE, Action, Denied};
 use duramen_metadata::cluster::{RejectionKind, USERS_MAX, UserChange, Users, check_user_name};
@@ -46,7 +45,7 @@ fn refused(error: ControlError) -> KafkaError {
     (code, error.to_string())
 }
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     /// Without access control only this machine's clients may, unless the node's settings say otherwise.
     fn may_manage_users(&self) -> Result<(), KafkaError> {
         let is_stranger = self.auth.caller().proof == Proof::None && !self.route.is_here;
@@ -62,8 +61,8 @@ impl<T: TopicsApi> Session<T> {
 }
 
 /// Lists the mechanisms and iterations of the named users, or of all.
-pub async fn describe<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn describe(
+    session: &mut Session,
     asked: DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {
     let all = match session.may_manage_users() {
@@ -114,8 +113,8 @@ fn descriptions(
 }
 
 /// Removes and sets keys: for each user all of them, or none.
-pub async fn alter<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn alter(
+    session: &mut Session,
     asked: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
     let mut by_user = BTreeMap::<&str, Wanted<'_>>::new();

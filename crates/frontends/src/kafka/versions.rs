@@ -7,7 +7,6 @@ use super::session::Session;
 use super::table::Api;
 use super::{features, librdkafka, share};
 use bytes::BytesMut;
-use duramen_api::topics::TopicsApi;
 use duramen_model::SHARE_GROUPS_SINCE;
 use kafka_protocol::messages::ApiVersionsResponse;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
@@ -18,15 +17,11 @@ const FEATURES_SINCE: i16 = 3;
 
 /// Answers whatever the client sent: its message may be malformed, or of a newer version. Then the
 /// answer is of version 0 with an error, and the client asks again.
-pub fn answer<T: TopicsApi>(
-    session: &mut Session<T>,
-    request: &Request,
-) -> Result<Option<Answer>, Unanswerable> {
+pub fn answer(session: &mut Session, request: &Request) -> Result<Option<Answer>, Unanswerable> {
     let catalogue = Some(session.app.control.catalogue()).filter(|it| it.is_founded());
     let protocol = catalogue.map(|catalogue| catalogue.protocol);
     let has_shares = protocol.is_none_or(|protocol| protocol >= SHARE_GROUPS_SINCE);
-    let listed =
-        Api::<T>::ALL.iter().filter(|api| has_shares || !share::REQUESTS.contains(&api.key));
+    let listed = Api::ALL.iter().filter(|api| has_shares || !share::REQUESTS.contains(&api.key));
     let versions = listed.map(|api| {
         let (min, max) = api.versions;
         ApiVersion::default()
@@ -34,7 +29,7 @@ pub fn answer<T: TopicsApi>(
             .with_min_version(min)
             .with_max_version(max)
     });
-    let is_known = Api::<T>::find(request.key).is_some_and(|(_, api)| api.speaks(request.version));
+    let is_known = Api::find(request.key).is_some_and(|(_, api)| api.speaks(request.version));
     let (version, code) = match is_known {
         true => (request.version, OK),
         false => (0, Code::UnsupportedVersion.code()),

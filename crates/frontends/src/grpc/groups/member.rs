@@ -11,7 +11,7 @@ use duramen_api::groups::{
     CommitPositions, GroupAnswer, GroupError, GroupRequest, JoinGroup, Joined, LeavingMember,
     Membership, Protocol, SyncGroup, TopicPartition, consumer,
 };
-use duramen_api::topics::{TopicError, TopicsApi};
+use duramen_api::topics::TopicError;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::{Action, Denied};
 use duramen_model::TopicName;
@@ -38,8 +38,8 @@ const TRIES_MAX: u32 = 50;
 /// Pause before a request that was overtaken by a rebalance is repeated.
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
 
-pub struct Member<T> {
-    service: GroupsService<T>,
+pub struct Member {
+    service: GroupsService,
     pass: StreamPass,
     host: String,
     requests: Streaming<pb::MemberRequest>,
@@ -79,9 +79,9 @@ impl From<Denied> for End {
     }
 }
 
-impl<T: TopicsApi> Member<T> {
+impl Member {
     pub fn new(
-        service: GroupsService<T>,
+        service: GroupsService,
         pass: StreamPass,
         host: String,
         requests: Streaming<pb::MemberRequest>,

@@ -23,7 +23,7 @@ use duramen_api::groups::{
 };
 use duramen_api::lag::{self, HistoryApi, Progress, Times};
 use duramen_api::partition::LeaderHint;
-use duramen_api::topics::TopicsApi;
+use duramen_api::topics::Topics;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::Action;
 use duramen_model::{NodeId, Term, TopicName};
@@ -53,15 +53,15 @@ pub struct GroupParts {
 }
 
 #[derive(Debug, Clone)]
-pub struct GroupsService<T> {
+pub struct GroupsService {
     pub parts: GroupParts,
-    pub topics: T,
+    pub topics: Topics,
     /// The longest that one unary call may wait for its answer.
     pub wait_max: Duration,
     pub drain: Drain,
 }
 
-impl<T: TopicsApi> GroupsService<T> {
+impl GroupsService {
     /// Asks the group's coordinator, if that is this node.
     async fn ask(
         &self,
@@ -253,7 +253,7 @@ fn member(member: DescribedMember) -> pb::GroupMember {
 }
 
 #[tonic::async_trait]
-impl<T: TopicsApi> pb::groups_server::Groups for GroupsService<T> {
+impl pb::groups_server::Groups for GroupsService {
     type ListGroupsStream = Answers<pb::ListGroupsResponse>;
 
     async fn list_groups(

@@ -11,7 +11,6 @@ use duramen_api::groups::share::{
 };
 use duramen_api::groups::{GroupError, Position, TopicPartition};
 use duramen_api::lag::{self, Progress, Times, share};
-use duramen_api::topics::TopicsApi;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::Action;
 use duramen_model::{NodeId, Timestamp};
@@ -20,7 +19,7 @@ use std::ops::Range;
 /// Ranges of unsettled records that the description of a partition lists.
 const UNSETTLED_MAX: usize = 100;
 
-impl<T: TopicsApi> GroupsService<T> {
+impl GroupsService {
     async fn ask_share(
         &self,
         group: &str,

@@ -13,7 +13,6 @@ use axum::extract::{FromRequest, Request};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use duramen_api::queue::MESSAGES_MAX;
-use duramen_api::topics::TopicsApi;
 use duramen_observe::Call;
 use http::StatusCode;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -34,10 +33,10 @@ pub struct QueueCall {
     pub body: Bytes,
 }
 
-impl<T: TopicsApi> FromRequest<Arc<App<T>>> for QueueCall {
+impl FromRequest<Arc<App>> for QueueCall {
     type Rejection = QueueFailure;
 
-    async fn from_request(request: Request, app: &Arc<App<T>>) -> Result<Self, QueueFailure> {
+    async fn from_request(request: Request, app: &Arc<App>) -> Result<Self, QueueFailure> {
         let (head, body) = request.into_parts();
         let body = body::read(body, &app.limits).await?;
         let route = app.queue.clone();

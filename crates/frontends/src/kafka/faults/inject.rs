@@ -5,7 +5,6 @@ use crate::kafka::errors::Code;
 use crate::kafka::fields::Unanswerable;
 use crate::kafka::session::Session;
 use crate::kafka::{groups, transactions};
-use duramen_api::topics::TopicsApi;
 use kafka_protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
@@ -44,7 +43,7 @@ impl Injected {
     }
 }
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     /// Applies the first fault for a request of [`Session::client`], if there is one. `names` says whether the request
     /// has a topic.
     ///
@@ -72,8 +71,8 @@ impl<T: TopicsApi> Session<T> {
     }
 }
 
-pub async fn commit<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn commit(
+    session: &mut Session,
     mut asked: OffsetCommitRequest,
 ) -> Result<OffsetCommitResponse, Unanswerable> {
     let names = |name: &str| asked.topics.iter().any(|topic| topic.name.as_str() == name);
@@ -97,8 +96,8 @@ pub async fn commit<T: TopicsApi>(
     injected.deliver(answer)
 }
 
-pub async fn commit_in_transaction<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn commit_in_transaction(
+    session: &mut Session,
     asked: TxnOffsetCommitRequest,
 ) -> Result<TxnOffsetCommitResponse, Unanswerable> {
     let names = |name: &str| asked.topics.iter().any(|topic| topic.name.as_str() == name);
@@ -107,8 +106,8 @@ pub async fn commit_in_transaction<T: TopicsApi>(
     injected.deliver(transactions::commit_positions(session, asked, error_for).await)
 }
 
-pub async fn heartbeat<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn heartbeat(
+    session: &mut Session,
     asked: HeartbeatRequest,
 ) -> Result<HeartbeatResponse, Unanswerable> {
     let injected = session.inject(RequestKind::Heartbeat, |_| false).await?;
@@ -118,8 +117,8 @@ pub async fn heartbeat<T: TopicsApi>(
     })
 }
 
-pub async fn consumer_heartbeat<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn consumer_heartbeat(
+    session: &mut Session,
     asked: ConsumerGroupHeartbeatRequest,
 ) -> Result<ConsumerGroupHeartbeatResponse, Unanswerable> {
     let injected = session.inject(RequestKind::Heartbeat, |_| false).await?;
@@ -129,8 +128,8 @@ pub async fn consumer_heartbeat<T: TopicsApi>(
     })
 }
 
-pub async fn end<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn end(
+    session: &mut Session,
     asked: EndTxnRequest,
 ) -> Result<EndTxnResponse, Unanswerable> {
     let injected = session.inject(RequestKind::EndTxn, |_| false).await?;

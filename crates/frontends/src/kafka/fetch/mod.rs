@@ -29,7 +29,6 @@ use super::frame::{Answer, Request};
 use super::session::Session;
 use super::table::Api;
 use duramen_api::partition::Isolation;
-use duramen_api::topics::TopicsApi;
 use duramen_metadata::cluster::Flow;
 use listing::{FetchedPartitions, Terms};
 use read::Progress;
@@ -48,10 +47,10 @@ pub fn isolation_of(level: i8) -> Isolation {
 }
 
 /// Answers once enough records are there, something is wrong, or the time that the client gave is over.
-pub async fn answer<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn answer(
+    session: &mut Session,
     request: Request,
-    api: &'static Api<T>,
+    api: &'static Api,
 ) -> Result<Option<Answer>, Unanswerable> {
     let is_flexible = api.is_flexible(request.version);
     let asked = FetchRequest::read(request.message(is_flexible)?, request.version)?;
@@ -90,7 +89,7 @@ pub async fn answer<T: TopicsApi>(
     injected.deliver(Some(answer))
 }
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     /// Applies a requested fault. Within a fetch session, a request is also for the topics that it does not list again.
     async fn inject_fetch(
         &mut self,

@@ -7,10 +7,9 @@ use crate::kafka::leader::{NO_EPOCH, check_leads, confirmed_end};
 use crate::kafka::redirect::Redirects;
 use crate::kafka::session::Session;
 use duramen_api::changes::ChangeSet;
-use duramen_api::partition::{Isolation, PartitionApi, ReadError};
+use duramen_api::partition::{Isolation, Partition, PartitionApi, ReadError};
 use duramen_api::producers::Marker;
 use duramen_api::readers::{Gone, ReaderWait};
-use duramen_api::topics::TopicsApi;
 use duramen_metadata::access::Action;
 use duramen_model::{Offset, Timestamp};
 use std::sync::Arc;
@@ -50,7 +49,7 @@ impl Progress {
     }
 }
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     /// Reads on in the partitions that are due.
     pub(super) async fn read_due(
         &mut self,
@@ -163,8 +162,8 @@ fn of_gone(gone: Gone, topic: &TopicKey) -> Code {
 }
 
 /// Reads a partition up to its limit, the room in the answer, or its end.
-async fn read_on<P: PartitionApi>(
-    here: &P,
+async fn read_on(
+    here: &Partition,
     Part { wanted, ends, found, .. }: &mut Part,
     isolation: Isolation,
     progress: &mut Progress,

@@ -7,7 +7,6 @@ use duramen_api::groups::assigned::{
     GroupType, Heartbeat, Partitions, TopicPartitions,
 };
 use duramen_api::groups::{DescribedGroup, DescribedMember, GroupError, Membership};
-use duramen_api::topics::TopicsApi;
 use duramen_model::{TopicId, TopicName};
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::{
@@ -23,8 +22,8 @@ use uuid::Uuid;
 const CONSUMER_MEMBER: i8 = 1;
 
 /// Lets a member join, stay or leave, and tells it what to read.
-pub async fn consumer_heartbeat<T: TopicsApi>(
-    from: &mut Session<T>,
+pub async fn consumer_heartbeat(
+    from: &mut Session,
     asked: ConsumerGroupHeartbeatRequest,
 ) -> ConsumerGroupHeartbeatResponse {
     let newest_topic = from.app.control.catalogue().last_topic;
@@ -63,7 +62,7 @@ pub async fn consumer_heartbeat<T: TopicsApi>(
 }
 
 /// What a member reports, without the topics that this node does not know.
-fn owned<T: TopicsApi>(app: &App<T>, topics: &[asked::TopicPartitions]) -> Partitions {
+fn owned(app: &App, topics: &[asked::TopicPartitions]) -> Partitions {
     let mut owned = Partitions::new();
     for topic in topics {
         let Some((_, number)) = app.named(topic.topic_id.into_bytes()) else { continue };
@@ -73,7 +72,7 @@ fn owned<T: TopicsApi>(app: &App<T>, topics: &[asked::TopicPartitions]) -> Parti
     owned
 }
 
-fn assignment<T: TopicsApi>(app: &App<T>, partitions: &Partitions) -> told::Assignment {
+fn assignment(app: &App, partitions: &Partitions) -> told::Assignment {
     let all: Vec<_> = partitions.iter().collect();
     let topics = all.chunk_by(|a, b| a.0 == b.0).map(|same| {
         told::TopicPartitions::default()
@@ -84,8 +83,8 @@ fn assignment<T: TopicsApi>(app: &App<T>, partitions: &Partitions) -> told::Assi
 }
 
 /// Describes groups of this type. For any other, clients go on to `DescribeGroups`.
-pub async fn consumer_describe<T: TopicsApi>(
-    from: &mut Session<T>,
+pub async fn consumer_describe(
+    from: &mut Session,
     asked: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
     let mut groups = Vec::with_capacity(asked.group_ids.len());
@@ -108,8 +107,8 @@ pub async fn consumer_describe<T: TopicsApi>(
     ConsumerGroupDescribeResponse::default().with_groups(groups)
 }
 
-fn described<T: TopicsApi>(
-    from: &Session<T>,
+fn described(
+    from: &Session,
     group: DescribedGroup,
     details: ConsumerGroup,
 ) -> Result<shown::DescribedGroup, Code> {
@@ -127,8 +126,8 @@ fn described<T: TopicsApi>(
 }
 
 /// A member, without the topics that the client may not consume.
-fn described_member<T: TopicsApi>(
-    from: &Session<T>,
+fn described_member(
+    from: &Session,
     member: DescribedMember,
     details: ConsumerMember,
 ) -> Result<shown::Member, Code> {

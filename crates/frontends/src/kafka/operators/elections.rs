@@ -5,7 +5,6 @@
 
 use crate::kafka::errors::{Code, OK};
 use crate::kafka::session::Session;
-use duramen_api::topics::TopicsApi;
 use duramen_metadata::cluster::Catalogue;
 use duramen_model::{GroupId, ReplicaId};
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
@@ -60,8 +59,8 @@ fn result(partition: i32, failure: Option<Failure>) -> PartitionResult {
 }
 
 /// Elects the leaders of the partitions that the client names, or of all that need it.
-pub async fn elect_leaders<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn elect_leaders(
+    session: &mut Session,
     asked: ElectLeadersRequest,
 ) -> ElectLeadersResponse {
     let allowed = match session.may_administer() {

@@ -2,7 +2,6 @@
 
 use crate::kafka::errors::OK;
 use crate::kafka::session::Session;
-use duramen_api::topics::TopicsApi;
 use kafka_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
@@ -23,8 +22,8 @@ async fn disk_bytes(directory: String) -> Option<(i64, i64)> {
 }
 
 /// Describes the one directory, with all replicas or those that the client names.
-pub async fn describe_log_dirs<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn describe_log_dirs(
+    session: &mut Session,
     asked: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
     if let Err((code, _)) = session.may_describe_cluster() {

@@ -19,7 +19,6 @@ use super::admin::KafkaError;
 use super::errors::{Code, of_control};
 use super::session::Session;
 use duramen_api::control::ControlError;
-use duramen_api::topics::TopicsApi;
 use duramen_metadata::access::{ANYONE, Action, Denied};
 
 /// Why the cluster was not changed.
@@ -31,7 +30,7 @@ pub fn refused(error: &ControlError) -> KafkaError {
     (code, error.to_string())
 }
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     fn check_cluster(&self, action: Action) -> Result<(), KafkaError> {
         self.auth.check(action, ANYONE).map_err(|denied| match denied {
             Denied::NotKnownYet { .. } => (Code::NotController, denied.to_string()),

@@ -11,7 +11,6 @@ use duramen_api::groups::{
     MEMBERS_MAX, POSITION_TEXT_BYTES_MAX, POSITIONS_RETENTION, SESSION_TIMEOUT_MAX,
     SESSION_TIMEOUT_MIN,
 };
-use duramen_api::topics::TopicsApi;
 use duramen_api::transactions::{IDLE_MAX, TIMEOUT_MAX};
 use duramen_metadata::cluster::TopicSettings;
 use std::time::Duration;
@@ -19,7 +18,7 @@ use std::time::Duration;
 /// Name, type and value.
 type Setting = (&'static str, ConfigType, String);
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     /// The settings of the node with this number, which only that node knows; without a number, of this one.
     pub(in crate::kafka) fn configs_of_node(&self, name: &str) -> Result<Vec<Config>, KafkaError> {
         let (id, limits) = (self.own_id(), &self.app.limits);

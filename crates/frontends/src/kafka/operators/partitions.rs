@@ -3,7 +3,6 @@
 use crate::kafka::fields::Unanswerable;
 use crate::kafka::metadata;
 use crate::kafka::session::Session;
-use duramen_api::topics::TopicsApi;
 use kafka_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition as Partition,
     DescribeTopicPartitionsResponseTopic as Topic,
@@ -22,8 +21,8 @@ pub const PARTITIONS_MAX: usize = 2_000;
 ///
 /// # Errors
 /// Those of [`metadata::answer`].
-pub async fn describe_topic_partitions<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn describe_topic_partitions(
+    session: &mut Session,
     asked: DescribeTopicPartitionsRequest,
 ) -> Result<DescribeTopicPartitionsResponse, Unanswerable> {
     let names: BTreeSet<_> = asked.topics.into_iter().map(|topic| topic.name).collect();

@@ -6,7 +6,7 @@ use crate::kafka::errors::Code;
 use crate::kafka::metadata::epoch;
 use crate::kafka::session::Session;
 use duramen_api::partition::PartitionStatus;
-use duramen_api::topics::{NodeAt, TopicsApi};
+use duramen_api::topics::NodeAt;
 use duramen_model::{Clock, ReplicaId, SystemClock};
 use kafka_protocol::messages::describe_quorum_response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
@@ -18,7 +18,7 @@ const TOPIC: &str = "__cluster_metadata";
 const NODES_SINCE: i16 = 2;
 const UNKNOWN: i64 = -1;
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     async fn quorum(&mut self, asked: &DescribeQuorumRequest) -> Result<PartitionData, KafkaError> {
         self.may_describe_cluster()?;
         let is_it = matches!(&asked.topics[..], [topic] if &**topic.topic_name == TOPIC
@@ -78,8 +78,8 @@ fn described(node: &NodeAt) -> Node {
 }
 
 /// Describes the leader, the voters and the learners.
-pub async fn describe_quorum<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn describe_quorum(
+    session: &mut Session,
     asked: DescribeQuorumRequest,
 ) -> DescribeQuorumResponse {
     let mut response = DescribeQuorumResponse::default();

@@ -7,7 +7,6 @@ use crate::kafka::errors::Code;
 use crate::kafka::session::Session;
 use crate::users;
 use duramen_api::control::ControlError;
-use duramen_api::topics::TopicsApi;
 use duramen_metadata::cluster::{ByteRates, QUOTAS_MAX, QuotaChange, RateChange, UserQuotas};
 use kafka_protocol::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
 use kafka_protocol::messages::{
@@ -37,8 +36,8 @@ fn invalid(message: &str) -> KafkaError {
 }
 
 /// Shows the quotas that match the filter.
-pub async fn describe_quotas<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn describe_quotas(
+    session: &mut Session,
     asked: DescribeClientQuotasRequest,
 ) -> DescribeClientQuotasResponse {
     let limits = &session.app.limits;
@@ -107,8 +106,8 @@ fn entries(
 }
 
 /// Sets and removes rates: for each user all of them, or none.
-pub async fn alter_quotas<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn alter_quotas(
+    session: &mut Session,
     asked: AlterClientQuotasRequest,
 ) -> AlterClientQuotasResponse {
     let mut allowed = session.may_administer();

@@ -5,7 +5,6 @@ use crate::kafka::admin::code_and_text;
 use crate::kafka::brokers::broker_id;
 use crate::kafka::errors::Code;
 use crate::kafka::session::Session;
-use duramen_api::topics::TopicsApi;
 use duramen_metadata::cluster::{Placement, ReplicaState};
 use kafka_protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -40,8 +39,8 @@ fn ongoing(partition: i32, placement: &Placement) -> Option<OngoingPartitionReas
 }
 
 /// Lists the moves of all partitions, or of those that the client names.
-pub async fn list_reassignments<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn list_reassignments(
+    session: &mut Session,
     asked: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
     let allowed = session.may_describe_cluster();
@@ -68,8 +67,8 @@ pub async fn list_reassignments<T: TopicsApi>(
 }
 
 /// Rejects the move of each partition.
-pub async fn alter_reassignments<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn alter_reassignments(
+    session: &mut Session,
     asked: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
     let refusal =

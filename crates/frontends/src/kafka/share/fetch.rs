@@ -29,8 +29,7 @@ use duramen_api::groups::share::{
     AckError, Begin, Exchange, Offer, PartitionExchange, PartitionOutcome, RelayError, Relayed,
     RelayedAnswer, Terms, Wait,
 };
-use duramen_api::partition::{Isolation, PartitionApi, ReadError};
-use duramen_api::topics::TopicsApi;
+use duramen_api::partition::{Isolation, Partition, PartitionApi, ReadError};
 use duramen_metadata::access::Action;
 use duramen_metadata::cluster::Flow;
 use duramen_metadata::injected::{InjectedBug, is_injected};
@@ -68,9 +67,9 @@ struct Fetch<'r> {
 }
 
 /// A partition that this node leads, as it was offered.
-pub struct Led<P> {
+pub struct Led {
     pub part: usize,
-    pub here: P,
+    pub here: Partition,
     pub offer: Offer,
     changes: watch::Receiver<Offset>,
     /// The first offset on this node's disk, if earlier records are in the object store.
@@ -84,8 +83,8 @@ fn refusal(code: Code) -> KafkaError {
 }
 
 /// Answers either request.
-pub async fn answer<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn answer(
+    session: &mut Session,
     request: Request,
 ) -> Result<Option<Answer>, Unanswerable> {
     let is_fetch = request.key == ApiKey::ShareFetch as i16;
@@ -110,7 +109,7 @@ pub async fn answer<T: TopicsApi>(
     Ok(Some(response::write(&request, &head, parts)))
 }
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     async fn serve_share(
         &mut self,
         mut asked: ShareRequest,
@@ -321,7 +320,7 @@ impl<T: TopicsApi> Session<T> {
     }
 
     /// Notes for the next exchange what the partitions hold that this node leads.
-    async fn offers(&mut self, fetch: &mut Fetch<'_>) -> Vec<Led<T::Partition>> {
+    async fn offers(&mut self, fetch: &mut Fetch<'_>) -> Vec<Led> {
         let mut led = Vec::new();
         for (index, part) in fetch.parts.iter_mut().enumerate().filter(|(_, it)| it.is_fetched) {
             let Some(pending) = &part.pending else { continue };
@@ -344,7 +343,7 @@ impl<T: TopicsApi> Session<T> {
         of: &PartitionExchange,
         part: usize,
         begin: Option<u64>,
-    ) -> Result<Led<T::Partition>, Code> {
+    ) -> Result<Led, Code> {
         let here = self.replica_here(of.name.as_str(), of.partition.cast_signed())?;
         check_leads(&here, NO_EPOCH)?;
         // The replica may belong to an earlier or a later topic of this name.
@@ -368,7 +367,7 @@ impl<T: TopicsApi> Session<T> {
     async fn find_begins(
         &self,
         fetch: &mut Fetch<'_>,
-        led: &[Led<T::Partition>],
+        led: &[Led],
         outcomes: &BTreeMap<usize, PartitionOutcome>,
     ) -> bool {
         let Begin::Ago(ago) = fetch.terms.begin else { return false };
@@ -396,7 +395,7 @@ impl<T: TopicsApi> Session<T> {
     async fn read_locked(
         &self,
         fetch: &mut Fetch<'_>,
-        led: &[Led<T::Partition>],
+        led: &[Led],
         outcomes: &BTreeMap<usize, PartitionOutcome>,
         limits: Limits,
     ) -> bool {
@@ -459,7 +458,7 @@ impl<T: TopicsApi> Session<T> {
     async fn wait_shared(
         &mut self,
         fetch: &Fetch<'_>,
-        led: Vec<Led<T::Partition>>,
+        led: Vec<Led>,
         outcomes: &BTreeMap<usize, PartitionOutcome>,
         until: Instant,
     ) -> bool {
@@ -499,9 +498,9 @@ impl<T: TopicsApi> Session<T> {
 }
 
 /// Notes where the group continues in the offered partitions, and fails those where that offset cannot be loaded.
-fn note_next_deliveries<P>(
+fn note_next_deliveries(
     parts: &mut [Part],
-    led: &[Led<P>],
+    led: &[Led],
     outcomes: &BTreeMap<usize, PartitionOutcome>,
 ) {
     for one in led {

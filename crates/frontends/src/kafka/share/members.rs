@@ -9,7 +9,6 @@ use duramen_api::groups::assigned::{Assigned, Partitions};
 use duramen_api::groups::share::{
     ShareAnswer, ShareGroup, ShareHeartbeat, ShareMember, ShareRequest,
 };
-use duramen_api::topics::TopicsApi;
 use duramen_model::{TopicId, TopicName};
 use kafka_protocol::messages::{
     ShareGroupDescribeRequest, ShareGroupDescribeResponse, ShareGroupHeartbeatRequest,
@@ -20,8 +19,8 @@ use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
 /// Lets a member join, stay or leave, and tells it what to read.
-pub async fn heartbeat<T: TopicsApi>(
-    from: &mut Session<T>,
+pub async fn heartbeat(
+    from: &mut Session,
     asked: ShareGroupHeartbeatRequest,
 ) -> ShareGroupHeartbeatResponse {
     // No topic has an invalid name; clients learn of their mistake from `Metadata`.
@@ -51,8 +50,8 @@ pub async fn heartbeat<T: TopicsApi>(
 }
 
 /// Describes share groups with their members.
-pub async fn describe<T: TopicsApi>(
-    from: &mut Session<T>,
+pub async fn describe(
+    from: &mut Session,
     asked: ShareGroupDescribeRequest,
 ) -> ShareGroupDescribeResponse {
     let mut groups = Vec::with_capacity(asked.group_ids.len());
@@ -72,7 +71,7 @@ pub async fn describe<T: TopicsApi>(
     ShareGroupDescribeResponse::default().with_groups(groups)
 }
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     pub(super) async fn share_group(&self, id: &str) -> Result<ShareGroup, KafkaError> {
         match self.groups().ask_share(id, ShareRequest::Describe, self.asker()).await {
             Ok(ShareAnswer::Described(group)) => Ok(*group),

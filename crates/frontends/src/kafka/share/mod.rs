@@ -36,7 +36,6 @@ use super::groups::{Connection, code};
 use super::session::Session;
 use duramen_api::groups::GroupError;
 use duramen_api::groups::share::{RelayError, Relayed, RelayedAnswer, ShareError};
-use duramen_api::topics::TopicsApi;
 use duramen_metadata::access::{Action, Named};
 use kafka_protocol::messages::ApiKey;
 use std::time::Duration;
@@ -58,7 +57,7 @@ const ELECTION_MAX: Duration = Duration::from_secs(5);
 /// The pause before it is asked again.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     /// Asks a group's coordinator until it answers, or an election would be over. Also returns whether an earlier attempt
     /// may have had its effect.
     async fn relay(

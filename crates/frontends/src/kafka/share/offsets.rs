@@ -9,7 +9,6 @@ use crate::kafka::groups::Connection;
 use crate::kafka::session::Session;
 use duramen_api::groups::TopicPartition;
 use duramen_api::groups::share::{ShareAnswer, ShareGroup, SharePartition, ShareRequest};
-use duramen_api::topics::TopicsApi;
 use duramen_model::TopicName;
 use kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
@@ -44,8 +43,8 @@ fn asked_topics(message: &mut Reader) -> Result<Option<Asked>, Unanswerable> {
 }
 
 /// `kafka-protocol` lacks the version with the lag, so this one is read and written by hand.
-pub async fn describe_offsets<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn describe_offsets(
+    session: &mut Session,
     request: Request,
 ) -> Result<Option<Answer>, Unanswerable> {
     let (mut message, mut answer) = (request.message(true)?, Writer::new(true));
@@ -82,7 +81,7 @@ fn all_of(starts: &Starts) -> Asked {
     topics.map(|same| (same[0].0.clone(), same.iter().map(|at| at.1).collect())).collect()
 }
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     /// In the topics that the client may consume. As in Kafka, a group that does not exist has none.
     async fn starts(&self, group: &str, with_lag: bool) -> Result<Starts, KafkaError> {
         let ShareGroup { partitions, terms, .. } = match self.share_group(group).await {
@@ -166,8 +165,8 @@ impl<T: TopicsApi> Session<T> {
 }
 
 /// Lets a group without members go on at other offsets.
-pub async fn alter_offsets<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn alter_offsets(
+    session: &mut Session,
     asked: AlterShareGroupOffsetsRequest,
 ) -> AlterShareGroupOffsetsResponse {
     let (mut starts, mut topics) = (Vec::new(), Vec::new());
@@ -198,8 +197,8 @@ pub async fn alter_offsets<T: TopicsApi>(
 }
 
 /// Lets a group without members forget topics.
-pub async fn delete_offsets<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn delete_offsets(
+    session: &mut Session,
     asked: DeleteShareGroupOffsetsRequest,
 ) -> DeleteShareGroupOffsetsResponse {
     let found = asked.topics.iter().map(|topic| session.share_partition(&topic.topic_name, 0));

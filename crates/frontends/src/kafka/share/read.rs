@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use duramen_api::groups::share::{Acquired, Offsets};
-use duramen_api::partition::{Isolation, PartitionApi, ReadError};
+use duramen_api::partition::{Isolation, Partition, PartitionApi, ReadError};
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::Offset;
 use duramen_model::batch::{self, BatchHeader};
@@ -37,8 +37,8 @@ pub struct Found {
 
 impl Found {
     /// Reads what is on the disk or in the cache. It does not wait for the object store, because the locks are expiring.
-    pub async fn read<P: PartitionApi>(
-        here: &P,
+    pub async fn read(
+        here: &Partition,
         locked: &[Acquired],
         isolation: Isolation,
         room: &mut Room,

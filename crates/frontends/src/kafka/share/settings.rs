@@ -9,7 +9,6 @@ use crate::kafka::session::Session;
 use duramen_api::groups::share::{
     RelayError, Relayed, RelayedAnswer, SHARE_SETTINGS, ShareSettings,
 };
-use duramen_api::topics::TopicsApi;
 use duramen_metadata::access::Action;
 use duramen_model::TopicName;
 
@@ -25,7 +24,7 @@ fn refusal(error: RelayError) -> KafkaError {
     (code, error.to_string())
 }
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     /// What is set for a group, and the topics that it reads.
     async fn group_settings(
         &self,

@@ -14,7 +14,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 /// session would evict records from the cache before they are delivered.
 const LOADS_MAX: usize = 4;
 
-impl<P> Led<P> {
+impl Led {
     /// Returns the offset at which the group continues, if only the object store has it.
     pub fn stored_offset(&self, parts: &[Part]) -> Option<u64> {
         let disk_start = self.disk_start?;
@@ -23,7 +23,7 @@ impl<P> Led<P> {
 }
 
 /// Starts the loads that are due, and extends the offers by the records that have arrived. Does not wait for the store.
-pub async fn offer_loaded<P: PartitionApi>(led: &mut [Led<P>], parts: &[Part]) {
+pub async fn offer_loaded(led: &mut [Led], parts: &[Part]) {
     let mut loads = 0;
     for one in led {
         let Some(offset) = one.stored_offset(parts) else { continue };
@@ -45,7 +45,7 @@ pub async fn offer_loaded<P: PartitionApi>(led: &mut [Led<P>], parts: &[Part]) {
 }
 
 /// Resolves when one of the loads that are due has succeeded or failed; never if there is none.
-pub async fn any_load_ends<P: PartitionApi>(led: &[Led<P>], parts: &[Part]) {
+pub async fn any_load_ends(led: &[Led], parts: &[Part]) {
     let mut loads = FuturesUnordered::new();
     for one in led {
         if loads.len() < LOADS_MAX

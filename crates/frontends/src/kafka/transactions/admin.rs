@@ -6,7 +6,7 @@ use crate::kafka::session::Session;
 use crate::refusal::Refusal;
 use crate::transactions::audit_abort;
 use duramen_api::partition::PartitionApi;
-use duramen_api::topics::{Found, TopicsApi};
+use duramen_api::topics::Found;
 use duramen_api::transactions::{Described, Filter, Participant, Phase, Scope, TransactionError};
 use duramen_metadata::access::{ANYONE, Action, Denied, Named};
 use kafka_protocol::messages::describe_transactions_response::{self, TopicData};
@@ -24,7 +24,7 @@ use kafka_protocol::protocol::StrBytes;
 /// States that Kafka knows and no id has here.
 const UNUSED_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     async fn listed(&self, filter: Filter, scope: Scope) -> Result<Vec<Described>, Code> {
         let Ok(transactions) = self.transactions() else { return Ok(Vec::new()) };
         transactions.list(filter, scope).await.map_err(|error| code(error, true))
@@ -79,8 +79,8 @@ impl<T: TopicsApi> Session<T> {
 }
 
 /// The ids that this node coordinates.
-pub async fn list_transactions<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn list_transactions(
+    session: &mut Session,
     asked: ListTransactionsRequest,
 ) -> ListTransactionsResponse {
     let phase = |name: &StrBytes| Phase::ALL.into_iter().find(|one| one.kafka_name() == &**name);
@@ -113,8 +113,8 @@ pub async fn list_transactions<T: TopicsApi>(
     }
 }
 
-pub async fn describe_transactions<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn describe_transactions(
+    session: &mut Session,
     asked: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {
     let mut states = Vec::with_capacity(asked.transactional_ids.len());
@@ -141,7 +141,7 @@ pub async fn describe_transactions<T: TopicsApi>(
 }
 
 /// The partitions among the participants, in the topics that the client may know of.
-fn topics<T: TopicsApi>(session: &Session<T>, participants: &[Participant]) -> Vec<TopicData> {
+fn topics(session: &Session, participants: &[Participant]) -> Vec<TopicData> {
     let partitions = participants.iter().filter_map(|one| match one {
         Participant::Partition(topic, partition) => Some((*topic, partition.cast_signed())),
         Participant::Group(_) => None,
@@ -158,8 +158,8 @@ fn topics<T: TopicsApi>(session: &Session<T>, participants: &[Participant]) -> V
 }
 
 /// `WriteTxnMarkers`, as `kafka-transactions abort` sends it. Only the first partition of a request is tried.
-pub async fn write_markers<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn write_markers(
+    session: &mut Session,
     asked: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {
     let (mut markers, mut is_first) = (Vec::new(), true);

@@ -5,7 +5,7 @@ use super::code;
 use crate::kafka::errors::Code;
 use crate::kafka::session::Session;
 use duramen_api::partition::PartitionApi;
-use duramen_api::topics::{Found, TopicsApi};
+use duramen_api::topics::Found;
 use duramen_api::transactions::{Enlist, Participant, Producer, TransactionError};
 use duramen_metadata::access::Action;
 use duramen_model::batch::BatchHeader;
@@ -16,7 +16,7 @@ pub fn transactional_producer(batch: &[u8]) -> Option<Producer> {
     Some(Producer { id: header.producer_id, epoch: header.producer_epoch })
 }
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     /// The participant to enlist before a batch is proposed. `None` if the batch joins the transaction that is open
     /// there, or if the attempt to propose it will fail anyway.
     pub(in crate::kafka) fn to_enlist(

@@ -16,7 +16,6 @@ pub use positions::commit_positions;
 use super::errors::{Code, OK, of_topic};
 use super::groups::{self, Connection};
 use super::session::{App, Session};
-use duramen_api::topics::TopicsApi;
 use duramen_api::transactions::{
     End, EndGuard, Enlist, Granted, Participant, Producer, Requester, TransactionError,
     TransactionRequest, TransactionsApi,
@@ -89,7 +88,7 @@ fn code(error: TransactionError, knows_fenced: bool) -> Code {
     }
 }
 
-impl<T: TopicsApi> Session<T> {
+impl Session {
     fn transactions(&self) -> Result<&dyn TransactionsApi, TransactionError> {
         self.app.transactions.as_deref().ok_or(TransactionError::Mirror)
     }
@@ -208,8 +207,8 @@ impl<T: TopicsApi> Session<T> {
 }
 
 /// Names the node that coordinates a transactional id or a group.
-pub async fn find_coordinator<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn find_coordinator(
+    session: &mut Session,
     asked: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
     let has_keys = session.version >= groups::FIND_HAS_KEYS;
@@ -250,7 +249,7 @@ pub async fn find_coordinator<T: TopicsApi>(
 
 /// Waits for an election of these groups' coordinators. librdkafka's `send_offsets_to_transaction` can hang for ever
 /// once it was told that there is none (librdkafka#5511).
-async fn until_elected<T: TopicsApi>(session: &Session<T>, groups: &[StrBytes]) {
+async fn until_elected(session: &Session, groups: &[StrBytes]) {
     let App { topics, groups: api, limits, .. } = &*session.app;
     let mut missing = groups;
     let elected = async {
@@ -266,8 +265,8 @@ async fn until_elected<T: TopicsApi>(session: &Session<T>, groups: &[StrBytes]) 
 }
 
 /// `InitProducerId` with a transactional id.
-pub async fn init<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn init(
+    session: &mut Session,
     id: &str,
     asked: &InitProducerIdRequest,
 ) -> InitProducerIdResponse {
@@ -290,8 +289,8 @@ fn outcome(granted: Result<Granted, Code>) -> (i16, Producer) {
 }
 
 /// Adds all partitions of the request, or none.
-pub async fn add_partitions<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn add_partitions(
+    session: &mut Session,
     asked: AddPartitionsToTxnRequest,
 ) -> AddPartitionsToTxnResponse {
     let (id, topics) = (&asked.v3_and_below_transactional_id, asked.v3_and_below_topics);
@@ -320,8 +319,8 @@ pub async fn add_partitions<T: TopicsApi>(
 }
 
 /// Adds a group.
-pub async fn add_group<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn add_group(
+    session: &mut Session,
     asked: AddOffsetsToTxnRequest,
 ) -> AddOffsetsToTxnResponse {
     let id = &asked.transactional_id;
@@ -335,7 +334,7 @@ pub async fn add_group<T: TopicsApi>(
 }
 
 /// Commits or aborts. Success means that every participant has its marker on a majority.
-pub async fn end<T: TopicsApi>(session: &mut Session<T>, asked: EndTxnRequest) -> EndTxnResponse {
+pub async fn end(session: &mut Session, asked: EndTxnRequest) -> EndTxnResponse {
     let producer = Producer { id: asked.producer_id.0, epoch: asked.producer_epoch };
     let number = session.producers.0.get(&producer.id).copied().unwrap_or(0);
     let guard = match session.greeting.at() {

@@ -4,7 +4,6 @@ use crate::kafka::errors::{Code, OK};
 use crate::kafka::groups::{self, Connection};
 use crate::kafka::session::Session;
 use duramen_api::groups::{CommitPositions, Membership, Position, TopicPartition};
-use duramen_api::topics::TopicsApi;
 use duramen_api::transactions::{Enlist, PositionsRequest, Producer};
 use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
 use kafka_protocol::messages::txn_offset_commit_response::{
@@ -17,8 +16,8 @@ const ADDS_GROUP: i16 = 5;
 
 /// A position gets an error if the client may not store it, or if `injected` has one for its topic. The other positions
 /// are stored.
-pub async fn commit_positions<T: TopicsApi>(
-    session: &mut Session<T>,
+pub async fn commit_positions(
+    session: &mut Session,
     asked: TxnOffsetCommitRequest,
     injected: impl Fn(&str) -> Option<Code>,
 ) -> TxnOffsetCommitResponse {
@@ -49,8 +48,8 @@ pub async fn commit_positions<T: TopicsApi>(
     TxnOffsetCommitResponse::default().with_topics(topics)
 }
 
-async fn store<T: TopicsApi>(
-    session: &mut Session<T>,
+async fn store(
+    session: &mut Session,
     asked: &TxnOffsetCommitRequest,
     positions: Vec<(TopicPartition, Position)>,
 ) -> Result<(), Code> {
