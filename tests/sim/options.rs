@@ -1,5 +1,6 @@
 //! The command line. The process of a seed gets the options that shape its run.
 
+use crate::faults::FaultKind;
 use crate::workloads;
 use duramen_metadata::injected::InjectedBug;
 use duramen_sim::parse_seeds;
@@ -8,16 +9,18 @@ use std::str::FromStr;
 
 pub const USAGE: &str = "\
 usage: cargo test --test sim -- [OPTIONS]
-Without options it runs the scripts of regressions.rs.
+Without options it runs the scripts of regressions.rs, and those of bugs.rs also with their bugs.
   --seed N          runs one seed, and tells its story
   --seeds A-B       runs many, and every tenth twice
   --minutes N       runs new seeds for so long; fails if a counter stays at zero
   --twice           runs every seed twice, and compares the traces
   --jobs N          processes at a time (default: all processors)
   --workload NAME   gives every seed this workload, or several: backups,groups
+  --alone           ... and no other, on three nodes without TLS
+  --faults LIST     draws only these kinds of fault: Kill,SlowDisk
   --regression NAME runs this script of regressions.rs instead of a drawn plan
   --bug NAME        injects a bug of crates/state/src/injected.rs, and stops at the first seed that fails
-  --bugs            tries each bug with the seeds of --seeds; fails unless all that are due are found
+  --bugs [LIST]     runs the test of each bug in bugs.rs, or of these, until it finds the bug (default: --seeds 1-200)
 with --seed:
   --shrink          drops faults and workloads while the same rule breaks
   --without LIST    drops these, by number and name: 0,3,members
@@ -35,6 +38,10 @@ pub struct Options {
     /// Which of the jobs this is.
     pub job: Option<usize>,
     pub workload: Option<String>,
+    /// The seeds get no workloads but the named ones.
+    pub is_alone: bool,
+    /// The kinds that the seeds draw from; if empty, each seed chooses some.
+    pub faults: Vec<FaultKind>,
     pub bug: Option<InjectedBug>,
     pub regression: Option<String>,
     pub all_bugs: bool,
@@ -43,7 +50,7 @@ pub struct Options {
     pub log: Option<slog::Level>,
     pub from_seconds: u64,
     pub keep: bool,
-    /// Only the scripts with this in their names are run.
+    /// Only the scripts with this in their names are run; with `--bugs`, it selects bugs.
     pub filter: String,
 }
 
@@ -63,6 +70,10 @@ impl Options {
                     options.jobs = Some(parse::<std::num::NonZero<usize>>(&value()?)?.get())
                 }
                 "--workload" => options.workload = Some(workload(value()?)?),
+                "--alone" => options.is_alone = true,
+                "--faults" => {
+                    options.faults = value()?.split(',').map(fault).collect::<Result<_, _>>()?
+                }
                 "--bug" => options.bug = Some(bug(&value()?)?),
                 "--regression" => options.regression = Some(regression(value()?)?),
                 "--bugs" => options.all_bugs = true,
@@ -77,6 +88,9 @@ impl Options {
                 _ => return Err(format!("unknown option {flag}")),
             }
         }
+        if options.is_alone && options.workload.is_none() {
+            return Err("--alone needs --workload".into());
+        }
         Ok(options)
     }
 
@@ -84,14 +98,17 @@ impl Options {
     pub fn of_plan(&self) -> Vec<String> {
         let without = (!self.without.is_empty()).then(|| self.without.join(","));
         let bug = self.bug.map(|bug| bug.name().to_owned());
+        let kinds: Vec<_> = self.faults.iter().map(|kind| format!("{kind:?}")).collect();
+        let faults = (!kinds.is_empty()).then(|| kinds.join(","));
         let all = [
             ("--workload", &self.workload),
+            ("--faults", &faults),
             ("--regression", &self.regression),
             ("--bug", &bug),
             ("--without", &without),
         ];
         let given = all.into_iter().filter_map(|(flag, value)| Some([flag.into(), value.clone()?]));
-        given.flatten().collect()
+        given.flatten().chain(self.is_alone.then(|| "--alone".to_owned())).collect()
     }
 
     /// The arguments of a seed's process. Their number does not depend on the logging, which would change the heap.
@@ -115,6 +132,11 @@ fn bug(name: &str) -> Result<InjectedBug, String> {
     let all = InjectedBug::ALL.iter().copied();
     let names: Vec<_> = all.clone().map(InjectedBug::name).collect();
     all.clone().find(|bug| bug.name() == name).ok_or(format!("the bugs are {names:?}"))
+}
+
+fn fault(name: &str) -> Result<FaultKind, String> {
+    let found = FaultKind::ALL.into_iter().find(|kind| format!("{kind:?}") == name);
+    found.ok_or(format!("the kinds of fault are {:?}", FaultKind::ALL))
 }
 
 fn workload(list: String) -> Result<String, String> {

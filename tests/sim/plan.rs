@@ -54,10 +54,10 @@ impl Plan {
     pub fn draw(seed: u64, options: &Options) -> Self {
         // The kernel draws from `seed` itself.
         let chance = &mut Chance::new(!seed);
-        let (shape, workloads) = draw_workloads(chance, options.workload.as_deref().unwrap_or(""));
+        let (shape, workloads) = draw_workloads(chance, options);
         let changes_members = workloads::changes_members(&workloads);
         let shape = Shape { changes_members, ..shape };
-        let mut faults = draw_faults(chance, changes_members);
+        let mut faults = draw_faults(chance, changes_members, &options.faults);
         // The cluster promises to survive damage only while it has two other replicas.
         let mut may_decay = shape.nodes >= 3 && !changes_members;
         faults.retain(|it| it.kind != FaultKind::Decay || std::mem::take(&mut may_decay));
@@ -74,12 +74,22 @@ impl Plan {
 }
 
 /// Two or three workloads, with the wanted ones, and a cluster that suits them.
-fn draw_workloads(chance: &mut Chance, wanted: &str) -> (Shape, Vec<&'static Kind>) {
+fn draw_workloads(chance: &mut Chance, options: &Options) -> (Shape, Vec<&'static Kind>) {
+    let wanted = options.workload.as_deref().unwrap_or("");
     loop {
-        let (shape, count) = (Shape::draw(chance), pick(chance, &[2, 3]));
+        let mut shape = Shape::draw(chance);
+        let mut count = pick(chance, &[2, 3]);
         let is_wanted = |kind: &&Kind| wanted.split(',').any(|name| name == kind.name);
         let (mut drawn, mut others): (Vec<&Kind>, Vec<&Kind>) =
             workloads::ALL.iter().partition(is_wanted);
+        if options.is_alone {
+            count = drawn.len();
+            shape.nodes = 3;
+            shape.is_secure = false;
+            shape.has_store = true;
+            // The workload `access` needs TLS.
+            shape.is_secure = !drawn.iter().all(|kind| (kind.fits)(&shape));
+        }
         others.retain(|kind| (kind.fits)(&shape));
         while drawn.len() < count {
             drawn.push(others.swap_remove(chance.below(others.len() as u64) as usize));
@@ -145,16 +155,19 @@ fn draw_timing(chance: &mut Chance) -> Timing {
     }
 }
 
-/// About half of the kinds are left out, so that the others happen often enough to meet.
-fn draw_faults(chance: &mut Chance, at_founding: bool) -> Vec<Fault> {
-    let mut kinds: Vec<_> = FaultKind::ALL.into_iter().filter(|_| chance.coin()).collect();
-    kinds.push(pick(chance, &FaultKind::CRASHES));
+/// Unless kinds are `wanted`, about half of them are left out, so that the others happen often enough to meet.
+fn draw_faults(chance: &mut Chance, at_founding: bool, wanted: &[FaultKind]) -> Vec<Fault> {
+    let mut kinds = wanted.to_vec();
+    if kinds.is_empty() {
+        kinds.extend(FaultKind::ALL.into_iter().filter(|_| chance.coin()));
+        kinds.push(pick(chance, &FaultKind::CRASHES));
+    }
     let crashes: Vec<_> =
         kinds.iter().copied().filter(|it| FaultKind::CRASHES.contains(it)).collect();
     let (seconds, count) = pick(chance, &LENGTHS);
-    let early = if at_founding { chance.below(4) } else { 0 };
+    let early = if at_founding && !crashes.is_empty() { chance.below(4) } else { 0 };
     let draw = |number| {
-        let is_aimed = number < early || chance.coin();
+        let is_aimed = !crashes.is_empty() && (number < early || chance.coin());
         let (steps_max, lasts_max) = (pick(chance, &[6, 20, 60]), pick(chance, &[100, 1500, 6000]));
         Fault {
             number,

@@ -6,7 +6,7 @@ use crate::faults::{isolate, until};
 use crate::node::{self, Excuse, Port};
 use crate::rights::client_options;
 use crate::workloads::Step;
-use crate::{connection, outages, read, stalls, story};
+use crate::{connection, outages, power_cuts, read, stale_nodes, stalls, story};
 use bytes::Bytes;
 use duramen::log::batch::BatchBuilder;
 use duramen::model::{Clock, Record, SystemClock};
@@ -164,7 +164,53 @@ pub static ALL: &[Regression] = &[
         seeds: 1..=2,
         script: |cluster, _| Box::pin(producer_at_a_node_that_starts_cut_off(cluster)),
     },
+    Regression {
+        name: "power-cut-of-a-joining-node",
+        nodes: 1,
+        seeds: 1..=8,
+        script: |cluster, renames| Box::pin(power_cuts::of_a_joining_node(cluster, renames)),
+    },
+    Regression {
+        name: "power-cut-of-busy-partitions",
+        nodes: 1,
+        seeds: 1..=2,
+        script: |cluster, _| Box::pin(power_cuts::of_busy_partitions(cluster)),
+    },
+    Regression {
+        name: "power-cut-that-only-followers-survive",
+        nodes: 3,
+        seeds: 1..=2,
+        script: |cluster, _| Box::pin(power_cuts::that_only_followers_survive(cluster)),
+    },
+    Regression {
+        name: "read-at-a-deposed-leader",
+        nodes: 3,
+        seeds: 1..=1,
+        script: |cluster, _| Box::pin(stale_nodes::read_at_a_deposed_leader(cluster)),
+    },
+    Regression {
+        name: "idle-leader-loses-its-followers",
+        nodes: 3,
+        seeds: 1..=1,
+        script: |cluster, _| Box::pin(stale_nodes::idle_leader_loses_its_followers(cluster)),
+    },
+    Regression {
+        name: "job-settled-at-a-node-that-is-behind",
+        nodes: 3,
+        seeds: 1..=1,
+        script: |cluster, _| Box::pin(stale_nodes::job_settled_at_a_node_that_is_behind(cluster)),
+    },
+    Regression {
+        name: "deleted-table-at-a-node-that-is-behind",
+        nodes: 3,
+        seeds: 1..=1,
+        script: |cluster, _| Box::pin(stale_nodes::deleted_table_at_a_node_that_is_behind(cluster)),
+    },
 ];
+
+pub fn find(name: &str) -> Option<&'static Regression> {
+    ALL.iter().find(|regression| regression.name == name)
+}
 
 pub const TOPIC: &str = "orders";
 /// Longer than the interval of housekeeping.
@@ -186,7 +232,17 @@ pub async fn append(cluster: &Cluster, node: usize, partition: u32, bytes: usize
     cluster.retry("a record is stored", attempt).await.base_offset.0 + 1
 }
 
-async fn expect_end(cluster: &Cluster, node: usize, partition: u32, end: u64) {
+/// Waits until the cluster is whole, and returns the machine that leads the topic's first partition.
+pub async fn leader_of(cluster: &Cluster, topic: &str) -> usize {
+    let attempt = async || {
+        let status = cluster.until_whole().await;
+        let listed = status.topics.iter().find(|it| it.name == topic).ok_or("it is not listed")?;
+        Ok(machine_of(&status, listed.partitions[0].leader))
+    };
+    cluster.retry("the topic has a leader", attempt).await
+}
+
+pub async fn expect_end(cluster: &Cluster, node: usize, partition: u32, end: u64) {
     let attempt = async || {
         let mut client = connect(node, client_options()).await?;
         read::linearizable_end(&mut client, TOPIC, partition).await.ok_or("no end".into())
@@ -202,7 +258,7 @@ async fn until_paused(node: usize) {
     until(ANSWER_MAX, || Machine::new(node).is_paused()).await;
 }
 
-fn restart(cluster: &Cluster, node: usize) {
+pub fn restart(cluster: &Cluster, node: usize) {
     cluster.hold(node);
     cluster.release(node);
 }
@@ -246,7 +302,7 @@ async fn power_cut_after_a_kill_at_the_first_start(cluster: &Cluster) {
     restart(cluster, 2);
 }
 
-/// A node that was just registered, and cannot be reached, must not be a voter of a new partition.
+/// A node that was just registered, and cannot be reached, must not be a voter of a new partition or of the controller.
 async fn new_topic_beside_a_wrong_address(cluster: &Cluster) {
     let mut admin = admin(1).await;
     cluster.add(|settings| {
@@ -259,8 +315,13 @@ async fn new_topic_beside_a_wrong_address(cluster: &Cluster) {
     }
     let (name, partitions, replication_factor) = (TOPIC.into(), 1, 3);
     let request = pb::CreateTopicRequest { name, partitions, replication_factor, settings: None };
-    admin.create_topic(request).await.unwrap();
+    admin.create_topic(request.clone()).await.unwrap();
     append(cluster, 1, 0, 10).await;
+    // By now the controller has added the node as a learner, and has considered giving it a vote.
+    sleep(Duration::from_secs(1)).await;
+    let later = pb::CreateTopicRequest { name: "later".into(), ..request };
+    let created = timeout(ANSWER_MAX, admin.create_topic(later)).await;
+    assert!(matches!(created, Ok(Ok(_))), "the controller has lost its majority: {created:?}");
     cluster.retire(2);
     let request = pb::RemoveNodeRequest { node: "n2".into(), force: false };
     let remove = async |mut admin: Admin| admin.remove_node(request.clone()).await.map(drop);

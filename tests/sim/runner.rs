@@ -6,7 +6,6 @@ use crate::story::{BROKEN, COUNTED};
 use crate::{bugs, counters, workloads};
 use duramen_sim::{Launch, Run};
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 use std::process::ExitCode;
 use std::sync::Mutex;
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -25,9 +24,10 @@ struct Totals {
 
 pub fn run(options: &Options) -> ExitCode {
     workloads::prove();
+    bugs::assert_all_have_tests();
     let has_passed = match (options.seed, options.seeds.clone(), options.minutes) {
         (Some(seed), ..) => tell(seed, options),
-        (None, Some(seeds), _) if options.all_bugs => find_bugs(&seeds, options),
+        (None, ..) if options.all_bugs => bugs::find_named(options),
         (None, Some(seeds), _) => search(seeds, options).print(),
         (None, None, Some(minutes)) => search_for(Duration::from_secs(minutes * 60), options),
         (None, None, None) => run_regressions(options),
@@ -55,7 +55,13 @@ fn failure(run: &Run) -> Option<String> {
     Some(reason.map_or_else(|| format!("the process ended: {}", run.status), String::from))
 }
 
-fn command(seed: u64, options: &Options) -> String {
+/// Runs one seed. Returns why it failed, if it did.
+pub fn failure_of(seed: u64, options: &Options) -> Option<String> {
+    failure(&finish(launch(seed, options)))
+}
+
+/// The command line that repeats a run.
+pub fn command(seed: u64, options: &Options) -> String {
     let profile = if cfg!(debug_assertions) { "" } else { " --release" };
     let command =
         format!("cargo test{profile} --test sim -- --seed {seed} {}", options.of_plan().join(" "));
@@ -140,25 +146,18 @@ fn run_regressions(options: &Options) -> bool {
         );
         has_passed &= failed.is_empty();
     }
-    has_passed
+    bugs::find_scripted(options) && has_passed
 }
 
-/// Searches for each injected bug: for a seed that fails with it, and passes without.
-/// Returns whether those were found that should be.
-fn find_bugs(seeds: &RangeInclusive<u64>, options: &Options) -> bool {
-    let mut missed = Vec::new();
-    for (bug, workload) in bugs::FOUND_WITH {
-        let options =
-            Options { bug: Some(*bug), workload: Some((*workload).into()), ..options.clone() };
-        let without = Options { bug: None, ..options.clone() };
-        let is_cause = |seed: &u64| failure(&finish(launch(*seed, &without))).is_none();
-        match search(seeds.clone(), &options).failed.into_iter().filter(is_cause).min() {
-            Some(seed) => println!("{} is found by seed {seed}", bug.name()),
-            None => missed.push(bug.name()),
+/// Runs `work` once for each job, on threads of their own, and passes it the job's number.
+pub fn on_all_jobs(options: &Options, work: impl Fn(usize) + Sync) {
+    let processors = std::thread::available_parallelism().map_or(1, usize::from);
+    let work = &work;
+    std::thread::scope(|scope| {
+        for job in 0..options.jobs.unwrap_or(processors) {
+            scope.spawn(move || work(job));
         }
-    }
-    println!("of {} bugs, these were missed: {missed:?}", bugs::FOUND_WITH.len());
-    missed.is_empty()
+    });
 }
 
 fn search(seeds: impl Iterator<Item = u64> + Send, options: &Options) -> Totals {
@@ -185,9 +184,7 @@ fn search(seeds: impl Iterator<Item = u64> + Send, options: &Options) -> Totals 
             totals.lock().unwrap().add(&run, is_repeated, failure.map(|_| seed));
         }
     };
-    let jobs =
-        options.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
-    std::thread::scope(|scope| (0..jobs).for_each(|job| drop(scope.spawn(move || work(job)))));
+    on_all_jobs(options, work);
     Totals { real_time: start.elapsed(), ..totals.into_inner().unwrap() }
 }
 

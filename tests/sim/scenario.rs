@@ -23,8 +23,7 @@ const START_GAP_MAX: Duration = Duration::from_millis(600);
 pub fn play(seed: u64, options: &Options) -> bool {
     std::panic::set_hook(Box::new(|panic| story::broken("nothing panics", panic)));
     options.bug.into_iter().for_each(duramen_metadata::injected::inject);
-    let regression =
-        regressions::ALL.iter().find(|it| options.regression.as_deref() == Some(it.name));
+    let regression = options.regression.as_deref().and_then(regressions::find);
     let plan = Plan::draw(seed, options);
     let shape = regression.map_or(plan.shape, |regression| Shape::plain(regression.nodes));
     if shape.is_secure {
