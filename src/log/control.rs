@@ -28,6 +28,8 @@ pub(crate) enum InjectedBug {
     ReuseNeededFiles,
     /// A truncation or reset leaves the log's copies in the journal valid.
     CutsNotCounted,
+    /// A log uses the journal although a truncation before its start may be unsynced.
+    IgnoreRemains,
 }
 
 #[cfg(test)]
@@ -37,12 +39,7 @@ pub(crate) use injected::{is_injected, with_injected};
 #[cfg(not(test))]
 pub(super) fn is_injected(bug: InjectedBug) -> bool {
     use duramen_metadata::injected::{InjectedBug as OfNodes, is_injected};
-    match bug {
-        InjectedBug::JournalNotSynced => is_injected(OfNodes::JournalNotSynced),
-        InjectedBug::ReuseNeededFiles => is_injected(OfNodes::ReuseNeededFiles),
-        InjectedBug::CutsNotCounted => is_injected(OfNodes::CutsNotCounted),
-        _ => false,
-    }
+    bug == InjectedBug::JournalNotSynced && is_injected(OfNodes::JournalNotSynced)
 }
 
 #[cfg(test)]
@@ -63,5 +60,28 @@ mod injected {
     /// True while a test injects `bug` on this thread.
     pub fn is_injected(bug: InjectedBug) -> bool {
         INJECTED.get() == Some(bug)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    /// The tests that inject bugs, and expect their checks to fail.
+    const CONTROLS: [&str; 4] = [
+        include_str!("tests/damage.rs"),
+        include_str!("tests/faults.rs"),
+        include_str!("tests/journal.rs"),
+        include_str!("tests/reset.rs"),
+    ];
+
+    #[test]
+    fn every_bug_is_injected_by_a_test() {
+        let (_, declaration) = include_str!("control.rs").split_once("enum InjectedBug {").unwrap();
+        let (variants, _) = declaration.split_once("\n}").unwrap();
+        let lines = variants.lines().map(str::trim).filter(|line| !line.starts_with("//"));
+        let bugs: Vec<_> = lines.filter_map(|line| line.strip_suffix(',')).collect();
+        assert!(bugs.contains(&"IgnoreChecksums"), "the declaration was misread: {bugs:?}");
+        for bug in bugs {
+            assert!(CONTROLS.iter().any(|source| source.contains(bug)), "no test injects {bug}");
+        }
     }
 }

@@ -3,6 +3,7 @@
 
 use super::checkpoint::Checkpoint;
 use super::commit_log::{Active, Ready, sync_failed, write_failed};
+use super::control::{InjectedBug, is_injected};
 use super::disk::{Disk, DiskFile};
 use super::entry::Recovered;
 use super::error::{LogError, is_full};
@@ -12,7 +13,6 @@ use super::producers;
 use super::roll::{self, BLOCK_BYTES, Start};
 use super::segment::{Part, Segment};
 use super::survey::{Facts, Survey, Surveyor};
-use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{Clock, Offset, RaftIndex, Term};
 use std::io;
 use std::path::Path;

@@ -1,5 +1,6 @@
 //! Negative controls: rules that the simulation switches off in its nodes, to see that its checks notice.
 //! Only tests enable the feature `injected-bugs`. Without it the compiler removes the queries.
+//! Each bug needs a row in `tests/sim/bugs.rs`, which names the test that finds it.
 
 macro_rules! declare {
     ($($(#[$doc:meta])* $variant:ident = $name:literal,)*) => {
@@ -40,20 +41,12 @@ declare! {
     CutWithoutPause = "cut-without-pause",
     /// A backup cuts topics before groups and queues.
     CutTopicsFirst = "cut-topics-first",
-    /// The journal reuses files whose logs have not synced.
-    ReuseNeededFiles = "reuse-needed-files",
-    /// A truncation or reset leaves the log's copies in the journal valid.
-    CutsNotCounted = "cuts-not-counted",
-    /// A log uses the journal although a truncation before its start may be unsynced.
-    IgnoreRemains = "ignore-remains",
     /// A follower acknowledges entries that it has not synced.
     FollowerNotSynced = "follower-not-synced",
     /// The rename that replaces a vote is not synced.
     VoteNotSynced = "vote-not-synced",
     /// The renames that replace the small files of a data directory are not synced.
     DirectoryNotSynced = "directory-not-synced",
-    /// A vote counts entries as committed that are replaced after it is written.
-    VoteCoversStaleEntries = "vote-covers-stale-entries",
     /// A learner that has never answered becomes a voter.
     PromoteSilentLearners = "promote-silent-learners",
     /// A new member writes `CLUSTER` before `controller/` exists.
@@ -70,8 +63,6 @@ declare! {
     PositionsByName = "positions-by-name",
     /// A node confirms the acknowledgement of a job whose shard it does not know yet.
     SettleUnknownShards = "settle-unknown-shards",
-    /// A node takes its seed from the clock, so that the ids of jobs repeat after a restart.
-    SeedFromClock = "seed-from-clock",
     /// A restored registry goes on with the next id of its backup.
     ReuseSchemaIds = "reuse-schema-ids",
     /// A registry stores changes although it has changed since they were checked.
@@ -80,8 +71,6 @@ declare! {
     AckBeforeCommit = "ack-before-commit",
     /// A share fetch locks records first, and then waits for the object store to send them.
     LockBeforeLoad = "lock-before-load",
-    /// All threads share their connections to other nodes, also with a thread that hangs.
-    ShareConnections = "share-connections",
     /// A backup shares the files of an earlier one although a pass has removed tombstones since.
     ShareCompactedFiles = "share-compacted-files",
     /// A table's leader judges conditions although entries are not committed yet.

@@ -3,7 +3,6 @@
 use crate::actors::log::Install;
 use crate::log::Entry;
 use crate::raft::HardState;
-use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::RaftIndex;
 
 #[derive(Debug, Default)]
@@ -37,9 +36,7 @@ impl Writes {
         self.commit_max =
             [self.commit_max, before_reset, before_entries].into_iter().flatten().min();
         self.hard_state = hard_state.map(Box::new).or(self.hard_state.take());
-        if let (Some(state), Some(commit_max)) = (&mut self.hard_state, self.commit_max)
-            && !is_injected(InjectedBug::VoteCoversStaleEntries)
-        {
+        if let (Some(state), Some(commit_max)) = (&mut self.hard_state, self.commit_max) {
             state.commit = state.commit.min(commit_max);
         }
         if install.is_some() {

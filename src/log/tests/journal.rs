@@ -256,9 +256,11 @@ fn a_power_cut_at_any_write_loses_no_acknowledged_entry_and_brings_back_no_remov
 #[test]
 fn control_each_rule_of_the_journal_is_needed() {
     use InjectedBug::*;
-    for bug in [JournalNotSynced, JournalAfterGap, ReuseNeededFiles, CutsNotCounted] {
+    for bug in [JournalNotSynced, JournalAfterGap, ReuseNeededFiles, CutsNotCounted, IgnoreRemains]
+    {
         let outcome = with_injected(bug, || match bug {
             ReuseNeededFiles => quiet_log_among_busy_ones().map(|_| 0),
+            IgnoreRemains => power_cut_after_an_unsynced_truncation().map(|_| 0),
             _ => cut_everywhere(3),
         });
         assert!(outcome.is_err(), "{bug:?} goes unnoticed");
@@ -324,6 +326,10 @@ fn a_log_whose_sync_lost_entries_takes_them_from_the_journal_while_the_node_runs
 
 #[test]
 fn a_truncation_that_a_kill_left_unsynced_is_not_undone_by_a_later_power_cut() {
+    power_cut_after_an_unsynced_truncation().unwrap();
+}
+
+fn power_cut_after_an_unsynced_truncation() -> Result<Machine, String> {
     let mut machine = new_machine();
     machine.take(Step::Alone(0)).unwrap();
     machine.take(Step::Checkpoint(0)).unwrap();
@@ -336,7 +342,7 @@ fn a_truncation_that_a_kill_left_unsynced_is_not_undone_by_a_later_power_cut() {
     machine.expected.get_mut(&0).unwrap().term += 1;
     machine.round(&[0, 1]).unwrap();
     assert_eq!(machine.expected[&0].acknowledged, 2);
-    machine.after_crash(0, CrashMode::Lost).unwrap();
+    machine.after_crash(0, CrashMode::Lost)
 }
 
 #[test]

@@ -52,7 +52,6 @@ use duramen_frontends::kafka::KafkaFaults;
 use duramen_frontends::links::NodeLinks;
 use duramen_guards::tls::{ExpectedServer, Tls};
 use duramen_guards::{OpenFiles, chance_of_machine};
-use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::Clock;
 use duramen_observe::metrics::Measure;
 use duramen_observe::{CrashSink, Hub, HubLimits, Instruments, InvalidRequestLog, MessageFilter};
@@ -217,7 +216,8 @@ impl Base {
         let (instruments, telemetry) = instruments::make(&settings, &data_dir, &clock, &logger)?;
         let hub = new_hub(&settings, &logger, log_control.clone());
         let crashes = CrashStore::new(&settings, logger.clone());
-        let seed = seed.unwrap_or_else(|| new_seed(&*clock));
+        // Not the time: services combine the seed with the time, and the two would cancel out.
+        let seed = seed.unwrap_or_else(|| chance_of_machine().next_u64());
         let reserve_bytes = settings.log.reserve_free_bytes.bytes();
         let space = SpaceAccount::new(Arc::clone(&disk), &settings.data_dir, reserve_bytes);
         let space = Arc::new(space.with_ballast(settings.node.ballast_bytes.bytes()));
@@ -547,14 +547,6 @@ impl Base {
 
 fn node_links(PartitionContext { tls, settings, .. }: &PartitionContext) -> NodeLinks {
     NodeLinks::new(tls.clone(), peer_proof(settings), settings.rpc.streams_max)
-}
-
-/// Not the time: services combine the seed with the time, and the two would cancel out.
-fn new_seed(clock: &dyn Clock) -> u64 {
-    match is_injected(InjectedBug::SeedFromClock) {
-        true => clock.wall().0.unsigned_abs(),
-        false => chance_of_machine().next_u64(),
-    }
 }
 
 fn environment(

@@ -1,7 +1,6 @@
 //! State of which each thread has its own. Tasks and connections to other nodes run on the thread that started them.
 //! If threads shared them, one that hangs would stop all others, and also the thread that replaces it.
 
-use duramen_metadata::injected::{InjectedBug, is_injected};
 use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
 
@@ -19,9 +18,7 @@ impl<T: Default> PerThread<T> {
     pub fn get(&self) -> Arc<T> {
         THREAD.with(|thread| {
             let mut all = self.0.lock();
-            let is_own = |of: &Weak<()>| {
-                of.as_ptr() == Arc::as_ptr(thread) || is_injected(InjectedBug::ShareConnections)
-            };
+            let is_own = |of: &Weak<()>| of.as_ptr() == Arc::as_ptr(thread);
             if let Some((_, own)) = all.iter().find(|(of, _)| is_own(of)) {
                 return Arc::clone(own);
             }
