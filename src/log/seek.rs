@@ -4,7 +4,7 @@ use super::batch;
 use super::disk::Disk;
 use super::entry::{ReadMode, ReadOutcome};
 use super::error::LogError;
-use super::frame::HEADER_BYTES;
+use super::frame::{self, HEADER_BYTES};
 use super::segment::{Part, Segment, TIME_MAGIC, TIME_VERSION};
 use super::stable;
 use super::time_index::TimeIndex;
@@ -93,8 +93,8 @@ impl LogView {
 
 /// A segment's time index: from memory, from its file, or from its batches.
 ///
-/// If the file is missing, damaged or of an older version, the index is rebuilt from
-/// the batches, and the next checkpoint writes the file.
+/// If the file is missing, damaged, of an older version or older than the segment's records, the index is rebuilt
+/// from the batches, and the next checkpoint writes the file.
 pub(super) fn times_of<'s>(
     disk: &dyn Disk,
     segment: &'s Segment,
@@ -109,12 +109,29 @@ pub(super) fn times_of<'s>(
     let current = loaded.filter(|(version, _)| *version == TIME_VERSION);
     let decoded =
         current.and_then(|(_, bytes)| TimeIndex::decode(&bytes, extent.bytes, extent.bytes));
-    if let Some(times) = decoded {
+    if let Some(times) = decoded.filter(|times| covers_first_batch(times, segment)) {
         return Ok(segment.keep_times(times));
     }
     let times = segment.keep_times(rebuild(segment)?);
     segment.has_new_times.store(true, Ordering::Relaxed);
     Ok(times)
+}
+
+/// Whether a stored index is at least as new as the segment's first batch. The file does not name its segment, and that
+/// of an earlier one would make retention delete records too soon. True if the batch is unreadable or damaged, because
+/// the index then cannot be rebuilt either.
+fn covers_first_batch(times: &TimeIndex, segment: &Segment) -> bool {
+    let Ok(Some((_, position, header))) = segment.walk(|_, _, header| header.records > 0) else {
+        return true;
+    };
+    let newest = times.newest().unwrap_or(Timestamp(i64::MIN));
+    let first = batch_header_at(segment, position + HEADER_BYTES as u64);
+    if !first.is_ok_and(|first| first.newest() > newest) {
+        return true;
+    }
+    // The batch's header was read without its checksum.
+    let mut bytes = vec![0; header.frame_bytes as usize];
+    segment.store.read_at(&mut bytes, position).is_err() || frame::verify(&bytes).is_err()
 }
 
 /// The newest timestamp in a time index of version 1, if the segment has no newer index yet.
@@ -158,15 +175,18 @@ fn rebuild(segment: &Segment) -> Result<TimeIndex, LogError> {
 fn newest_in_frame(segment: &Segment, mut position: u64, end: u64) -> Result<Timestamp, LogError> {
     let mut newest = Timestamp(i64::MIN);
     while position < end {
-        let mut bytes = [0; batch::HEADER_BYTES];
-        segment
-            .store
-            .read_at(&mut bytes, position)
-            .map_err(|source| segment.read_failed(position, source))?;
-        let header =
-            batch::BatchHeader::parse(&bytes).map_err(|error| segment.corrupt(position, error))?;
+        let header = batch_header_at(segment, position)?;
         newest = newest.max(header.newest());
         position += header.length_bytes as u64;
     }
     Ok(newest)
+}
+
+fn batch_header_at(segment: &Segment, position: u64) -> Result<batch::BatchHeader, LogError> {
+    let mut bytes = [0; batch::HEADER_BYTES];
+    segment
+        .store
+        .read_at(&mut bytes, position)
+        .map_err(|source| segment.read_failed(position, source))?;
+    batch::BatchHeader::parse(&bytes).map_err(|error| segment.corrupt(position, error))
 }

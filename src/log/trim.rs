@@ -282,18 +282,22 @@ impl Log {
             self.active.zeroed_bytes = bytes;
             self.drop_spare()?;
             for segment in going {
-                let path = Part::Time.path(&self.directory, segment.base);
-                let gone = match self.disk.exists(&path) {
-                    Ok(true) => self.disk.remove(&path),
-                    other => other.map(|_| ()),
-                };
-                gone.map_err(|source| write_failed("removal", &path, source))?;
+                self.remove_time_file(segment)?;
             }
             let write = || checkpoint.write(self.disk.as_ref(), &self.directory);
             outcome = self.space.using_ballast(Priority::Freeing, write);
         }
         outcome?;
         self.persisted = checkpoint;
+        Ok(())
+    }
+
+    fn remove_time_file(&self, segment: &Segment) -> Result<(), LogError> {
+        let path = Part::Time.path(&self.directory, segment.base);
+        let failed = |source| write_failed("removal", &path, source);
+        if self.disk.exists(&path).map_err(failed)? {
+            self.disk.remove(&path).map_err(failed)?;
+        }
         Ok(())
     }
 
@@ -332,6 +336,9 @@ impl Log {
         let mut list = segments[..place].to_vec();
         list.push(segment.clone());
         self.view.segments.store(Arc::new(list));
+        // The kept segment grows again, so its time file must not survive a crash while the segment is sealed anew.
+        // The loop below syncs the directory if the segment was sealed.
+        self.remove_time_file(kept)?;
         // Newest first, each durable before the next: no crash leaves a gap.
         for later in segments[place + 1..].iter().rev() {
             Segment::remove_files(self.disk.as_ref(), &self.directory, later.base)

@@ -3,10 +3,10 @@
 
 use super::harness::*;
 use crate::log::batch::{self, BatchLimits, ValidBatches};
-use crate::log::disk::sim::DiskCall;
+use crate::log::disk::sim::{CrashMode, DiskCall};
 use crate::log::disk::{Disk, SimDisk};
 use crate::log::segment::{Part, TIME_MAGIC, TIME_VERSION};
-use crate::log::{Entry, EntryPayload, Log, LogOptions, stable};
+use crate::log::{Entry, EntryPayload, Log, LogOptions, frame, stable};
 use bytes::Bytes;
 use duramen_model::{ManualClock, Offset, RaftIndex, Term, Timestamp};
 use std::path::Path;
@@ -98,6 +98,54 @@ fn time_indexes_of_older_versions_are_rebuilt_once() {
     log.checkpoint().unwrap();
     let (version, times) = stable::read(&disk, &path, TIME_MAGIC, TIME_VERSION).unwrap();
     assert_eq!((version, times), (TIME_VERSION, NOW.0.to_be_bytes().to_vec()));
+}
+
+fn record_at(index: u64, time: Timestamp) -> Entry {
+    entry(index, batch_at(&[value(index, 10)], time))
+}
+
+#[test]
+fn the_time_file_of_an_earlier_segment_does_not_make_records_expire() {
+    let last_week = Timestamp(NOW.0 - 7 * 24 * 3_600_000);
+    let (disk, log, clock) = two_segments(|index| record_at(index, NOW));
+    log.close().unwrap();
+    let path = Part::Time.path(directory(), Offset(0));
+    replace(&disk, &path, &stable::encode(TIME_MAGIC, TIME_VERSION, &last_week.0.to_be_bytes()));
+    let (mut log, _) = open_at(&disk, &a_day(), clock).unwrap();
+    assert_eq!(removed(&mut log), 0);
+}
+
+#[test]
+fn a_damaged_timestamp_does_not_overrule_the_time_file() {
+    /// The second-highest byte of the batch's latest timestamp.
+    const BYTE_IN_BATCH: usize = 36;
+    let (disk, log, clock) = two_segments(|index| record_at(index, NOW));
+    log.close().unwrap();
+    disk.flip_bit(store_path(0), (frame::HEADER_BYTES + BYTE_IN_BATCH) as u64, 0);
+    let (mut log, _) = open_at(&disk, &a_day(), clock.clone()).unwrap();
+    clock.advance(Duration::from_secs(25 * 3600));
+    assert_eq!(removed(&mut log), 2);
+}
+
+#[test]
+fn a_crash_does_not_bring_back_the_time_file_from_before_a_truncation() {
+    let options = LogOptions { segment_entries_max: 2, ..small() };
+    let later = Timestamp(NOW.0 + 3_600_000);
+    let disk = SimDisk::new();
+    let (mut log, _) = open(&disk, &options).unwrap();
+    log.append(&[1, 2, 3].map(|index| record_at(index, NOW))).unwrap();
+    let _ = log.sync().unwrap();
+    log.checkpoint().unwrap();
+    // As the operating system does by itself after a while.
+    let path = Part::Time.path(directory(), Offset(0));
+    disk.open(&path).unwrap().sync_data().unwrap();
+    log.truncate_after(RaftIndex(1)).unwrap();
+    log.append(&[2, 3].map(|index| record_at(index, later))).unwrap();
+    let _ = log.sync().unwrap();
+    for mode in CrashMode::ALL {
+        let (log, _) = open(&disk.after_crash(0, mode), &options).unwrap();
+        assert_eq!(log.view().find_time(later, Offset(3)).unwrap(), Offset(1), "{mode:?}");
+    }
 }
 
 #[test]

@@ -31,13 +31,7 @@ pub(super) fn index(bytes: &[u8]) {
         let entry = view.entry(RaftIndex(index)).expect("every entry can be read");
         assert_eq!(entry.index, RaftIndex(index));
     }
-    // A time file with a valid checksum is trusted, also a whole copy of another segment's.
-    let is_copy = |(name, bytes): (&String, &Vec<u8>)| {
-        name.ends_with(".time")
-            && *bytes != wanted.files[name]
-            && wanted.files.values().any(|other| other == bytes)
-    };
-    if is_sealed || files.iter().any(is_copy) {
+    if is_sealed {
         return;
     }
     let step = (wanted.values.len() / 5).max(1);
