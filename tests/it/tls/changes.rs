@@ -78,10 +78,15 @@ fn a_client_that_reloads_its_files_leaves_a_revoked_server() {
         assert_eq!(tls.reload(false).unwrap(), Reloaded::Changed);
         let lost = tokio::time::timeout(PATIENCE, chunks.next()).await.expect("it is left");
         assert!(matches!(lost, Err(ClientError::Lost { .. })), "{lost:?}");
-        // The stream can end before the channel drops the connection. A call in between is lost with it.
+        // The stream can end before the channel has dropped its connection, and a call in between is lost with it.
+        // No call may succeed, or fail in another way.
         until_ok_async("a new connection is refused", async || {
-            let again = client.describe("log").await.unwrap_err();
-            duramen::model::with_causes(&again).contains("revoked").then_some(()).ok_or(again)
+            let error = client.describe("log").await.unwrap_err();
+            if duramen::model::with_causes(&error).contains("revoked") {
+                return Ok(());
+            }
+            assert!(matches!(error, ClientError::Lost { .. }), "{error:?}");
+            Err(error)
         })
         .await;
         once.describe("log").await.expect("who reads them once goes on");
