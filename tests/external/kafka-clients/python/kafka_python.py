@@ -8,6 +8,9 @@ from collections.abc import Callable
 from typing import Any
 
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, OffsetAndMetadata, TopicPartition
+from kafka.errors import KafkaTimeoutError
+
+END_OFFSETS_ATTEMPTS = 5
 
 
 def reach(nodes: str) -> dict[str, Any]:
@@ -49,13 +52,28 @@ def consume(nodes: str, topic: str, group: str) -> None:
     consumer.close()
 
 
+def end_offsets(consumer: KafkaConsumer, partitions: list[TopicPartition]) -> dict[TopicPartition, int]:
+    """Calls `end_offsets` again after the two failures that kafka-python 3.0 has during an election, with any broker.
+
+    Its fetcher leaves out a partition that has no leader, and then raises KeyError. After NOT_LEADER_OR_FOLLOWER it
+    asks the same node until the timeout, without refreshing its metadata.
+    """
+    for _ in range(END_OFFSETS_ATTEMPTS - 1):
+        try:
+            return dict(consumer.end_offsets(partitions, timeout_ms=2000))
+        except (KeyError, KafkaTimeoutError):
+            # Resetting a position refreshes the metadata, and waits for the leader.
+            consumer.seek_to_end()
+            for partition in partitions:
+                consumer.position(partition)
+    return dict(consumer.end_offsets(partitions))
+
+
 def read(nodes: str, topic: str, isolation: str, *starts: str) -> None:
     consumer = KafkaConsumer(isolation_level=isolation, auto_offset_reset="none", **reach(nodes))
     partitions = [TopicPartition(topic, partition) for partition in range(len(starts))]
     consumer.assign(partitions)
-    # `end_offsets` fails during an election: it drops a partition without a leader, and keeps asking the former one.
-    consumer.seek_to_end()
-    ends = {partition: consumer.position(partition) for partition in partitions}
+    ends = end_offsets(consumer, partitions)
     for partition, start in zip(partitions, starts, strict=True):
         consumer.seek(partition, int(start))
     while True:
