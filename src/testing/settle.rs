@@ -4,6 +4,7 @@ use super::node::{TestNode, places};
 use super::wait::eventually;
 use duramen_api::partition::{PartitionApi, PartitionState};
 use duramen_metadata::cluster::{Catalogue, NodeState, PROTOCOL, Placement, ReplicaState, Topic};
+use duramen_metadata::injected::IS_OWN_TEST_BUILD;
 use duramen_model::{FIRST_TOPIC, GroupId, NodeId, TopicName};
 use duramen_supervision::State;
 use std::collections::BTreeSet;
@@ -11,19 +12,28 @@ use std::time::Duration;
 
 /// How long a start waits for a node that cannot settle, if the harness does not know the reason.
 const SETTLE_MAX: Duration = Duration::from_secs(15);
+/// The same in duramen's own tests, which then fail. A heavily loaded machine must not reach it.
+const STRICT_SETTLE_MAX: Duration = Duration::from_secs(60);
 
-/// Waits until these nodes are settled, as far as they can be without other nodes. Never fails: tests also start
-/// nodes that cannot work.
+/// Waits until these nodes are settled, as far as they can be without other nodes. Users' tests go on if they do not
+/// settle, because they may start nodes that cannot work.
+///
+/// # Panics
+/// In duramen's own tests, if a node does not settle. Such a test must start its node `unsettled`.
 pub(super) fn until_settled(nodes: &[&TestNode]) {
     let mut last = Ok(());
-    eventually(SETTLE_MAX, || {
+    let time_max = if IS_OWN_TEST_BUILD { STRICT_SETTLE_MAX } else { SETTLE_MAX };
+    eventually(time_max, || {
         let running = nodes.iter().filter_map(|node| node.cluster().control.node()).collect();
         let mut expected = nodes.iter().filter(|node| can_settle(node, nodes, &running));
         last = expected.try_for_each(|node| check(node, &running));
         last.is_ok().then_some(())
     });
     if let Err(pending) = last {
-        eprintln!("a node has not settled in {SETTLE_MAX:?}, and the test goes on: {pending}");
+        if IS_OWN_TEST_BUILD {
+            panic!("a node has not settled in {time_max:?}: {pending}");
+        }
+        eprintln!("a node has not settled in {time_max:?}, and the test goes on: {pending}");
     }
 }
 

@@ -81,6 +81,9 @@ declare! {
     ShowRestoringTopics = "show-restoring-topics",
 }
 
+/// Whether this is a build of duramen's own tests, which alone enable the feature.
+pub const IS_OWN_TEST_BUILD: bool = cfg!(feature = "injected-bugs");
+
 #[cfg(feature = "injected-bugs")]
 static INJECTED: std::sync::OnceLock<InjectedBug> = std::sync::OnceLock::new();
 
