@@ -6,6 +6,7 @@ use duramen::observe::alerts::kinds;
 use duramen::ops::settings::Settings;
 use duramen::testing::{Cluster, LoadPlan, TestNode, block_on};
 use duramen::wire::pb::duramen::v1 as pb;
+use duramen_sim::simulate;
 use pb::observe_client::ObserveClient;
 use serde_json::Value;
 use std::sync::Arc;
@@ -70,39 +71,44 @@ fn a_node_leads_nothing_while_its_disk_is_slow() {
 
 #[test]
 fn the_leader_reports_a_follower_until_it_has_caught_up() {
-    let mut cluster = Cluster::start_with(3, quick);
-    cluster.crash(3);
-    cluster.until("a record is stored", |cluster| append(cluster.node(1), 1).0 < 300);
-    let is_reported = |cluster: &Cluster| {
-        cluster.nodes().any(|(_, node)| active(node, "lagging_follower", "node 3").is_some())
-    };
-    cluster.until("an alert", is_reported);
-    cluster.restart(3);
-    cluster.until("its end", |cluster| !is_reported(cluster));
+    simulate(|| {
+        let mut cluster = Cluster::start_with(3, quick);
+        cluster.crash(3);
+        cluster.until("a record is stored", |cluster| append(cluster.node(1), 1).0 < 300);
+        let is_reported = |cluster: &Cluster| {
+            cluster.nodes().any(|(_, node)| active(node, "lagging_follower", "node 3").is_some())
+        };
+        cluster.until("an alert", is_reported);
+        cluster.restart(3);
+        cluster.until("its end", |cluster| !is_reported(cluster));
+    });
 }
 
 #[test]
 fn metrics_name_a_lost_node_and_count_the_partitions_that_suffer() {
-    let mut cluster = Cluster::start(3);
-    cluster.create_topic("orders", 2, 3);
-    let until_shown = |cluster: &Cluster, lines: &[&str]| {
-        cluster.until(&lines.join(", "), |cluster| {
-            std::thread::sleep(ROUND);
-            let (_, text) = http(&cluster.node(1).http_addr().to_string(), "GET", "/metrics", "");
-            lines.iter().all(|wanted| text.lines().any(|line| line == *wanted))
-        });
-    };
-    until_shown(&cluster, &["duramen_cluster_under_replicated_partitions 0"]);
-    cluster.crash(3);
-    let degraded = [
-        r#"duramen_node_reachable{node="n2",name="n2"} 1"#,
-        r#"duramen_node_reachable{node="n3",name="n3"} 0"#,
-        r#"duramen_topic_under_replicated_partitions{topic="orders"} 2"#,
-        "duramen_cluster_leaderless_partitions 0",
-    ];
-    until_shown(&cluster, &degraded);
-    cluster.crash(2);
-    until_shown(&cluster, &[r#"duramen_topic_leaderless_partitions{topic="orders"} 2"#]);
+    simulate(|| {
+        let mut cluster = Cluster::start(3);
+        cluster.create_topic("orders", 2, 3);
+        let until_shown = |cluster: &Cluster, lines: &[&str]| {
+            cluster.until(&lines.join(", "), |cluster| {
+                std::thread::sleep(ROUND);
+                let (_, text) =
+                    http(&cluster.node(1).http_addr().to_string(), "GET", "/metrics", "");
+                lines.iter().all(|wanted| text.lines().any(|line| line == *wanted))
+            });
+        };
+        until_shown(&cluster, &["duramen_cluster_under_replicated_partitions 0"]);
+        cluster.crash(3);
+        let degraded = [
+            r#"duramen_node_reachable{node="n2",name="n2"} 1"#,
+            r#"duramen_node_reachable{node="n3",name="n3"} 0"#,
+            r#"duramen_topic_under_replicated_partitions{topic="orders"} 2"#,
+            "duramen_cluster_leaderless_partitions 0",
+        ];
+        until_shown(&cluster, &degraded);
+        cluster.crash(2);
+        until_shown(&cluster, &[r#"duramen_topic_leaderless_partitions{topic="orders"} 2"#]);
+    });
 }
 
 #[test]

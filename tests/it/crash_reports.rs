@@ -15,6 +15,7 @@ use duramen::supervision::{
     Strategy, Supervisor, SupervisorSpec,
 };
 use duramen::testing::until_async;
+use duramen_sim::simulate;
 use serde_json::Value;
 use std::path::Path;
 use std::sync::Arc;
@@ -191,32 +192,34 @@ fn a_panic_of_a_worker_is_in_its_actors_report_with_a_backtrace() {
 
 #[test]
 fn the_report_of_a_hang_names_the_message_and_other_actors_have_none() {
-    on_a_system(async {
-        let directory = tempfile::tempdir().unwrap();
-        let mut settings = settings(directory.path());
-        settings.supervision.hang_after = Duration::from_secs(1);
-        let node = Node::start(&settings, silent()).unwrap();
-        node.ready().await;
-        plan(&node, RAFT, Some("Pump"), MessageFault::Delay(Duration::from_secs(5)));
-        let mut client = client(&node).await;
-        // The client's connection is on the thread that is abandoned.
-        client.produce_once(one_record("x")).await.unwrap_err();
-        written(&node, 1).await;
-        until_async("the partition serves again", async || {
-            let status = node.tree().status();
-            status.find(&ActorPath::from(RAFT)).unwrap().state == State::Running
-        })
-        .await;
-        let reports = reports(directory.path());
-        let hung: Vec<_> = reports.iter().map(|report| &report["reason"]["kind"]).collect();
-        assert_eq!(hung, ["hung"], "not the others of the thread");
-        assert_eq!(
-            (&reports[0]["path"], &reports[0]["in_hand"]["message"]),
-            (&RAFT.into(), &"Pump".into())
-        );
-        let messages = reports[0]["recorders"][0]["messages"].as_array().unwrap();
-        assert_eq!(messages.last().unwrap()["outcome"], "handling");
-        node.shutdown(settings.shutdown.grace).await;
+    simulate(|| {
+        on_a_system(async {
+            let directory = tempfile::tempdir().unwrap();
+            let mut settings = settings(directory.path());
+            settings.supervision.hang_after = Duration::from_secs(1);
+            let node = Node::start(&settings, silent()).unwrap();
+            node.ready().await;
+            plan(&node, RAFT, Some("Pump"), MessageFault::Delay(Duration::from_secs(5)));
+            let mut client = client(&node).await;
+            // The client's connection is on the thread that is abandoned.
+            client.produce_once(one_record("x")).await.unwrap_err();
+            written(&node, 1).await;
+            until_async("the partition serves again", async || {
+                let status = node.tree().status();
+                status.find(&ActorPath::from(RAFT)).unwrap().state == State::Running
+            })
+            .await;
+            let reports = reports(directory.path());
+            let hung: Vec<_> = reports.iter().map(|report| &report["reason"]["kind"]).collect();
+            assert_eq!(hung, ["hung"], "not the others of the thread");
+            assert_eq!(
+                (&reports[0]["path"], &reports[0]["in_hand"]["message"]),
+                (&RAFT.into(), &"Pump".into())
+            );
+            let messages = reports[0]["recorders"][0]["messages"].as_array().unwrap();
+            assert_eq!(messages.last().unwrap()["outcome"], "handling");
+            node.shutdown(settings.shutdown.grace).await;
+        });
     });
 }
 

@@ -14,6 +14,7 @@ use duramen::ops::settings::{LogFormat, Settings};
 use duramen::testing::{until_async, until_ok_async};
 use duramen::wire::client::{Client, ClientOptions};
 use duramen::wire::pb::duramen::v1::{FetchRequest, ProduceRequest};
+use duramen_sim::simulate;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -291,35 +292,40 @@ fn a_full_mailbox_is_named_with_its_limit() {
 
 #[test]
 fn a_consumer_that_does_not_read_is_named_with_its_address() {
-    on_a_system(async {
-        let scenario = Scenario::begin(|_| {}).await;
-        let mut stuck = client(&scenario.node).await;
-        let request = FetchRequest { topic: "log".into(), follow: true, ..FetchRequest::default() };
-        let mut stream = stuck.fetch(request).await.unwrap().into_inner();
-        for _ in 0..64 {
-            let records = vec![Record::of_value(vec![7; 64 << 10], Timestamp(1))];
-            scenario.node.log().propose_records(records).unwrap().await.unwrap();
-        }
-        // The stream gets more data than its windows hold, and then waits for the client.
-        let holds = || {
-            let readers = scenario.node.log().published().readers().list();
-            readers.first().is_some_and(|reader| {
-                reader.wait == duramen::api::readers::ReaderWait::Client && reader.next.0 > 0
-            })
-        };
-        until_async("the stream waits for its client", async || holds()).await;
-        scenario.clock.jump(Duration::from_secs(6));
-        let explained = scenario.until_explained(Reason::ConsumerStuck).await;
-        assert!(explained.sentence.contains("127.0.0.1:"), "{}", explained.sentence);
-        scenario.until_line(&["a consumer reads nothing", "peer=127.0.0.1:", "next_offset="]).await;
-        // The client reads on, and the complaint ends.
-        let mut next = 0;
-        while next < 64 {
-            next = stream.message().await.unwrap().unwrap().next_offset;
-        }
-        until_async("it is forgotten", async || !scenario.is_explained(Reason::ConsumerStuck))
-            .await;
-        scenario.end().await;
+    simulate(|| {
+        on_a_system(async {
+            let scenario = Scenario::begin(|_| {}).await;
+            let mut stuck = client(&scenario.node).await;
+            let request =
+                FetchRequest { topic: "log".into(), follow: true, ..FetchRequest::default() };
+            let mut stream = stuck.fetch(request).await.unwrap().into_inner();
+            for _ in 0..64 {
+                let records = vec![Record::of_value(vec![7; 64 << 10], Timestamp(1))];
+                scenario.node.log().propose_records(records).unwrap().await.unwrap();
+            }
+            // The stream gets more data than its windows hold, and then waits for the client.
+            let holds = || {
+                let readers = scenario.node.log().published().readers().list();
+                readers.first().is_some_and(|reader| {
+                    reader.wait == duramen::api::readers::ReaderWait::Client && reader.next.0 > 0
+                })
+            };
+            until_async("the stream waits for its client", async || holds()).await;
+            scenario.clock.jump(Duration::from_secs(6));
+            let explained = scenario.until_explained(Reason::ConsumerStuck).await;
+            assert!(explained.sentence.contains("127.0.0.1:"), "{}", explained.sentence);
+            scenario
+                .until_line(&["a consumer reads nothing", "peer=127.0.0.1:", "next_offset="])
+                .await;
+            // The client reads on, and the complaint ends.
+            let mut next = 0;
+            while next < 64 {
+                next = stream.message().await.unwrap().unwrap().next_offset;
+            }
+            until_async("it is forgotten", async || !scenario.is_explained(Reason::ConsumerStuck))
+                .await;
+            scenario.end().await;
+        });
     });
 }
 

@@ -10,6 +10,7 @@ use duramen::ops::settings::ByteSize;
 use duramen::supervision::State;
 use duramen::testing::{TestNode, block_on, until_ok};
 use duramen::wire::pb::duramen::v1 as pb;
+use duramen_sim::simulate;
 use futures_util::future::join_all;
 use std::process::Stdio;
 use std::sync::Arc;
@@ -138,27 +139,29 @@ fn after_a_failed_sync_of_the_journal_partitions_go_on_and_explain_says_so() {
 
 #[test]
 fn a_log_that_hangs_holds_up_only_itself() {
-    let disk = SimDisk::new();
-    let node = node_with_topic(&disk);
-    let ((entered, has_entered), (release, released)) = (channel(), channel::<()>());
-    let released = parking_lot::Mutex::new(released);
-    disk.set_sync_hook(Some(Arc::new(move |path| {
-        if path.parent().is_some_and(|directory| directory.ends_with("log/0")) {
-            let _ = (entered.send(()), released.lock().recv());
-        }
-    })));
-    let held = node.log().propose_records(record(0)).unwrap();
-    has_entered.recv().unwrap();
-    // This one sleeps without having said that it may block.
-    let delay = duramen::observe::MessageFault::Delay(Duration::from_secs(3));
-    node.on_message("busy/0/log/flush", "Write", 1, delay);
-    let late = node.partition("busy", 0).propose_records(record(0)).unwrap();
-    node.await_message("busy/0/log/flush", "Write", duramen::observe::Outcome::Handling);
-    let propose = |n| node.partition("busy", n).propose_records(record(0)).unwrap();
-    assert!(block_on(join_all((1..PARTITIONS).map(propose))).iter().all(Result::is_ok));
-    assert_eq!(node.partition("busy", 0).high_watermark(), Offset(0), "the others were first");
-    drop(release);
-    block_on(held).and(block_on(late)).unwrap();
+    simulate(|| {
+        let disk = SimDisk::new();
+        let node = node_with_topic(&disk);
+        let ((entered, has_entered), (release, released)) = (channel(), channel::<()>());
+        let released = parking_lot::Mutex::new(released);
+        disk.set_sync_hook(Some(Arc::new(move |path| {
+            if path.parent().is_some_and(|directory| directory.ends_with("log/0")) {
+                let _ = (entered.send(()), released.lock().recv());
+            }
+        })));
+        let held = node.log().propose_records(record(0)).unwrap();
+        has_entered.recv().unwrap();
+        // This one sleeps without having said that it may block.
+        let delay = duramen::observe::MessageFault::Delay(Duration::from_secs(3));
+        node.on_message("busy/0/log/flush", "Write", 1, delay);
+        let late = node.partition("busy", 0).propose_records(record(0)).unwrap();
+        node.await_message("busy/0/log/flush", "Write", duramen::observe::Outcome::Handling);
+        let propose = |n| node.partition("busy", n).propose_records(record(0)).unwrap();
+        assert!(block_on(join_all((1..PARTITIONS).map(propose))).iter().all(Result::is_ok));
+        assert_eq!(node.partition("busy", 0).high_watermark(), Offset(0), "the others were first");
+        drop(release);
+        block_on(held).and(block_on(late)).unwrap();
+    });
 }
 
 #[test]
@@ -188,20 +191,22 @@ fn panics_in_the_journal_are_reported_and_take_only_the_journal_out_of_service()
 
 #[test]
 fn a_quiet_node_erases_its_journal_and_loses_nothing_in_a_power_cut() {
-    let builder = TestNode::builder().sim_disk(&SimDisk::new()).settings(|it| {
-        (it.log.journal_bytes, it.log.journal_age_max) =
-            (ByteSize(1 << 20), Duration::from_secs(1));
-    });
-    let (node, mut rounds) = (with_topic(builder.start()), 0);
-    for _ in 0..2 {
-        let before = metric(&node, "duramen_journal_appends_total");
-        let is_used = || metric(&node, "duramen_journal_appends_total") > before;
-        rounds = append_until(&node, rounds, "the journal is used", is_used);
-        node.until("its files are erased", |node| {
-            node.sim_disk().list(&node.data_dir().join("journal")).unwrap().is_empty()
+    simulate(|| {
+        let builder = TestNode::builder().sim_disk(&SimDisk::new()).settings(|it| {
+            (it.log.journal_bytes, it.log.journal_age_max) =
+                (ByteSize(1 << 20), Duration::from_secs(1));
         });
-    }
-    assert_all_have(&node.power_cut(CrashMode::Lost).start(), rounds);
+        let (node, mut rounds) = (with_topic(builder.start()), 0);
+        for _ in 0..2 {
+            let before = metric(&node, "duramen_journal_appends_total");
+            let is_used = || metric(&node, "duramen_journal_appends_total") > before;
+            rounds = append_until(&node, rounds, "the journal is used", is_used);
+            node.until("its files are erased", |node| {
+                node.sim_disk().list(&node.data_dir().join("journal")).unwrap().is_empty()
+            });
+        }
+        assert_all_have(&node.power_cut(CrashMode::Lost).start(), rounds);
+    });
 }
 
 #[test]

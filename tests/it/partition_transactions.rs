@@ -14,6 +14,7 @@ use duramen::model::{Offset, Record, Timestamp};
 use duramen::ops::settings::{Settings, Value as _};
 use duramen::partition::handle::PartitionHandle;
 use duramen::testing::{Cluster, TestNode, block_on, until};
+use duramen_sim::simulate;
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{DescribeProducersRequest, ListOffsetsRequest};
@@ -183,35 +184,37 @@ fn damage_that_could_hide_a_transaction_quarantines_the_partition() {
 
 #[test]
 fn retention_stops_at_an_open_transaction_and_a_replica_from_a_snapshot_knows_all_outcomes() {
-    let mut cluster = Cluster::start_with(3, |settings| {
-        small_segments(settings);
-        settings.log.retention_bytes = <_>::read("64KiB").unwrap();
-    });
-    cluster.create_topic("orders", 1, 3);
-    let leader = cluster.leader_of("orders", 0);
-    let behind = cluster.nodes().map(|(number, _)| number).find(|one| *one != leader).unwrap();
-    cluster.stop_node(behind);
-    let log = cluster.node(leader).partition("orders", 0);
-    begin(&log, 9, "removed");
-    end(&log, 9, false);
-    fill_segments(&log, 3);
-    begin(&log, 1, "open");
-    begin(&log, 2, "aborted");
-    end(&log, 2, false);
-    fill_segments(&log, 5);
-    until("retention drops an aborted range", || log.published().settled().aborted.len() == 1);
-    assert!(log.start_offset() <= Offset(5) && log.stable_offset() == Offset(5));
+    simulate(|| {
+        let mut cluster = Cluster::start_with(3, |settings| {
+            small_segments(settings);
+            settings.log.retention_bytes = <_>::read("64KiB").unwrap();
+        });
+        cluster.create_topic("orders", 1, 3);
+        let leader = cluster.leader_of("orders", 0);
+        let behind = cluster.nodes().map(|(number, _)| number).find(|one| *one != leader).unwrap();
+        cluster.stop_node(behind);
+        let log = cluster.node(leader).partition("orders", 0);
+        begin(&log, 9, "removed");
+        end(&log, 9, false);
+        fill_segments(&log, 3);
+        begin(&log, 1, "open");
+        begin(&log, 2, "aborted");
+        end(&log, 2, false);
+        fill_segments(&log, 5);
+        until("retention drops an aborted range", || log.published().settled().aborted.len() == 1);
+        assert!(log.start_offset() <= Offset(5) && log.stable_offset() == Offset(5));
 
-    cluster.restart(behind);
-    let copy = cluster.node(behind).partition("orders", 0);
-    until("the replica has caught up", || copy.high_watermark() == log.high_watermark());
-    assert!(copy.start_offset() > Offset(0) && copy.stable_offset() == Offset(5));
-    assert_eq!(copy.published().settled().aborted.len(), 1);
-    cluster.crash(leader);
-    cluster.until("another leader ends it", |cluster| {
-        cluster.nodes().any(|(_, node)| try_end(&node.partition("orders", 0), 1, true).is_ok())
+        cluster.restart(behind);
+        let copy = cluster.node(behind).partition("orders", 0);
+        until("the replica has caught up", || copy.high_watermark() == log.high_watermark());
+        assert!(copy.start_offset() > Offset(0) && copy.stable_offset() == Offset(5));
+        assert_eq!(copy.published().settled().aborted.len(), 1);
+        cluster.crash(leader);
+        cluster.until("another leader ends it", |cluster| {
+            cluster.nodes().any(|(_, node)| try_end(&node.partition("orders", 0), 1, true).is_ok())
+        });
+        until("retention goes on", || copy.start_offset() > Offset(7));
     });
-    until("retention goes on", || copy.start_offset() > Offset(7));
 }
 
 /// Aborts this many transactions, and waits for the pass that removes them.

@@ -6,6 +6,7 @@ use crate::harness::process::Process;
 use duramen::testing::{Cluster, until};
 use duramen::wire::client::{Client, ClientError, ClientOptions, Queue};
 use duramen::wire::pb::duramen::v1 as pb;
+use duramen_sim::simulate;
 use pb::settled_message::Verdict;
 use prost::Message;
 use serde_json::{Value, json};
@@ -111,35 +112,41 @@ impl Site {
 
 #[test]
 fn a_node_that_is_behind_takes_nothing_for_missing() {
-    let (runtime, cluster) = (runtime(), Cluster::start(3));
-    cluster.until_healthy();
-    let [mut ahead, mut behind] = [1, 3].map(|number| cluster.client(number).queue());
-    let patiently = |what: &str, ask: &mut dyn FnMut() -> bool| cluster.until(what, |_| ask());
-    cluster.isolate(3);
-    let create = pb::CreateNamespaceRequest { name: "work".into(), shards: 1 };
-    patiently("created", &mut || runtime.block_on(ahead.create_namespace(create.clone())).is_ok());
-    let request = enqueue("work", [vec![]]);
-    let added =
-        cluster.until_some("added", |_| runtime.block_on(ahead.enqueue(request.clone())).ok());
-    let id = &added.messages[0].id;
-    let [mut second, mut third] = [behind.clone(), behind.clone()];
-    let answers = runtime.block_on(async {
-        tokio::join!(
-            behind.settle(done(id, None)),
-            second.dequeue(dequeue(1)),
-            third.settle(done(id, result("new", String::new()))),
-        )
+    simulate(|| {
+        let (runtime, cluster) = (runtime(), Cluster::start(3));
+        cluster.until_healthy();
+        let [mut ahead, mut behind] = [1, 3].map(|number| cluster.client(number).queue());
+        let patiently = |what: &str, ask: &mut dyn FnMut() -> bool| cluster.until(what, |_| ask());
+        cluster.isolate(3);
+        let create = pb::CreateNamespaceRequest { name: "work".into(), shards: 1 };
+        patiently("created", &mut || {
+            runtime.block_on(ahead.create_namespace(create.clone())).is_ok()
+        });
+        let request = enqueue("work", [vec![]]);
+        let added =
+            cluster.until_some("added", |_| runtime.block_on(ahead.enqueue(request.clone())).ok());
+        let id = &added.messages[0].id;
+        let [mut second, mut third] = [behind.clone(), behind.clone()];
+        let answers = runtime.block_on(async {
+            tokio::join!(
+                behind.settle(done(id, None)),
+                second.dequeue(dequeue(1)),
+                third.settle(done(id, result("new", String::new()))),
+            )
+        });
+        for error in [answers.0.unwrap_err(), answers.1.unwrap_err(), answers.2.unwrap_err()] {
+            assert_eq!(error.code(), Some(tonic::Code::Unavailable), "{error}");
+        }
+        cluster.heal();
+        patiently("settled", &mut || runtime.block_on(behind.settle(done(id, None))).is_ok());
+        let delete = pb::DeleteNamespaceRequest { name: "work".into() };
+        patiently("deleted", &mut || {
+            runtime.block_on(ahead.delete_namespace(delete.clone())).is_ok()
+        });
+        let late = cluster
+            .until_some("an answer", |_| runtime.block_on(behind.settle(done(id, None))).ok());
+        assert_eq!(late.settled, [false], "messages of a deleted namespace are gone");
     });
-    for error in [answers.0.unwrap_err(), answers.1.unwrap_err(), answers.2.unwrap_err()] {
-        assert_eq!(error.code(), Some(tonic::Code::Unavailable), "{error}");
-    }
-    cluster.heal();
-    patiently("settled", &mut || runtime.block_on(behind.settle(done(id, None))).is_ok());
-    let delete = pb::DeleteNamespaceRequest { name: "work".into() };
-    patiently("deleted", &mut || runtime.block_on(ahead.delete_namespace(delete.clone())).is_ok());
-    let late =
-        cluster.until_some("an answer", |_| runtime.block_on(behind.settle(done(id, None))).ok());
-    assert_eq!(late.settled, [false], "messages of a deleted namespace are gone");
 }
 
 #[test]

@@ -6,6 +6,7 @@ use crate::harness::slow_link::SlowLink;
 use duramen::testing::{Cluster, block_on, until, until_async, until_ok_async};
 use duramen::wire::client::{Client, ClientOptions, Queue};
 use duramen::wire::pb::duramen::v1 as pb;
+use duramen_sim::simulate;
 use pb::settled_message::Verdict;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -197,26 +198,29 @@ async fn large_messages_of_many_shards_come_in_several_answers_and_lose_no_attem
 
 #[test]
 fn every_node_serves_all_shards_and_the_loss_of_one_node_loses_nothing() {
-    let mut cluster = Cluster::start(3);
-    let mut at: Vec<Work> = (1..=3).map(|n| Work(cluster.client(n).queue())).collect();
-    let mut left = block_on(async {
-        let request = pb::CreateNamespaceRequest { name: "work".into(), shards: 3 };
-        until_ok_async("create", async || at[0].0.create_namespace(request.clone()).await).await;
-        let ids = at[1].add_keyed(60).await;
-        assert_eq!(at[2].add_keyed(60).await, ids);
-        BTreeSet::from_iter(ids)
+    simulate(|| {
+        let mut cluster = Cluster::start(3);
+        let mut at: Vec<Work> = (1..=3).map(|n| Work(cluster.client(n).queue())).collect();
+        let mut left = block_on(async {
+            let request = pb::CreateNamespaceRequest { name: "work".into(), shards: 3 };
+            until_ok_async("create", async || at[0].0.create_namespace(request.clone()).await)
+                .await;
+            let ids = at[1].add_keyed(60).await;
+            assert_eq!(at[2].add_keyed(60).await, ids);
+            BTreeSet::from_iter(ids)
+        });
+        // Each shard needs all its replicas before one is lost.
+        cluster.until_healthy();
+        let leader = cluster.leader_of("work", 1);
+        cluster.crash(leader);
+        at.remove(leader - 1);
+        while !left.is_empty() {
+            // Messages whose delivery is lost in an election come again when their lease ends.
+            let ids = block_on(at[0].lease(10, 10_000));
+            assert!(ids.iter().all(|id| left.remove(id)), "none comes twice");
+            block_on(at[1].finish(&ids, None));
+        }
     });
-    // Each shard needs all its replicas before one is lost.
-    cluster.until_healthy();
-    let leader = cluster.leader_of("work", 1);
-    cluster.crash(leader);
-    at.remove(leader - 1);
-    while !left.is_empty() {
-        // Messages whose delivery is lost in an election come again when their lease ends.
-        let ids = block_on(at[0].lease(10, 10_000));
-        assert!(ids.iter().all(|id| left.remove(id)), "none comes twice");
-        block_on(at[1].finish(&ids, None));
-    }
 }
 
 #[tokio::test]
@@ -313,36 +317,39 @@ fn a_slow_shard_raises_an_alert() {
 
 #[test]
 fn a_slow_shard_delivers_whether_or_not_the_others_have_messages() {
-    let (_cluster, link, mut work) = with_slow_link();
-    block_on(async {
-        let mut left = BTreeSet::from_iter(work.add_keyed(60).await);
-        link.delay(Duration::from_millis(300));
-        let (namespace, queue) = ("work".into(), "idle".into());
-        let request = pb::DequeueStreamRequest { namespace, queue, lease_ms: 0, credit: 1 };
-        let _waits_at_another_queue = work.0.dequeue_stream(request).await.unwrap();
-        let mut complete = 0;
-        until_async("two peeks in a row show all shards", async || {
-            complete = if work.peek(60).await == left { complete + 1 } else { 0 };
-            complete == 2
-        })
-        .await;
-        // The other shards never run out: each message that they deliver is replaced.
-        let mut turns = 0;
-        until_async("the slow shard has two turns", async || {
-            let ids = work.take(3).await;
-            assert!(ids.iter().all(|id| left.remove(id)), "none comes twice");
-            left.extend(work.add(vec![message(1000, ""); ids.len()]).await);
-            turns += u32::from(ids.iter().any(|id| shard_of(id) == SLOW_SHARD));
-            turns == 2
-        })
-        .await;
-        while !left.is_empty() {
-            assert!(work.take(100).await.iter().all(|id| left.remove(id)), "none comes twice");
-        }
-        let (namespace, queue) = ("work".into(), "q".into());
-        let request = pb::DequeueRequest { namespace, queue, ..Default::default() };
-        let last = until_ok_async("empty", async || work.0.dequeue(request.clone()).await).await;
-        assert_eq!(last.messages, []);
+    simulate(|| {
+        let (_cluster, link, mut work) = with_slow_link();
+        block_on(async {
+            let mut left = BTreeSet::from_iter(work.add_keyed(60).await);
+            link.delay(Duration::from_millis(300));
+            let (namespace, queue) = ("work".into(), "idle".into());
+            let request = pb::DequeueStreamRequest { namespace, queue, lease_ms: 0, credit: 1 };
+            let _waits_at_another_queue = work.0.dequeue_stream(request).await.unwrap();
+            let mut complete = 0;
+            until_async("two peeks in a row show all shards", async || {
+                complete = if work.peek(60).await == left { complete + 1 } else { 0 };
+                complete == 2
+            })
+            .await;
+            // The other shards never run out: each message that they deliver is replaced.
+            let mut turns = 0;
+            until_async("the slow shard has two turns", async || {
+                let ids = work.take(3).await;
+                assert!(ids.iter().all(|id| left.remove(id)), "none comes twice");
+                left.extend(work.add(vec![message(1000, ""); ids.len()]).await);
+                turns += u32::from(ids.iter().any(|id| shard_of(id) == SLOW_SHARD));
+                turns == 2
+            })
+            .await;
+            while !left.is_empty() {
+                assert!(work.take(100).await.iter().all(|id| left.remove(id)), "none comes twice");
+            }
+            let (namespace, queue) = ("work".into(), "q".into());
+            let request = pb::DequeueRequest { namespace, queue, ..Default::default() };
+            let last =
+                until_ok_async("empty", async || work.0.dequeue(request.clone()).await).await;
+            assert_eq!(last.messages, []);
+        });
+        link.delay(Duration::ZERO);
     });
-    link.delay(Duration::ZERO);
 }

@@ -10,6 +10,7 @@ use duramen::observe::{MessageFault, Outcome};
 use duramen::ops::settings::Settings;
 use duramen::supervision::Fault;
 use duramen::testing::{LoadPlan, PATIENCE, TestNode, What, block_on};
+use duramen_sim::simulate;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{ProduceRequest, TopicName};
 use serde_json::Value;
@@ -194,13 +195,15 @@ fn a_hung_shard_stops_only_its_own_partitions_and_connections_until_it_is_replac
 
 #[test]
 fn the_watchdog_replaces_a_hung_shard_that_has_only_connections() {
-    let node = start(|settings| {
-        settings.supervision.hang_after = Duration::from_secs(1);
-        settings.supervision.restarts_max = 100;
+    simulate(|| {
+        let node = start(|settings| {
+            settings.supervision.hang_after = Duration::from_secs(1);
+            settings.supervision.restarts_max = 100;
+        });
+        let before = connect_to_each(&node);
+        let mark = node.inject("shard-2", Fault::Hang(FOR_EVER));
+        node.await_event_after(mark, "shard-2", What::Abandoned);
+        drop(before);
+        connect_to_each(&node);
     });
-    let before = connect_to_each(&node);
-    let mark = node.inject("shard-2", Fault::Hang(FOR_EVER));
-    node.await_event_after(mark, "shard-2", What::Abandoned);
-    drop(before);
-    connect_to_each(&node);
 }

@@ -7,6 +7,7 @@ use duramen::ops::settings::{Settings, Value};
 use duramen::testing::{Cluster, block_on, until, until_ok};
 use duramen::wire::client::{Consistency, FetchOptions, Position, Target};
 use duramen::wire::pb::duramen::v1 as pb;
+use duramen_sim::simulate;
 use pb::change_access_request::Change;
 use prost::Message;
 use std::net::SocketAddr;
@@ -215,23 +216,25 @@ fn a_canary_gets_nothing_through_crashes_new_leaders_reloads_and_a_node_that_joi
 
 #[test]
 fn a_permission_revoked_at_one_node_is_revoked_on_all() {
-    let issuer = Issuer::new();
-    let cluster = start(&issuer, 3);
-    let first = cluster.node(1).rpc_addr();
-    enforce_everywhere(&issuer, &cluster, "p, alice, log, produce");
-    for address in addresses(&cluster) {
-        let mut alice = issuer.client(address, "alice");
-        until("alice may", || block_on(alice.produce_once(&log(), batch("alice"))).is_ok());
-    }
-    issuer.change(first, Change::Remove("p, alice, log, produce".into()));
-    for address in addresses(&cluster) {
-        let mut alice = issuer.client(address, "alice");
-        let refused = || block_on(alice.produce_once(&log(), batch("late")));
-        let mut refused = refused;
-        until("alice may no more", || code(&refused()) == Some(Code::PermissionDenied));
-    }
-    let stored = cluster.node(cluster.leader_of(FIRST_TOPIC, 0)).values().unwrap();
-    assert!(stored.iter().filter(|value| *value == b"alice").count() >= 3);
+    simulate(|| {
+        let issuer = Issuer::new();
+        let cluster = start(&issuer, 3);
+        let first = cluster.node(1).rpc_addr();
+        enforce_everywhere(&issuer, &cluster, "p, alice, log, produce");
+        for address in addresses(&cluster) {
+            let mut alice = issuer.client(address, "alice");
+            until("alice may", || block_on(alice.produce_once(&log(), batch("alice"))).is_ok());
+        }
+        issuer.change(first, Change::Remove("p, alice, log, produce".into()));
+        for address in addresses(&cluster) {
+            let mut alice = issuer.client(address, "alice");
+            let refused = || block_on(alice.produce_once(&log(), batch("late")));
+            let mut refused = refused;
+            until("alice may no more", || code(&refused()) == Some(Code::PermissionDenied));
+        }
+        let stored = cluster.node(cluster.leader_of(FIRST_TOPIC, 0)).values().unwrap();
+        assert!(stored.iter().filter(|value| *value == b"alice").count() >= 3);
+    });
 }
 
 /// A request as one node forwards it to another.

@@ -9,6 +9,7 @@ use duramen::testing::{TestNode, block_on, until};
 use duramen::wire::client::Target;
 use duramen::wire::pb::duramen::v1::{TestAccessRequest, change_access_request as change};
 use duramen::wire::pb::log::v1 as book;
+use duramen_sim::simulate;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -47,25 +48,27 @@ fn a_right_that_is_taken_ends_open_streams_also_those_that_wait() {
 
 #[test]
 fn a_stream_ends_when_its_token_expires() {
-    let issuer = Issuer::new();
-    let node = TestNode::builder()
-        .settings(|settings| {
-            issuer.trusted()(settings);
-            settings.access.token_leeway = Duration::ZERO;
-        })
-        .start();
-    issuer.enforce(node.rpc_addr(), "p, alice, log, consume");
-    let token = issuer.token_for("alice", Duration::from_secs(3));
-    let options = duramen::wire::client::ClientOptions {
-        token: duramen::wire::client::Bearer::new(&token).unwrap(),
-        ..Default::default()
-    };
-    let address = node.rpc_addr().to_string();
-    let ended = block_on(async {
-        let mut client = duramen::wire::client::Client::connect(&address, options).await?;
-        client.fetch(&log(), FOLLOW).await?.next().await
+    simulate(|| {
+        let issuer = Issuer::new();
+        let node = TestNode::builder()
+            .settings(|settings| {
+                issuer.trusted()(settings);
+                settings.access.token_leeway = Duration::ZERO;
+            })
+            .start();
+        issuer.enforce(node.rpc_addr(), "p, alice, log, consume");
+        let token = issuer.token_for("alice", Duration::from_secs(3));
+        let options = duramen::wire::client::ClientOptions {
+            token: duramen::wire::client::Bearer::new(&token).unwrap(),
+            ..Default::default()
+        };
+        let address = node.rpc_addr().to_string();
+        let ended = block_on(async {
+            let mut client = duramen::wire::client::Client::connect(&address, options).await?;
+            client.fetch(&log(), FOLLOW).await?.next().await
+        });
+        assert_eq!(code(&ended), Some(Code::Unauthenticated), "{ended:?}");
     });
-    assert_eq!(code(&ended), Some(Code::Unauthenticated), "{ended:?}");
 }
 
 /// Calls through the book's own interface, with a token.

@@ -5,6 +5,7 @@ use super::passwords::{PASSWORD, http_status, scram_exchange, sees_log, set_user
 use crate::frontends::kafka::Client;
 use duramen::access::scram::Scram;
 use duramen::testing::{PATIENCE, TestNode, block_on, until};
+use duramen_sim::simulate;
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::{ApiVersionsRequest, SaslHandshakeRequest};
 use std::time::Duration;
@@ -99,17 +100,19 @@ fn failures_with_raw_tokens_slow_down_the_address_on_all_ports() {
 
 #[test]
 fn an_idle_connection_is_closed_when_its_raw_bearer_token_expires() {
-    let issuer = Issuer::new();
-    let builder = TestNode::builder().settings(issuer.trusted());
-    let node = builder.settings(|it| it.access.token_leeway = Duration::ZERO).start();
-    issuer.enforce(node.rpc_addr(), "p, ada, log, consume");
-    let sign_in = |lifetime| {
-        let mut client = connect(&node, "OAUTHBEARER");
-        let token = issuer.token_for("ada", lifetime);
-        say(&mut client, &format!("n,,\u{1}auth=Bearer {token}\u{1}\u{1}")).ok().map(|_| client)
-    };
-    let mut lasting = sign_in(Duration::from_secs(3600)).unwrap();
-    let mut brief = node.until_some("a sign-in in time", |_| sign_in(Duration::from_secs(2)));
-    assert_closed(&mut brief);
-    assert!(sees_log(&mut lasting));
+    simulate(|| {
+        let issuer = Issuer::new();
+        let builder = TestNode::builder().settings(issuer.trusted());
+        let node = builder.settings(|it| it.access.token_leeway = Duration::ZERO).start();
+        issuer.enforce(node.rpc_addr(), "p, ada, log, consume");
+        let sign_in = |lifetime| {
+            let mut client = connect(&node, "OAUTHBEARER");
+            let token = issuer.token_for("ada", lifetime);
+            say(&mut client, &format!("n,,\u{1}auth=Bearer {token}\u{1}\u{1}")).ok().map(|_| client)
+        };
+        let mut lasting = sign_in(Duration::from_secs(3600)).unwrap();
+        let mut brief = node.until_some("a sign-in in time", |_| sign_in(Duration::from_secs(2)));
+        assert_closed(&mut brief);
+        assert!(sees_log(&mut lasting));
+    });
 }

@@ -8,6 +8,7 @@ use duramen::testing::{PATIENCE, TestNode, block_on, until};
 use duramen::wire::client::{Answer, Target};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen::wire::pb::duramen::v1::change_access_request::Change;
+use duramen_sim::simulate;
 use prost::Message;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -194,46 +195,48 @@ fn streams_of_a_token_go_on_when_another_key_comes_beside_its_own() {
 
 #[test]
 fn a_peer_that_may_be_none_any_more_is_cut_off() {
-    let issuer = Issuer::new();
-    let node = TestNode::builder().settings(issuer.trusted()).start();
-    issuer.enforce(node.rpc_addr(), "p, bob, *, peer");
-    let catalogue = node.cluster().control.catalogue();
-    let (number, known) = catalogue.nodes.first_key_value().unwrap();
-    let introduction = pb::Introduction {
-        cluster_id: catalogue.cluster_id.clone(),
-        node: number.0,
-        uuid: known.uuid.clone(),
-        to: number.0,
-        to_uuid: known.uuid.clone(),
-        protocol_min: 1,
-        protocol_max: duramen::model::PROTOCOL,
-        version: "0".into(),
-    };
-    let frame = pb::PeerFrame { introduction: Some(introduction), ..Default::default() };
-    let (frames, messages) = mpsc::channel::<Bytes>(1);
-    block_on(frames.send(frame.encode_to_vec().into())).unwrap();
-    let channel = block_on(raw::channel(node.rpc_addr()));
-    let mut notices = block_on(raw::stream(
-        channel,
-        "/duramen.v1.Peer/Exchange",
-        &bearer(&issuer.token("bob")),
-        ReceiverStream::new(messages),
-    ))
-    .unwrap();
-    block_on(frames.send(Bytes::new())).unwrap();
-    assert!(block_on(notices.message()).unwrap().is_some(), "frames are taken");
-    issuer.change(node.rpc_addr(), Change::Remove("p, bob, *, peer".into()));
-    let told = async {
-        loop {
-            match notices.message().await {
-                Ok(Some(_)) => {}
-                ended => break ended,
+    simulate(|| {
+        let issuer = Issuer::new();
+        let node = TestNode::builder().settings(issuer.trusted()).start();
+        issuer.enforce(node.rpc_addr(), "p, bob, *, peer");
+        let catalogue = node.cluster().control.catalogue();
+        let (number, known) = catalogue.nodes.first_key_value().unwrap();
+        let introduction = pb::Introduction {
+            cluster_id: catalogue.cluster_id.clone(),
+            node: number.0,
+            uuid: known.uuid.clone(),
+            to: number.0,
+            to_uuid: known.uuid.clone(),
+            protocol_min: 1,
+            protocol_max: duramen::model::PROTOCOL,
+            version: "0".into(),
+        };
+        let frame = pb::PeerFrame { introduction: Some(introduction), ..Default::default() };
+        let (frames, messages) = mpsc::channel::<Bytes>(1);
+        block_on(frames.send(frame.encode_to_vec().into())).unwrap();
+        let channel = block_on(raw::channel(node.rpc_addr()));
+        let mut notices = block_on(raw::stream(
+            channel,
+            "/duramen.v1.Peer/Exchange",
+            &bearer(&issuer.token("bob")),
+            ReceiverStream::new(messages),
+        ))
+        .unwrap();
+        block_on(frames.send(Bytes::new())).unwrap();
+        assert!(block_on(notices.message()).unwrap().is_some(), "frames are taken");
+        issuer.change(node.rpc_addr(), Change::Remove("p, bob, *, peer".into()));
+        let told = async {
+            loop {
+                match notices.message().await {
+                    Ok(Some(_)) => {}
+                    ended => break ended,
+                }
             }
-        }
-    };
-    let ended = block_on(async { tokio::time::timeout(PATIENCE, told).await });
-    let ended = ended.expect("it is told");
-    assert_eq!(ended.unwrap_err().code(), Code::PermissionDenied);
+        };
+        let ended = block_on(async { tokio::time::timeout(PATIENCE, told).await });
+        let ended = ended.expect("it is told");
+        assert_eq!(ended.unwrap_err().code(), Code::PermissionDenied);
+    });
 }
 
 #[test]

@@ -10,6 +10,7 @@ use duramen::testing::{Cluster, block_on, until, until_ok};
 use duramen::wire::client::{Admin, ClientError};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen::wire::pb::duramen::v1::change_access_request::Change;
+use duramen_sim::simulate;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::Code;
@@ -36,107 +37,115 @@ fn catalogue(cluster: &Cluster, number: usize) -> Arc<Catalogue> {
 
 #[test]
 fn a_request_from_a_stale_node_is_authorized_by_the_policy_at_its_log_position() {
-    let issuer = Issuer::new();
-    // Without this limit the node uses its old policy for ever.
-    let cluster = start_with(&issuer, 3, |settings| settings.access.stale_after = None);
-    let stale = follower(&cluster);
-    let elsewhere = cluster.nodes().find(|(number, _)| *number != stale).unwrap().1.rpc_addr();
-    enforce_everywhere(&issuer, &cluster, "p, alice, a-*, create\np, bob, a-*, create");
-    let mut alice = issuer.client(cluster.node(stale).rpc_addr(), "alice").admin();
-    let mut bob = issuer.client(cluster.node(stale).rpc_addr(), "bob").admin();
-    until("alice may, asking there", || create(&mut alice, "a-1").is_ok());
+    simulate(|| {
+        let issuer = Issuer::new();
+        // Without this limit the node uses its old policy for ever.
+        let cluster = start_with(&issuer, 3, |settings| settings.access.stale_after = None);
+        let stale = follower(&cluster);
+        let elsewhere = cluster.nodes().find(|(number, _)| *number != stale).unwrap().1.rpc_addr();
+        enforce_everywhere(&issuer, &cluster, "p, alice, a-*, create\np, bob, a-*, create");
+        let mut alice = issuer.client(cluster.node(stale).rpc_addr(), "alice").admin();
+        let mut bob = issuer.client(cluster.node(stale).rpc_addr(), "bob").admin();
+        until("alice may, asking there", || create(&mut alice, "a-1").is_ok());
 
-    cluster.isolate(stale);
-    issuer.change(elsewhere, Change::Remove("p, alice, a-*, create".into()));
-    let refused = create(&mut alice, "a-2");
-    assert_eq!(code(&refused), Some(Code::PermissionDenied), "{refused:?}");
-    let text = refused.unwrap_err().to_string();
-    assert!(text.contains("alice not permitted to create to a-2"), "{text}");
-    // The stale node itself would still permit it.
-    let known = catalogue(&cluster, stale);
-    assert!(known.access.policy.permits("alice", Action::Create, "a-2"), "{known:?}");
-    // The control: a request that is still permitted succeeds in the same way.
-    until("bob may", || match create(&mut bob, "a-3") {
-        Ok(_) => true,
-        Err(ClientError::Refused(refusal)) => refusal.code == Code::AlreadyExists,
-        Err(_) => false,
+        cluster.isolate(stale);
+        issuer.change(elsewhere, Change::Remove("p, alice, a-*, create".into()));
+        let refused = create(&mut alice, "a-2");
+        assert_eq!(code(&refused), Some(Code::PermissionDenied), "{refused:?}");
+        let text = refused.unwrap_err().to_string();
+        assert!(text.contains("alice not permitted to create to a-2"), "{text}");
+        // The stale node itself would still permit it.
+        let known = catalogue(&cluster, stale);
+        assert!(known.access.policy.permits("alice", Action::Create, "a-2"), "{known:?}");
+        // The control: a request that is still permitted succeeds in the same way.
+        until("bob may", || match create(&mut bob, "a-3") {
+            Ok(_) => true,
+            Err(ClientError::Refused(refusal)) => refusal.code == Code::AlreadyExists,
+            Err(_) => false,
+        });
+        cluster.heal();
+        let has = |catalogue: &Catalogue, name: &str| {
+            catalogue.topics.contains_key(&TopicName::new(name).unwrap())
+        };
+        cluster.until("all know of bob's", |cluster| {
+            (1..=3).all(|number| has(&catalogue(cluster, number), "a-3"))
+        });
+        assert!(!has(&catalogue(&cluster, stale), "a-2"));
     });
-    cluster.heal();
-    let has = |catalogue: &Catalogue, name: &str| {
-        catalogue.topics.contains_key(&TopicName::new(name).unwrap())
-    };
-    cluster.until("all know of bob's", |cluster| {
-        (1..=3).all(|number| has(&catalogue(cluster, number), "a-3"))
-    });
-    assert!(!has(&catalogue(&cluster, stale), "a-2"));
 }
 
 #[test]
 fn a_node_that_is_cut_off_denies_once_its_policy_may_be_old_and_permits_when_it_knows_again() {
-    let issuer = Issuer::new();
-    let cluster = start_with(&issuer, 3, |settings| {
-        settings.access.stale_after = Some(Duration::from_secs(2));
-    });
-    let stale = follower(&cluster);
-    let elsewhere = cluster.nodes().find(|(number, _)| *number != stale).unwrap().1.rpc_addr();
-    enforce_everywhere(&issuer, &cluster, "p, alice, log, *\np, bob, log, *\np, bob, *, observe");
-    let address = cluster.node(stale).rpc_addr();
-    let mut alice = issuer.client(address, "alice");
-    until("alice may", || block_on(alice.produce_once(&log(), batch("alice"))).is_ok());
-    // On a busy machine the node may doubt its policy for a moment before it is cut off.
-    let mut reading = until_ok("alice reads", || {
-        let mut reading = block_on(alice.fetch(&log(), FOLLOW))?;
-        assert!(block_on(reading.next())?.is_some());
-        Ok::<_, ClientError>(reading)
-    });
-    let waiting = std::thread::spawn(move || {
-        block_on(async {
-            loop {
-                // Records that were appended before may still arrive.
-                match reading.next().await {
-                    Ok(Some(_)) => {}
-                    ended => break ended,
+    simulate(|| {
+        let issuer = Issuer::new();
+        let cluster = start_with(&issuer, 3, |settings| {
+            settings.access.stale_after = Some(Duration::from_secs(2));
+        });
+        let stale = follower(&cluster);
+        let elsewhere = cluster.nodes().find(|(number, _)| *number != stale).unwrap().1.rpc_addr();
+        enforce_everywhere(
+            &issuer,
+            &cluster,
+            "p, alice, log, *\np, bob, log, *\np, bob, *, observe",
+        );
+        let address = cluster.node(stale).rpc_addr();
+        let mut alice = issuer.client(address, "alice");
+        until("alice may", || block_on(alice.produce_once(&log(), batch("alice"))).is_ok());
+        // On a busy machine the node may doubt its policy for a moment before it is cut off.
+        let mut reading = until_ok("alice reads", || {
+            let mut reading = block_on(alice.fetch(&log(), FOLLOW))?;
+            assert!(block_on(reading.next())?.is_some());
+            Ok::<_, ClientError>(reading)
+        });
+        let waiting = std::thread::spawn(move || {
+            block_on(async {
+                loop {
+                    // Records that were appended before may still arrive.
+                    match reading.next().await {
+                        Ok(Some(_)) => {}
+                        ended => break ended,
+                    }
                 }
-            }
-        })
-    });
+            })
+        });
 
-    cluster.isolate(stale);
-    issuer.change(elsewhere, Change::Remove("p, alice, log, *".into()));
-    let mut described = Ok(());
-    until("what it knew counts no more", || {
-        described = block_on(alice.describe(FIRST_TOPIC)).map(drop);
-        code(&described) == Some(Code::Unavailable)
-    });
-    let text = described.unwrap_err().to_string();
-    assert!(text.contains("access.stale_after"), "{text}");
-    let ended = waiting.join().unwrap();
-    assert_eq!(code(&ended), Some(Code::Unavailable), "{ended:?}");
-    // Permitted clients are refused too: the node cannot know whether they still are. Its status says why.
-    let bob = || block_on(issuer.client(address, "bob").describe(FIRST_TOPIC));
-    assert_eq!(code(&bob()), Some(Code::Unavailable));
-    // Administrators from the node's own settings can still find out what is wrong.
-    let status = block_on(issuer.admin(address).cluster_status(pb::ClusterStatusRequest {}));
-    let troubles = status.unwrap().troubles;
-    assert!(troubles.iter().any(|text| text.contains("may be cut off")), "{troubles:?}");
-    // Only its metrics go by the last policy that it knew: they report the outage.
-    let asked = [("bob", "/metrics"), ("alice", "/metrics"), ("bob", "/observe/tree")];
-    let statuses = asked.map(|(who, path)| {
-        super::ports::http(
-            cluster.node(stale).http_addr(),
-            "GET",
-            path,
-            Some(&issuer.token(who)),
-            "",
-        )
-        .0
-    });
-    assert_eq!(statuses, [200, 403, 503]);
+        cluster.isolate(stale);
+        issuer.change(elsewhere, Change::Remove("p, alice, log, *".into()));
+        let mut described = Ok(());
+        until("what it knew counts no more", || {
+            described = block_on(alice.describe(FIRST_TOPIC)).map(drop);
+            code(&described) == Some(Code::Unavailable)
+        });
+        let text = described.unwrap_err().to_string();
+        assert!(text.contains("access.stale_after"), "{text}");
+        let ended = waiting.join().unwrap();
+        assert_eq!(code(&ended), Some(Code::Unavailable), "{ended:?}");
+        // Permitted clients are refused too: the node cannot know whether they still are. Its status says why.
+        let bob = || block_on(issuer.client(address, "bob").describe(FIRST_TOPIC));
+        assert_eq!(code(&bob()), Some(Code::Unavailable));
+        // Administrators from the node's own settings can still find out what is wrong.
+        let status = block_on(issuer.admin(address).cluster_status(pb::ClusterStatusRequest {}));
+        let troubles = status.unwrap().troubles;
+        assert!(troubles.iter().any(|text| text.contains("may be cut off")), "{troubles:?}");
+        // Only its metrics go by the last policy that it knew: they report the outage.
+        let asked = [("bob", "/metrics"), ("alice", "/metrics"), ("bob", "/observe/tree")];
+        let statuses = asked.map(|(who, path)| {
+            super::ports::http(
+                cluster.node(stale).http_addr(),
+                "GET",
+                path,
+                Some(&issuer.token(who)),
+                "",
+            )
+            .0
+        });
+        assert_eq!(statuses, [200, 403, 503]);
 
-    cluster.heal();
-    until("bob may again", || bob().is_ok());
-    let refused = block_on(alice.describe(FIRST_TOPIC));
-    assert_eq!(code(&refused), Some(Code::PermissionDenied), "{refused:?}");
+        cluster.heal();
+        until("bob may again", || bob().is_ok());
+        let refused = block_on(alice.describe(FIRST_TOPIC));
+        assert_eq!(code(&refused), Some(Code::PermissionDenied), "{refused:?}");
+    });
 }
 
 #[test]

@@ -10,6 +10,7 @@ use duramen::model::{Offset, Record, Timestamp, TopicName};
 use duramen::ops::settings::Value;
 use duramen::testing::{Cluster, block_on, until, until_ok};
 use duramen::wire::pb::duramen::v1 as pb;
+use duramen_sim::simulate;
 use duramen_store::Store;
 use std::future::poll_fn;
 use std::pin::pin;
@@ -94,52 +95,56 @@ fn an_open_transaction_is_left_out_whenever_it_commits_and_a_pause_ends_by_itsel
 
 #[test]
 fn a_backup_goes_on_through_a_change_of_leaders_and_starts_over_without_a_dead_node() {
-    let (mut cluster, (store, _)) = (Cluster::start(3), Store::in_memory());
-    cluster.create_topic("t", 1, 3);
-    append(&cluster, "t", &["a"]);
-    let first = cluster.leader_of("t", 0);
-    let (moved, notes) = create_around(&store, &source(&cluster), || {
-        let request = pb::TransferLeaderRequest { topic: "t".into(), ..Default::default() };
-        until_ok("it is asked for", || {
-            block_on(cluster.admin(first).transfer_leader(request.clone()))
+    simulate(|| {
+        let (mut cluster, (store, _)) = (Cluster::start(3), Store::in_memory());
+        cluster.create_topic("t", 1, 3);
+        append(&cluster, "t", &["a"]);
+        let first = cluster.leader_of("t", 0);
+        let (moved, notes) = create_around(&store, &source(&cluster), || {
+            let request = pb::TransferLeaderRequest { topic: "t".into(), ..Default::default() };
+            until_ok("it is asked for", || {
+                block_on(cluster.admin(first).transfer_leader(request.clone()))
+            });
+            cluster.until("another node leads", |cluster| cluster.leader_of("t", 0) != first);
+            append(&cluster, "t", &["b"]);
         });
-        cluster.until("another node leads", |cluster| cluster.leader_of("t", 0) != first);
-        append(&cluster, "t", &["b"]);
+        assert_eq!((values(&store, &moved, "t"), &*notes), (vec!["a".into()], ""));
+        cluster.until_healthy();
+        let (again, notes) = create_around(&store, &source(&cluster), || {
+            cluster.crash(cluster.leader_of("t", 0));
+            append(&cluster, "t", &["c"]);
+        });
+        assert!(notes.contains("starts over") && notes.contains("without a node"), "{notes}");
+        assert_eq!(values(&store, &again, "t"), ["a", "b", "c"]);
     });
-    assert_eq!((values(&store, &moved, "t"), &*notes), (vec!["a".into()], ""));
-    cluster.until_healthy();
-    let (again, notes) = create_around(&store, &source(&cluster), || {
-        cluster.crash(cluster.leader_of("t", 0));
-        append(&cluster, "t", &["c"]);
-    });
-    assert!(notes.contains("starts over") && notes.contains("without a node"), "{notes}");
-    assert_eq!(values(&store, &again, "t"), ["a", "b", "c"]);
 }
 
 #[test]
 fn a_stuck_commit_and_a_missing_leader_are_named_before_any_commit_is_paused() {
-    let (cluster, (store, _)) = (Cluster::start(1), Store::in_memory());
-    let (node, source, meter) = (cluster.node(1), source(&cluster), Meter::default());
-    cluster.create_topic("down", 1, 1);
-    let producer = Producer::start(node.kafka_addr(), "stuck", 600_000);
-    let kafka = &mut block_on(Kafka::connect(node.kafka_addr()));
-    until_ok("it is sent", || producer.send(kafka, "down", 0, "x"));
-    block_on(node.tree().remove(&node.path("partitions/down/0"))).unwrap();
-    producer.end(kafka, true).unwrap_err();
-    let mut creating = pin!(backup::create(&store, &source, &meter));
-    let note = block_on(poll_fn(|context| {
-        assert!(creating.as_mut().poll(context).is_pending());
-        meter.take_notes().pop().map_or(Poll::Pending, Poll::Ready)
-    }));
-    // A pause that runs out names neither.
-    assert!(note.contains("no leader answers for down/0"), "{note}");
-    assert!(
-        note.contains("transaction stuck is stuck") && note.contains("partition down/0"),
-        "{note}"
-    );
-    block_on(cluster.admin(1).delete_topic(pb::DeleteTopicRequest { name: "down".into() }))
-        .unwrap();
-    block_on(creating).unwrap();
+    simulate(|| {
+        let (cluster, (store, _)) = (Cluster::start(1), Store::in_memory());
+        let (node, source, meter) = (cluster.node(1), source(&cluster), Meter::default());
+        cluster.create_topic("down", 1, 1);
+        let producer = Producer::start(node.kafka_addr(), "stuck", 600_000);
+        let kafka = &mut block_on(Kafka::connect(node.kafka_addr()));
+        until_ok("it is sent", || producer.send(kafka, "down", 0, "x"));
+        block_on(node.tree().remove(&node.path("partitions/down/0"))).unwrap();
+        producer.end(kafka, true).unwrap_err();
+        let mut creating = pin!(backup::create(&store, &source, &meter));
+        let note = block_on(poll_fn(|context| {
+            assert!(creating.as_mut().poll(context).is_pending());
+            meter.take_notes().pop().map_or(Poll::Pending, Poll::Ready)
+        }));
+        // A pause that runs out names neither.
+        assert!(note.contains("no leader answers for down/0"), "{note}");
+        assert!(
+            note.contains("transaction stuck is stuck") && note.contains("partition down/0"),
+            "{note}"
+        );
+        block_on(cluster.admin(1).delete_topic(pb::DeleteTopicRequest { name: "down".into() }))
+            .unwrap();
+        block_on(creating).unwrap();
+    });
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use super::kafka::Client;
 use super::kafka_groups::{join, metadata, topic};
 use duramen::testing::{Cluster, TestNode, block_on, until};
+use duramen_sim::simulate;
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::create_partitions_request::{
     CreatePartitionsAssignment, CreatePartitionsTopic,
@@ -83,49 +84,53 @@ fn replicas_are_placed_as_named_and_nonsense_gets_kafkas_errors() {
 
 #[test]
 fn the_default_number_of_partitions_and_the_first_wait_of_a_group_are_settings() {
-    let delay = Duration::from_millis(1500);
-    let node = TestNode::builder().settings(move |settings| {
-        settings.kafka.num_partitions = 3;
-        settings.kafka.group_initial_rebalance_delay = delay;
-    });
-    let node = node.start();
-    let client = &mut block_on(Client::connect(node.kafka_addr()));
-    let trial = CreateTopicsRequest::default().with_topics(vec![counted("asked", -1, -1)]);
-    let tried = block_on(client.ask(7, &trial.with_validate_only(true))).topics.remove(0);
-    let created = create(client, counted("asked", -1, -1));
-    assert_eq!((created.num_partitions, created.replication_factor), (3, 1));
-    assert!(created.configs.iter().flatten().any(|config| &*config.name == "retention.ms"));
-    assert_eq!(tried.with_topic_id(created.topic_id), created);
-    block_on(client.ask(9, &metadata("used").with_allow_auto_topic_creation(true)));
-    assert_eq!((replicas(client, "asked").len(), replicas(client, "used").len()), (3, 3));
+    simulate(|| {
+        let delay = Duration::from_millis(1500);
+        let node = TestNode::builder().settings(move |settings| {
+            settings.kafka.num_partitions = 3;
+            settings.kafka.group_initial_rebalance_delay = delay;
+        });
+        let node = node.start();
+        let client = &mut block_on(Client::connect(node.kafka_addr()));
+        let trial = CreateTopicsRequest::default().with_topics(vec![counted("asked", -1, -1)]);
+        let tried = block_on(client.ask(7, &trial.with_validate_only(true))).topics.remove(0);
+        let created = create(client, counted("asked", -1, -1));
+        assert_eq!((created.num_partitions, created.replication_factor), (3, 1));
+        assert!(created.configs.iter().flatten().any(|config| &*config.name == "retention.ms"));
+        assert_eq!(tried.with_topic_id(created.topic_id), created);
+        block_on(client.ask(9, &metadata("used").with_allow_auto_topic_creation(true)));
+        assert_eq!((replicas(client, "asked").len(), replicas(client, "used").len()), (3, 3));
 
-    let mut began = Instant::now();
-    until("the member has joined", || {
-        began = Instant::now();
-        block_on(client.ask(3, &join("readers", "used"))).error_code == 0
+        let mut began = Instant::now();
+        until("the member has joined", || {
+            began = Instant::now();
+            block_on(client.ask(3, &join("readers", "used"))).error_code == 0
+        });
+        assert!(began.elapsed() >= delay, "{:?}", began.elapsed());
     });
-    assert!(began.elapsed() >= delay, "{:?}", began.elapsed());
 }
 
 /// Without a majority each change waits 10 s for a leader, and then gets `NOT_CONTROLLER`.
 #[test]
 fn the_timeout_holds_for_all_topics_of_a_request_together() {
-    let mut cluster = Cluster::start(3);
-    let client = &mut block_on(Client::connect(cluster.node(1).kafka_addr()));
-    let many = |prefix: &str| (0..40).map(|n| counted(&format!("{prefix}{n}"), 1, 1)).collect();
-    let request = CreateTopicsRequest::default().with_topics(many("early"));
-    let answer = block_on(client.ask(7, &request));
-    let codes: Vec<_> = answer.topics.iter().map(|topic| topic.error_code).collect();
-    assert_eq!(codes, [0; 40]);
-    cluster.stop_node(2);
-    cluster.stop_node(3);
-    let request = CreateTopicsRequest::default().with_topics(many("late")).with_timeout_ms(500);
-    let began = Instant::now();
-    let answer = block_on(client.ask(7, &request));
-    assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
-    for topic in answer.topics {
-        assert_eq!(topic.error_code, Code::RequestTimedOut.code(), "{topic:?}");
-    }
+    simulate(|| {
+        let mut cluster = Cluster::start(3);
+        let client = &mut block_on(Client::connect(cluster.node(1).kafka_addr()));
+        let many = |prefix: &str| (0..40).map(|n| counted(&format!("{prefix}{n}"), 1, 1)).collect();
+        let request = CreateTopicsRequest::default().with_topics(many("early"));
+        let answer = block_on(client.ask(7, &request));
+        let codes: Vec<_> = answer.topics.iter().map(|topic| topic.error_code).collect();
+        assert_eq!(codes, [0; 40]);
+        cluster.stop_node(2);
+        cluster.stop_node(3);
+        let request = CreateTopicsRequest::default().with_topics(many("late")).with_timeout_ms(500);
+        let began = Instant::now();
+        let answer = block_on(client.ask(7, &request));
+        assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
+        for topic in answer.topics {
+            assert_eq!(topic.error_code, Code::RequestTimedOut.code(), "{topic:?}");
+        }
+    });
 }
 
 #[test]

@@ -6,6 +6,7 @@ use crate::telemetry::metrics::{scrape, sum};
 use duramen::api::partition::PartitionApi;
 use duramen::model::{Offset, Record, Timestamp};
 use duramen::testing::{Cluster, PATIENCE, TestNode, block_on, until};
+use duramen_sim::simulate;
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
@@ -258,14 +259,16 @@ fn a_waiting_session_learns_that_its_topic_was_deleted_and_reads_nothing_of_the_
 
 #[test]
 fn a_leader_that_is_out_of_service_sends_its_consumers_on_unless_it_is_the_only_replica() {
-    let cluster = Cluster::start(2);
-    cluster.create_topic("alone", 1, 1);
-    cluster.create_topic(TOPIC, 1, 2);
-    for (name, expected) in [("alone", 0), (TOPIC, Code::NotLeaderOrFollower.code())] {
-        let node = cluster.node(cluster.leader_of(name, 0));
-        let mut consumer = Consumer::new(connect(node), name);
-        let path = node.path(&format!("{name}/0"));
-        block_on(node.tree().quarantine(&path, "a test")).unwrap();
-        assert_eq!(consumer.ask(&consumer.request(&[(0, 0)]))[0].1, expected, "{name}");
-    }
+    simulate(|| {
+        let cluster = Cluster::start(2);
+        cluster.create_topic("alone", 1, 1);
+        cluster.create_topic(TOPIC, 1, 2);
+        for (name, expected) in [("alone", 0), (TOPIC, Code::NotLeaderOrFollower.code())] {
+            let node = cluster.node(cluster.leader_of(name, 0));
+            let mut consumer = Consumer::new(connect(node), name);
+            let path = node.path(&format!("{name}/0"));
+            block_on(node.tree().quarantine(&path, "a test")).unwrap();
+            assert_eq!(consumer.ask(&consumer.request(&[(0, 0)]))[0].1, expected, "{name}");
+        }
+    });
 }

@@ -8,6 +8,7 @@ use duramen::log::batch::BatchBuilder;
 use duramen::model::{Offset, Record, Timestamp};
 use duramen::testing::{Cluster, TestNode, block_on, until, until_ok};
 use duramen::wire::pb::duramen::v1 as pb;
+use duramen_sim::simulate;
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::*;
 use std::net::SocketAddr;
@@ -297,42 +298,46 @@ fn an_operator_sees_and_aborts_a_transaction_whose_other_topic_is_deleted() {
 
 #[test]
 fn a_transaction_spans_nodes_and_times_out_at_the_successor_of_its_coordinator() {
-    let mut cluster = Cluster::start(3);
-    let topics = ["one", "two", "three"];
-    topics.iter().for_each(|name| cluster.create_topic(name, 1, 3));
-    let any = cluster.node(1).kafka_addr();
-    let send_all = |cluster: &Cluster, producer: Producer, value: &str| {
+    simulate(|| {
+        let mut cluster = Cluster::start(3);
+        let topics = ["one", "two", "three"];
+        topics.iter().for_each(|name| cluster.create_topic(name, 1, 3));
+        let any = cluster.node(1).kafka_addr();
+        let send_all = |cluster: &Cluster, producer: Producer, value: &str| {
+            for name in topics {
+                let leader = || connect(cluster.node(cluster.leader_of(name, 0)).kafka_addr());
+                // Its timeout may have passed already.
+                until("the batch is stored", || {
+                    matches!(
+                        producer.send(&mut leader(), name, 0, value),
+                        Ok(()) | Err(Code::InvalidProducerEpoch)
+                    )
+                });
+            }
+        };
+        let producer = Producer::start(any, "a", 600_000);
+        send_all(&cluster, producer, "committed");
+        until_ok("it is committed", || producer.end(&mut coordinator(any, 1, "a")?.0, true));
+        for node in 1..=3 {
+            let request = pb::ListTransactionsRequest::default();
+            let list =
+                || block_on(cluster.client(node).transactions().list_transactions(request.clone()));
+            assert_eq!(until_ok("every node lists it", list).transactions.len(), 1);
+        }
+        send_all(&cluster, Producer::start(any, "a", 1_500), "abandoned");
+        let (_, port) = until_ok("there is a coordinator", || coordinator(any, 1, "a"));
+        let (number, _) =
+            cluster.nodes().find(|(_, node)| node.kafka_addr().port() == port).unwrap();
+        cluster.crash(number);
         for name in topics {
-            let leader = || connect(cluster.node(cluster.leader_of(name, 0)).kafka_addr());
-            // Its timeout may have passed already.
-            until("the batch is stored", || {
-                matches!(
-                    producer.send(&mut leader(), name, 0, value),
-                    Ok(()) | Err(Code::InvalidProducerEpoch)
-                )
+            cluster.until("readers go on", |cluster| {
+                let leader = cluster.leader_of(name, 0);
+                let is_marked =
+                    cluster.node(leader).partition(name, 0).high_watermark() != Offset(3);
+                is_marked && settled(cluster, name) == Some(vec!["committed".into()])
             });
         }
-    };
-    let producer = Producer::start(any, "a", 600_000);
-    send_all(&cluster, producer, "committed");
-    until_ok("it is committed", || producer.end(&mut coordinator(any, 1, "a")?.0, true));
-    for node in 1..=3 {
-        let request = pb::ListTransactionsRequest::default();
-        let list =
-            || block_on(cluster.client(node).transactions().list_transactions(request.clone()));
-        assert_eq!(until_ok("every node lists it", list).transactions.len(), 1);
-    }
-    send_all(&cluster, Producer::start(any, "a", 1_500), "abandoned");
-    let (_, port) = until_ok("there is a coordinator", || coordinator(any, 1, "a"));
-    let (number, _) = cluster.nodes().find(|(_, node)| node.kafka_addr().port() == port).unwrap();
-    cluster.crash(number);
-    for name in topics {
-        cluster.until("readers go on", |cluster| {
-            let leader = cluster.leader_of(name, 0);
-            let is_marked = cluster.node(leader).partition(name, 0).high_watermark() != Offset(3);
-            is_marked && settled(cluster, name) == Some(vec!["committed".into()])
-        });
-    }
+    });
 }
 
 #[test]

@@ -24,6 +24,7 @@ use duramen::testing::{PATIENCE, until_async};
 use duramen::wire::client::ClientError;
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen::wire::peer::{Denial, PeerClient};
+use duramen_sim::simulate;
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -117,39 +118,45 @@ fn commits_travel_as_heartbeats_until_the_peer_says_that_it_reads_lists() {
 
 #[test]
 fn a_peer_that_dies_and_comes_back_elsewhere_is_found_by_catalogue_and_by_gossip() {
-    on_system(async {
-        let controller = Controller::of_nodes(&[N1, N2]);
-        let receiver = Receiver::start(identity(N2), &controller);
-        let sender = Sender::start(&controller, quick(), N2).await;
-        sender.post(N2, &append(1)).await;
-        until_async("it arrived", async || receiver.arrived.count() == 1).await;
-        receiver.die();
-        until_async("the loss is told", async || sender.lost.count() == 1).await;
-        let receiver = Receiver::start(identity(N2), &controller);
-        sender.bring(N2, &append(2), &receiver.arrived).await;
-        assert_eq!(*sender.lost.0.lock().unwrap(), [N2], "told once, however often it was tried");
+    simulate(|| {
+        on_system(async {
+            let controller = Controller::of_nodes(&[N1, N2]);
+            let receiver = Receiver::start(identity(N2), &controller);
+            let sender = Sender::start(&controller, quick(), N2).await;
+            sender.post(N2, &append(1)).await;
+            until_async("it arrived", async || receiver.arrived.count() == 1).await;
+            receiver.die();
+            until_async("the loss is told", async || sender.lost.count() == 1).await;
+            let receiver = Receiver::start(identity(N2), &controller);
+            sender.bring(N2, &append(2), &receiver.arrived).await;
+            assert_eq!(
+                *sender.lost.0.lock().unwrap(),
+                [N2],
+                "told once, however often it was tried"
+            );
 
-        // The catalogue has a wrong address from now on; gossip knows the right one.
-        receiver.die();
-        let receiver = Receiver::start(identity(N2), &controller);
-        let address = receiver.server.address.to_string();
-        controller.moved(N2, "127.0.0.1:1".parse().unwrap());
-        let present = Present {
-            uuid: uuid(N2),
-            node: Some(N2),
-            cluster_id: "birch".into(),
-            name: "n2".into(),
-            rpc_addr: address,
-            gossip_addr: String::new(),
-            protocol_max: 1,
-            labels: Default::default(),
-            told: Default::default(),
-            seen: Seen::Alive,
-            since: Duration::ZERO,
-        };
-        sender.presence.tell(BTreeMap::from([(uuid(N2), present)]));
-        sender.bring(N2, &append(3), &receiver.arrived).await;
-        assert!(sender.reading("duramen_peer_connections_total", N2) >= 3);
+            // The catalogue has a wrong address from now on; gossip knows the right one.
+            receiver.die();
+            let receiver = Receiver::start(identity(N2), &controller);
+            let address = receiver.server.address.to_string();
+            controller.moved(N2, "127.0.0.1:1".parse().unwrap());
+            let present = Present {
+                uuid: uuid(N2),
+                node: Some(N2),
+                cluster_id: "birch".into(),
+                name: "n2".into(),
+                rpc_addr: address,
+                gossip_addr: String::new(),
+                protocol_max: 1,
+                labels: Default::default(),
+                told: Default::default(),
+                seen: Seen::Alive,
+                since: Duration::ZERO,
+            };
+            sender.presence.tell(BTreeMap::from([(uuid(N2), present)]));
+            sender.bring(N2, &append(3), &receiver.arrived).await;
+            assert!(sender.reading("duramen_peer_connections_total", N2) >= 3);
+        });
     });
 }
 

@@ -2,6 +2,7 @@
 
 use super::*;
 use duramen::testing::Cluster;
+use duramen_sim::simulate;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 const CLIENTS: u32 = 16;
@@ -66,29 +67,31 @@ fn sixteen_clients_raise_a_counter_through_kills_of_leaders_and_it_ends_exact() 
 
 #[test]
 fn a_leader_that_is_cut_off_answers_only_stale_reads() {
-    let cluster = Cluster::start(3);
-    create(&cluster.client(1), (1, 3), TABLE).unwrap();
-    cluster.until_healthy();
-    let old = cluster.leader_of(TOPIC, 0);
-    let version = put(&keys(cluster.node(old)), "k", "old", Condition::Absent).unwrap();
-    let client = cluster.client(old);
-    cluster.until("its index has the key", |_| read_once(&client, "k", true).unwrap().found);
-    cluster.isolate(old);
-    let record = Some(pb::Record { key: Some("k".into()), ..Default::default() });
-    let condition = Some(pb::put_key_request::Condition::IfAbsent(true));
-    let request = pb::PutKeyRequest {
-        topic: TOPIC.into(),
-        record,
-        condition,
-        no_forward: true,
-        ..Default::default()
-    };
-    let unconfirmed = block_on(client.keys().put_key(request));
-    assert!(unconfirmed.as_ref().is_err_and(ClientError::is_definite), "{unconfirmed:?}");
-    put(&keys(cluster.node(old % 3 + 1)), "k", "new", Condition::Version(version)).unwrap();
-    let value = |state: pb::KeyState| state.record.unwrap().value.unwrap();
-    assert!(read_once(&client, "k", false).ok().is_none_or(|state| value(state) == "new"));
-    assert_eq!(value(read_once(&client, "k", true).unwrap()), "old");
+    simulate(|| {
+        let cluster = Cluster::start(3);
+        create(&cluster.client(1), (1, 3), TABLE).unwrap();
+        cluster.until_healthy();
+        let old = cluster.leader_of(TOPIC, 0);
+        let version = put(&keys(cluster.node(old)), "k", "old", Condition::Absent).unwrap();
+        let client = cluster.client(old);
+        cluster.until("its index has the key", |_| read_once(&client, "k", true).unwrap().found);
+        cluster.isolate(old);
+        let record = Some(pb::Record { key: Some("k".into()), ..Default::default() });
+        let condition = Some(pb::put_key_request::Condition::IfAbsent(true));
+        let request = pb::PutKeyRequest {
+            topic: TOPIC.into(),
+            record,
+            condition,
+            no_forward: true,
+            ..Default::default()
+        };
+        let unconfirmed = block_on(client.keys().put_key(request));
+        assert!(unconfirmed.as_ref().is_err_and(ClientError::is_definite), "{unconfirmed:?}");
+        put(&keys(cluster.node(old % 3 + 1)), "k", "new", Condition::Version(version)).unwrap();
+        let value = |state: pb::KeyState| state.record.unwrap().value.unwrap();
+        assert!(read_once(&client, "k", false).ok().is_none_or(|state| value(state) == "new"));
+        assert_eq!(value(read_once(&client, "k", true).unwrap()), "old");
+    });
 }
 
 #[test]
@@ -141,65 +144,73 @@ fn put_once(client: &Client, key: &str) -> Result<pb::PutKeyResponse, ClientErro
 
 #[test]
 fn the_only_replica_of_a_deleted_table_serves_only_stale_reads() {
-    let cluster = Cluster::start(3);
-    create(&cluster.client(1), (1, 1), TABLE).unwrap();
-    cluster.until_healthy();
-    let lagging = cluster.leader_of(TOPIC, 0);
-    put(&keys(cluster.node(lagging)), "k", "old", Condition::Always).unwrap();
-    let client = cluster.client(lagging);
-    cluster.isolate(lagging);
-    let other = lagging % 3 + 1;
-    cluster.until("the others have deleted the table", |cluster| {
-        let request = pb::DeleteTopicRequest { name: TOPIC.into() };
-        let _ = block_on(cluster.admin(other).delete_topic(request));
-        !cluster.node(other).cluster().control.catalogue().topics.contains_key(TOPIC)
-    });
+    simulate(|| {
+        let cluster = Cluster::start(3);
+        create(&cluster.client(1), (1, 1), TABLE).unwrap();
+        cluster.until_healthy();
+        let lagging = cluster.leader_of(TOPIC, 0);
+        put(&keys(cluster.node(lagging)), "k", "old", Condition::Always).unwrap();
+        let client = cluster.client(lagging);
+        cluster.isolate(lagging);
+        let other = lagging % 3 + 1;
+        cluster.until("the others have deleted the table", |cluster| {
+            let request = pb::DeleteTopicRequest { name: TOPIC.into() };
+            let _ = block_on(cluster.admin(other).delete_topic(request));
+            !cluster.node(other).cluster().control.catalogue().topics.contains_key(TOPIC)
+        });
 
-    let linearizable = duramen::wire::client::FetchOptions {
-        consistency: duramen::wire::client::Consistency::Linearizable,
-        position: duramen::wire::client::Position::Start,
-        chunk_bytes_max: 0,
-        records_max: None,
-        follow: false,
-    };
-    let target = duramen::wire::client::Target::topic(TOPIC);
-    let errors = [
-        read_once(&client, "k", false).err(),
-        put_once(&client, "new key").err(),
-        block_on(client.clone().fetch(&target, linearizable)).err(),
-    ];
-    for error in errors {
-        let error = error.expect("the request is rejected");
-        assert_eq!(error.code(), Some(tonic::Code::Unavailable), "{error}");
-        assert!(error.is_definite(), "{error}");
-    }
-    assert!(read_once(&client, "k", true).unwrap().found);
+        let linearizable = duramen::wire::client::FetchOptions {
+            consistency: duramen::wire::client::Consistency::Linearizable,
+            position: duramen::wire::client::Position::Start,
+            chunk_bytes_max: 0,
+            records_max: None,
+            follow: false,
+        };
+        let target = duramen::wire::client::Target::topic(TOPIC);
+        let errors = [
+            read_once(&client, "k", false).err(),
+            put_once(&client, "new key").err(),
+            block_on(client.clone().fetch(&target, linearizable)).err(),
+        ];
+        for error in errors {
+            let error = error.expect("the request is rejected");
+            assert_eq!(error.code(), Some(tonic::Code::Unavailable), "{error}");
+            assert!(error.is_definite(), "{error}");
+        }
+        assert!(read_once(&client, "k", true).unwrap().found);
 
-    cluster.heal();
-    cluster.until("the node knows of the deletion", |_| {
-        read_once(&client, "k", false)
-            .is_err_and(|error| error.code() == Some(tonic::Code::NotFound))
+        cluster.heal();
+        cluster.until("the node knows of the deletion", |_| {
+            read_once(&client, "k", false)
+                .is_err_and(|error| error.code() == Some(tonic::Code::NotFound))
+        });
     });
 }
 
 #[test]
 fn a_stale_read_says_why_a_node_that_restarted_without_a_majority_cannot_serve_it() {
-    let mut cluster = Cluster::start(3);
-    cluster.until_healthy();
-    create(&cluster.client(1), (1, 3), TABLE).unwrap();
-    put(&keys(cluster.node(1)), "k", "v", Condition::Always).unwrap();
-    (1..=3).for_each(|node| cluster.crash(node));
-    cluster.restart_unsettled(1);
+    simulate(|| {
+        let mut cluster = Cluster::start(3);
+        cluster.until_healthy();
+        create(&cluster.client(1), (1, 3), TABLE).unwrap();
+        put(&keys(cluster.node(1)), "k", "v", Condition::Always).unwrap();
+        (1..=3).for_each(|node| cluster.crash(node));
+        cluster.restart_unsettled(1);
 
-    let addresses = [cluster.node(1).rpc_addr().to_string()];
-    let client = block_on(ClusterClient::connect(&addresses, ClusterOptions::default(), None));
-    let table = client.unwrap().keys(TOPIC, std::time::Duration::from_secs(24 * 3600));
-    let read = async {
-        tokio::time::timeout(PATIENCE, table.get_many(vec!["k".into()], None, true)).await
-    };
-    // The read succeeds if an election has followed the write: a vote stores what is committed.
-    match block_on(read).expect("the read ends by itself") {
-        Ok(entries) => assert!(entries[0].is_some(), "a stored key is never reported as absent"),
-        Err(error) => assert!(error.to_string().contains("has not reached a majority"), "{error}"),
-    }
+        let addresses = [cluster.node(1).rpc_addr().to_string()];
+        let client = block_on(ClusterClient::connect(&addresses, ClusterOptions::default(), None));
+        let table = client.unwrap().keys(TOPIC, std::time::Duration::from_secs(24 * 3600));
+        let read = async {
+            tokio::time::timeout(PATIENCE, table.get_many(vec!["k".into()], None, true)).await
+        };
+        // The read succeeds if an election has followed the write: a vote stores what is committed.
+        match block_on(read).expect("the read ends by itself") {
+            Ok(entries) => {
+                assert!(entries[0].is_some(), "a stored key is never reported as absent")
+            }
+            Err(error) => {
+                assert!(error.to_string().contains("has not reached a majority"), "{error}")
+            }
+        }
+    });
 }

@@ -11,6 +11,7 @@ use duramen::wire::client::{
     Client, ClientOptions, ClusterClient, ClusterOptions, Partitioning, ProducerOptions, Target,
 };
 use duramen::wire::pb::duramen::v1 as pb;
+use duramen_sim::simulate;
 use std::rc::Rc;
 
 fn cluster(pki: &Rc<Pki>, nodes: usize) -> Cluster {
@@ -80,44 +81,46 @@ fn three_nodes_agree_and_pass_on_within_tls_and_survive_a_leader() {
 
 #[test]
 fn a_node_that_is_revoked_gets_nothing_more() {
-    let pki = Rc::new(Pki::new());
-    let cluster = cluster(&pki, 3);
-    let ada = options(&pki.client("ada"));
-    create_orders(&cluster, &ada);
-    let leader = cluster.leader_of("orders", 0);
-    let revoked = (1..=3).find(|number| *number != leader).unwrap();
-    let end = |number: usize| cluster.node(number).partition("orders", 0).high_watermark().0;
-    append(&addresses(&cluster), &ada, b"before");
-    cluster.until("it has what the others have", |_| end(revoked) == 1);
+    simulate(|| {
+        let pki = Rc::new(Pki::new());
+        let cluster = cluster(&pki, 3);
+        let ada = options(&pki.client("ada"));
+        create_orders(&cluster, &ada);
+        let leader = cluster.leader_of("orders", 0);
+        let revoked = (1..=3).find(|number| *number != leader).unwrap();
+        let end = |number: usize| cluster.node(number).partition("orders", 0).high_watermark().0;
+        append(&addresses(&cluster), &ada, b"before");
+        cluster.until("it has what the others have", |_| end(revoked) == 1);
 
-    let dir_of = |number: usize| cluster.node(number).settings().tls.dir.clone().unwrap();
-    let certificate = dir_of(revoked).join("node.pem");
-    let others: Vec<usize> = (1..=3).filter(|number| *number != revoked).collect();
-    for number in &others {
-        pki.revoke_file(&certificate, &dir_of(*number));
-    }
-    for number in &others {
-        let path = format!("replicators/n{revoked}");
-        cluster.node(*number).await_message(&path, "ConnectionLost", Outcome::Done);
-    }
-    // The other nodes are still a majority. The revoked one must not get what they store.
-    let with_others: Vec<_> =
-        others.iter().map(|number| cluster.node(*number).rpc_addr().to_string()).collect();
-    for value in [&b"secret"[..], b"later"] {
-        append(&with_others, &ada, value);
-    }
-    // The leader's next attempt to connect would have brought it the records.
-    let replicator = cluster.node(leader).recorder(&format!("replicators/n{revoked}"));
-    let last_failure = || {
-        let ring = replicator.ring();
-        ring.iter().rfind(|entry| entry.message == "ConnectionLost").map(|entry| entry.id)
-    };
-    let before = last_failure();
-    cluster.until("the leader has tried to connect again", |_| {
-        last_failure().is_some_and(|failure| Some(failure) != before)
+        let dir_of = |number: usize| cluster.node(number).settings().tls.dir.clone().unwrap();
+        let certificate = dir_of(revoked).join("node.pem");
+        let others: Vec<usize> = (1..=3).filter(|number| *number != revoked).collect();
+        for number in &others {
+            pki.revoke_file(&certificate, &dir_of(*number));
+        }
+        for number in &others {
+            let path = format!("replicators/n{revoked}");
+            cluster.node(*number).await_message(&path, "ConnectionLost", Outcome::Done);
+        }
+        // The other nodes are still a majority. The revoked one must not get what they store.
+        let with_others: Vec<_> =
+            others.iter().map(|number| cluster.node(*number).rpc_addr().to_string()).collect();
+        for value in [&b"secret"[..], b"later"] {
+            append(&with_others, &ada, value);
+        }
+        // The leader's next attempt to connect would have brought it the records.
+        let replicator = cluster.node(leader).recorder(&format!("replicators/n{revoked}"));
+        let last_failure = || {
+            let ring = replicator.ring();
+            ring.iter().rfind(|entry| entry.message == "ConnectionLost").map(|entry| entry.id)
+        };
+        let before = last_failure();
+        cluster.until("the leader has tried to connect again", |_| {
+            last_failure().is_some_and(|failure| Some(failure) != before)
+        });
+        cluster.until("the leader has both records", |_| end(leader) >= 3);
+        assert_eq!((end(leader), end(revoked)), (3, 1));
     });
-    cluster.until("the leader has both records", |_| end(leader) >= 3);
-    assert_eq!((end(leader), end(revoked)), (3, 1));
 }
 
 #[test]
