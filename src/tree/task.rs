@@ -4,6 +4,7 @@
 use super::CLOSE_GRACE;
 use crate::actors::task::{self as task_actor, Draining, Serve, Serving, TaskActor};
 use duramen_supervision::{ActorThread, Supervisor, TreeError};
+use futures_util::FutureExt;
 use std::future::Future;
 
 pub(crate) use crate::actors::task::{Step, blocking};
@@ -34,13 +35,18 @@ pub(crate) fn try_spawn<F: Future<Output = ()> + 'static>(
     place: ActorThread,
     work: impl Fn() -> F + Send + Sync + 'static,
 ) -> Result<(), TreeError> {
-    let serve = Serve::new(move |draining| {
-        let work = work();
-        until_stopped(draining, async {
-            work.await;
-            Ok(())
-        })
-    });
+    let work = move || -> Serving { Box::pin(work().map(Ok)) };
+    try_spawn_boxed(parent, name, place, Box::new(work))
+}
+
+/// The part of [`try_spawn`] that is compiled once, instead of once for each task.
+fn try_spawn_boxed(
+    parent: &Supervisor,
+    name: String,
+    place: ActorThread,
+    work: Box<dyn Fn() -> Serving + Send + Sync>,
+) -> Result<(), TreeError> {
+    let serve = Serve::new(move |draining| until_stopped(draining, work()));
     let spec = task_actor::spec("", CLOSE_GRACE).named(name);
     parent.try_child(spec, place, move |_, env| TaskActor::new(env, serve.clone())).map(drop)
 }
