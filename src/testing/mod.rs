@@ -34,7 +34,7 @@ mod builder;
 mod chance;
 mod cluster;
 mod control;
-#[cfg(any(debug_assertions, fuzzing))]
+#[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod fuzz;
 mod history;

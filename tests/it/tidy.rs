@@ -45,6 +45,9 @@ fn sources() -> Vec<Source> {
 fn collect(directory: &Path, found: &mut Vec<Source>) {
     for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
+        if path.ends_with("generated") {
+            continue;
+        }
         if path.is_dir() {
             collect(&path, found);
         } else if path.extension().is_some_and(|extension| extension == "rs") {
@@ -156,6 +159,7 @@ fn unsafe_code_is_kept_to_its_few_files() {
                 "src/log/disk",
                 "src/cli/allocator.rs",
                 "src/cli/resolver.rs",
+                "src/testing/fuzz/replay/meter.rs",
                 "crates/sim/src/boundary",
             ];
             let is_allowed = places.iter().any(|place| source.path.starts_with(place));

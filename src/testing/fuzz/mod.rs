@@ -1,5 +1,5 @@
 //! Fuzz targets: one function for each kind of bytes that comes from a disk, a network or
-//! a person. `fuzz/` runs them guided by coverage; `tests/fuzz` runs them on every change,
+//! a person. `fuzz/` runs them guided by coverage; `replay` runs them on every change,
 //! with the stored inputs and mutations of these. `CONTRIBUTING.md` has the guide.
 //!
 //! A target checks more than the absence of panics. Accepted input must be the same when it
@@ -30,6 +30,8 @@ mod settings;
 mod token;
 mod transactions;
 
+#[cfg(test)]
+mod replay;
 #[cfg(test)]
 mod tests;
 

@@ -3,7 +3,7 @@
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
-/// Every allocation of the program goes through it.
+/// Every allocation of the library's unit tests goes through it.
 #[derive(Debug)]
 pub struct Meter;
 

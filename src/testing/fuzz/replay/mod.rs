@@ -3,12 +3,11 @@
 
 #![allow(clippy::disallowed_methods, reason = "tests use real files and clocks")]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-#![allow(missing_docs)]
 
 mod meter;
 
-use duramen::model::Chance;
-use duramen::testing::fuzz::{TARGETS, Target, target};
+use super::{TARGETS, Target, target};
+use duramen_model::Chance;
 use std::fmt::Write;
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -184,7 +183,7 @@ fn corpora_are_small_enough_to_be_kept() {
     assert!(total <= CORPUS_BYTES_MAX, "{total} bytes in all");
 }
 
-/// `cargo test --test fuzz -- --ignored write`: writes the initial inputs anew. Inputs
+/// `cargo test --lib fuzz::replay::write -- --ignored`: writes the initial inputs anew. Inputs
 /// that a fuzzer found (`found-…`) stay.
 #[test]
 #[ignore = "writes into the repository"]
