@@ -9,7 +9,7 @@ use bytes::Bytes;
 use clap::Args;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Client, ClusterClient};
-use duramen_frontends::edge::origin::Origin;
+use duramen_http_client::Origin;
 use duramen_model::{Clock, SystemClock, with_causes};
 use duramen_schemas::{Definition, Reference, Schema};
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};

@@ -4,9 +4,9 @@ use super::Edge;
 use super::forwarded::{X_FORWARDED_FOR, add_forwarding_headers};
 use super::headers::{Conditions, normalise, remove_hop_by_hop};
 use super::stored::{CacheRequest, Reuse};
-use crate::edge::origin::Body;
 use crate::net::browser::uses_foreign_name;
 use bytes::Bytes;
+use duramen_http_client::Body;
 use http::header::{
     CONTENT_LENGTH, CONTENT_TYPE, FORWARDED, HeaderMap, HeaderName, HeaderValue, IF_MATCH,
     IF_UNMODIFIED_SINCE, RANGE, VIA,

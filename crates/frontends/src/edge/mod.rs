@@ -16,13 +16,12 @@ mod forwarded;
 #[cfg(any(debug_assertions, fuzzing))]
 pub mod fuzz;
 mod headers;
-pub mod origin;
 mod serve;
 mod stored;
 mod variants;
 
 use crate::cache::Cache;
-use crate::edge::origin::Origin;
+use duramen_http_client::Origin;
 use duramen_model::{Clock, LogThrottle};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

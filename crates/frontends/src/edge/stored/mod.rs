@@ -6,8 +6,8 @@
 use super::answer::{Source, full};
 use super::forwarded::PublicName;
 use super::headers::{directive, directive_time, initial_age, normalise, varies_by};
-use crate::edge::origin::Body;
 use bytes::Bytes;
+use duramen_http_client::Body;
 use http::header::{
     AGE, AUTHORIZATION, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, COOKIE,
     DATE, ETAG, HeaderMap, HeaderName, HeaderValue, IF_MODIFIED_SINCE, IF_NONE_MATCH,

@@ -1,4 +1,5 @@
-//! A client of one HTTP server that is no node, such as the origin of an edge: plain, or over TLS.
+//! A client of one HTTP server that is no node, plain or over TLS: the origin of an edge, or another schema registry.
+//! Internal to duramen.
 
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, HOST, HeaderValue, TRANSFER_ENCODING};
