@@ -1,11 +1,11 @@
 //! `duramen mirror`: a node that copies a topic of another cluster and serves it for reading.
 
-use super::Failure;
-use super::path::path;
-use super::secure::TokenArgs;
 use super::serve::{self, ServeArgs};
 use clap::Args;
 use duramen::node::MirrorPlan;
+use duramen_commands::Failure;
+use duramen_commands::support::path::path;
+use duramen_commands::support::secure::TokenArgs;
 use duramen_model::TopicName;
 use std::path::PathBuf;
 

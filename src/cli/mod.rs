@@ -1,14 +1,11 @@
-//! The command line of the one binary, and the subcommands that need the engine or the manual. Those that only talk to a
-//! node are in the crate `duramen-commands`.
+//! The command line of the one binary, and the subcommands that need the engine or a front end. The others are in the
+//! crates `duramen-commands` and `duramen-data-commands`.
 
 mod allocator;
 mod backup;
-mod bench;
-mod config;
 mod edge;
 mod examples;
-mod man;
-mod mcp;
+mod manual;
 mod mirror;
 mod resolver;
 mod restore;
@@ -17,10 +14,15 @@ mod serve;
 mod store_flags;
 #[cfg(test)]
 mod tests;
-mod version;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use duramen_commands::*;
+use duramen_commands::support::{path, stdout};
+use duramen_commands::{
+    Class, Failure, acl, actor, alerts, audit, cluster, config, crash, describe, dns, explain,
+    fault, getservers, group, health, log, man, mcp, node, partition, plugin, ps, quota, schema,
+    service, tap, tls, token, top, topic, transaction, user, version,
+};
+use duramen_data_commands::{bench, consume, keys, produce, queue};
 use duramen_model::escape;
 use std::borrow::Cow;
 use std::ffi::OsString;
@@ -103,39 +105,39 @@ enum Command {
     /// Show the state of a topic's partitions.
     Describe(describe::DescribeArgs),
     /// Create, list, describe, alter and delete topics.
-    Topic(cluster::topic::TopicArgs),
+    Topic(topic::TopicArgs),
     /// Check replicas for damaged files, and repair them.
-    Partition(cluster::partition::PartitionArgs),
+    Partition(partition::PartitionArgs),
     /// List, describe, reset and delete consumer groups.
-    Group(cluster::group::GroupArgs),
+    Group(group::GroupArgs),
     /// List, show, add, check, delete and import schemas.
     Schema(Box<schema::SchemaArgs>),
     /// List, describe and abort transactions of Kafka's producers.
-    Transaction(cluster::transaction::TransactionArgs),
+    Transaction(transaction::TransactionArgs),
     /// Enqueue, dequeue and acknowledge messages of the work queue.
-    Queue(cluster::queue::QueueArgs),
+    Queue(queue::QueueArgs),
     /// Register, list and deregister services for DNS clients.
-    Service(cluster::service::ServiceArgs),
+    Service(service::ServiceArgs),
     /// Inject faults into Kafka's requests, to test clients.
-    Fault(observe::fault::FaultArgs),
+    Fault(fault::FaultArgs),
     /// Inject faults into DNS answers, to test clients.
-    Dns(observe::dns::DnsArgs),
+    Dns(dns::DnsArgs),
     /// List and call the plugins of a running node.
-    Plugin(observe::plugin::PluginArgs),
+    Plugin(plugin::PluginArgs),
     /// Set up a cluster, show its state, or finish an upgrade.
-    Cluster(cluster::status::ClusterArgs),
+    Cluster(cluster::ClusterArgs),
     /// Show, change and test the permissions of clients.
-    Acl(cluster::acl::AclArgs),
+    Acl(acl::AclArgs),
     /// Add, list and delete users, who sign in with a password.
-    User(cluster::user::UserArgs),
+    User(user::UserArgs),
     /// Limit the bytes that a user writes and reads in a second.
-    Quota(cluster::quota::QuotaArgs),
+    Quota(quota::QuotaArgs),
     /// Create access tokens, and the keys that sign and verify them.
     Token(token::TokenCommands),
     /// Show and check the log of denials and administrative actions.
     Audit(audit::AuditArgs),
     /// List the nodes of a cluster, remove one, or replace a dead one.
-    Node(cluster::node::NodeArgs),
+    Node(node::NodeArgs),
     /// Create, list, verify and delete backups.
     Backup(Box<backup::BackupArgs>),
     /// Restore a backup: as a new node, a standby, or single topics.
@@ -145,21 +147,21 @@ enum Command {
     /// Check that a node is ready: exit code 0 if it is.
     Health(health::HealthArgs),
     /// Print the names and addresses of a cluster's nodes.
-    Getservers(cluster::getservers::GetserversArgs),
+    Getservers(getservers::GetserversArgs),
     /// List a node's actors, with state, restarts and messages.
-    Ps(observe::ps::PsArgs),
+    Ps(ps::PsArgs),
     /// Watch a node's busiest actors; Ctrl-C ends it.
-    Top(observe::top::TopArgs),
+    Top(top::TopArgs),
     /// Print the messages between a node's actors.
-    Tap(observe::tap::TapArgs),
+    Tap(tap::TapArgs),
     /// Explain why something waits, and what to do about it.
-    Explain(observe::explain::ExplainArgs),
+    Explain(explain::ExplainArgs),
     /// Show what is wrong at any node: no majority, a full disk, a stuck group.
-    Alerts(observe::alerts::AlertsArgs),
+    Alerts(alerts::AlertsArgs),
     /// Restart an actor, take it out of service or bring it back.
-    Actor(observe::actor::ActorArgs),
+    Actor(actor::ActorArgs),
     /// Show or change the log levels of a running node.
-    Log(observe::levels::LogArgs),
+    Log(log::LogArgs),
     /// List and show crash reports; the node need not run.
     Crash(crash::CrashArgs),
     /// Print or check the files of a log; the node need not run.
@@ -238,43 +240,45 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
         Some(Command::Put(args)) => keys::write::put(args),
         Some(Command::Delete(args)) => keys::write::delete(args),
         Some(Command::Describe(args)) => describe::run(&args),
-        Some(Command::Topic(args)) => cluster::topic::run(args),
-        Some(Command::Partition(args)) => cluster::partition::run(args),
-        Some(Command::Group(args)) => cluster::group::run(args),
+        Some(Command::Topic(args)) => topic::run(args),
+        Some(Command::Partition(args)) => partition::run(args),
+        Some(Command::Group(args)) => group::run(args),
         Some(Command::Schema(args)) => schema::run(*args),
-        Some(Command::Transaction(args)) => cluster::transaction::run(args),
-        Some(Command::Queue(args)) => cluster::queue::run(args),
-        Some(Command::Service(args)) => cluster::service::run(args),
-        Some(Command::Fault(args)) => observe::fault::run(args),
-        Some(Command::Dns(args)) => observe::dns::run(args),
-        Some(Command::Cluster(args)) => cluster::status::run(args),
-        Some(Command::Acl(args)) => cluster::acl::run(args),
-        Some(Command::User(args)) => cluster::user::run(args),
-        Some(Command::Quota(args)) => cluster::quota::run(args),
+        Some(Command::Transaction(args)) => transaction::run(args),
+        Some(Command::Queue(args)) => queue::run(args),
+        Some(Command::Service(args)) => service::run(args),
+        Some(Command::Fault(args)) => fault::run(args),
+        Some(Command::Dns(args)) => dns::run(args),
+        Some(Command::Cluster(args)) => cluster::run(args),
+        Some(Command::Acl(args)) => acl::run(args),
+        Some(Command::User(args)) => user::run(args),
+        Some(Command::Quota(args)) => quota::run(args),
         Some(Command::Token(args)) => token::run(args),
         Some(Command::Audit(args)) => audit::run(args),
-        Some(Command::Node(args)) => cluster::node::run(args),
+        Some(Command::Node(args)) => node::run(args),
         Some(Command::Backup(args)) => backup::run(*args),
         Some(Command::Restore(args)) => restore::run_restore(*args),
         Some(Command::Recover(args)) => restore::run_recover(*args),
         Some(Command::Health(args)) => health::run(&args),
-        Some(Command::Getservers(args)) => cluster::getservers::run(&args),
-        Some(Command::Ps(args)) => observe::ps::run(&args),
-        Some(Command::Top(args)) => observe::top::run(&args),
-        Some(Command::Tap(args)) => observe::tap::run(&args),
-        Some(Command::Explain(args)) => observe::explain::run(args),
-        Some(Command::Alerts(args)) => observe::alerts::run(args),
-        Some(Command::Plugin(args)) => observe::plugin::run(args),
-        Some(Command::Actor(args)) => observe::actor::run(args),
-        Some(Command::Log(args)) => observe::levels::run(args),
+        Some(Command::Getservers(args)) => getservers::run(&args),
+        Some(Command::Ps(args)) => ps::run(&args),
+        Some(Command::Top(args)) => top::run(&args),
+        Some(Command::Tap(args)) => tap::run(&args),
+        Some(Command::Explain(args)) => explain::run(args),
+        Some(Command::Alerts(args)) => alerts::run(args),
+        Some(Command::Plugin(args)) => plugin::run(args),
+        Some(Command::Actor(args)) => actor::run(args),
+        Some(Command::Log(args)) => log::run(args),
         Some(Command::Crash(args)) => crash::run(&args),
         Some(Command::Segment(args)) => segment::run(args),
-        Some(Command::Mcp(args)) => mcp::run(*args),
+        Some(Command::Mcp(args)) => mcp::run(*args, manual::PAGES),
         Some(Command::Tls(args)) => tls::run(args),
         Some(Command::Config(args)) => config::run(args),
         Some(Command::Bench(args)) => bench::run(args),
         Some(Command::Completions { shell }) => completions(shell),
-        Some(Command::Man { directory }) => man::run(&directory, Cli::command()),
+        Some(Command::Man { directory }) => {
+            man::run(&directory, examples::added_to(Cli::command()))
+        }
         Some(Command::Version(args)) => version::run(&args),
     }
 }

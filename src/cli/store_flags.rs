@@ -1,7 +1,7 @@
 //! The flags with which `backup`, `restore` and `recover` reach a bucket.
 
-use super::exit::{Class, Failure};
-use super::path;
+use duramen_commands::support::exit::{Class, Failure};
+use duramen_commands::support::path;
 use duramen_model::escape;
 use duramen_store::{Location, Patience, Secret, Store, StoreError, StoreOptions};
 use std::io::IsTerminal;

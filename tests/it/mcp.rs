@@ -255,7 +255,7 @@ fn every_page_of_the_manual_is_a_resource() {
         docs.read_dir().unwrap().map(|file| file.unwrap().file_name().into_string().unwrap());
     for name in names.filter(|name| name.ends_with(".md")) {
         let page = listed.as_array().unwrap().iter().find(|page| page["name"] == name);
-        let page = page.unwrap_or_else(|| panic!("add {name} to src/cli/mcp/manual.rs"));
+        let page = page.unwrap_or_else(|| panic!("add {name} to src/cli/manual.rs"));
         let read = session.ask("resources/read", json!({"uri": page["uri"]}));
         let text = read["result"]["contents"][0]["text"].as_str().unwrap();
         assert!(text.starts_with(&format!("# {}", page["title"].as_str().unwrap())), "{name}");

@@ -1,7 +1,8 @@
 //! `duramen describe`: the state of a log on a running node, as a table or as JSON.
 
-use super::names::Names;
-use super::{ClusterAddress, Failure, block_on, stdout};
+use crate::support::names::Names;
+use crate::support::stdout;
+use crate::{ClusterAddress, Failure, block_on};
 use clap::Args;
 use duramen_client::wire::convert::durability_from_wire;
 use duramen_client::wire::pb::duramen::v1::{DescribeResponse, Partition, ReplicaProgress};
@@ -137,7 +138,7 @@ fn as_table(described: &DescribeResponse, names: &Names) -> String {
     let mut text = format!(
         "topic {} on node {} (duramen {})\n\n",
         described.topic,
-        crate::names::name_or_id(&described.node_name, &described.node_id),
+        crate::support::names::name_or_id(&described.node_name, &described.node_id),
         described.version
     );
     for row in &rows {

@@ -1,6 +1,7 @@
 //! `duramen health`: whether a node is ready, for the probes of containers and for scripts.
 
-use super::{Class, ClusterAddress, Failure, block_on, stdout};
+use crate::support::stdout;
+use crate::{Class, ClusterAddress, Failure, block_on};
 use clap::Args;
 
 /// Arguments of `duramen health`.

@@ -1,38 +1,49 @@
-//! The subcommands of `duramen` that only talk to a node, and what all subcommands share. They parse arguments, call
-//! the client and print. Only the binary uses this crate, which compiles beside the engine and is optimised for size.
+//! The administrative subcommands of `duramen`, each in the module of its name, and in [`support`] what all subcommands
+//! share. They parse arguments, call the client and print. The commands that handle records or jobs are in
+//! `duramen-data-commands`, because the `release` profile does not optimise this crate.
 //!
 //! Standard output carries the result, standard error everything else. If its reader goes
-//! away (`| head`), a command ends without an error. Failures are [`exit::Failure`]s.
+//! away (`| head`), a command ends without an error. Failures are [`Failure`]s.
 
-pub mod address;
+pub mod acl;
+pub mod actor;
+pub mod alerts;
 pub mod audit;
 pub mod cluster;
-pub mod consume;
+pub mod config;
 pub mod crash;
 pub mod describe;
-pub mod duration;
-pub mod exit;
+pub mod dns;
+pub mod explain;
+pub mod fault;
+pub mod getservers;
+pub mod group;
 pub mod health;
-pub mod keys;
-pub mod members;
-pub mod misdirected;
-mod names;
-pub mod observe;
-pub mod password;
-pub mod path;
-pub mod produce;
-pub mod progress;
+pub mod log;
+pub mod man;
+pub mod mcp;
+pub mod node;
+pub mod partition;
+pub mod plugin;
+pub mod ps;
+pub mod queue;
+pub mod quota;
 pub mod schema;
-pub mod secure;
-pub mod shape;
-pub mod stdout;
-pub mod table;
+pub mod service;
+pub mod support;
+pub mod tap;
+#[cfg(test)]
+mod tests;
 pub mod tls;
 pub mod token;
-pub mod traced;
+pub mod top;
+pub mod topic;
+pub mod transaction;
+pub mod user;
+pub mod version;
 
-pub use address::{ClusterAddress, NodeAddress, NodeDirectory, RPC_ADDR_DEFAULT};
-pub use exit::{Class, Failure};
+pub use support::address::{ClusterAddress, NodeAddress, NodeDirectory, RPC_ADDR_DEFAULT};
+pub use support::exit::{Class, Failure};
 
 use std::pin::Pin;
 

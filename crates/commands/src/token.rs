@@ -1,7 +1,8 @@
 //! `duramen token`: creates tokens, and the keys that sign and verify them. Needs no node.
 
-use super::path::path;
-use super::{Class, Failure, stdout};
+use crate::support::path::path;
+use crate::support::stdout;
+use crate::{Class, Failure};
 use clap::{Args, Subcommand, ValueEnum};
 use duramen_metadata::access::{KeyKind, Secret, TokenTerms, new_token};
 use duramen_model::{Clock, SystemClock, text_of};

@@ -7,8 +7,6 @@ pub mod audit;
 pub mod build_info;
 pub mod crash;
 pub mod data_dir;
-#[doc(hidden)]
-pub mod input;
 pub mod logger;
 #[doc(hidden)]
 pub mod lookup;

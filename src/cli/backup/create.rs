@@ -3,12 +3,13 @@
 use super::report::{Created, Deleted, Summary, age_ms, behind};
 use super::{Place, delete, failure, interval, metered};
 use crate::cli::store_flags::note;
-use crate::cli::{Class, ClusterAddress, Failure, path};
 use clap::{Args, value_parser};
 use duramen::backup::kafka::{self, KafkaSource, Security, TopicSelection};
 use duramen::backup::{self, BackupError, Manifest, Meter, Source};
 use duramen::log::batch::BatchLimits;
 use duramen_client::wire::notes::two_replicas_warning;
+use duramen_commands::support::path;
+use duramen_commands::{Class, ClusterAddress, Failure};
 use duramen_ops::settings::ByteSize;
 use duramen_ops::signals::stopped;
 use duramen_store::Store;

@@ -1,9 +1,9 @@
 //! The exit codes and the advice for what can go wrong with backups.
 
 use super::report::Verdict;
-use crate::cli::{Class, Failure};
 use duramen::backup::BackupError;
 use duramen::backup::kafka::KafkaFault;
+use duramen_commands::{Class, Failure};
 use duramen_store::{REISSUE_ADVICE, StoreError};
 
 const DAMAGE_ADVICE: &str = "`duramen backup verify URL --all` shows which backups are whole; make a \

@@ -4,12 +4,12 @@ mod create;
 pub(super) mod failure;
 pub(super) mod report;
 
-use super::progress::Progress;
-use super::shape::Shape;
 use super::store_flags::{StoreFlags, note};
-use super::{Failure, block_on};
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 use duramen::backup::{self, BackupError, Depth, LEASE, Meter};
+use duramen_commands::support::progress::Progress;
+use duramen_commands::support::shape::Shape;
+use duramen_commands::{Failure, block_on};
 use duramen_model::TopicName;
 use duramen_store::{Patience, Store};
 use report::{Deleted, Listed, Summary, Verdict, Verified};
@@ -133,7 +133,7 @@ pub(super) async fn metered<T>(meter: &Meter, first: &str, work: impl Future<Out
 
 /// Reads the time between two runs.
 pub(super) fn interval(text: &str) -> Result<Duration, String> {
-    let time = super::duration::duration(text)?;
+    let time = duramen_commands::support::duration::duration(text)?;
     (time >= INTERVAL_MIN).then_some(time).ok_or_else(|| format!("give at least {INTERVAL_MIN:?}"))
 }
 

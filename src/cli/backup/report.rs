@@ -1,7 +1,7 @@
 //! What the commands for backups print, as JSON and for people.
 
-use crate::cli::table::align;
 use duramen::backup::Manifest;
+use duramen_commands::support::table::align;
 use duramen_model::escape::one_line;
 use duramen_model::{Clock, SystemClock, TopicName};
 use serde::Serialize;

@@ -2,12 +2,13 @@
 
 mod purges;
 
-use super::path::path;
-use super::shape::Shape;
-use super::table::{align, time_ms};
-use super::{Class, Failure, block_on, serve};
+use super::serve;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
+use duramen_commands::support::path::path;
+use duramen_commands::support::shape::Shape;
+use duramen_commands::support::table::{align, time_ms};
+use duramen_commands::{Class, Failure, block_on};
 use duramen_frontends::edge::{CacheListing, Edge, LIST_PATH};
 use duramen_frontends::net::drain::Drain;
 use duramen_frontends::net::listener::listen;

@@ -1,6 +1,5 @@
 //! Purges are records of a topic. Each edge follows it from the moment before its first answer.
 
-use crate::cli::{Class, ClusterAddress, Failure, stdout};
 use bytes::Bytes;
 use clap::Args;
 use duramen::log::batch::{BatchBuilder, BatchLimits, records};
@@ -9,6 +8,8 @@ use duramen_client::{
     ClusterChunks, ClusterClient, Consistency, FetchOptions, Partitioning, Position,
     ProducerOptions, Target,
 };
+use duramen_commands::support::stdout;
+use duramen_commands::{Class, ClusterAddress, Failure};
 use duramen_frontends::edge::Edge;
 use duramen_model::{Clock, Offset, Record, SystemClock, TopicName};
 use http::Uri;

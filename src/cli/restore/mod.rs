@@ -10,15 +10,16 @@ mod standby;
 pub use recover::{RecoverArgs, run_recover};
 
 use super::backup::failure::of_backup;
-use super::progress::Progress;
 use super::store_flags::StoreFlags;
-use super::{Class, ClusterAddress, Failure, block_on, path, stdout};
 use clap::ArgGroup;
 use duramen::backup::restore::{
     LoweredPosition, OnProgress, RestoreError, Restored, RestoredAccess, check_target,
     end_retention, restore,
 };
 use duramen::backup::{self, Manifest, other_clusters};
+use duramen_commands::support::progress::Progress;
+use duramen_commands::support::{path, stdout};
+use duramen_commands::{Class, ClusterAddress, Failure, block_on};
 use duramen_model::escape::one_line;
 use duramen_model::{Timestamp, TopicName, with_causes};
 use duramen_ops::data_dir::STANDBY;

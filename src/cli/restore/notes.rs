@@ -1,10 +1,10 @@
 //! What an operator must know before a restore: how current the backup is, and which steps remain for its topics.
 
 use crate::cli::store_flags::note;
-use crate::cli::{Class, Failure};
 use duramen::backup::kafka::{CopyKind, SCHEMAS_TOPIC};
 use duramen::backup::{self, Manifest};
 use duramen_client::wire::notes::two_replicas_warning;
+use duramen_commands::{Class, Failure};
 use duramen_metadata::access::AUDIT_TOPIC;
 use duramen_model::{Timestamp, TopicName};
 use duramen_store::Store;

@@ -1,11 +1,12 @@
 //! `duramen recover`: builds the data directory of a new cluster's first node from a survivor.
 
 use super::{beside_runtime, lowered_text, note_access, of_restore, outcome_text, print_json};
-use crate::cli::cluster::consent::Consent;
-use crate::cli::progress::Progress;
 use crate::cli::store_flags::StoreFlags;
-use crate::cli::{Class, Failure, path, stdout, table};
 use duramen::backup::restore::{Findings, FoundPartition, Survivor, check_target};
+use duramen_commands::support::consent::Consent;
+use duramen_commands::support::progress::Progress;
+use duramen_commands::support::{path, stdout, table};
+use duramen_commands::{Class, Failure};
 use duramen_model::escape::one_line;
 use serde_json::json;
 use std::io::IsTerminal;

@@ -1,11 +1,11 @@
 //! The cold files of `duramen segment dump` and `verify`.
 
 use super::{file_name, push_records_json, push_records_text, unreadable};
-use crate::cli::Failure;
 use duramen::log::batch;
 use duramen::log::cold::{ColdFile, ColdList, ColdReader};
 use duramen::log::disk::RealDisk;
 use duramen::log::{LogError, ReadMode, ReadOutcome};
+use duramen_commands::Failure;
 use duramen_model::{Offset, with_causes};
 use serde_json::json;
 use std::path::{Path, PathBuf};

@@ -1,8 +1,9 @@
 //! The part of `duramen segment verify` that checks the journal of a data directory.
 
-use crate::cli::{Class, Failure, stdout};
 use duramen::log::disk::RealDisk;
 use duramen::log::journal::JournalFiles;
+use duramen_commands::support::stdout;
+use duramen_commands::{Class, Failure};
 use duramen_model::with_causes;
 use serde_json::json;
 use std::path::Path;

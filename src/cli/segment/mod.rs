@@ -4,10 +4,6 @@ mod cold;
 mod journal;
 mod verify;
 
-use super::consume::format::Format;
-use super::path::path;
-use super::stdout::{self, settle};
-use super::{Class, Failure};
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use duramen::log::LogError;
@@ -15,6 +11,10 @@ use duramen::log::batch::{BatchLimits, records};
 use duramen::log::disk::RealDisk;
 use duramen::log::frame::FrameKind;
 use duramen::log::inspect::{self, DumpedFrame};
+use duramen_commands::support::path::path;
+use duramen_commands::support::stdout::{self, settle};
+use duramen_commands::{Class, Failure};
+use duramen_data_commands::consume::format::Format;
 use duramen_model::{Offset, Record};
 use serde_json::json;
 use std::error::Error;
@@ -96,7 +96,7 @@ fn dump(path: &Path, as_json: bool, with_records: bool) -> Result<(), Failure> {
     let mut print = |text: &mut Vec<u8>| {
         if as_json {
             if for_terminal {
-                super::consume::format::escape_json(text, 0);
+                duramen_data_commands::consume::format::escape_json(text, 0);
             }
             text.push(b'\n');
         }

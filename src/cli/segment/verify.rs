@@ -2,12 +2,12 @@
 
 use super::{cold, file_name, unreadable};
 use crate::cli::serve::raise_open_files;
-use crate::cli::stdout;
-use crate::cli::{Class, Failure};
 use duramen::log::disk::RealDisk;
 use duramen::log::inspect::{self, StoreReport, Tail};
 use duramen::log::{LogError, producers};
 use duramen::node::offline::{CONTROLLER, PARTITIONS, check_vote, expected_logs};
+use duramen_commands::support::stdout;
+use duramen_commands::{Class, Failure};
 use duramen_model::{RaftIndex, with_causes};
 use serde_json::json;
 use std::io::ErrorKind;

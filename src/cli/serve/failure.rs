@@ -1,8 +1,8 @@
 //! Why a node did not start, with what to try.
 
-use crate::cli::exit::{Class, Failure, causes};
 use duramen::log::LogError;
 use duramen::node::NodeError;
+use duramen_commands::support::exit::{Class, Failure, causes};
 use std::io;
 
 pub fn not_started(error: NodeError) -> Failure {

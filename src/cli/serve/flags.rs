@@ -1,7 +1,7 @@
 //! Turns the flags of `duramen serve` into settings.
 
 use super::ServeArgs;
-use crate::cli::Failure;
+use duramen_commands::Failure;
 use duramen_ops::settings::Flag;
 use std::path::Path;
 

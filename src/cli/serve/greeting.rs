@@ -1,7 +1,7 @@
 //! The greeting for a user who starts a node on a terminal: its addresses, and what to type next.
 
-use crate::cli::stdout;
 use duramen::node::Node;
+use duramen_commands::support::stdout;
 use duramen_ops::settings::{KafkaAddr, Settings};
 use std::io::{self, IsTerminal};
 use std::net::{IpAddr, SocketAddr};
@@ -44,8 +44,11 @@ fn text(
         format!("  {title:11} {}{note}\n", local(addr))
     };
     let others: String = others.iter().map(other).collect();
-    let at =
-        if rpc == crate::cli::RPC_ADDR_DEFAULT { String::new() } else { format!(" --addr {rpc}") };
+    let at = if rpc == duramen_commands::RPC_ADDR_DEFAULT {
+        String::new()
+    } else {
+        format!(" --addr {rpc}")
+    };
     let tls = settings.tls.dir.as_ref().map(|dir| dir.display());
     let at = at + tls.as_ref().map_or_else(String::new, |dir| format!(" --tls-dir {dir}")).as_str();
     let (scheme, shown) = match &tls {

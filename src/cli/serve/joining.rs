@@ -1,7 +1,8 @@
 //! Detects a node that would wait for ever to join, because nobody gossips at the given ports.
 
-use crate::cli::{Failure, misdirected};
 use duramen::node::Node;
+use duramen_commands::Failure;
+use duramen_commands::support::misdirected;
 use duramen_ops::settings::GossipSettings;
 use std::time::Duration;
 

@@ -8,10 +8,10 @@ mod reload;
 mod running;
 mod temporary;
 
-use super::path::path;
-use super::{Class, Failure};
 use clap::Args;
 use duramen::node::{MirrorPlan, Node};
+use duramen_commands::support::path::path;
+use duramen_commands::{Class, Failure};
 use duramen_model::SystemClock;
 use duramen_ops::logger;
 use duramen_ops::settings::fields::addresses;

@@ -3,9 +3,10 @@
 use super::reload::Reloader;
 use super::temporary::{Input, Startup};
 use super::{greeting, joining};
-use crate::cli::{Class, Failure, allocator};
+use crate::cli::allocator;
 use duramen::node::{MirrorPlan, Node, Surroundings};
 use duramen_api::partition::PartitionState;
+use duramen_commands::{Class, Failure};
 use duramen_ops::logger::LoggerHandle;
 use duramen_ops::notify::Notifier;
 use duramen_ops::settings::{Settings, show_duration};

@@ -1,6 +1,8 @@
 //! The files of `duramen produce --input`: CSV, JSON Lines and exported records.
 
-use duramen_ops::input::{Entry, Escapes, Format, InputError, Options, Quote, Reader, Sink};
+use duramen_data_commands::input::{
+    Entry, Escapes, Format, InputError, Options, Quote, Reader, Sink,
+};
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
 

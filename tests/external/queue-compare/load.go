@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// The loads of src/cli/bench/queue.rs.
+// The loads of crates/data-commands/src/bench/queue.rs.
 const (
 	queues       = 50
 	batch        = 100

@@ -2,7 +2,7 @@
 //! and checks that each node's lines form one chain without gaps.
 
 use super::CUT_OFF;
-use crate::names::Names;
+use crate::support::names::Names;
 use crate::{Class, ClusterAddress, Failure};
 use duramen_client::{Chunk, Consistency, FetchOptions, Position, Target};
 use duramen_metadata::access::{AUDIT_TOPIC, AuditEntry, verify_line};

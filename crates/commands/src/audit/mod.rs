@@ -3,8 +3,9 @@
 
 mod copies;
 
-use super::shape::json_line;
-use super::{Class, ClusterAddress, Failure, NodeDirectory, block_on, stdout};
+use crate::support::shape::json_line;
+use crate::support::stdout;
+use crate::{Class, ClusterAddress, Failure, NodeDirectory, block_on};
 use clap::{Args, Subcommand};
 use copies::{Copies, mark};
 use duramen_metadata::access::{AuditEntry, Chain};

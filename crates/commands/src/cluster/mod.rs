@@ -1,147 +1,188 @@
-//! The commands that administer a cluster: topics, nodes and its
-//! state. They use `duramen.v1.Admin`, which every node serves.
-//!
-//! On a terminal they print tables, elsewhere JSON with the field names of `proto/duramen/v1/admin.proto`.
+//! `duramen cluster`: its subcommands, and the state of a cluster as one node sees it.
 
-pub mod acl;
-mod compact;
-pub mod consent;
-pub mod getservers;
-pub mod group;
 mod health;
 mod init;
-pub mod node;
-pub mod partition;
-pub mod queue;
-pub mod quota;
-pub mod service;
-mod share_group;
-pub mod status;
-#[cfg(test)]
-mod tests;
-pub mod topic;
-pub mod transaction;
-pub mod user;
 
-use super::names::Names;
-use super::shape::Shape;
-use super::table::{align, dash};
-use super::{Class, ClusterAddress, Failure, block_on, stdout};
-use clap::Args;
-use consent::Consent;
-use duramen_client::{Admin, ClientError, ClusterClient};
-use duramen_guards::RetryPolicy;
+use crate::support::admin::{About, failed};
+use crate::support::names::Names;
+use crate::support::stdout;
+use crate::support::table::{align, dash};
+use crate::topic::{as_table as topics_table, compact_note};
+use crate::{Failure, block_on};
+use clap::{Args, Subcommand};
+use duramen_client::wire::notes::add_notes;
+use duramen_client::wire::pb::duramen::v1::{
+    ClusterStatus, ClusterStatusRequest, FinishUpgradeRequest, ListTopicsRequest,
+    ListTopicsResponse, NodeStatus,
+};
+use duramen_model::PROTOCOL;
+use futures_util::future::join_all;
+use health::{Health, Verdict};
+use std::fmt::Write;
 use std::time::Duration;
+use tokio::time::timeout;
 use tonic::Code;
 
-/// How long a change may take: a majority of the controller's nodes must commit it.
-const ANSWER_MAX: Duration = Duration::from_secs(30);
+/// How long a command waits for each further member.
+const MEMBER_ANSWER_MAX: Duration = Duration::from_secs(2);
 
-/// What these commands take beside what they are about.
+/// Arguments of `duramen cluster`.
 #[derive(Debug, Args)]
-pub struct About {
+pub struct ClusterArgs {
+    #[command(subcommand)]
+    action: Act,
+}
+
+#[derive(Debug, Subcommand)]
+enum Act {
+    /// Write certificates and settings for the nodes of a new cluster, with TLS and access control.
+    ///
+    /// Each node gets a directory to copy to its machine, and the administrator one with the CA.
+    /// No machine is contacted, and nothing is overwritten.
+    Init(init::Init),
+    /// Show the nodes, topics and problems of a cluster, as one node sees them.
+    Status(Status),
+    /// Check whether the cluster is healthy; exit code 75 if not.
+    ///
+    /// All members are asked. It also prints how many more nodes the cluster can lose.
+    Health(Health),
+    /// Finish an upgrade: use the new version's protocol, once all nodes run that version.
+    ///
+    /// Until then, each node can go back to its previous version. One day after the last node was
+    /// upgraded, this happens automatically.
+    FinishUpgrade(Status),
+}
+
+#[derive(Debug, Args)]
+struct Status {
     #[command(flatten)]
-    pub shape: Shape,
-    #[command(flatten)]
-    cluster: ClusterAddress,
+    about: About,
 }
 
-impl About {
-    /// Sends one request to any node, and waits for a limited time.
-    fn ask<T>(
-        &self,
-        question: impl AsyncFnOnce(&mut Admin) -> Result<T, ClientError>,
-    ) -> Result<T, Failure> {
-        block_on(self.asked(question))
-    }
-
-    /// As `ask`, for an answer that has numbers of nodes.
-    fn ask_named<T>(
-        &self,
-        question: impl AsyncFnOnce(&mut Admin) -> Result<T, ClientError>,
-    ) -> Result<(T, Names), Failure> {
-        block_on(self.asked_of_cluster(async |cluster| {
-            Ok((question(&mut cluster.admin().await?).await?, Names::of(cluster)))
-        }))
-    }
-
-    async fn asked<T>(
-        &self,
-        question: impl AsyncFnOnce(&mut Admin) -> Result<T, ClientError>,
-    ) -> Result<T, Failure> {
-        self.asked_of_cluster(async |cluster| question(&mut cluster.admin().await?).await).await
-    }
-
-    /// As `asked`, for requests that only certain nodes answer.
-    async fn asked_of_cluster<T>(
-        &self,
-        question: impl AsyncFnOnce(&ClusterClient) -> Result<T, ClientError>,
-    ) -> Result<T, Failure> {
-        // The time that a person takes to type a password does not count.
-        self.cluster.read_password()?;
-        let asked = async {
-            let cluster = self.cluster.connect(None).await?;
-            question(&cluster).await.map_err(change_failed)
-        };
-        in_time(asked).await
-    }
-}
-
-/// Limits the wait for an answer.
-async fn in_time<T>(asked: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    tokio::time::timeout(ANSWER_MAX, asked).await.unwrap_or_else(|_| {
-        let error = format!("no answer within {} s", ANSWER_MAX.as_secs());
-        Err(Failure::new(Class::Temporary, error)
-            .cause("it is not known whether the request was carried out")
-            .advice("`duramen cluster health` lists the problems"))
-    })
-}
-
-/// Converts an error. The advice differs from that of the commands that move records.
-pub fn failed(error: ClientError) -> Failure {
-    let code = error.code();
-    let failure = Failure::from(error);
-    match code {
-        Some(Code::NotFound) => {
-            failure.advice("`duramen topic list` and `duramen node list` show all topics and nodes")
+/// Runs the subcommand.
+pub fn run(args: ClusterArgs) -> Result<(), Failure> {
+    match args.action {
+        Act::Init(init) => init::run(&init),
+        Act::Status(Status { about }) => about.shape.print(&block_on(status_of(&about))?, as_text),
+        Act::Health(health) => block_on(health.run()),
+        Act::FinishUpgrade(Status { about }) => {
+            let request = FinishUpgradeRequest {};
+            let done = about.ask(async |admin| admin.finish_upgrade(request).await)?;
+            if done.protocol < PROTOCOL {
+                block_on(check_none_is_newer(&about))?;
+            }
+            about.shape.print(&done, |done| {
+                format!("the cluster now uses protocol {}\n", done.protocol)
+            })?;
+            if about.shape.is_json() {
+                return Ok(());
+            }
+            let listed = about.ask(async |admin| admin.list_topics(ListTopicsRequest {}).await)?;
+            stdout::write_text(&listed.topics.iter().filter_map(compact_note).collect::<String>())
         }
-        Some(Code::AlreadyExists) => Failure { class: Class::BadInput, ..failure }
-            .advice("`duramen topic describe NAME` shows it, `duramen topic alter` changes it"),
-        Some(Code::InvalidArgument) => failure.advice("see also --help"),
-        Some(Code::FailedPrecondition) => {
-            failure.advice("`duramen cluster status` shows the reason")
-        }
-        Some(Code::Unimplemented) => Failure { class: Class::Unavailable, ..failure }
-            .advice("compare `duramen version` here and on the node"),
-        Some(Code::Unavailable | Code::DeadlineExceeded | Code::Aborted) => {
-            Failure { class: Class::Temporary, ..failure }
-                .advice("retry a little later; `duramen cluster health` shows the reason")
-        }
-        _ => failure,
     }
 }
 
-/// As [`failed`], for a request that may change something. If it may have taken effect, the failure says so.
-pub fn change_failed(error: ClientError) -> Failure {
-    let is_interrupted = match &error {
-        ClientError::Refused(refusal) => refusal.may_be_interrupted(),
-        ClientError::Lost { .. } => error.turned_away().is_none(),
-        _ => false,
+/// The status from any node.
+async fn status_of(about: &About) -> Result<ClusterStatus, Failure> {
+    let request = ClusterStatusRequest {};
+    let mut status = about.asked(async |admin| admin.cluster_status(request).await).await?;
+    add_notes(&mut status);
+    Ok(status)
+}
+
+/// An older node calls the upgrade finished although it holds it back itself. A newer member names such nodes.
+async fn check_none_is_newer(about: &About) -> Result<(), Failure> {
+    // The first answer stands if the members cannot be listed.
+    let Ok(status) = status_of(about).await else { return Ok(()) };
+    let objection = async |node: &NodeStatus| {
+        let mut admin = about.cluster.connect_to(&node.rpc_addr).await.ok()?.admin();
+        let there = admin.cluster_status(ClusterStatusRequest {}).await.ok()?;
+        if there.cluster_id != status.cluster_id {
+            return None;
+        }
+        let error = admin.finish_upgrade(FinishUpgradeRequest {}).await.err()?;
+        (error.code() == Some(Code::FailedPrecondition)).then_some(error)
     };
-    let failure = failed(error);
-    if !is_interrupted {
-        return failure;
-    }
-    let warning = "it is not known whether the request was carried out: if it changes something, \
-                   check that before you repeat it";
-    let usual = failure.advice.as_ref().map(|advice| format!("\n{advice}")).unwrap_or_default();
-    failure.advice(format!("{warning}{usual}"))
+    let members = status.nodes.iter().filter(|node| node.state != "removed");
+    let answers = join_all(members.map(|node| timeout(MEMBER_ANSWER_MAX, objection(node)))).await;
+    answers.into_iter().find_map(|answer| answer.ok()?).map_or(Ok(()), |error| Err(failed(error)))
 }
 
-/// Waits between two questions about the progress of long work, each time twice as long. Counts the question.
-async fn pause_after(looks: &mut u32) {
-    const PAUSES: RetryPolicy =
-        RetryPolicy::doubling(Duration::from_millis(20), Duration::from_millis(500));
-    tokio::time::sleep(PAUSES.pause(*looks, 0.0)).await;
-    *looks = looks.saturating_add(1);
+pub(crate) fn as_text(status: &ClusterStatus) -> String {
+    let names = Names::in_status(status);
+    let mut text = format!(
+        "cluster {}, as {} sees it; controller {} in term {}; protocol {}\n\n{}",
+        status.cluster_id,
+        if status.node == 0 { "this node".into() } else { names.full(status.node) },
+        names.full(status.controller_leader),
+        status.controller_term,
+        status.protocol,
+        nodes_table(&status.nodes)
+    );
+    if !status.topics.is_empty() {
+        let topics = ListTopicsResponse { topics: status.topics.clone() };
+        write!(text, "\n{}", topics_table(&topics)).expect("a string accepts any text");
+    }
+    if status.protocol_available > status.protocol {
+        write!(
+            text,
+            "\nall nodes support protocol {}: `duramen cluster finish-upgrade` switches to it; \
+             after that, no node can go back to its previous version\n",
+            status.protocol_available
+        )
+        .expect("a string accepts any text");
+    }
+    let verdict =
+        Verdict { troubles: status.troubles.clone(), notes: status.notes.clone(), tolerance: None };
+    write!(text, "\n{}", verdict.as_text()).expect("a string accepts any text");
+    text
+}
+
+fn controller_role(node: &NodeStatus) -> String {
+    if node.controller_voter {
+        "voter".into()
+    } else if node.state == "removed" {
+        dash()
+    } else {
+        "learner".into()
+    }
+}
+
+pub(crate) fn nodes_table(nodes: &[NodeStatus]) -> String {
+    let heads = [
+        "NAME",
+        "NUMBER",
+        "STATE",
+        "PRESENCE",
+        "RPC",
+        "GOSSIP",
+        "VERSION",
+        "REPLICAS",
+        "LEADERS",
+        "CONTROLLER",
+        "LABELS",
+        "PROGRESS",
+    ];
+    let mut rows = vec![heads.map(String::from).to_vec()];
+    for node in nodes {
+        let mut labels: Vec<_> =
+            node.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        labels.sort_unstable();
+        rows.push(vec![
+            node.name.clone(),
+            node.id.to_string(),
+            node.state.clone(),
+            node.presence.clone(),
+            node.rpc_addr.clone(),
+            node.gossip_addr.clone(),
+            node.version.clone(),
+            node.replicas.to_string(),
+            node.leaders.to_string(),
+            controller_role(node),
+            labels.join(" "),
+            node.progress.clone(),
+        ]);
+    }
+    align(&rows)
 }

@@ -2,10 +2,10 @@
 
 mod show;
 
-use super::shape::Shape;
-use super::stdout;
-use super::table::align;
-use super::{Class, Failure, NodeDirectory};
+use crate::support::shape::Shape;
+use crate::support::stdout;
+use crate::support::table::align;
+use crate::{Class, Failure, NodeDirectory};
 use clap::{Args, Subcommand};
 use duramen_model::escape;
 use duramen_ops::crash::{self, CrashFileError, LATEST, Summary};

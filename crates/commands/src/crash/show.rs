@@ -1,6 +1,6 @@
 //! Prints a crash report for people: the reason, the last messages, and duramen's own frames of the backtrace.
 
-use crate::table::align;
+use crate::support::table::align;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::fmt::Write;

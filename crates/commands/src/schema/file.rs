@@ -1,6 +1,6 @@
 //! A schema in a file, with its references.
 
-use crate::path::path_text;
+use crate::support::path::path_text;
 use crate::{Class, Failure};
 use clap::{Args, ValueEnum};
 use duramen_model::text_of;

@@ -7,11 +7,12 @@ mod retry;
 
 pub use registry::{Registry, RegistryArgs};
 
-use super::cluster::consent::Consent;
-use super::path::path;
-use super::shape::Shape;
-use super::table::align;
-use super::{Class, ClusterAddress, Failure, stdout};
+use crate::support::consent::Consent;
+use crate::support::path::path;
+use crate::support::shape::Shape;
+use crate::support::stdout;
+use crate::support::table::align;
+use crate::{Class, ClusterAddress, Failure};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use duramen_model::escape::one_line;

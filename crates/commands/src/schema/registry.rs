@@ -1,7 +1,7 @@
 //! A client of a schema registry: the cluster's by gRPC, or any other by HTTP. It blocks.
 
 use super::retry::{RetryLimits, is_retriable, retry_after};
-use crate::path::path;
+use crate::support::path::path;
 use crate::{Class, ClusterAddress, Failure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -366,9 +366,9 @@ impl Transport {
                     cluster
                         .change_at_any(PATIENCE, send)
                         .await
-                        .map_err(crate::cluster::change_failed)?
+                        .map_err(crate::support::admin::change_failed)?
                 } else {
-                    cluster.ask_any(PATIENCE, send).await.map_err(crate::cluster::failed)?
+                    cluster.ask_any(PATIENCE, send).await.map_err(crate::support::admin::failed)?
                 };
                 Ok(Response { status: answer.status, retry_after: None, body: answer.body })
             }

@@ -1,8 +1,8 @@
 //! Shows certificates and revocation lists, and checks whether they can be used.
 
 use super::{Class, Failure, ShowArgs, VerifyArgs};
-use crate::stdout;
-use crate::table::align;
+use crate::support::stdout;
+use crate::support::table::align;
 use duramen_guards::tls::{
     Credentials, Described, RevokedList, Side, TlsFiles, certificates_in, describe, lists_in, unfit,
 };

@@ -2,7 +2,7 @@
 //! except revocation lists; keys are readable by their owner only.
 
 use super::{Class, ClientArgs, Failure, InitArgs, NodeArgs, RevokeArgs};
-use crate::stdout;
+use crate::support::stdout;
 use duramen_guards::tls::{
     Authority, CertificateOwner, Host, Identity, IssueError, Issued, TlsError, certificates_in,
     is_name,

@@ -3,9 +3,9 @@
 mod look;
 pub(crate) mod make;
 
-use super::path::{path, path_or};
-use super::shape::Shape;
-use super::{Class, Failure};
+use crate::support::path::{path, path_or};
+use crate::support::shape::Shape;
+use crate::{Class, Failure};
 use clap::builder::TypedValueParser;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;

@@ -4,8 +4,9 @@
 use super::input::{Command, Input};
 use super::{Member, directory};
 use crate::cli::serve::ServeArgs;
-use crate::cli::{Class, Failure, block_on, stdout};
 use clap::ValueEnum;
+use duramen_commands::support::stdout;
+use duramen_commands::{Class, Failure, block_on};
 use duramen_ops::settings::Sources;
 use duramen_ops::signals::{Request, Signals};
 use rustix::process::{Pid, Signal, kill_process};

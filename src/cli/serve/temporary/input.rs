@@ -1,6 +1,6 @@
 //! Standard input of a temporary node. A test runner holds the other end of the pipe, which closes however it ends.
 
-use crate::cli::Failure;
+use duramen_commands::Failure;
 use rustix::fs::{FileType, fstat};
 use std::io::{self, BufRead, Read};
 use tokio::sync::{mpsc, watch};

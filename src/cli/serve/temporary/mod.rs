@@ -14,8 +14,8 @@ pub(super) use input::Input;
 pub(super) use startup::Startup;
 
 use super::ServeArgs;
-use crate::cli::{Class, Failure};
 use clap::{Args, ValueEnum};
+use duramen_commands::{Class, Failure};
 use duramen_model::TopicName;
 use duramen_ops::settings::{Flag, Origin, Sources};
 use tempfile::TempDir;

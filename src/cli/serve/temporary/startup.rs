@@ -2,11 +2,12 @@
 //! once, and kill any one node of three.
 
 use super::{Member, NewTopic, TemporaryArgs};
-use crate::cli::{Class, Failure, stdout};
 use duramen::log::disk::{Disk, RealDisk};
 use duramen::node::Node;
 use duramen_api::control::ControlError;
 use duramen_api::partition::PartitionApi;
+use duramen_commands::support::stdout;
+use duramen_commands::{Class, Failure};
 use duramen_metadata::cluster::{Command, RejectionKind, ReplicaState, TopicSettings};
 use duramen_ops::settings::Settings;
 use serde_json::json;

@@ -7,9 +7,11 @@ mod verdict;
 
 pub(super) use verdict::Verdict;
 
-use super::{About, Class, Failure, stdout};
-use crate::members::Members;
-use crate::shape::json_line;
+use crate::support::admin::About;
+use crate::support::members::Members;
+use crate::support::shape::json_line;
+use crate::support::stdout;
+use crate::{Class, Failure};
 use clap::Args;
 use duramen_client::wire::notes::add_notes;
 use duramen_client::wire::pb::duramen::v1::{ClusterStatus, ClusterStatusRequest};

@@ -1,7 +1,7 @@
 //! Verdicts on clusters that are described by hand.
 
 use super::verdict::{Verdict, members_to_ask};
-use crate::members::{Member, MemberReply};
+use crate::support::members::{Member, MemberReply};
 use duramen_client::wire::pb::duramen::v1 as pb;
 
 fn topic(name: &str, nodes: &[u32]) -> pb::TopicDescription {

@@ -2,7 +2,7 @@
 
 use super::tolerance::{Outages, Tolerance};
 use crate::Failure;
-use crate::members::{Member, MemberReply};
+use crate::support::members::{Member, MemberReply};
 use duramen_client::wire::notes::NOT_THERE;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::escape::one_line;

@@ -4,8 +4,9 @@
 mod machine;
 mod texts;
 
+use crate::support::{path, stdout};
 use crate::tls::make::{self, CA_DAYS};
-use crate::{Class, Failure, path, stdout};
+use crate::{Class, Failure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use clap::Args;

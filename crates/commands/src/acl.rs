@@ -1,0 +1,347 @@
+//! `duramen acl`: who may do what in a cluster, over `duramen.v1.Admin`.
+
+use crate::support::admin::About;
+use crate::{Class, Failure, block_on};
+use clap::{Args, Subcommand};
+use duramen_client::wire::pb::duramen::v1::change_access_request::Change;
+use duramen_client::wire::pb::duramen::v1::{
+    AccessState, ChangeAccessRequest, GetAccessRequest, TestAccessRequest, TestAccessResponse,
+};
+use duramen_metadata::access::{Effect, Membership, OPEN_TO_ALL, Policy, ROLE_PREFIX, Rule};
+use duramen_metadata::cluster::NOT_HELD;
+use duramen_model::escape::one_line;
+use futures_util::future::join_all;
+use std::fmt::Write;
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// How long `acl on` waits for a node to enforce the policy, and the pause between two questions.
+const CONFIRM_MAX: Duration = Duration::from_secs(5);
+const CONFIRM_PAUSE: Duration = Duration::from_millis(20);
+
+/// Arguments of `duramen acl`.
+#[derive(Debug, Args)]
+pub struct AclArgs {
+    #[command(subcommand)]
+    act: Act,
+}
+
+#[derive(Debug, Subcommand)]
+enum Act {
+    /// Show the policy, and whether it is in force.
+    List(Nothing),
+    /// Add a rule (SUBJECT OBJECT ACTIONS), or give a client a role (SUBJECT role:NAME).
+    Add(RuleArgs),
+    /// Remove a rule, or take a role from a client.
+    Remove(RuleArgs),
+    /// Check whether the policy permits a request; exit code 77 if not.
+    Test(Case),
+    /// Show the rules that decide about a request.
+    Explain(Case),
+    /// Replace the policy with that of a file, in casbin's CSV format.
+    Load(File),
+    /// Enforce the policy: deny every request that no rule permits. Names the nodes that do not confirm it.
+    On(Nothing),
+    /// Stop enforcing the policy. Access settings of single nodes still apply.
+    Off(Nothing),
+}
+
+#[derive(Debug, Args)]
+struct Nothing {
+    #[command(flatten)]
+    about: About,
+}
+
+#[derive(Debug, Args)]
+struct RuleArgs {
+    /// The name of a client, role:NAME, or * for every authenticated client.
+    subject: String,
+    /// A topic, a prefix of topic names (orders-*), or * for everything; or a role (role:NAME).
+    /// In Kafka's terms: group:NAME, transaction:ID, topic:NAME (each also as a prefix), or cluster:*.
+    object: String,
+    /// One or more of produce, consume, create, alter, delete, describe, observe, admin and peer,
+    /// separated by commas; or *. In Kafka's terms its operations, such as Read and Write.
+    #[arg(value_delimiter = ',')]
+    actions: Vec<String>,
+    /// The rule denies the actions, even if other rules allow them.
+    #[arg(long)]
+    deny: bool,
+    #[command(flatten)]
+    about: About,
+}
+
+#[derive(Debug, Args)]
+struct Case {
+    /// The name of the client.
+    subject: String,
+    /// The action, for example produce.
+    action: String,
+    /// The topic, group:NAME or transaction:ID; * for requests that concern no topic.
+    #[arg(default_value = "*")]
+    object: String,
+    #[command(flatten)]
+    about: About,
+}
+
+#[derive(Debug, Args)]
+struct File {
+    /// The file.
+    #[arg(value_parser = crate::support::path::path())]
+    file: PathBuf,
+    #[command(flatten)]
+    about: About,
+}
+
+fn odd(error: impl Into<String>) -> Failure {
+    Failure::new(Class::BadInput, error.into()).advice("see also `duramen acl add --help`")
+}
+
+/// The lines to add. Rules that could never apply are rejected here, before a request is sent.
+fn new_policy(line: &RuleArgs) -> Result<Policy, Failure> {
+    let policy = policy(line)?;
+    policy.check_applies().map_err(|error| odd(error.to_string()))?;
+    Ok(policy)
+}
+
+/// The policy lines that the arguments describe.
+fn policy(line: &RuleArgs) -> Result<Policy, Failure> {
+    let RuleArgs { subject, object, actions, deny, .. } = line;
+    let mut policy = Policy::default();
+    if object.starts_with(ROLE_PREFIX) && actions.is_empty() {
+        if *deny {
+            let what = "--deny works with rules only: a role can be removed, but not denied";
+            return Err(Failure::new(Class::BadInput, what).advice(
+                "`duramen acl remove SUBJECT role:NAME` removes a role; `duramen acl add SUBJECT \
+                 OBJECT ACTIONS --deny` denies",
+            ));
+        }
+        policy.members.insert(Membership { subject: subject.clone(), role: object.clone() });
+    } else if actions.is_empty() {
+        return Err(odd("a rule is SUBJECT OBJECT ACTIONS, a role is SUBJECT role:NAME"));
+    }
+    for action in actions {
+        let effect = if *deny { Effect::Deny } else { Effect::Allow };
+        let rule = Rule::read(subject, object, action, effect);
+        policy.rules.insert(rule.map_err(|error| odd(error.to_string()))?);
+    }
+    policy.check().map_err(|error| odd(error.to_string()))?;
+    Ok(policy)
+}
+
+fn change(about: &About, change: Change) -> Result<(), Failure> {
+    let is_switched_on = change == Change::Switch(true);
+    let request = ChangeAccessRequest { change: Some(change) };
+    let asked = about.ask(async |admin| admin.change_access(request).await);
+    let state = asked.map_err(|failure| match failure.class {
+        _ if failure.cause.as_deref().is_some_and(|cause| cause.contains(NOT_HELD)) => {
+            failure.advice("`duramen acl list` shows what it holds")
+        }
+        // A rejected policy already says what to do.
+        Class::BadInput | Class::Runtime => Failure { advice: None, ..failure },
+        _ => failure,
+    })?;
+    about.shape.print(&state, as_text)?;
+    if is_switched_on {
+        // The change is made, so nothing here is a failure of the command.
+        let notes = block_on(unconfirmed(about, state.generation)).unwrap_or_else(|failure| {
+            vec![format!(
+                "the other nodes were not asked whether they enforce the policy: {}",
+                failure.error
+            )]
+        });
+        notes.iter().for_each(|note| eprintln!("note: {}", one_line(note)));
+    }
+    Ok(())
+}
+
+/// A note for each node that does not confirm in time that it enforces this generation of the policy.
+async fn unconfirmed(about: &About, generation: u64) -> Result<Vec<String>, Failure> {
+    let known =
+        about.asked_of_cluster(async |cluster| cluster.any().await?.metadata(Vec::new()).await);
+    let nodes = known.await?.nodes;
+    // A single node has answered itself, perhaps at another address than it advertises.
+    let asked = nodes.iter().filter(|_| nodes.len() > 1).map(|node| async move {
+        let why =
+            match timeout(CONFIRM_MAX, until_enforced(about, &node.rpc_addr, generation)).await {
+                Ok(enforced) => enforced.err()?.error,
+                Err(_) => format!("no confirmation within {} s", CONFIRM_MAX.as_secs()),
+            };
+        Some(format!(
+            "{} was not reached, and may let every client in until it hears from the \
+             others; stop it, or start it with DURAMEN_ACCESS_ENABLED=true ({why})",
+            duramen_model::NodeId(node.id).named_at(&node.name, &node.rpc_addr)
+        ))
+    });
+    Ok(join_all(asked).await.into_iter().flatten().collect())
+}
+
+async fn until_enforced(about: &About, address: &str, generation: u64) -> Result<(), Failure> {
+    let mut admin = about.cluster.connect_to(address).await?.admin();
+    let is_enforced = |it: AccessState| it.generation >= generation && it.here != OPEN_TO_ALL;
+    while !admin.get_access(GetAccessRequest {}).await.is_ok_and(is_enforced) {
+        sleep(CONFIRM_PAUSE).await;
+    }
+    Ok(())
+}
+
+/// Runs the subcommand.
+pub fn run(args: AclArgs) -> Result<(), Failure> {
+    match args.act {
+        Act::List(Nothing { about }) => {
+            let state = about.ask(async |admin| admin.get_access(GetAccessRequest {}).await)?;
+            about.shape.print(&state, as_text)
+        }
+        Act::Add(line) => change(&line.about, Change::Add(new_policy(&line)?.to_string())),
+        Act::Remove(line) => change(&line.about, Change::Remove(policy(&line)?.to_string())),
+        Act::Load(File { file, about }) => load(&file, &about),
+        Act::On(Nothing { about }) => change(&about, Change::Switch(true)),
+        Act::Off(Nothing { about }) => change(&about, Change::Switch(false)),
+        Act::Test(case) => {
+            let tested = test(&case)?;
+            case.about.shape.print(&tested, verdict)?;
+            match tested.permitted {
+                true => Ok(()),
+                false => Err(Failure::new(
+                    Class::Permission,
+                    format!("{} may not {} {}", case.subject, case.action, case.object),
+                )),
+            }
+        }
+        Act::Explain(case) => {
+            let tested = test(&case)?;
+            case.about.shape.print(&tested, explained)
+        }
+    }
+}
+
+#[allow(clippy::disallowed_methods, reason = "the edge where the file of a policy is read")]
+fn load(file: &std::path::Path, about: &About) -> Result<(), Failure> {
+    let what = || format!("cannot read the policy from {}", file.display());
+    let advice = "write the lines of a policy as `duramen acl list --table` prints them";
+    let text = std::fs::read(file)
+        .and_then(duramen_model::text_of)
+        .map_err(|error| Failure::io(what(), &error).advice(advice))?;
+    // Check here, with the line number, before a request is sent.
+    let read = text.parse().and_then(|policy: Policy| policy.check_applies().map(|()| policy));
+    let policy = read.map_err(|error| {
+        let what = format!("{}: {error}; nothing was changed", file.display());
+        Failure::new(Class::BadInput, what).advice(advice)
+    })?;
+    change(about, Change::Load(policy.to_string()))
+}
+
+fn test(case: &Case) -> Result<TestAccessResponse, Failure> {
+    let (subject, action) = (case.subject.clone(), case.action.clone());
+    let request = TestAccessRequest { subject, action, object: case.object.clone() };
+    case.about.ask(async |admin| admin.test_access(request).await)
+}
+
+fn as_text(state: &AccessState) -> String {
+    let AccessState { on, generation, policy, here } = state;
+    let force = if *on { "in force" } else { "not in force" };
+    // The cluster does not know which nodes have access settings and files of their own.
+    let here = if here.is_empty() { String::new() } else { format!("; at this node {here}") };
+    let rules = if policy.is_empty() { "# no rules\n" } else { policy };
+    format!("# change {generation}, {force}{here}\n{rules}")
+}
+
+fn verdict(tested: &TestAccessResponse) -> String {
+    format!("{}\n", if tested.permitted { "permitted" } else { "denied" })
+}
+
+fn explained(tested: &TestAccessResponse) -> String {
+    let mut text = format!("by the policy: {}", verdict(tested));
+    if tested.rules.is_empty() && tested.permitted {
+        text.push_str("  no rule matches this name, so it is open to every client\n");
+    } else if tested.rules.is_empty() {
+        text.push_str("  no rule applies, so the request is denied\n");
+    }
+    for rule in &tested.rules {
+        writeln!(text, "  {rule}").expect("a string accepts any text");
+    }
+    let now = if tested.refusal.is_empty() { "it passes" } else { &tested.refusal };
+    let why = if tested.why.is_empty() { String::new() } else { format!(": {}", tested.why) };
+    writeln!(text, "at this node, now: {now}{why}").expect("a string accepts any text");
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::Parser;
+
+    #[derive(Debug, Parser)]
+    struct Command {
+        #[command(flatten)]
+        line: RuleArgs,
+    }
+
+    fn line(words: &[&str]) -> Result<String, String> {
+        let words = ["acl"].iter().chain(words);
+        let parsed = Command::try_parse_from(words).map_err(|error| error.to_string())?;
+        policy(&parsed.line).map(|policy| policy.to_string()).map_err(|failure| failure.error)
+    }
+
+    #[test]
+    fn arguments_become_a_rule_or_a_role() {
+        let two = line(&["alice", "orders-*", "produce,consume"]).unwrap();
+        assert_eq!(two, "p, alice, orders-*, produce, allow\np, alice, orders-*, consume, allow\n");
+        assert_eq!(line(&["*", "x", "*", "--deny"]).unwrap(), "p, *, x, *, deny\n");
+        assert_eq!(line(&["bob", "role:staff"]).unwrap(), "g, bob, role:staff\n");
+        let denied = line(&["bob", "role:staff", "--deny"]).unwrap_err();
+        assert!(denied.contains("not denied"), "{denied}");
+        let nested = line(&["role:a", "role:b"]).unwrap_err();
+        assert!(nested.contains("roles are played by names, not by other roles"), "{nested}");
+        assert!(line(&["bob", "orders"]).is_err());
+        assert!(line(&["bob", "orders", "fly"]).unwrap_err().contains("produce, consume"));
+        assert!(line(&["a,b", "orders", "produce"]).is_err());
+    }
+
+    #[test]
+    fn a_rule_that_would_never_count_is_not_added_and_can_be_removed() {
+        let parsed = Command::try_parse_from(["acl", "ada", "orders", "admin"]).unwrap();
+        let refused = new_policy(&parsed.line).unwrap_err();
+        assert_eq!(refused.class, Class::BadInput);
+        assert!(refused.error.contains("write '*' in place of orders"), "{refused}");
+        assert_eq!(policy(&parsed.line).unwrap().to_string(), "p, ada, orders, admin, allow\n");
+        let parsed = Command::try_parse_from(["acl", "ada", "*", "admin"]).unwrap();
+        assert!(new_policy(&parsed.line).is_ok());
+    }
+
+    #[test]
+    fn the_listing_repeats_what_the_node_says_decides() {
+        let state = |on, here: &str| {
+            as_text(&AccessState { on, generation: 3, policy: String::new(), here: here.into() })
+        };
+        assert_eq!(state(false, ""), "# change 3, not in force\n# no rules\n");
+        assert_eq!(
+            state(true, "the policy decides"),
+            "# change 3, in force; at this node the policy decides\n# no rules\n"
+        );
+    }
+
+    #[test]
+    #[allow(clippy::disallowed_methods, reason = "a file of the test, not the log's")]
+    fn what_is_no_policy_is_bad_input_as_a_file_that_is_not_there() {
+        let directory = tempfile::tempdir().unwrap();
+        let about = || Command::try_parse_from(["acl", "a", "b", "c"]).unwrap().line.about;
+        let loaded = |text: Option<&[u8]>| {
+            let file = directory.path().join("policy.csv");
+            if let Some(text) = text {
+                std::fs::write(&file, text).unwrap();
+            }
+            load(&file, &about()).unwrap_err()
+        };
+        assert_eq!(loaded(None).class, Class::BadInput);
+        for (text, expected) in [
+            (&b"p, ada, *, \xff"[..], "cannot read the policy"),
+            (b"p, ada", "line 1"),
+            (b"p, ada, orders, admin", "would never count"),
+        ] {
+            let failure = loaded(Some(text));
+            assert_eq!(failure.class, Class::BadInput, "{failure}");
+            assert!(failure.error.contains(expected), "{failure}");
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! `duramen actor`: acts on an actor of a running node, and prints what happens next.
+
+use crate::support::observer::{Common, asked, connect};
+use crate::support::table::align;
+use crate::{Failure, block_on};
+use clap::{Args, Subcommand};
+use duramen_client::wire::pb::duramen::v1::{Action, CommandResponse};
+use duramen_model::escape::one_line;
+
+/// Arguments of `duramen actor`.
+#[derive(Debug, Args)]
+pub struct ActorArgs {
+    #[command(subcommand)]
+    action: Act,
+}
+
+#[derive(Debug, Subcommand)]
+enum Act {
+    /// Restart an actor, and the actors that depend on it.
+    Restart(On),
+    /// Take an actor and its fault domain out of service, until you release it.
+    Quarantine(On),
+    /// Bring an actor and its fault domain back into service.
+    Release(On),
+}
+
+#[derive(Debug, Args)]
+struct On {
+    /// The actor's path, or the end of it if that is unambiguous; `duramen ps` lists all paths.
+    path: String,
+    /// The reason, for the node's log and for `duramen explain`.
+    #[arg(long, value_name = "TEXT", default_value = "an operator asked for it")]
+    reason: String,
+    #[command(flatten)]
+    common: Common,
+}
+
+/// Sends the command and prints the answer.
+pub fn run(args: ActorArgs) -> Result<(), Failure> {
+    let (action, on) = match args.action {
+        Act::Restart(on) => (Action::Restart, on),
+        Act::Quarantine(on) => (Action::Quarantine, on),
+        Act::Release(on) => (Action::Release, on),
+    };
+    let On { path, reason, common: Common { shape, node } } = on;
+    node.must_be_one()?;
+    let acted = block_on(async {
+        let mut observer = connect(&node).await?;
+        asked(&node, observer.act(action, &path, &reason)).await
+    })?;
+    shape.print(&acted, as_text)
+}
+
+fn as_text(acted: &CommandResponse) -> String {
+    let CommandResponse { path, affected, next } = acted;
+    let rows: Vec<_> =
+        affected.iter().map(|place| vec![place.path.clone(), place.state.clone()]).collect();
+    format!("{path}: {}\n\n{}", one_line(next), align(&rows))
+}

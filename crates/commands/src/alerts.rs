@@ -1,0 +1,231 @@
+//! `duramen alerts`: what is wrong or unusual at the nodes of a cluster.
+
+use crate::support::members::{Member, MemberReply, Members};
+use crate::support::observer::{Common, asked};
+use crate::{Failure, NodeAddress, block_on};
+use clap::Args;
+use duramen_client::wire::pb::duramen::v1::{Alert, AlertsResponse};
+use duramen_client::{Client, ClientOptions};
+use duramen_model::escape::one_line;
+use duramen_model::{NodeId, Timestamp};
+use serde::Serialize;
+
+/// Arguments of `duramen alerts`.
+#[derive(Debug, Args)]
+pub struct AlertsArgs {
+    /// Also show the latest alerts that have ended.
+    #[arg(long)]
+    all: bool,
+    #[command(flatten)]
+    common: Common,
+}
+
+/// The alerts of a cluster, as they are printed.
+#[derive(Debug, Default, Serialize)]
+struct ClusterAlerts {
+    /// Those of the node that the command has connected to. Programs rely on this field having no others.
+    alerts: Vec<Alert>,
+    /// That node, if it is known which member it is.
+    node: Option<NodeName>,
+    other_nodes: Vec<NodeAlerts>,
+    /// The members whose alerts are missing.
+    unreachable: Vec<UnreachableNode>,
+    /// Why the other members are not known.
+    members_error: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct NodeName {
+    id: u32,
+    name: String,
+    rpc_addr: String,
+}
+
+#[derive(Debug, Serialize)]
+struct NodeAlerts {
+    #[serde(flatten)]
+    node: NodeName,
+    alerts: Vec<Alert>,
+}
+
+#[derive(Debug, Serialize)]
+struct UnreachableNode {
+    #[serde(flatten)]
+    node: NodeName,
+    error: String,
+}
+
+/// Asks all members, and prints their alerts.
+pub fn run(AlertsArgs { all, common: Common { shape, node } }: AlertsArgs) -> Result<(), Failure> {
+    let mut cluster = block_on(gather(&node))?;
+    let of_others = cluster.other_nodes.iter_mut().map(|other| &mut other.alerts);
+    for alerts in of_others.chain([&mut cluster.alerts]) {
+        alerts.retain(|alert| all || alert.ended_ms.is_none());
+    }
+    shape.print(&cluster, ClusterAlerts::as_text)
+}
+
+/// Uses the first node that gives its own alerts. If none does, returns the first failure.
+async fn gather(node: &NodeAddress) -> Result<ClusterAlerts, Failure> {
+    let options = node.options()?;
+    let first_failure = match gather_at(node, &options).await {
+        Ok(cluster) => return Ok(cluster),
+        Err(failure) => failure,
+    };
+    let mut remaining = node.remaining();
+    while let Some(next) = remaining {
+        if let Ok(cluster) = gather_at(&next, &options).await {
+            return Ok(cluster);
+        }
+        remaining = next.remaining();
+    }
+    Err(first_failure)
+}
+
+/// Fails only if the node that responds does not give its own alerts.
+async fn gather_at(node: &NodeAddress, options: &ClientOptions) -> Result<ClusterAlerts, Failure> {
+    let entry = node.client_with(options).await?;
+    let own = asked(node, entry.observer().alerts()).await?;
+    let mut cluster = ClusterAlerts { alerts: own.alerts, ..ClusterAlerts::default() };
+    match asked(node, Members::list(entry, options.clone())).await {
+        Ok(members) => {
+            let replies =
+                members.ask(async |client: Client| client.observer().alerts().await).await;
+            cluster.add(members.entry_node(), replies);
+        }
+        Err(failure) => {
+            let cause = failure.cause.map(|cause| format!(": {cause}")).unwrap_or_default();
+            cluster.members_error = Some(format!("{}{cause}", failure.error));
+        }
+    }
+    Ok(cluster)
+}
+
+impl ClusterAlerts {
+    /// Adds the replies of all members. `entry` is the member whose alerts are here already.
+    fn add(&mut self, entry: Option<u32>, replies: Vec<(Member, MemberReply<AlertsResponse>)>) {
+        for (Member { id, name, rpc_addr }, reply) in replies {
+            let node = NodeName { id, name, rpc_addr };
+            match reply {
+                _ if entry == Some(id) => self.node = Some(node),
+                MemberReply::Response(AlertsResponse { alerts }) => {
+                    // An earlier release does not say which member it is, but its alerts show it.
+                    let is_entry = entry.is_none()
+                        && self.node.is_none()
+                        && !alerts.is_empty()
+                        && alerts.iter().map(identity).eq(self.alerts.iter().map(identity));
+                    if is_entry {
+                        self.node = Some(node);
+                    } else {
+                        self.other_nodes.push(NodeAlerts { node, alerts });
+                    }
+                }
+                MemberReply::Failed(error) | MemberReply::NotAsked(error) => {
+                    self.unreachable.push(UnreachableNode { node, error });
+                }
+            }
+        }
+    }
+
+    /// Lists the active alerts that page, the other active ones, the ended ones, and what is missing.
+    fn as_text(&self) -> String {
+        let own = self.alerts.iter().map(|alert| (alert, self.node.as_ref()));
+        let of_others = self
+            .other_nodes
+            .iter()
+            .flat_map(|other| other.alerts.iter().map(move |alert| (alert, Some(&other.node))));
+        let mut alerts: Vec<_> = own.chain(of_others).collect();
+        alerts.sort_by_key(|(alert, _)| {
+            (alert.ended_ms.map(std::cmp::Reverse), alert.severity != "page")
+        });
+        let mut missing = String::new();
+        for UnreachableNode { node, error } in &self.unreachable {
+            let line = format!("the alerts of {} are not known: {error}", node.full());
+            missing += &format!("{}\n", one_line(&line));
+        }
+        if let Some(error) = &self.members_error {
+            missing += &format!("the alerts of other nodes are not known: {}\n", one_line(error));
+        }
+        let mut paragraphs: Vec<_> =
+            alerts.into_iter().map(|(alert, node)| paragraph(alert, node)).collect();
+        match (paragraphs.is_empty(), missing.is_empty()) {
+            (true, true) => return "no alerts\n".into(),
+            (true, false) => return format!("no alerts at the nodes that responded\n{missing}"),
+            (false, true) => {}
+            (false, false) => paragraphs.push(missing),
+        }
+        paragraphs.join("\n")
+    }
+}
+
+impl NodeName {
+    fn full(&self) -> String {
+        NodeId(self.id).named_at(&self.name, &self.rpc_addr)
+    }
+}
+
+/// Returns the fields that stay the same for as long as an alert lasts.
+fn identity(alert: &Alert) -> (&str, &str, i64) {
+    (&alert.kind, &alert.subject, alert.since_ms)
+}
+
+fn paragraph(alert: &Alert, node: Option<&NodeName>) -> String {
+    let time = |ms| Timestamp(ms).rfc3339();
+    let mut text = format!("{}: {}\n", one_line(&alert.kind), one_line(&alert.sentence));
+    for (label, value) in [
+        ("raised by", &node.map(NodeName::full).unwrap_or_default()),
+        ("severity", &alert.severity),
+        ("since", &time(alert.since_ms)),
+        ("ended", &alert.ended_ms.map(time).unwrap_or_default()),
+        ("reaction", &alert.reaction),
+        ("try", &alert.advice),
+        ("runbook", &alert.runbook),
+    ] {
+        if !value.is_empty() {
+            text += &format!("  {label:<9} {}\n", one_line(value));
+        }
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn alert(kind: &str, severity: &str) -> Alert {
+        Alert { kind: kind.into(), severity: severity.into(), ..Alert::default() }
+    }
+
+    /// Node 1 is asked and has a warning, node 2 pages, and node 3 is down.
+    fn cluster(entry: Option<u32>) -> ClusterAlerts {
+        let member = |id| Member { id, name: format!("m{id}"), rpc_addr: format!("h:{id}") };
+        let response = |alerts| MemberReply::Response(AlertsResponse { alerts });
+        let own = vec![alert("node_lost", "warning")];
+        let mut cluster = ClusterAlerts { alerts: own.clone(), ..ClusterAlerts::default() };
+        let replies = vec![
+            (member(1), response(own)),
+            (member(2), response(vec![alert("disk_full", "page")])),
+            (member(3), MemberReply::Failed("refused".into())),
+        ];
+        cluster.add(entry, replies);
+        cluster
+    }
+
+    #[test]
+    fn text_begins_with_the_page_of_another_node_and_ends_with_the_missing_node() {
+        for entry in [Some(1), None] {
+            let text = cluster(entry).as_text();
+            assert!(text.starts_with("disk_full: \n  raised by m2 (node 2, h:2)\n"), "{text}");
+            assert_eq!(text.matches("node_lost").count(), 1, "{text}");
+            assert!(text.ends_with("of m3 (node 3, h:3) are not known: refused\n"), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_json_field_alerts_has_only_those_of_the_node_that_was_asked() {
+        let json = serde_json::to_value(cluster(Some(1))).unwrap();
+        assert_eq!(json["alerts"], serde_json::json!([alert("node_lost", "warning")]));
+        assert_eq!(json["other_nodes"][0]["alerts"][0]["kind"], "disk_full");
+        assert_eq!(json["unreachable"][0]["name"], "m3");
+    }
+}

@@ -1,0 +1,125 @@
+//! `duramen dns`: rules that spoil answers of a node's DNS port, for tests of its clients.
+
+use crate::support::duration::duration;
+use crate::support::observer::{Common, asked, connect};
+use crate::support::table::align;
+use crate::{Class, Failure, block_on};
+use clap::{Args, Subcommand};
+use duramen_client::wire::pb::duramen::v1::{DnsFault, DnsFaults};
+use std::time::Duration;
+
+/// Arguments of `duramen dns`.
+#[derive(Debug, Args)]
+pub struct DnsArgs {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Delay, drop, truncate or fail a share of the answers, to test the clients.
+    #[command(subcommand)]
+    Fault(FaultVerb),
+}
+
+#[derive(Debug, Subcommand)]
+enum FaultVerb {
+    /// Add a rule, until the node stops. The first rule that applies decides.
+    Add(Add),
+    /// List the rules.
+    List {
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Delete all rules.
+    Clear {
+        #[command(flatten)]
+        common: Common,
+    },
+}
+
+#[derive(Debug, Args)]
+struct Add {
+    /// The name; the rule applies to the names below it too. A dot means all names.
+    name: String,
+    #[command(flatten)]
+    kind: Kind,
+    /// The share of the answers, from 0 to 1.
+    #[arg(long, default_value_t = 1.0)]
+    share: f64,
+    #[command(flatten)]
+    common: Common,
+}
+
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+struct Kind {
+    /// Answer this much later, for example 200ms.
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    delay: Option<Duration>,
+    /// Do not answer.
+    #[arg(long)]
+    drop: bool,
+    /// Answer without records by UDP, so that the client asks again by TCP.
+    #[arg(long)]
+    truncate: bool,
+    /// Answer that the server failed (SERVFAIL).
+    #[arg(long)]
+    fail: bool,
+}
+
+impl Kind {
+    fn name(&self) -> &'static str {
+        match self {
+            Self { delay: Some(_), .. } => "delay",
+            Self { drop: true, .. } => "drop",
+            Self { truncate: true, .. } => "truncate",
+            _ => "fail",
+        }
+    }
+}
+
+/// Changes or lists the rules, and prints them.
+pub fn run(args: DnsArgs) -> Result<(), Failure> {
+    let Verb::Fault(verb) = args.verb;
+    let (added, clears, Common { shape, node }) = match verb {
+        FaultVerb::Add(Add { name, kind, share, common }) => {
+            let delay_ms = kind.delay.map_or(0, |delay| delay.as_millis() as u64);
+            let fault = DnsFault { name, fault: kind.name().into(), delay_ms, share };
+            (Some(fault), false, common)
+        }
+        FaultVerb::List { common } => (None, false, common),
+        FaultVerb::Clear { common } => (None, true, common),
+    };
+    node.must_be_one()?;
+    let faults = block_on(async {
+        let mut observer = connect(&node).await?;
+        match added {
+            Some(fault) => asked(&node, observer.add_dns_fault(fault)).await,
+            None if clears => asked(&node, observer.clear_dns_faults()).await,
+            None => asked(&node, observer.dns_faults()).await,
+        }
+    });
+    let faults = faults.map_err(|failure| match failure.class {
+        Class::BadInput | Class::Runtime => {
+            failure.advice("`duramen dns fault --help` has examples")
+        }
+        _ => failure,
+    })?;
+    shape.print(&faults, as_text)
+}
+
+fn as_text(faults: &DnsFaults) -> String {
+    if faults.faults.is_empty() {
+        return "no rules: all answers are sent as they are\n".into();
+    }
+    let row = |fault: &DnsFault| {
+        let delay = match fault.delay_ms {
+            0 => String::new(),
+            delay_ms => format!(" {delay_ms}ms"),
+        };
+        vec![fault.name.clone(), format!("{}{delay}", fault.fault), fault.share.to_string()]
+    };
+    let head = ["NAME", "FAULT", "SHARE"].map(str::to_owned).to_vec();
+    align(&std::iter::once(head).chain(faults.faults.iter().map(row)).collect::<Vec<_>>())
+}

@@ -1,0 +1,124 @@
+//! `duramen fault`: lets requests of Kafka's clients fail on purpose, for tests of those clients.
+
+use crate::support::duration::duration;
+use crate::support::observer::{Common, asked, connect};
+use crate::support::table::align;
+use crate::{Class, Failure, block_on};
+use clap::{Args, Subcommand};
+use duramen_client::wire::pb::duramen::v1::{KafkaFault, KafkaFaults};
+use std::time::Duration;
+
+/// Arguments of `duramen fault`.
+#[derive(Debug, Args)]
+pub struct FaultArgs {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Let the next requests of a kind fail, at a node that was started with --temporary or
+    /// --allow-faults. The oldest fault that applies is used.
+    Add(Add),
+    /// List the faults, and how many requests have met each.
+    List {
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Remove all faults.
+    Clear {
+        #[command(flatten)]
+        common: Common,
+    },
+}
+
+#[derive(Debug, Args)]
+struct Add {
+    /// produce, fetch, offset-commit, heartbeat or end-txn.
+    request: String,
+    #[command(flatten)]
+    effect: Effect,
+    /// For how many requests.
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    times: u32,
+    /// Only requests for this topic. An error spares the other topics of such a request.
+    #[arg(long)]
+    topic: Option<String>,
+    /// Only requests of clients with this client.id.
+    #[arg(long, value_name = "ID")]
+    client_id: Option<String>,
+    #[command(flatten)]
+    common: Common,
+}
+
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+struct Effect {
+    /// Answer with this error of Kafka, by name or number, and store nothing.
+    #[arg(long, value_name = "NAME", allow_negative_numbers = true)]
+    error: Option<String>,
+    /// Begin the work this much later, for example 2s.
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    delay: Option<Duration>,
+    /// Do the work, and close the connection instead of answering.
+    #[arg(long)]
+    lose_answer: bool,
+    /// Close the connection before the work.
+    #[arg(long)]
+    disconnect: bool,
+}
+
+/// Changes or lists the faults, and prints them.
+pub fn run(args: FaultArgs) -> Result<(), Failure> {
+    let (added, clears, Common { shape, node }) = match args.verb {
+        Verb::Add(Add { request, effect, times, topic, client_id, common }) => {
+            let fault = KafkaFault {
+                request,
+                error: effect.error,
+                delay_ms: effect.delay.map(|delay| delay.as_millis() as u64),
+                lose_answer: Some(effect.lose_answer),
+                disconnect: Some(effect.disconnect),
+                times: Some(times),
+                topic,
+                client_id,
+                fired: 0,
+            };
+            (Some(fault), false, common)
+        }
+        Verb::List { common } => (None, false, common),
+        Verb::Clear { common } => (None, true, common),
+    };
+    node.must_be_one()?;
+    let faults = block_on(async {
+        let mut observer = connect(&node).await?;
+        match added {
+            Some(fault) => asked(&node, observer.add_kafka_fault(fault)).await,
+            None if clears => asked(&node, observer.clear_kafka_faults()).await,
+            None => asked(&node, observer.kafka_faults()).await,
+        }
+    });
+    let faults = faults.map_err(|failure| match failure.class {
+        Class::BadInput | Class::Runtime => failure.advice("`duramen fault --help` has examples"),
+        _ => failure,
+    })?;
+    shape.print(&faults, as_text)
+}
+
+fn as_text(faults: &KafkaFaults) -> String {
+    if faults.faults.is_empty() {
+        return "no faults: all requests are served as usual\n".into();
+    }
+    let row = |fault: &KafkaFault| {
+        let effect = match (&fault.error, fault.delay_ms) {
+            (Some(error), _) => error.clone(),
+            (_, Some(delay_ms)) => format!("delay {delay_ms}ms"),
+            _ if fault.lose_answer() => "lose answer".into(),
+            _ => "disconnect".into(),
+        };
+        let or_any = |name: &Option<String>| name.clone().unwrap_or_else(|| "*".into());
+        let fired = format!("{} of {}", fault.fired, fault.times());
+        vec![fault.request.clone(), effect, or_any(&fault.topic), or_any(&fault.client_id), fired]
+    };
+    let head = ["REQUEST", "FAULT", "TOPIC", "CLIENT", "FIRED"].map(str::to_owned).to_vec();
+    align(&std::iter::once(head).chain(faults.faults.iter().map(row)).collect::<Vec<_>>())
+}

@@ -1,0 +1,31 @@
+//! `duramen getservers`: the servers of a cluster, printed as in the book *Distributed Services with Go*.
+
+use crate::support::stdout;
+use crate::{ClusterAddress, Failure, block_on};
+use clap::Args;
+use duramen_client::wire::pb::log::v1::Server;
+use duramen_model::escape::one_line;
+
+/// Arguments of `duramen getservers`.
+#[derive(Debug, Args)]
+pub struct GetserversArgs {
+    #[command(flatten)]
+    cluster: ClusterAddress,
+}
+
+/// Asks and prints.
+pub fn run(args: &GetserversArgs) -> Result<(), Failure> {
+    let servers =
+        block_on(async { Ok(args.cluster.connect(None).await?.any().await?.servers().await?) })?;
+    stdout::write_text(&as_text(&servers))
+}
+
+/// A line each, as Go prints the message.
+pub(crate) fn as_text(servers: &[Server]) -> String {
+    let line = |server: &Server| {
+        let leads = if server.is_leader { " is_leader:true" } else { "" };
+        let (id, addr) = (one_line(&server.id), one_line(&server.rpc_addr));
+        format!("\t- id:\"{id}\" rpc_addr:\"{addr}\"{leads}\n")
+    };
+    format!("servers:\n{}", servers.iter().map(line).collect::<String>())
+}

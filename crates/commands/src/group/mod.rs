@@ -1,0 +1,490 @@
+//! `duramen group`: lists and describes consumer groups, sets their positions, and deletes them.
+
+mod share_group;
+
+use crate::support::admin::About;
+use crate::support::consent::Consent;
+use crate::support::names::Names;
+use crate::support::position::{NotAPosition, parse as parse_position};
+use crate::support::stdout;
+use crate::support::table::{align, dash, time_ms};
+use crate::support::time::now;
+use crate::{Class, Failure, block_on};
+use clap::{Args, Subcommand};
+use duramen_client::wire::pb::duramen::v1::{
+    Explanation, GroupDescription, GroupMember, GroupPartition, ListGroupsResponse,
+    PartitionPosition,
+};
+use duramen_client::{ClientError, ClusterClient, GroupList, Position, Target};
+use duramen_model::escape::one_line;
+use duramen_model::{Offset, SystemClock};
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::time::Duration;
+use tonic::Code;
+
+/// How long to search for a group's coordinator, and for the leaders of partitions.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// Arguments of `duramen group`.
+#[derive(Debug, Args)]
+pub struct GroupArgs {
+    #[command(subcommand)]
+    action: Act,
+}
+
+#[derive(Debug, Subcommand)]
+enum Act {
+    /// List all groups, with how many records they have yet to read, how old these are, and a verdict.
+    List(List),
+    /// Show a group's members, how it does, and what it has yet to read in each partition; of a share group also
+    /// what is in flight, was delivered again, or was dropped.
+    Describe(One),
+    /// Set the positions of a group without members.
+    Reset(Reset),
+    /// Delete a group without members, with its positions.
+    Delete(Delete),
+}
+
+#[derive(Debug, Args)]
+struct List {
+    #[command(flatten)]
+    about: About,
+}
+
+#[derive(Debug, Args)]
+struct One {
+    /// The group.
+    name: String,
+    #[command(flatten)]
+    about: About,
+}
+
+#[derive(Debug, Args)]
+#[group(skip)]
+struct Reset {
+    /// The group; it is created if there is none.
+    name: String,
+    /// The topic, or one partition as TOPIC:N; can be repeated [default: all in which the group has
+    /// a position].
+    #[arg(long = "topic", value_name = "TOPIC[:N]", value_parser = place)]
+    places: Vec<(String, Option<u32>)>,
+    /// The new position: start, end, an offset, @TIME as in `duramen consume`, or -N or +N for so
+    /// many records back or on. It is kept within the log.
+    #[arg(long, value_name = "POSITION", value_parser = reset_target, allow_hyphen_values = true)]
+    to: ResetTarget,
+    /// Only show what would change.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    about: About,
+}
+
+#[derive(Debug, Args)]
+struct Delete {
+    /// The group.
+    name: String,
+    /// Do not ask for confirmation.
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    about: About,
+}
+
+fn place(text: &str) -> Result<(String, Option<u32>), String> {
+    match text.split_once(':') {
+        None if !text.is_empty() => Ok((text.into(), None)),
+        Some((topic, number)) if !topic.is_empty() => number
+            .parse()
+            .map(|number| (topic.into(), Some(number)))
+            .map_err(|_| "expected TOPIC:NUMBER, for example orders:0".into()),
+        _ => Err("expected a topic, or TOPIC:NUMBER".into()),
+    }
+}
+
+/// Where a position is moved.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ResetTarget {
+    /// To a place in the log.
+    At(Position),
+    /// So many records from the present position.
+    By(i64),
+}
+
+fn reset_target(text: &str) -> Result<ResetTarget, String> {
+    let (sign, digits) = match text.split_at_checked(1) {
+        Some(("-", digits)) => (-1, digits),
+        Some(("+", digits)) => (1, digits),
+        _ => {
+            let position = parse_position(text, &now(&SystemClock::new()));
+            return position.map(ResetTarget::At).map_err(|NotAPosition { .. }| {
+                format!("{text:?} is none of start, end, an offset, @TIME, -N and +N")
+            });
+        }
+    };
+    let count = digits.parse::<u32>().map_err(|_| format!("{text:?} has no number of records"))?;
+    Ok(ResetTarget::By(sign * i64::from(count)))
+}
+
+/// A partition's position before and after a reset.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+struct Moved {
+    topic: String,
+    partition: u32,
+    /// As the group's client stored it; `None`: there was none.
+    before: Option<i64>,
+    after: u64,
+}
+
+#[derive(Debug, Serialize)]
+struct ResetDone {
+    group: String,
+    dry_run: bool,
+    positions: Vec<Moved>,
+}
+
+/// Runs the subcommand.
+pub fn run(args: GroupArgs) -> Result<(), Failure> {
+    match args.action {
+        Act::List(List { about }) => {
+            let GroupList { groups, missing } =
+                block_on(about.asked_of_cluster(async |cluster| cluster.groups().await))?;
+            for address in missing {
+                eprintln!(
+                    "note: {address} does not answer, or waits for a coordinator: groups may be missing"
+                );
+            }
+            about.shape.print(&ListGroupsResponse { groups }, as_table)
+        }
+        Act::Describe(One { name, about }) => {
+            let asked = about.asked_of_cluster(async |cluster| {
+                Ok((described(cluster, &name).await?, Names::of(cluster)))
+            });
+            let (group, names) = block_on(asked).map_err(|failure| unknown(failure, &name))?;
+            names.print(about.shape, &group, as_text)
+        }
+        Act::Reset(reset) => self::reset(reset),
+        Act::Delete(Delete { name, yes, about }) => {
+            let what = format!("this deletes the group {name} with all its positions");
+            let consent = Consent::to(&what, &name, yes)?;
+            let deleted = about.asked_of_cluster(async |cluster| {
+                cluster
+                    .change_at_any(PATIENCE, async |client| client.groups().delete(&name).await)
+                    .await
+            });
+            block_on(deleted).map_err(|failure| unknown(failure, &name))?;
+            consent.tell(&format!("group {name} was deleted with all its positions"));
+            if about.shape.is_json() {
+                return stdout::write_json(&format!("{}\n", serde_json::json!({"deleted": name})));
+            }
+            stdout::write_text(&format!("group {name} is deleted\n"))
+        }
+    }
+}
+
+/// Why a group does not progress, the most serious reason first.
+pub fn explained(name: &str, about: &About) -> Result<Explanation, Failure> {
+    let group = block_on(about.asked_of_cluster(async |cluster| described(cluster, name).await));
+    Ok(explanation(group.map_err(|failure| unknown(failure, name))?))
+}
+
+fn explanation(group: GroupDescription) -> Explanation {
+    let subject = format!("group/{}", group.group);
+    let explained = |reason, sentence, since_ms, advice| Explanation {
+        subject: subject.clone(),
+        reason,
+        sentence,
+        since_ms,
+        advice,
+        ..Explanation::default()
+    };
+    let findings = group.findings.into_iter().map(|found| {
+        // Scripts know a group without trouble by these two released reasons.
+        let reason = match (&*found.kind, group.unread) {
+            ("fine", Some(0)) => "idle".into(),
+            ("fine", _) => "lag".into(),
+            _ => found.kind,
+        };
+        explained(reason, found.sentence, found.since_ms, found.advice)
+    });
+    let mut all: Vec<_> = findings.collect();
+    // A coordinator of an older release has no findings.
+    if all.is_empty() {
+        let troubles = group.troubles.into_iter();
+        all.extend(troubles.map(|it| explained(it.reason, it.sentence, it.since_ms, it.advice)));
+    }
+    let mut all = all.into_iter();
+    match all.next() {
+        Some(worst) => Explanation { also: all.collect(), ..worst },
+        None => {
+            let sentence = "it has read everything where it has a position".into();
+            explained("idle".into(), sentence, None, String::new())
+        }
+    }
+}
+
+/// Describes a group, wherever it is coordinated.
+async fn described(cluster: &ClusterClient, name: &str) -> Result<GroupDescription, ClientError> {
+    cluster.ask_group(PATIENCE, async |groups| groups.describe(name).await).await
+}
+
+/// Advice for requests about a group.
+fn unknown(failure: Failure, name: &str) -> Failure {
+    let cause = failure.cause.clone().unwrap_or_default();
+    if cause.contains("no such group") {
+        return failure.advice("`duramen group list` shows all groups");
+    }
+    if cause.contains("has members") {
+        return failure.advice(format!("`duramen group describe {name}` shows them"));
+    }
+    failure
+}
+
+fn reset(reset: Reset) -> Result<(), Failure> {
+    let Reset { name, places, to, dry_run, about } = reset;
+    let moved = block_on(about.asked_of_cluster(async |cluster| {
+        let known = match described(cluster, &name).await {
+            Err(error) if error.code() == Some(Code::NotFound) => Vec::new(),
+            known => known?.partitions,
+        };
+        let before = known.into_iter().filter_map(|at| {
+            Some((Target { topic: at.topic, partition: at.partition }, at.position?))
+        });
+        let before: BTreeMap<Target, i64> = before.collect();
+        let mut moved = Vec::new();
+        for at in wanted(cluster, &places, &before).await? {
+            let before = before.get(&at).copied();
+            let after = moved_to(cluster, &at, before, to).await?.0;
+            moved.push(Moved { topic: at.topic, partition: at.partition, before, after });
+        }
+        if !dry_run && !moved.is_empty() {
+            cluster
+                .change_at_any(PATIENCE, async |client| {
+                    client.groups().commit(&name, new(&moved)).await
+                })
+                .await?;
+        }
+        Ok(moved)
+    }));
+    let positions = moved.map_err(|failure| unknown(failure, &name))?;
+    if positions.is_empty() {
+        return Err(Failure::new(Class::BadInput, format!("group {name} has no positions"))
+            .advice("name a topic with --topic"));
+    }
+    about.shape.print(&ResetDone { group: name, dry_run, positions }, moved_as_text)
+}
+
+fn new(moved: &[Moved]) -> Vec<PartitionPosition> {
+    let new = moved.iter().map(|moved| PartitionPosition {
+        topic: moved.topic.clone(),
+        partition: moved.partition,
+        offset: Some(moved.after),
+    });
+    new.collect()
+}
+
+/// The partitions that are meant.
+async fn wanted(
+    cluster: &ClusterClient,
+    places: &[(String, Option<u32>)],
+    before: &BTreeMap<Target, i64>,
+) -> Result<Vec<Target>, ClientError> {
+    if places.is_empty() {
+        return Ok(before.keys().cloned().collect());
+    }
+    let mut wanted = Vec::new();
+    for (topic, partition) in places {
+        let partitions = match partition {
+            Some(partition) => *partition..partition.saturating_add(1),
+            // For an unknown topic, the search for a position in its first partition says so.
+            None => 0..cluster.partitions_within(topic, PATIENCE).await?.unwrap_or(1),
+        };
+        wanted.extend(partitions.map(|partition| Target { topic: topic.clone(), partition }));
+    }
+    wanted.sort_unstable();
+    wanted.dedup();
+    Ok(wanted)
+}
+
+/// The new position in a partition, within its log.
+async fn moved_to(
+    cluster: &ClusterClient,
+    at: &Target,
+    before: Option<i64>,
+    to: ResetTarget,
+) -> Result<Offset, ClientError> {
+    let offset_of = async |position| cluster.offset_of(at, position, PATIENCE).await;
+    let wanted = match to {
+        ResetTarget::At(Position::Offset(offset)) => offset.0,
+        ResetTarget::At(position) => return offset_of(position).await,
+        // Without a position, a group begins at the start.
+        ResetTarget::By(count) => {
+            let before = before.and_then(|before| u64::try_from(before).ok()).unwrap_or(0);
+            before.saturating_add_signed(count)
+        }
+    };
+    let (start, end) = (offset_of(Position::Start).await?, offset_of(Position::End).await?);
+    Ok(Offset(wanted.clamp(start.0, end.0.max(start.0))))
+}
+
+fn moved_as_text(done: &ResetDone) -> String {
+    let ResetDone { group, dry_run, positions } = done;
+    let mut rows = vec![["TOPIC", "PARTITION", "BEFORE", "AFTER"].map(String::from).to_vec()];
+    rows.extend(positions.iter().map(|moved| {
+        let before = moved.before.map_or_else(dash, |before| before.to_string());
+        vec![moved.topic.clone(), moved.partition.to_string(), before, moved.after.to_string()]
+    }));
+    let note =
+        if *dry_run { format!("\nnothing was changed in group {group}\n") } else { String::new() };
+    format!("{}{note}", align(&rows))
+}
+
+fn number(number: Option<impl ToString>) -> String {
+    number.map_or_else(dash, |number| number.to_string())
+}
+
+/// Nodes of older releases name no type, and have only classic groups.
+fn group_type(name: &str) -> String {
+    if name.is_empty() { "classic" } else { name }.into()
+}
+
+fn as_table(listed: &ListGroupsResponse) -> String {
+    let heads = ["GROUP", "TYPE", "STATE", "MEMBERS", "LAG", "UNREAD", "OLDEST", "FINDING"];
+    let mut rows = vec![heads.map(String::from).to_vec()];
+    rows.extend(listed.groups.iter().map(|known| {
+        vec![
+            known.group.clone(),
+            group_type(&known.group_type),
+            known.state.clone(),
+            known.members.to_string(),
+            number(known.lag),
+            number(known.unread),
+            time_ms(known.oldest_unread_ms),
+            known.findings.first().map_or_else(dash, |worst| worst.kind.clone()),
+        ]
+    }));
+    align(&rows)
+}
+
+fn as_text(group: &GroupDescription, names: &Names) -> String {
+    let mut text = format!(
+        "group {}: {}, lag {}, unread {}, generation {}, coordinated by {}\n",
+        one_line(&group.group),
+        group.state,
+        number(group.lag),
+        number(group.unread),
+        group.generation,
+        names.full(group.coordinator)
+    );
+    let assignor = if group.assignor.is_empty() { dash() } else { group.assignor.clone() };
+    let kind = group_type(&group.group_type);
+    writeln!(text, "type: {}, assignor: {}", one_line(&kind), one_line(&assignor))
+        .expect("a string");
+    if !group.rebalanced_because.is_empty() {
+        writeln!(text, "last rebalance: {}", one_line(&group.rebalanced_because))
+            .expect("a string");
+    }
+    for found in &group.findings {
+        let since = found.since_ms.map(|ms| format!(" for {}", time_ms(Some(ms))));
+        let (kind, since) = (one_line(&found.kind), since.unwrap_or_default());
+        writeln!(text, "{kind}{since}: {}", one_line(&found.sentence)).expect("a string");
+    }
+    if group.group_type == "share" {
+        return format!("{text}{}", share_group::tables(group));
+    }
+    if !group.members.is_empty() {
+        let heads = ["MEMBER", "CLIENT", "HOST", "PARTITIONS"].map(String::from).to_vec();
+        let members = group.members.iter().map(|member| member_row(member, &group.partitions));
+        let rows: Vec<_> = std::iter::once(heads).chain(members).collect();
+        write!(text, "\n{}", align(&rows)).expect("a string accepts any text");
+    }
+    let heads = ["TOPIC", "PARTITION", "POSITION", "END", "LAG", "MEMBER", "UNREAD", "OLDEST"];
+    let mut rows = vec![heads.map(String::from).to_vec()];
+    let mut partitions: Vec<_> = group.partitions.iter().chain(&group.other_partitions).collect();
+    partitions.sort_by_key(|at| (&at.topic, at.partition));
+    rows.extend(partitions.into_iter().map(|at| {
+        let member = if at.member.is_empty() { dash() } else { at.member.clone() };
+        vec![
+            at.topic.clone(),
+            at.partition.to_string(),
+            number(at.position),
+            number(at.end),
+            number(at.lag),
+            member,
+            number(at.unread),
+            time_ms(at.oldest_unread_ms),
+        ]
+    }));
+    format!("{text}\n{}", align(&rows))
+}
+
+fn member_row(member: &GroupMember, partitions: &[GroupPartition]) -> Vec<String> {
+    let own = partitions.iter().filter(|at| at.member == member.id);
+    let mut topics: BTreeMap<&str, Vec<u32>> = BTreeMap::new();
+    own.for_each(|at| topics.entry(&at.topic).or_default().push(at.partition));
+    let topics = topics.into_iter().map(|(topic, partitions)| {
+        let partitions: Vec<String> = partitions.iter().map(ToString::to_string).collect();
+        format!("{topic}:{}", partitions.join(","))
+    });
+    let topics: Vec<String> = topics.collect();
+    let topics = if topics.is_empty() { dash() } else { topics.join(" ") };
+    vec![member.id.clone(), member.client.clone(), member.host.clone(), topics]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_position_is_a_place_in_the_log_or_a_shift() {
+        for (text, expected) in [
+            ("start", ResetTarget::At(Position::Start)),
+            ("17", ResetTarget::At(Position::Offset(Offset(17)))),
+            ("-10", ResetTarget::By(-10)),
+            ("+3", ResetTarget::By(3)),
+        ] {
+            assert_eq!(reset_target(text), Ok(expected), "{text}");
+        }
+        for wrong in ["", "-", "+x", "soon", "-1.5", "--1"] {
+            assert!(reset_target(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_place_is_a_topic_or_one_of_its_partitions() {
+        assert_eq!(place("orders"), Ok(("orders".into(), None)));
+        assert_eq!(place("orders:3"), Ok(("orders".into(), Some(3))));
+        for wrong in ["", ":3", "orders:", "orders:x"] {
+            assert!(place(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_description_shows_members_with_their_partitions_and_the_lag() {
+        let partition = |partition, member: &str| GroupPartition {
+            topic: "orders".into(),
+            partition,
+            position: Some(3),
+            end: Some(10),
+            lag: Some(7),
+            member: member.into(),
+            ..Default::default()
+        };
+        let member = GroupMember { id: "m1".into(), client: "c".into(), ..Default::default() };
+        let text = as_text(
+            &GroupDescription {
+                group: "billing".into(),
+                state: "Stable".into(),
+                members: vec![member],
+                partitions: vec![partition(0, "m1"), partition(1, "m1"), partition(2, "")],
+                lag: Some(21),
+                ..Default::default()
+            },
+            &Names::example(),
+        );
+        assert!(text.starts_with("group billing: Stable, lag 21, "), "{text}");
+        assert!(text.contains("orders:0,1\n"), "{text}");
+        assert!(text.contains("orders  2          3         10   7    -  "), "{text}");
+    }
+}

@@ -1,0 +1,60 @@
+//! `duramen log`: shows or changes what a running node logs.
+
+use crate::support::observer::{Common, asked, connect};
+use crate::{Failure, block_on};
+use clap::{Args, Subcommand};
+use duramen_client::wire::pb::duramen::v1::LogLevels;
+use duramen_ops::logger::LevelSpec;
+
+/// Arguments of `duramen log`.
+#[derive(Debug, Args)]
+pub struct LogArgs {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Show the log levels.
+    Show {
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Change the log levels, until the node stops or reloads its settings (SIGHUP).
+    Set {
+        /// The default level, then levels of actors and messages, for example
+        /// info,partitions/**/log:trace,*/Append:debug.
+        spec: LevelSpec,
+        #[command(flatten)]
+        common: Common,
+    },
+}
+
+/// Gets or sets the log levels, and prints them.
+pub fn run(args: LogArgs) -> Result<(), Failure> {
+    let (spec, Common { shape, node }) = match args.verb {
+        Verb::Show { common } => (None, common),
+        Verb::Set { spec, common } => (Some(spec.to_string()), common),
+    };
+    if spec.is_some() {
+        node.must_be_one()?;
+    }
+    let levels = block_on(async {
+        let mut observer = connect(&node).await?;
+        match spec {
+            None => asked(&node, observer.log_levels()).await,
+            Some(spec) => asked(&node, observer.set_log_levels(&spec)).await,
+        }
+    })?;
+    shape.print(&levels, as_text)
+}
+
+fn as_text(levels: &LogLevels) -> String {
+    let LogLevels { spec, before, dropped } = levels;
+    let was = if before == spec { String::new() } else { format!(" (was {before})") };
+    let lost = match dropped {
+        0 => String::new(),
+        dropped => format!("\n{dropped} lines were dropped: standard error is read too slowly"),
+    };
+    format!("{spec}{was}{lost}\n")
+}

@@ -1,0 +1,34 @@
+//! The pages of the manual, as resources.
+
+use serde_json::{Value, json};
+
+/// Followed by a page's file name, so that the pages' relative links are resources too.
+const URI_PREFIX: &str = "duramen://manual/";
+const MIME_TYPE: &str = "text/markdown";
+
+/// The file name and the text of each page.
+pub type Pages = &'static [(&'static str, &'static str)];
+
+/// All pages, without their texts.
+pub fn list(pages: Pages) -> Vec<Value> {
+    let listed = |(name, text): &(&str, &str)| {
+        let title = text.lines().find_map(|line| line.strip_prefix("# ")).unwrap_or(name);
+        let sections: Vec<_> = text.lines().filter_map(|line| line.strip_prefix("## ")).collect();
+        json!({
+            "uri": format!("{URI_PREFIX}{name}"),
+            "name": name,
+            "title": title,
+            "description": sections.join("; "),
+            "mimeType": MIME_TYPE,
+            "size": text.len(),
+        })
+    };
+    pages.iter().map(listed).collect()
+}
+
+/// One page, whole, also if the URI names a heading.
+pub fn read(pages: Pages, uri: &str) -> Option<Value> {
+    let wanted = uri.strip_prefix(URI_PREFIX)?.split('#').next()?;
+    let (_, text) = pages.iter().find(|(name, _)| *name == wanted)?;
+    Some(json!({"uri": uri, "mimeType": MIME_TYPE, "text": text}))
+}

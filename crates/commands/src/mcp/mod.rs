@@ -1,0 +1,68 @@
+//! `duramen mcp`: serves the Model Context Protocol on standard input and output.
+//!
+//! A tool runs a command of this program in a child process and answers with its JSON, so it has that command's
+//! checks, errors and permissions.
+
+mod answer;
+mod changing;
+mod error;
+mod manual;
+mod parameters;
+mod program;
+mod reading;
+mod records;
+mod server;
+mod session;
+mod tool;
+
+pub use manual::Pages;
+
+use crate::support::{address, secure};
+use crate::{Failure, NodeDirectory, block_on};
+use clap::Args;
+use program::Program;
+use server::Server;
+use std::io::{ErrorKind, IsTerminal};
+
+/// Arguments of `duramen mcp`.
+#[derive(Debug, Args)]
+pub struct McpArgs {
+    /// Also offer the tools that change something: produce, create a topic, reset a group, send
+    /// dead letters back, restart an actor, move a leader. No tool deletes.
+    #[arg(long)]
+    allow_changes: bool,
+    /// gRPC addresses of one or more nodes of the cluster; the others are found automatically
+    /// [env: DURAMEN_ADDR] [default: 127.0.0.1:8400].
+    #[arg(long, value_name = "HOST:PORT[,HOST:PORT...]", value_delimiter = ',')]
+    addr: Vec<String>,
+    #[command(flatten)]
+    secure: secure::ClientArgs,
+    #[command(flatten)]
+    crash_reports: NodeDirectory,
+}
+
+/// Serves one client, until it closes standard input. Connects to no node before a tool is called.
+pub fn run(args: McpArgs, manual: Pages) -> Result<(), Failure> {
+    let program = Program {
+        // Now, because it has no path any more after an upgrade has replaced the file.
+        path: std::env::current_exe()
+            .map_err(|error| Failure::io("cannot find this program's file", &error))?,
+        addresses: address::addresses(&args.addr).join(","),
+        credentials: args.secure.for_children()?,
+        data_dir: args.crash_reports.data_dir,
+    };
+    if std::io::stdin().is_terminal() {
+        eprintln!(
+            "note: waiting for messages of the Model Context Protocol. This command is meant to \
+             be started by an agent's program; see `duramen mcp --help`"
+        );
+    }
+    block_on(async {
+        match session::serve(Server::new(program, args.allow_changes, manual)).await {
+            Err(error) if error.kind() != ErrorKind::BrokenPipe => {
+                Err(Failure::io("the session with the client failed", &error))
+            }
+            _ => Ok(()),
+        }
+    })
+}

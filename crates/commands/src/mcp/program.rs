@@ -1,0 +1,162 @@
+//! Runs a command of this program as a child process. No shell takes part.
+
+use super::parameters::Arguments;
+use crate::support::secure::ForChildren;
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::process::Stdio;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::process::{Child, ChildStdout, Command};
+use tokio::task::JoinHandle;
+
+/// The most that is read of a command's output at once. A record of 8 MiB fits with every byte escaped.
+const OUTPUT_BYTES_MAX: u64 = 64 << 20;
+/// The most that is kept of its standard error.
+const ERROR_BYTES_MAX: u64 = 4 << 10;
+
+/// A command line. A client's text gets in only as `--flag=TEXT` or after `--`, so it never becomes a flag.
+pub struct Line {
+    command: &'static str,
+    flags: Vec<String>,
+    operands: Vec<String>,
+    input: String,
+}
+
+impl Line {
+    /// A subcommand with its fixed flags, separated by spaces.
+    pub fn new(command: &'static str) -> Self {
+        Self { command, flags: Vec::new(), operands: Vec::new(), input: String::new() }
+    }
+
+    pub fn flag(mut self, flag: &'static str, value: &str) -> Self {
+        self.flags.push(format!("--{flag}={value}"));
+        self
+    }
+
+    /// Passes an argument, if it is given, as the value of a flag.
+    pub fn option(self, flag: &'static str, arguments: &Arguments, name: &str) -> Self {
+        arguments.words(name).iter().fold(self, |line, word| line.flag(flag, word))
+    }
+
+    pub fn switch(mut self, flag: &'static str, is_set: bool) -> Self {
+        self.flags.extend(is_set.then(|| format!("--{flag}")));
+        self
+    }
+
+    /// Passes an argument, if it is given, as an operand.
+    pub fn operand(mut self, arguments: &Arguments, name: &str) -> Self {
+        self.operands.extend(arguments.words(name));
+        self
+    }
+
+    pub fn input(self, input: String) -> Self {
+        Self { input, ..self }
+    }
+}
+
+/// This program, and what every command gets from the flags of `duramen mcp`.
+pub struct Program {
+    pub path: PathBuf,
+    pub addresses: String,
+    pub credentials: ForChildren,
+    pub data_dir: Option<PathBuf>,
+}
+
+/// Where a command gets its answer.
+#[derive(Clone, Copy)]
+pub enum Source<'a> {
+    Cluster,
+    /// The node at this address.
+    Node(&'a str),
+    DataDirectory,
+}
+
+impl Program {
+    #[allow(clippy::disallowed_methods, reason = "ends with the program that it reads")]
+    pub fn start(&self, line: Line, source: Source<'_>) -> Result<Running, String> {
+        let mut command = Command::new(&self.path);
+        command.args(line.command.split(' ')).args(line.flags);
+        let address = match source {
+            Source::Cluster => Some(self.addresses.as_str()),
+            Source::Node(address) => Some(address),
+            Source::DataDirectory => None,
+        };
+        if let Some(address) = address {
+            command.arg(format!("--addr={address}")).args(&self.credentials.flags);
+            command.envs(self.credentials.variables.iter().cloned());
+        } else if let Some(data_dir) = &self.data_dir {
+            let mut flag = OsString::from("--data-dir=");
+            flag.push(data_dir);
+            command.arg(flag);
+        }
+        command.arg("--").args(line.operands).kill_on_drop(true);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = command.spawn().map_err(|error| {
+            format!("error: cannot run `duramen {}`\ncause: {error}", line.command)
+        })?;
+        let pipes = (child.stdin.take(), child.stdout.take(), child.stderr.take());
+        let (Some(mut stdin), Some(stdout), Some(mut stderr)) = pipes else {
+            unreachable!("all three are piped");
+        };
+        let errors = tokio::spawn(async move {
+            let mut kept = Vec::new();
+            // A pipe fails only if the command has ended, and then its exit code says why.
+            let write = async move { stdin.write_all(line.input.as_bytes()).await };
+            let read = async {
+                (&mut stderr).take(ERROR_BYTES_MAX).read_to_end(&mut kept).await?;
+                tokio::io::copy(&mut stderr, &mut tokio::io::sink()).await
+            };
+            let _ = tokio::join!(write, read);
+            String::from_utf8_lossy(&kept).trim_end().to_owned()
+        });
+        Ok(Running { child, output: BufReader::new(stdout), errors })
+    }
+}
+
+/// A command that runs. It is killed when this is dropped.
+pub struct Running {
+    child: Child,
+    output: BufReader<ChildStdout>,
+    errors: JoinHandle<String>,
+}
+
+impl Running {
+    /// The next line of its output; empty at the end.
+    pub async fn line(&mut self) -> Result<Vec<u8>, String> {
+        let mut line = Vec::new();
+        let read = (&mut self.output).take(OUTPUT_BYTES_MAX).read_until(b'\n', &mut line).await;
+        within_limit(read).map(|()| line)
+    }
+
+    /// All the rest of its output.
+    pub async fn rest(&mut self) -> Result<Vec<u8>, String> {
+        let mut rest = Vec::new();
+        let read = (&mut self.output).take(OUTPUT_BYTES_MAX).read_to_end(&mut rest).await;
+        within_limit(read).map(|()| rest)
+    }
+
+    /// Waits for its end. Returns its standard error, as an error if it failed.
+    pub async fn end(mut self) -> Result<String, String> {
+        let status = self.child.wait().await;
+        let errors = self.errors.await.unwrap_or_default();
+        match status {
+            Ok(status) if status.success() => Ok(errors),
+            Ok(status) if errors.is_empty() => {
+                Err(format!("error: the command ended with {status}"))
+            }
+            Ok(_) => Err(errors),
+            Err(error) => Err(format!("error: cannot wait for the command\ncause: {error}")),
+        }
+    }
+}
+
+fn within_limit(read: std::io::Result<usize>) -> Result<(), String> {
+    match read {
+        Ok(bytes) if (bytes as u64) < OUTPUT_BYTES_MAX => Ok(()),
+        Ok(_) => Err(format!(
+            "error: the command printed more than {} MiB\ntry:   ask for less",
+            OUTPUT_BYTES_MAX >> 20
+        )),
+        Err(error) => Err(format!("error: cannot read the command's output\ncause: {error}")),
+    }
+}

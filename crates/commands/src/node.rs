@@ -1,0 +1,287 @@
+//! `duramen node`: lists a cluster's nodes, removes one, or replaces one that died.
+
+use crate::cluster::nodes_table;
+use crate::support::admin::About;
+use crate::support::consent::Consent;
+use crate::{Class, Failure};
+use clap::{Args, Subcommand};
+use duramen_client::wire::pb::duramen::v1::{
+    ClusterStatus, ClusterStatusRequest, LeaveNodeRequest, ListTopicsRequest, NodeActionResponse,
+    NodeStatus, RemoveNodeRequest, ReplaceNodeRequest,
+};
+use duramen_model::escape::one_line;
+use duramen_model::{NodeId, NodeNames, NodeNotFound, find_node};
+use std::time::Duration;
+
+/// How often the cluster is asked whether nodes have left.
+const WATCH_INTERVAL: Duration = Duration::from_millis(500);
+const LEAVES: &str = "hands over its leaders and replicas and is removed from the cluster";
+
+/// Arguments of `duramen node`.
+#[derive(Debug, Args)]
+pub struct NodeArgs {
+    #[command(subcommand)]
+    action: Act,
+}
+
+#[derive(Debug, Subcommand)]
+enum Act {
+    /// List all nodes.
+    List(List),
+    /// Move leaders and replicas to other nodes, then remove the node.
+    Leave(Leave),
+    /// Let all nodes leave except those that are named, and wait until they are removed.
+    ///
+    /// For tools that shrink a cluster: it can be repeated, and does nothing if there is no other node.
+    Keep(Keep),
+    /// Give the replicas of a dead node to another node.
+    Replace(Replace),
+    /// Remove a dead node at once, before its replicas are copied elsewhere.
+    Remove(Remove),
+}
+
+#[derive(Debug, Args)]
+struct List {
+    #[command(flatten)]
+    about: About,
+}
+
+#[derive(Debug, Args)]
+struct Leave {
+    /// The node's name, number or UUID [default: the node at --addr].
+    node: Option<String>,
+    /// Do not ask for confirmation.
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    about: About,
+}
+
+#[derive(Debug, Args)]
+struct Keep {
+    /// The names of all nodes that stay.
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<String>,
+    /// Do not ask for confirmation.
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    about: About,
+}
+
+#[derive(Debug, Args)]
+struct Replace {
+    /// The dead node's name, number or UUID.
+    dead: String,
+    /// The node that gets its replicas [default: chosen by the cluster].
+    #[arg(long = "by", value_name = "NODE")]
+    replacement: Option<String>,
+    /// Do not ask for confirmation.
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    about: About,
+}
+
+#[derive(Debug, Args)]
+struct Remove {
+    /// The dead node's name, number or UUID.
+    node: String,
+    /// Remove it even if a partition loses the majority of its replicas. Records that only the lost
+    /// replicas had are gone.
+    #[arg(long)]
+    force: bool,
+    /// Do not ask for confirmation.
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    about: About,
+}
+
+/// Runs the subcommand.
+pub fn run(args: NodeArgs) -> Result<(), Failure> {
+    let (about, consent, done) = match args.action {
+        Act::List(List { about }) => {
+            let request = ClusterStatusRequest {};
+            let status = about.ask(async |admin| admin.cluster_status(request).await)?;
+            return about.shape.print(&status.nodes, |nodes| nodes_table(nodes));
+        }
+        Act::Keep(keep) => return keep.run(),
+        Act::Leave(Leave { node, yes, mut about }) => {
+            if node.is_none() {
+                // Ask only the first address, or another node could answer and leave instead.
+                about.cluster.keep_first();
+            }
+            let agreed = agree(&about, node.unwrap_or_default(), yes, LEAVES)?;
+            let request = LeaveNodeRequest { node: agreed.node };
+            let done = about.ask(async |admin| admin.leave_node(request).await)?;
+            (about, agreed.consent, done)
+        }
+        Act::Replace(Replace { dead, replacement, yes, about }) => {
+            let agreed =
+                agree(&about, dead, yes, "is treated as dead, and other nodes get its replicas")?;
+            let replacement = replacement.unwrap_or_default();
+            let request = ReplaceNodeRequest { dead: agreed.node, replacement };
+            let done = about.ask(async |admin| admin.replace_node(request).await)?;
+            (about, agreed.consent, done)
+        }
+        Act::Remove(Remove { node, force, yes, about }) => {
+            let what = if force {
+                "is removed at once; with --force, acknowledged records may be lost"
+            } else {
+                "is removed at once"
+            };
+            let agreed = agree(&about, node, yes, what)?;
+            let request = RemoveNodeRequest { node: agreed.node, force };
+            let done = about.ask(async |admin| admin.remove_node(request).await)?;
+            (about, agreed.consent, done)
+        }
+    };
+    consent.tell(&done.message);
+    for warning in &done.warnings {
+        eprintln!("warning: {}", one_line(warning));
+    }
+    about.shape.print(&done, as_text)
+}
+
+impl Keep {
+    fn run(&self) -> Result<(), Failure> {
+        let Self { names, yes, about } = self;
+        // The status alone would also come from a node that knows only a part of its cluster yet.
+        let mut status = about.ask(async |admin| {
+            admin.list_topics(ListTopicsRequest::default()).await?;
+            admin.cluster_status(ClusterStatusRequest {}).await
+        })?;
+        let surplus = surplus(&status, names)?;
+        for node in surplus.iter().filter(|node| node.state == "active") {
+            let consent = Consent::to(&question(node, LEAVES), &node.name, *yes)?;
+            let request = LeaveNodeRequest { node: node.uuid.clone() };
+            let done = about.ask(async |admin| admin.leave_node(request).await)?;
+            consent.tell(&done.message);
+        }
+        for NodeStatus { id, name, .. } in &surplus {
+            eprintln!("waiting until {} has left", one_line(&NodeId(*id).named(name)));
+            while !status.nodes.iter().any(|node| node.id == *id && node.state == "removed") {
+                std::thread::sleep(WATCH_INTERVAL);
+                status =
+                    about.ask(async |admin| admin.cluster_status(ClusterStatusRequest {}).await)?;
+            }
+        }
+        about.shape.print(&status.nodes, |nodes| nodes_table(nodes))
+    }
+}
+
+/// The members that are not to be kept. If there are any, every name must be that of a node that can take
+/// their replicas: a mistyped name must not remove the node that was meant.
+fn surplus(status: &ClusterStatus, names: &[String]) -> Result<Vec<NodeStatus>, Failure> {
+    let members = status.nodes.iter().filter(|node| node.state != "removed").cloned();
+    let (kept, surplus): (Vec<_>, Vec<_>) = members.partition(|node| names.contains(&node.name));
+    let is_fit = |node: &NodeStatus| node.state == "active" && node.presence == "alive";
+    let unfit =
+        names.iter().find(|name| !kept.iter().any(|node| node.name == **name && is_fit(node)));
+    match unfit.filter(|_| !surplus.is_empty()) {
+        None => Ok(surplus),
+        Some(name) => {
+            let error = format!("no node leaves: {name:?} is not an active node that is alive");
+            Err(Failure::new(Class::BadInput, error)
+                .advice("`duramen node list` shows the name and state of each node"))
+        }
+    }
+}
+
+fn as_text(done: &NodeActionResponse) -> String {
+    format!("{}\n", done.message)
+}
+
+/// The result of asking.
+struct Agreed {
+    consent: Consent,
+    /// The node's uuid if it is known, since another node may have the same name; else the name as typed.
+    node: String,
+}
+
+/// Asks for confirmation at a terminal. An empty `node` means the one that answers.
+fn agree(about: &About, node: String, is_sure: bool, what: &str) -> Result<Agreed, Failure> {
+    if let Some(consent) = Consent::without_asking(is_sure) {
+        return Ok(Agreed { consent, node });
+    }
+    let status = about.ask(async |admin| admin.cluster_status(ClusterStatusRequest {}).await);
+    let status = match status {
+        // A user who may not see the status is asked about the name as typed.
+        Err(Failure { class: Class::Permission, .. }) if !node.is_empty() => {
+            let consent = Consent::ask(&format!("node {node} {what}"), &node)?;
+            return Ok(Agreed { consent, node });
+        }
+        status => status?,
+    };
+    let meant = find(&status, &node)?;
+    let consent = Consent::ask(&question(meant, what), &meant.name)?;
+    Ok(Agreed { consent, node: meant.uuid.clone() })
+}
+
+fn find<'s>(status: &'s ClusterStatus, asked: &str) -> Result<&'s NodeStatus, Failure> {
+    let names = status.nodes.iter().map(|node| NodeNames {
+        id: NodeId(node.id),
+        name: &node.name,
+        uuid: &node.uuid,
+        is_member: node.state != "removed",
+    });
+    let found = if asked.is_empty() { Ok(NodeId(status.node)) } else { find_node(names, asked) };
+    let found = found.and_then(|id| {
+        let node = status.nodes.iter().find(|node| node.id == id.0);
+        node.ok_or(NodeNotFound::Unknown)
+    });
+    found.map_err(|error| {
+        Failure::new(Class::BadInput, error.to_string())
+            .advice("`duramen node list` shows the number, name and address of each node")
+    })
+}
+
+/// Name, number, address and whether it is alive: people confuse these.
+fn question(node: &NodeStatus, what: &str) -> String {
+    let NodeStatus { id, name, rpc_addr, .. } = node;
+    let lives = match node.presence.as_str() {
+        _ if node.state == "removed" => "was already removed",
+        "alive" => "is ALIVE",
+        "suspect" => "has not answered recently",
+        "unknown" => "has not been seen",
+        _ => "is dead",
+    };
+    format!(
+        "{} {lives}.\nIt {what}. It can only come back as a new node, with an empty data directory.",
+        NodeId(*id).named_at(name, rpc_addr)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(id: u32, name: &str, presence: &str) -> NodeStatus {
+        NodeStatus {
+            id,
+            name: name.into(),
+            uuid: format!("uuid-{id}"),
+            rpc_addr: format!("10.0.0.{id}:8400"),
+            state: "active".into(),
+            presence: presence.into(),
+            ..Default::default()
+        }
+    }
+
+    #[test]
+    fn a_question_names_the_node_that_goes_its_address_and_whether_it_lives() {
+        let nodes = vec![node(1, "n1", "alive"), node(2, "n3", "alive"), node(3, "n2", "dead")];
+        let status = ClusterStatus { node: 1, nodes, ..Default::default() };
+        let meant = find(&status, "n3").unwrap();
+        assert_eq!(meant.uuid, "uuid-2", "a name goes before a number");
+        let asked = question(meant, "is removed at once");
+        assert!(asked.starts_with("n3 (node 2, 10.0.0.2:8400) is ALIVE.\n"), "{asked}");
+        assert!(
+            question(find(&status, "3").unwrap(), "goes")
+                .contains("n2 (node 3, 10.0.0.3:8400) is dead")
+        );
+        assert_eq!(find(&status, "").unwrap().id, 1, "the node that answers");
+        assert_eq!(find(&status, "n4").unwrap_err().class, Class::BadInput);
+    }
+}

@@ -1,0 +1,97 @@
+//! `duramen partition check`: has the nodes read the files of their replicas, and waits for the result.
+
+use super::{Replicas, as_text, named, place};
+use crate::support::admin::About;
+use crate::support::names::Names;
+use crate::support::progress::Progress;
+use crate::{Class, Failure, block_on};
+use clap::Args;
+use duramen_client::wire::pb::duramen::v1::{ReplicaCheck, ReplicaChecks};
+use std::collections::BTreeMap;
+
+#[derive(Debug, Args)]
+pub(super) struct Check {
+    /// A topic, one of its partitions, or `controller`; without it, everything.
+    #[arg(value_name = "TOPIC[/N]", value_parser = place)]
+    place: Option<(String, Option<u32>)>,
+    /// Only the replicas on this node: its name or number.
+    #[arg(long)]
+    node: Option<String>,
+    /// Read no files; show the damage that is known already.
+    #[arg(long)]
+    known: bool,
+    #[command(flatten)]
+    about: About,
+}
+
+pub(super) fn run(args: &Check) -> Result<(), Failure> {
+    let progress = if args.known { Progress::none() } else { Progress::begin(Some(0)) };
+    let all = block_on(check(args, &progress));
+    progress.end();
+    let (all, names) = all?;
+    names.print(args.about.shape, &all, as_text)?;
+    let damaged: Vec<_> = all.replicas.iter().filter(|one| !one.damage.is_empty()).collect();
+    if let Some(first) = damaged.first() {
+        let (error, place) = match damaged.len() {
+            1 => (format!("{} is damaged", named(first, &names)), &*first.name),
+            count => (format!("{count} replicas are damaged"), "--all"),
+        };
+        return Err(
+            Failure::new(Class::Io, error).advice(format!("duramen partition repair {place}"))
+        );
+    }
+    match all.replicas.iter().find(|one| !one.error.is_empty() || !one.check_error.is_empty()) {
+        None => Ok(()),
+        Some(one) => {
+            Err(Failure::new(Class::Temporary, format!("{} was not checked", named(one, &names)))
+                .cause(format!("{}{}", one.error, one.check_error))
+                .advice("`duramen cluster health` lists the problems; then check again"))
+        }
+    }
+}
+
+async fn check(args: &Check, progress: &Progress) -> Result<(ReplicaChecks, Names), Failure> {
+    let replicas = Replicas::connect(&args.about, args.place.as_ref(), args.node.as_ref()).await?;
+    let names = Names::of(&replicas.cluster);
+    let look = async |start| {
+        let mut all = replicas.look(start).await?;
+        all.replicas.retain(|one| all.node == 0 || one.node == all.node);
+        Ok::<_, Failure>(all)
+    };
+    let mut all = look(!args.known).await?;
+    if all.replicas.is_empty() {
+        return Err(Failure::new(
+            Class::BadInput,
+            format!("{} has no such replica", names.full(all.node)),
+        )
+        .advice("`duramen topic describe TOPIC` shows where the replicas are"));
+    }
+    if args.known {
+        return Ok((all, names));
+    }
+    let key = |one: &ReplicaCheck| (one.group, one.node, one.incarnation);
+    let is_running = |one: &ReplicaCheck| one.check == "running";
+    let mut looks = 0;
+    while all.replicas.iter().any(is_running) {
+        let sum = |of: fn(&ReplicaCheck) -> u64| all.replicas.iter().map(of).sum();
+        let (count, left) =
+            (all.replicas.len(), all.replicas.iter().filter(|it| is_running(it)).count());
+        let message = format!("{} of {count} replicas done", count - left);
+        progress.show(sum(|one| one.checked_bytes), sum(|one| one.size_bytes), message);
+        crate::support::admin::pause_after(&mut looks).await;
+        let now = look(false).await?.replicas.into_iter().map(|one| (key(&one), one));
+        let mut now: BTreeMap<_, _> = now.collect();
+        // Only those that got the request count. One that has left the cluster since needs no check.
+        all.replicas.retain_mut(|one| {
+            if is_running(one) {
+                let Some(newer) = now.remove(&key(one)) else { return false };
+                *one = newer;
+                if one.check.is_empty() && one.error.is_empty() {
+                    one.check_error = "its node has restarted meanwhile".into();
+                }
+            }
+            true
+        });
+    }
+    Ok((all, names))
+}

@@ -1,0 +1,137 @@
+//! `duramen partition check` and `repair`: find damaged files in the replicas of a running cluster, and replace them.
+
+mod check;
+mod repair;
+
+use crate::support::admin::{About, failed, in_time};
+use crate::support::names::Names;
+use crate::support::table::{align, dash};
+use crate::{Class, Failure};
+use clap::{Args, Subcommand};
+use duramen_client::wire::pb::duramen::v1::{CheckReplicasRequest, ReplicaCheck, ReplicaChecks};
+use duramen_client::{Admin, ClientError, ClusterClient};
+use duramen_ops::settings::ByteSize;
+use tonic::Code;
+
+/// A table of more replicas than this leaves out those that are intact.
+const ROWS_MAX: usize = 30;
+
+#[derive(Debug, Args)]
+pub struct PartitionArgs {
+    #[command(subcommand)]
+    command: PartitionCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum PartitionCommand {
+    /// Read the files of replicas now, and compare all checksums; exit code 74 if one is damaged.
+    Check(check::Check),
+    /// Replace damaged replicas by copies of the others, and wait until that is done.
+    Repair(repair::Repair),
+}
+
+pub fn run(args: PartitionArgs) -> Result<(), Failure> {
+    match args.command {
+        PartitionCommand::Check(args) => check::run(&args),
+        PartitionCommand::Repair(args) => repair::run(&args),
+    }
+}
+
+/// Reads `TOPIC` or `TOPIC/N`.
+fn place(text: &str) -> Result<(String, Option<u32>), String> {
+    let wrong = || "expected TOPIC or TOPIC/N, such as orders/0".to_owned();
+    match text.split_once('/') {
+        None if text.is_empty() => Err(wrong()),
+        None => Ok((text.into(), None)),
+        Some((topic, number)) => Ok((topic.into(), Some(number.parse().map_err(|_| wrong())?))),
+    }
+}
+
+/// The replicas that a command is about, and the way to ask about them.
+struct Replicas {
+    cluster: ClusterClient,
+    request: CheckReplicasRequest,
+}
+
+impl Replicas {
+    async fn connect(
+        about: &About,
+        place: Option<&(String, Option<u32>)>,
+        node: Option<&String>,
+    ) -> Result<Self, Failure> {
+        about.cluster.read_password()?;
+        let cluster = in_time(about.cluster.connect(None)).await?;
+        let ((topic, partition), node) =
+            (place.cloned().unwrap_or_default(), node.cloned().unwrap_or_default());
+        Ok(Self { cluster, request: CheckReplicasRequest { topic, partition, node, start: false } })
+    }
+
+    async fn admin(&self) -> Result<Admin, Failure> {
+        self.cluster.admin().await.map_err(failed)
+    }
+
+    /// What their nodes know of them. With `start`, a check is requested first.
+    async fn look(&self, start: bool) -> Result<ReplicaChecks, Failure> {
+        let request = CheckReplicasRequest { start, ..self.request.clone() };
+        in_time(async { self.admin().await?.check_replicas(request).await.map_err(refused) }).await
+    }
+}
+
+fn refused(error: ClientError) -> Failure {
+    match error.code() {
+        // The node's message says what helps.
+        Some(Code::FailedPrecondition) => Failure { advice: None, ..failed(error) },
+        _ => failed(error),
+    }
+}
+
+/// Whether asking again may succeed.
+fn may_pass(failure: &Failure) -> bool {
+    matches!(failure.class, Class::Temporary | Class::Unavailable)
+}
+
+fn named(replica: &ReplicaCheck, names: &Names) -> String {
+    format!("{} on {}", replica.name, names.full(replica.node))
+}
+
+/// A row for each replica, and a line for each damaged file.
+fn as_text(all: &ReplicaChecks, names: &Names) -> String {
+    let mut rows = vec![["PARTITION", "NODE", "SIZE", "FILES"].map(String::from).to_vec()];
+    let mut lines = String::new();
+    for one in &all.replicas {
+        let why = if one.error.is_empty() { &one.check_error } else { &one.error };
+        let files = match &*one.check {
+            _ if !one.damage.is_empty() => "damaged",
+            _ if !why.is_empty() => "unknown",
+            "running" => "being checked",
+            "done" => "intact",
+            _ => "no damage known",
+        };
+        if all.replicas.len() <= ROWS_MAX || matches!(files, "damaged" | "unknown") {
+            let size =
+                if one.error.is_empty() { ByteSize(one.size_bytes).approximate() } else { dash() };
+            rows.push(vec![one.name.clone(), names.short(one.node), size, files.into()]);
+        }
+        for damage in &one.damage {
+            lines += &match &*damage.file {
+                "" => format!("{}: {}\n", named(one, names), damage.reason),
+                file => format!(
+                    "{}: {file} cannot be read at offset {} (the file ends at {}): {}\n",
+                    named(one, names),
+                    damage.offset,
+                    damage.end_offset,
+                    damage.reason
+                ),
+            };
+        }
+    }
+    let hidden = all.replicas.len() + 1 - rows.len();
+    if hidden > 0 {
+        lines += &format!("{hidden} replicas have no known damage\n");
+    }
+    match (rows.len(), lines.is_empty()) {
+        (1, _) => lines,
+        (_, true) => align(&rows),
+        (_, false) => format!("{}\n{lines}", align(&rows)),
+    }
+}

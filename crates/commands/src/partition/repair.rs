@@ -1,0 +1,282 @@
+//! `duramen partition repair`: asks for each damaged replica to be replaced, and waits until its partition is whole.
+//!
+//! The cluster does the work. So the command may be ended at any time, and a second run waits for the same repairs.
+
+use super::{Replicas, may_pass, named, place, refused};
+use crate::support::admin::{About, in_time};
+use crate::support::duration::duration;
+use crate::support::names::Names;
+use crate::support::progress::Progress;
+use crate::{Class, Failure, block_on};
+use clap::Args;
+use duramen_client::wire::pb::duramen::v1::{RepairReplicaRequest, ReplicaCheck, ReplicaChecks};
+use duramen_model::{Clock, SystemClock};
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Partitions that are short of a replica at the same time.
+const REPAIRS_MAX: usize = 8;
+
+#[derive(Debug, Args)]
+pub(super) struct Repair {
+    /// A topic, or one of its partitions.
+    #[arg(value_name = "TOPIC[/N]", value_parser = place, required_unless_present = "all")]
+    place: Option<(String, Option<u32>)>,
+    /// Repair all damage that is reported, in all topics.
+    #[arg(long, conflicts_with = "place")]
+    all: bool,
+    /// Only replicas on this node: its name or number. With TOPIC/N, it is replaced even without known damage.
+    #[arg(long)]
+    node: Option<String>,
+    /// Stop waiting when no repair has made progress for this long. The cluster goes on with them.
+    #[arg(long, value_name = "TIME", default_value = "2m", value_parser = duration)]
+    patience: Duration,
+    #[command(flatten)]
+    about: About,
+}
+
+/// What is printed.
+#[derive(Debug, Default, Serialize)]
+struct Report {
+    repaired: Vec<Repaired>,
+}
+
+#[derive(Debug, Serialize)]
+struct Repaired {
+    name: String,
+    node: u32,
+}
+
+/// A partition that is not whole yet.
+#[derive(Debug)]
+struct Pending {
+    /// The high watermark that all its replicas must reach.
+    goal: u64,
+    /// Node and incarnation of the replica that must go; `None` if the change began before this command.
+    replaced: Option<(u32, u32)>,
+}
+
+#[derive(Debug, Default)]
+struct Run {
+    /// By group.
+    pending: BTreeMap<u64, Pending>,
+    /// Groups that cannot be repaired, and why.
+    failed: BTreeMap<u64, Failure>,
+    /// Whether the named node's replica is to be replaced even without known damage, and has not been yet.
+    is_forced: bool,
+    /// The groups that were looked at. Changes that begin later are not this command's.
+    seen: BTreeSet<u64>,
+    report: Report,
+    names: Names,
+}
+
+pub(super) fn run(args: &Repair) -> Result<(), Failure> {
+    let is_one = args.place.as_ref().is_some_and(|(_, partition)| partition.is_some());
+    let mut run = Run { is_forced: is_one && args.node.is_some(), ..Run::default() };
+    let progress = Progress::begin(Some(0));
+    let outcome = block_on(run.until_done(args, &progress));
+    progress.end();
+    let mut failures = outcome.err().into_iter().chain(run.failed.into_values());
+    let first = failures.next();
+    if first.is_none() || !run.report.repaired.is_empty() {
+        run.names.print(args.about.shape, &run.report, as_text)?;
+    }
+    for further in failures {
+        eprintln!("{further}\n");
+    }
+    first.map_or(Ok(()), Err)
+}
+
+fn as_text(report: &Report, names: &Names) -> String {
+    let line = |one: &Repaired| format!("{} on {} was replaced\n", one.name, names.full(one.node));
+    match report.repaired.is_empty() {
+        true => "no damage is known; `duramen partition check` reads the files now\n".into(),
+        false => report.repaired.iter().map(line).collect(),
+    }
+}
+
+impl Run {
+    async fn until_done(&mut self, args: &Repair, progress: &Progress) -> Result<(), Failure> {
+        let replicas =
+            Replicas::connect(&args.about, args.place.as_ref(), args.node.as_ref()).await?;
+        self.names = Names::of(&replicas.cluster);
+        let (mut all, clock) = (replicas.look(false).await?, SystemClock::new());
+        let (mut looks, mut before, mut since) = (0, Vec::new(), clock.monotonic());
+        loop {
+            let mut trouble = None;
+            for partition in all.replicas.chunk_by(|a, b| a.group == b.group) {
+                trouble = self.advance(&replicas, partition, all.node).await.err().or(trouble);
+            }
+            // The topic of a repair may have been deleted.
+            self.pending.retain(|group, _| all.replicas.iter().any(|one| one.group == *group));
+            if self.pending.is_empty() && trouble.is_none() {
+                return self.finish(&all);
+            }
+            let now = self.show(&all, progress);
+            if now != before {
+                (before, since) = (now, clock.monotonic());
+            }
+            loop {
+                if clock.monotonic().saturating_sub(since) > args.patience {
+                    return Err(trouble.unwrap_or_else(|| self.stalled(&all)));
+                }
+                crate::support::admin::pause_after(&mut looks).await;
+                match replicas.look(false).await {
+                    Ok(newer) => break all = newer,
+                    Err(failure) if may_pass(&failure) => trouble = Some(failure),
+                    Err(failure) => return Err(failure),
+                }
+            }
+        }
+    }
+
+    /// Takes the next step for one partition. `node`: the only one whose replicas are repaired; 0 for all.
+    /// Fails if the step should be tried again.
+    async fn advance(
+        &mut self,
+        replicas: &Replicas,
+        partition: &[ReplicaCheck],
+        node: u32,
+    ) -> Result<(), Failure> {
+        let (group, name) = (partition[0].group, &partition[0].name);
+        let goal = partition.iter().map(|one| one.high_watermark).max().unwrap_or(0);
+        if self.seen.insert(group) && is_changing(partition, goal) {
+            self.pending.insert(group, Pending { goal, replaced: None });
+        }
+        if let Some(pending) = self.pending.get(&group) {
+            if !pending.is_done(partition) {
+                return Ok(());
+            }
+            let repaired = pending.replaced.map(|(node, _)| Repaired { name: name.clone(), node });
+            self.report.repaired.extend(repaired);
+            self.pending.remove(&group);
+        }
+        let is_due = |one: &&ReplicaCheck| {
+            (node == 0 || one.node == node) && (self.is_forced || !one.damage.is_empty())
+        };
+        // One that is out of service comes first: the others are needed for the majority.
+        let Some(one) = partition.iter().filter(is_due).min_by_key(|one| one.serving) else {
+            return Ok(());
+        };
+        if self.failed.contains_key(&group) || self.pending.len() >= REPAIRS_MAX {
+            return Ok(());
+        }
+        let request = RepairReplicaRequest { group, node: one.node, incarnation: one.incarnation };
+        let asked =
+            async { replicas.admin().await?.repair_replica(request).await.map_err(refused) };
+        match in_time(asked).await {
+            Ok(_) => {
+                let replaced = Some((one.node, one.incarnation));
+                self.pending.insert(group, Pending { goal, replaced });
+            }
+            Err(failure) => {
+                let is_final = failure.advice.is_none() || !may_pass(&failure);
+                let error = format!("{} was not repaired", named(one, &self.names));
+                let cause = failure
+                    .cause
+                    .map_or(failure.error.clone(), |it| format!("{}: {it}", failure.error));
+                let failure = Failure { error, cause: Some(cause), ..failure };
+                if !is_final {
+                    // The request may have been carried out. If so, the next look shows it.
+                    self.seen.remove(&group);
+                    return Err(failure);
+                }
+                self.failed.insert(group, failure);
+            }
+        }
+        self.is_forced = false;
+        Ok(())
+    }
+
+    /// Fails if something is not known that the command was asked about.
+    fn finish(&self, all: &ReplicaChecks) -> Result<(), Failure> {
+        if self.is_forced {
+            return Err(Failure::new(
+                Class::BadInput,
+                format!("{} has no such replica", self.names.full(all.node)),
+            )
+            .advice("`duramen topic describe TOPIC` shows where the replicas are"));
+        }
+        let is_unknown = |one: &&ReplicaCheck| {
+            (all.node == 0 || one.node == all.node)
+                && !one.error.is_empty()
+                && !self.failed.contains_key(&one.group)
+        };
+        let Some(one) = all.replicas.iter().find(is_unknown) else { return Ok(()) };
+        Err(Failure::new(
+            Class::Temporary,
+            format!("it is not known whether {} is damaged", named(one, &self.names)),
+        )
+        .cause(one.error.clone())
+        .advice("`duramen cluster health` lists the problems; then repeat the command"))
+    }
+
+    /// Shows the progress, and returns values that change with it.
+    fn show(&self, all: &ReplicaChecks, progress: &Progress) -> Vec<(u32, String, u64)> {
+        let (mut done, mut total, mut marks) = (0, 0, Vec::new());
+        for partition in all.replicas.chunk_by(|a, b| a.group == b.group) {
+            let Some(pending) = self.pending.get(&partition[0].group) else { continue };
+            let size = |one: &ReplicaCheck| one.size_bytes;
+            let is_copied = partition.iter().all(|one| one.state != "leaving")
+                && partition.len() >= partition[0].replicas_wanted as usize;
+            total += partition.iter().map(size).max().unwrap_or(0);
+            done += partition.iter().map(size).min().filter(|_| is_copied).unwrap_or(0);
+            for one in partition {
+                // Members that have everything grow under load, which is no progress.
+                let is_copying = one.state == "joining" || one.high_watermark < pending.goal;
+                let mark = if is_copying { one.size_bytes + one.high_watermark } else { 0 };
+                marks.push((one.incarnation, one.state.clone(), mark));
+            }
+        }
+        let (repaired, pending) = (self.report.repaired.len(), self.pending.len());
+        progress.show(done, total, format!("{repaired} replicas replaced, {pending} under way"));
+        marks
+    }
+
+    fn stalled(&self, all: &ReplicaChecks) -> Failure {
+        let waiting: Vec<_> =
+            all.replicas.iter().filter(|one| self.pending.contains_key(&one.group)).collect();
+        let name = waiting.first().map_or("", |one| &one.name);
+        let states = waiting.iter().filter(|one| one.name == name).map(|one| match &*one.error {
+            "" if !one.damage.is_empty() => {
+                format!("{}: {}, damaged", self.names.full(one.node), one.state)
+            }
+            "" => format!(
+                "{}: {} at offset {}",
+                self.names.full(one.node),
+                one.state,
+                one.high_watermark
+            ),
+            error => error.to_owned(),
+        });
+        Failure::new(Class::Temporary, format!("the repair of {name} makes no progress"))
+            .cause(states.collect::<Vec<_>>().join("; "))
+            .advice(format!(
+                "`duramen explain partition {name}`; the cluster goes on with the repair, and the same \
+                 command waits for it again"
+            ))
+    }
+}
+
+/// Whether a replica joins, leaves, is yet to be added, or has not reached `goal`. The newest one may have its vote
+/// before its copy is complete.
+fn is_changing(partition: &[ReplicaCheck], goal: u64) -> bool {
+    let is_copying = |one: &ReplicaCheck| {
+        one.damage.is_empty()
+            && (one.state == "joining" || one.serving && one.high_watermark < goal)
+    };
+    partition.len() < partition[0].replicas_wanted as usize
+        || partition.iter().any(|one| one.state == "leaving")
+        || partition.iter().max_by_key(|one| one.incarnation).is_some_and(is_copying)
+}
+
+impl Pending {
+    fn is_done(&self, partition: &[ReplicaCheck]) -> bool {
+        let is_replaced = |one: &ReplicaCheck| self.replaced == Some((one.node, one.incarnation));
+        let newest = partition.iter().max_by_key(|one| one.incarnation);
+        partition.len() >= partition[0].replicas_wanted as usize
+            && partition.iter().all(|one| one.state == "member" && !is_replaced(one))
+            && newest.is_some_and(|one| one.serving && one.high_watermark >= self.goal)
+    }
+}

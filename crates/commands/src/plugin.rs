@@ -1,0 +1,93 @@
+//! `duramen plugin`: lists and calls the plugins of a running node.
+
+use crate::support::observer::{Common, asked, connect, explained};
+use crate::support::stdout;
+use crate::support::table::{align, dash};
+use crate::{Class, Failure, NodeAddress, block_on};
+use clap::{Args, Subcommand};
+use duramen_client::wire::pb::duramen::v1::{ListPluginsResponse, PluginText};
+use duramen_client::{ClientError, Observer};
+use tonic::Code;
+
+/// Arguments of `duramen plugin`.
+#[derive(Debug, Args)]
+pub struct PluginArgs {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// List the plugins of a node, and what they did with produce requests.
+    List(Common),
+    /// Call a plugin, and print its answer.
+    Call {
+        /// The plugin.
+        name: String,
+        /// Its arguments; after `--` they may begin with a hyphen.
+        arguments: Vec<String>,
+        #[command(flatten)]
+        node: NodeAddress,
+    },
+    /// Print the documentation of a plugin.
+    #[command(alias = "docs")]
+    Doc {
+        /// The plugin.
+        name: String,
+        #[command(flatten)]
+        node: NodeAddress,
+    },
+}
+
+/// Asks the node, and prints its answer.
+pub fn run(args: PluginArgs) -> Result<(), Failure> {
+    match args.verb {
+        Verb::List(Common { shape, node }) => {
+            let all = block_on(async { asked(&node, connect(&node).await?.plugins()).await })?;
+            shape.print(&all, as_text)
+        }
+        Verb::Call { name, arguments, node } => {
+            print(&node, async |to| to.call_plugin(name, arguments).await)
+        }
+        Verb::Doc { name, node } => print(&node, async |to| to.plugin_docs(name).await),
+    }
+}
+
+fn print(
+    node: &NodeAddress,
+    ask: impl AsyncFnOnce(&mut Observer) -> Result<PluginText, ClientError>,
+) -> Result<(), Failure> {
+    let PluginText { text } = block_on(async {
+        match ask(&mut connect(node).await?).await {
+            Ok(answer) => Ok(answer),
+            Err(error)
+                if matches!(error.code(), Some(Code::NotFound | Code::FailedPrecondition)) =>
+            {
+                let failure = Failure { class: Class::Runtime, ..error.into() };
+                Err(failure.advice("`duramen plugin list` shows all plugins, `duramen plugin doc NAME` how to use one"))
+            }
+            Err(error) => Err(explained(node, error).await),
+        }
+    })?;
+    stdout::write_text(&format!("{}\n", text.trim_end_matches('\n')))
+}
+
+fn as_text(all: &ListPluginsResponse) -> String {
+    if all.plugins.is_empty() {
+        return "this node has no plugins: the setting plugins.programs declares them\n".into();
+    }
+    let head = ["NAME", "STATE", "ADDRESS", "PID", "ACCEPTED", "REJECTED", "UNAVAILABLE"];
+    let mut rows = vec![head.map(String::from).to_vec()];
+    for plugin in &all.plugins {
+        rows.push(vec![
+            plugin.name.clone(),
+            plugin.state.clone(),
+            plugin.address.clone().unwrap_or_else(dash),
+            plugin.pid.map_or_else(dash, |pid| pid.to_string()),
+            plugin.accepted.to_string(),
+            plugin.rejected.to_string(),
+            plugin.unavailable.to_string(),
+        ]);
+    }
+    align(&rows)
+}

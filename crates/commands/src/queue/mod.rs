@@ -1,0 +1,136 @@
+//! `duramen queue namespace`, `stats` and `purge`, and the requests that all subcommands of `duramen queue` share.
+//! Those that handle messages are in the crate `duramen-data-commands`.
+
+pub mod namespace;
+mod status;
+
+pub(crate) use status::explained;
+
+use crate::support::admin::{About, change_failed, failed, in_time};
+use crate::support::consent::Consent;
+use crate::{Failure, block_on};
+use clap::Args;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{ClientError, ClusterClient, Queue};
+use serde::Serialize;
+use std::time::Duration;
+
+/// How long to look for a node that answers.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// A queue within its namespace.
+#[derive(Debug, Clone)]
+pub struct QueuePath {
+    pub namespace: String,
+    pub queue: String,
+}
+
+/// Parses `NAMESPACE/QUEUE`.
+pub fn queue_path(text: &str) -> Result<QueuePath, String> {
+    match text.split_once('/') {
+        Some((namespace, queue)) if !namespace.is_empty() && !queue.is_empty() => {
+            Ok(QueuePath { namespace: namespace.into(), queue: queue.into() })
+        }
+        _ => Err("expected NAMESPACE/QUEUE, for example mail/welcome".into()),
+    }
+}
+
+#[derive(Debug, Args)]
+pub struct Stats {
+    /// The namespace.
+    namespace: String,
+    #[command(flatten)]
+    about: About,
+}
+
+#[derive(Debug, Args)]
+pub struct Purge {
+    /// The queue, as NAMESPACE/QUEUE.
+    #[arg(value_parser = queue_path)]
+    queue: QueuePath,
+    /// Do not ask for confirmation.
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    about: About,
+}
+
+#[derive(Debug, Serialize)]
+struct Counted {
+    messages: u64,
+}
+
+/// Prints the queues of a namespace that are not empty.
+pub fn stats(Stats { namespace, about }: Stats) -> Result<(), Failure> {
+    let request = pb::DescribeQueuesRequest { namespace };
+    let stats = ask(&about, async |queue| queue.describe_queues(request.clone()).await)?;
+    about.shape.print(&stats, status::as_tables)
+}
+
+/// Removes the waiting messages of a queue.
+pub fn purge(Purge { queue, yes, about }: Purge) -> Result<(), Failure> {
+    let QueuePath { namespace, queue } = queue;
+    let what = format!("this removes all waiting messages of {namespace}/{queue}");
+    let consent = Consent::to(&what, &queue, yes)?;
+    let request = pb::SweepQueueRequest { namespace, queue };
+    let done = change(&about, async |queue| queue.purge_queue(request.clone()).await)?;
+    consent.tell(&format!("{} messages were removed", done.messages));
+    counted(&about, done.messages, "removed")
+}
+
+/// Sends a request that does no harm if it is carried out twice.
+pub fn ask<T>(
+    about: &About,
+    question: impl AsyncFn(&mut Queue) -> Result<T, ClientError>,
+) -> Result<T, Failure> {
+    block_on(in_time(async { ask_cluster(&about.cluster.connect(None).await?, question).await }))
+}
+
+/// As [`ask`], on a cluster that is already connected.
+pub async fn ask_cluster<T>(
+    cluster: &ClusterClient,
+    question: impl AsyncFn(&mut Queue) -> Result<T, ClientError>,
+) -> Result<T, Failure> {
+    let asked = cluster.ask_any(PATIENCE, async |client| question(&mut client.queue()).await);
+    with_queue_advice(async { asked.await.map_err(failed) }).await
+}
+
+/// Sends a request that is not repeated while its outcome is unknown.
+pub fn change<T>(
+    about: &About,
+    request: impl AsyncFn(&mut Queue) -> Result<T, ClientError>,
+) -> Result<T, Failure> {
+    block_on(in_time(async { change_in(&about.cluster.connect(None).await?, request).await }))
+}
+
+/// As [`change`], on a cluster that is already connected.
+pub async fn change_in<T>(
+    cluster: &ClusterClient,
+    request: impl AsyncFn(&mut Queue) -> Result<T, ClientError>,
+) -> Result<T, Failure> {
+    let changed =
+        cluster.change_at_any(PATIENCE, async |client| request(&mut client.queue()).await);
+    with_queue_advice(async { changed.await.map_err(change_failed) }).await
+}
+
+async fn with_queue_advice<T>(
+    response: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    in_time(response).await.map_err(|failure| {
+        let cause = failure.cause.as_deref().unwrap_or_default();
+        let is_unknown = cause.contains("no such namespace");
+        if is_unknown {
+            failure.advice("`duramen queue namespace list` shows all")
+        } else if cause.trim() == "(UNIMPLEMENTED)" {
+            failure.cause("it runs an earlier release that cannot do this; nothing was changed")
+        } else {
+            failure
+        }
+    })
+}
+
+/// Prints how many messages a command has affected.
+pub fn counted(about: &About, messages: u64, done: &str) -> Result<(), Failure> {
+    let noun = if messages == 1 { "message" } else { "messages" };
+    about.shape.print(&Counted { messages }, |_| format!("{messages} {noun} {done}\n"))
+}

@@ -1,0 +1,102 @@
+//! `duramen queue namespace`.
+
+use super::{ask, change};
+use crate::Failure;
+use crate::support::admin::About;
+use crate::support::consent::Consent;
+use crate::support::table::align;
+use clap::{Args, Subcommand};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use serde::Serialize;
+
+#[derive(Debug, Args)]
+pub struct NamespaceArgs {
+    #[command(subcommand)]
+    action: NamespaceAct,
+}
+
+#[derive(Debug, Subcommand)]
+enum NamespaceAct {
+    /// Create a namespace; does nothing if there is one of this name.
+    Create {
+        /// Its name.
+        name: String,
+        /// How many shards it begins with; it never has fewer.
+        #[arg(long, value_name = "NUMBER", default_value_t = 1)]
+        #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+        shards: u32,
+        #[command(flatten)]
+        about: About,
+    },
+    /// Add shards, or drain the last ones: they accept no more messages, and are retired when empty.
+    Resize {
+        /// Its name.
+        name: String,
+        /// How many shards accept messages from now on.
+        #[arg(long, value_name = "NUMBER")]
+        shards: u32,
+        #[command(flatten)]
+        about: About,
+    },
+    /// List all namespaces.
+    List {
+        #[command(flatten)]
+        about: About,
+    },
+    /// Delete a namespace with all its messages.
+    Delete {
+        /// Its name.
+        name: String,
+        /// Do not ask for confirmation.
+        #[arg(short, long)]
+        yes: bool,
+        #[command(flatten)]
+        about: About,
+    },
+}
+
+#[derive(Debug, Serialize)]
+struct Deleted<'n> {
+    deleted: &'n str,
+}
+
+pub fn run(NamespaceArgs { action }: NamespaceArgs) -> Result<(), Failure> {
+    match action {
+        NamespaceAct::Create { name, shards, about } => {
+            let request = pb::CreateNamespaceRequest { name, shards };
+            let made = change(&about, async |queue| queue.create_namespace(request.clone()).await)?;
+            about
+                .shape
+                .print(&made, |made| format!("namespace {} has number {}\n", made.name, made.id))
+        }
+        NamespaceAct::Resize { name, shards, about } => {
+            let request = pb::ResizeNamespaceRequest { name, shards };
+            let now = change(&about, async |queue| queue.resize_namespace(request.clone()).await)?;
+            about.shape.print(&now, |now| as_table(std::slice::from_ref(now)))
+        }
+        NamespaceAct::Delete { name, yes, about } => {
+            let what = format!("this deletes the namespace {name} with all its messages");
+            let consent = Consent::to(&what, &name, yes)?;
+            let request = pb::DeleteNamespaceRequest { name: name.clone() };
+            change(&about, async |queue| queue.delete_namespace(request.clone()).await)?;
+            consent.tell(&format!("namespace {name} was deleted with all its messages"));
+            about
+                .shape
+                .print(&Deleted { deleted: &name }, |_| format!("namespace {name} is deleted\n"))
+        }
+        NamespaceAct::List { about } => {
+            let list = ask(&about, async |queue| {
+                queue.list_namespaces(pb::ListNamespacesRequest {}).await
+            })?;
+            about.shape.print(&list, |list| as_table(&list.namespaces))
+        }
+    }
+}
+
+fn as_table(namespaces: &[pb::Namespace]) -> String {
+    let mut rows = vec![["NUMBER", "NAMESPACE", "SHARDS", "DRAINING"].map(String::from).to_vec()];
+    rows.extend(namespaces.iter().map(|pb::Namespace { id, name, shards, draining_shards }| {
+        vec![id.to_string(), name.clone(), shards.max(&1).to_string(), draining_shards.to_string()]
+    }));
+    align(&rows)
+}

@@ -1,0 +1,159 @@
+//! `duramen quota`: how many bytes each user may write and read in a second, over `duramen.v1.Admin`.
+
+use crate::Failure;
+use crate::support::admin::About;
+use crate::support::table::{align, dash};
+use clap::{ArgGroup, Args, Subcommand};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::escape::one_line;
+use duramen_ops::settings::ByteSize;
+
+/// Arguments of `duramen quota`.
+#[derive(Debug, Args)]
+pub struct QuotaArgs {
+    #[command(subcommand)]
+    act: Act,
+}
+
+#[derive(Debug, Subcommand)]
+enum Act {
+    /// Limit the bytes that a user writes and reads in a second, at each node. A rate that is left out stays.
+    #[command(group(ArgGroup::new("rates").required(true).multiple(true)))]
+    Set {
+        #[command(flatten)]
+        whose: Whose,
+        /// Bytes of records to write in a second, such as 1MiB; `none` removes the rate.
+        #[arg(long, value_name = "SIZE", value_parser = rate, group = "rates")]
+        write_bytes: Option<u64>,
+        /// Bytes of records to read in a second, such as 4MiB; `none` removes the rate.
+        #[arg(long, value_name = "SIZE", value_parser = rate, group = "rates")]
+        read_bytes: Option<u64>,
+        #[command(flatten)]
+        about: About,
+    },
+    /// List the quotas.
+    List(About),
+    /// Delete the quota of a user, so that the default applies to it; or delete the default.
+    Delete {
+        #[command(flatten)]
+        whose: Whose,
+        #[command(flatten)]
+        about: About,
+    },
+}
+
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+struct Whose {
+    /// The name that the client proves with a password, token or certificate.
+    #[arg(value_name = "USER")]
+    name: Option<String>,
+    /// In place of USER: the quota of each client that has none of its own.
+    #[arg(long)]
+    default: bool,
+}
+
+/// Reads a rate as the request has it: 0 removes one.
+fn rate(text: &str) -> Result<u64, String> {
+    if text == "none" {
+        return Ok(0);
+    }
+    match text.parse::<ByteSize>() {
+        Ok(ByteSize(0)) => Err("a rate is at least 1 byte; `none` removes it, and `duramen acl` \
+            keeps a user out"
+            .into()),
+        Ok(size) => Ok(size.bytes()),
+        Err(expected) => Err(format!("expected {expected}, or none")),
+    }
+}
+
+/// Runs the subcommand.
+pub fn run(args: QuotaArgs) -> Result<(), Failure> {
+    match args.act {
+        Act::Set { whose, write_bytes, read_bytes, about } => {
+            let request = pb::SetQuotaRequest {
+                user: whose.name.unwrap_or_default(),
+                is_default: whose.default,
+                write_bytes_per_second: write_bytes,
+                read_bytes_per_second: read_bytes,
+            };
+            let quota = about.ask(async |admin| admin.set_quota(request).await)?;
+            about.shape.print(&quota, sentence)
+        }
+        Act::Delete { whose, about } => {
+            let (user, is_default) = (whose.name.unwrap_or_default(), whose.default);
+            let text = format!("{} is deleted\n", title(&user, is_default));
+            let json = serde_json::json!({ "deleted": user, "is_default": is_default });
+            let request = pb::DeleteQuotaRequest { user, is_default };
+            about.ask(async |admin| admin.delete_quota(request).await).map_err(with_advice)?;
+            about.shape.print(&json, |_| text)
+        }
+        Act::List(about) => {
+            let listed =
+                about.ask(async |admin| admin.list_quotas(pb::ListQuotasRequest {}).await)?;
+            about.shape.print(&listed, table)
+        }
+    }
+}
+
+fn with_advice(failure: Failure) -> Failure {
+    match &failure.cause {
+        Some(cause) if cause.contains("there is no") => {
+            failure.advice("`duramen quota list` shows all quotas")
+        }
+        _ => failure,
+    }
+}
+
+fn title(user: &str, is_default: bool) -> String {
+    if is_default { "the default quota".into() } else { format!("the quota of {}", one_line(user)) }
+}
+
+fn per_second(rate: u64) -> String {
+    format!("{}/s", ByteSize(rate))
+}
+
+fn sentence(quota: &pb::UserQuota) -> String {
+    let unset = if quota.is_default { "no limit" } else { "the default" };
+    let [write, read] = [quota.write_bytes_per_second, quota.read_bytes_per_second]
+        .map(|rate| rate.map_or_else(|| unset.to_owned(), per_second));
+    let title = title(&quota.user, quota.is_default);
+    format!("{title} at each node: {write} for writing, {read} for reading\n")
+}
+
+fn table(listed: &pb::ListQuotasResponse) -> String {
+    if listed.quotas.is_empty() {
+        return "no quotas; `duramen quota set USER --write-bytes 1MiB` sets one\n".into();
+    }
+    let mut rows = vec![["USER", "WRITE", "READ"].map(str::to_owned).to_vec()];
+    for quota in &listed.quotas {
+        let user = if quota.is_default { "(default)".into() } else { quota.user.clone() };
+        let [write, read] = [quota.write_bytes_per_second, quota.read_bytes_per_second]
+            .map(|rate| rate.map_or_else(dash, per_second));
+        rows.push(vec![user, write, read]);
+    }
+    align(&rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_word_none_removes_a_rate() {
+        assert_eq!((rate("1MiB"), rate("none")), (Ok(1 << 20), Ok(0)));
+        assert!(rate("0B").is_err() && rate("0").is_err() && rate("fast").is_err());
+    }
+
+    #[test]
+    fn a_missing_rate_is_the_default_for_a_user_and_no_limit_for_the_default() {
+        let rates = pb::UserQuota { write_bytes_per_second: Some(1 << 20), ..Default::default() };
+        let ada = pb::UserQuota { user: "ada".into(), ..rates.clone() };
+        let default = pb::UserQuota { is_default: true, ..rates };
+        let text = "the quota of ada at each node: 1MiB/s for writing, the default for reading\n";
+        assert_eq!(sentence(&ada), text);
+        assert!(sentence(&default).ends_with("no limit for reading\n"));
+        let text = table(&pb::ListQuotasResponse { quotas: vec![default, ada] });
+        assert_eq!(text, "USER       WRITE   READ\n(default)  1MiB/s  -\nada        1MiB/s  -\n");
+    }
+}

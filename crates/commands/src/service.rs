@@ -1,0 +1,170 @@
+//! `duramen service`: registers, lists and deregisters services of users, which DNS clients find by name.
+
+use crate::support::admin::About;
+use crate::support::duration::duration;
+use crate::support::table::{align, time_ms};
+use crate::{Class, Failure, block_on};
+use clap::{Args, Subcommand, ValueEnum};
+use duramen_client::Client;
+use duramen_client::wire::pb::duramen::v1::{
+    DeregisterServiceRequest, ListServicesRequest, RegisterServiceRequest, RegisterServiceResponse,
+    ServiceRegistration, ServiceRegistrations,
+};
+use duramen_model::escape::one_line;
+use std::net::SocketAddr;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+/// How long to search for the node that takes registrations.
+const PATIENCE: Duration = Duration::from_secs(20);
+/// A registration outlasts one failed check.
+const CHECKS_PER_TTL: u32 = 3;
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(250);
+
+/// Arguments of `duramen service`.
+#[derive(Debug, Args)]
+pub struct ServiceArgs {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Register an address of a service for a limited time, or extend its registration.
+    Register {
+        /// The name of the service.
+        name: String,
+        /// Its address, IP:PORT.
+        address: String,
+        /// For how long: register it again before this time has passed.
+        #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration)]
+        ttl: Duration,
+        /// Keep running, and extend the registration whenever this check passes, three times in each
+        /// --ttl; Ctrl-C ends it.
+        #[arg(long)]
+        check: Option<Check>,
+        #[command(flatten)]
+        about: About,
+    },
+    /// List the registered addresses, and when each registration ends.
+    List {
+        /// Only those of this service.
+        name: Option<String>,
+        #[command(flatten)]
+        about: About,
+    },
+    /// End the registration of an address now. It is no error if there is none.
+    Deregister {
+        /// The name of the service.
+        name: String,
+        /// Its address, IP:PORT; without it, all its addresses.
+        address: Option<String>,
+        #[command(flatten)]
+        about: About,
+    },
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Check {
+    /// The address accepts TCP connections.
+    Tcp,
+}
+
+/// Runs the subcommand.
+pub fn run(args: ServiceArgs) -> Result<(), Failure> {
+    block_on(async {
+        match args.verb {
+            Verb::Register { name, address, ttl, check, about } => {
+                let request =
+                    RegisterServiceRequest { name, address, ttl_ms: ttl.as_millis() as u64 };
+                match (check, request.address.parse()) {
+                    (Some(Check::Tcp), Ok(address)) => {
+                        keep_registered(&about, &request, address).await
+                    }
+                    // If the address is none, the node says what is wrong with it.
+                    _ => print(&about, &register(&about, &request).await?),
+                }
+            }
+            Verb::List { name, about } => {
+                list(&about, ListServicesRequest { name: name.unwrap_or_default() }).await
+            }
+            Verb::Deregister { name, address, about } => {
+                deregister(&about, DeregisterServiceRequest { name, address }).await
+            }
+        }
+    })
+}
+
+async fn list(about: &About, request: ListServicesRequest) -> Result<(), Failure> {
+    let list = async |client: &Client| client.admin().list_services(request.clone()).await;
+    let found = about.asked_of_cluster(async |cluster| cluster.ask_any(PATIENCE, list).await);
+    about.shape.print(&found.await?, |ServiceRegistrations { services }| {
+        if services.is_empty() {
+            return "no address is registered; `duramen service register NAME IP:PORT` adds one\n"
+                .into();
+        }
+        let row = |one: &ServiceRegistration| {
+            vec![one.name.clone(), one.address.clone(), time_ms(Some(one.ends_in_ms))]
+        };
+        let head = ["SERVICE", "ADDRESS", "ENDS IN"].map(str::to_owned).to_vec();
+        align(&std::iter::once(head).chain(services.iter().map(row)).collect::<Vec<_>>())
+    })
+}
+
+async fn deregister(about: &About, request: DeregisterServiceRequest) -> Result<(), Failure> {
+    let end = async |client: &Client| client.admin().deregister_service(request.clone()).await;
+    let ended = about.asked_of_cluster(async |cluster| cluster.change_at_any(PATIENCE, end).await);
+    about.shape.print(&ended.await?, |ServiceRegistrations { services }| {
+        if services.is_empty() {
+            return "it was not registered; `duramen service list` shows what is\n".into();
+        }
+        let line = |one: &ServiceRegistration| {
+            format!("deregistered {} {}\n", one_line(&one.name), one_line(&one.address))
+        };
+        services.iter().map(line).collect()
+    })
+}
+
+async fn register(
+    about: &About,
+    request: &RegisterServiceRequest,
+) -> Result<RegisterServiceResponse, Failure> {
+    let register = async |client: &Client| client.admin().register_service(request.clone()).await;
+    about.asked_of_cluster(async |cluster| cluster.ask_any(PATIENCE, register).await).await
+}
+
+fn print(about: &About, registered: &RegisterServiceResponse) -> Result<(), Failure> {
+    about.shape.print(registered, |registered| format!("{}\n", one_line(&registered.dns_name)))
+}
+
+/// Extends the registration after each check that passes, and outlasts a cluster that is away. The check runs
+/// here and not on a node, so that no client can make nodes connect to addresses of its choice.
+async fn keep_registered(
+    about: &About,
+    request: &RegisterServiceRequest,
+    address: SocketAddr,
+) -> Result<(), Failure> {
+    let interval = (Duration::from_millis(request.ttl_ms) / CHECKS_PER_TTL).max(CHECK_INTERVAL_MIN);
+    let mut last_shown = None;
+    loop {
+        let next = Instant::now() + interval;
+        let connected = timeout_at(next, TcpStream::connect(address)).await;
+        let outcome = match connected.unwrap_or_else(|late| Err(late.into())).map(drop) {
+            Err(error) => Err(format!("{address} accepts no connection: {error}")),
+            Ok(()) => match register(about, request).await {
+                Err(Failure { class: Class::Temporary | Class::Unavailable, error, .. }) => {
+                    Err(error)
+                }
+                registered => Ok(registered?),
+            },
+        };
+        match &outcome {
+            _ if last_shown.as_ref() == Some(&outcome) => {}
+            Ok(registered) => print(about, registered)?,
+            Err(why) => eprintln!("warning: {}; trying again", one_line(why)),
+        }
+        last_shown = Some(outcome);
+        sleep_until(next).await;
+    }
+}

@@ -1,0 +1,289 @@
+//! Finds the node, the cluster or the data directory that a command is about.
+
+use super::{misdirected, path, secure};
+use crate::{Class, Failure};
+use clap::Args;
+use duramen_client::{
+    BreakerListener, Client, ClientOptions, ClusterClient, ClusterOptions, Observer,
+};
+use duramen_ops::settings::{CLIENTS_VARIABLE, SERVERS_VARIABLE, Sources};
+use std::path::PathBuf;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+/// The default address of a node's gRPC port.
+pub const RPC_ADDR_DEFAULT: &str = "127.0.0.1:8400";
+/// The default gRPC port.
+const RPC_PORT_DEFAULT: u16 = 8400;
+
+/// The addresses of the nodes to ask: from the flag, else from DURAMEN_ADDR, else from DURAMEN_RPC_ADDR.
+pub fn addresses(flag: &[String]) -> Vec<String> {
+    addresses_of(flag, |name| Some(std::env::var_os(name)?.to_string_lossy().into_owned()))
+}
+
+fn addresses_of(flag: &[String], variable: impl Fn(&str) -> Option<String>) -> Vec<String> {
+    let read = |text: String| -> Vec<String> {
+        let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
+        parts.map(address).collect()
+    };
+    let said = |name| variable(name).map(read).filter(|nodes| !nodes.is_empty());
+    // Port 0 makes a node choose a free port, so it is no address to connect to.
+    let of_server = || said(SERVERS_VARIABLE).filter(|of| !of.iter().any(|at| at.ends_with(":0")));
+    match flag {
+        [] => said(CLIENTS_VARIABLE)
+            .or_else(of_server)
+            .unwrap_or_else(|| vec![RPC_ADDR_DEFAULT.into()]),
+        given => given.iter().map(|text| address(text)).collect(),
+    }
+}
+
+/// Turns an address as people write it into one to connect to: `:8400` and `0.0.0.0:8400` mean this
+/// machine, `http://HOST:8400/` was copied from somewhere, and a host without a port gets the default port.
+fn address(text: &str) -> String {
+    let text = text.split_once("://").map_or(text, |(_, rest)| rest).trim_end_matches('/');
+    let (host, port) = match text.rsplit_once(':') {
+        Some((host, port)) if !host.ends_with(':') && !port.ends_with(']') => (host, port),
+        _ => return format!("{text}:{RPC_PORT_DEFAULT}"),
+    };
+    match host {
+        "" | "0.0.0.0" => format!("127.0.0.1:{port}"),
+        "[::]" => format!("[::1]:{port}"),
+        host => format!("{host}:{port}"),
+    }
+}
+
+/// The node that a client command speaks to.
+#[derive(Debug, Clone, Args)]
+pub struct NodeAddress {
+    /// Address of the node's gRPC port. Of several addresses, the first that answers is used
+    /// [env: DURAMEN_ADDR] [default: 127.0.0.1:8400].
+    #[arg(long, visible_alias = "rpc-addr", value_name = "HOST:PORT", value_delimiter = ',')]
+    addr: Vec<String>,
+    /// The one that was reached.
+    #[arg(skip)]
+    reached: OnceLock<String>,
+    #[command(flatten)]
+    secure: secure::ClientArgs,
+}
+
+impl NodeAddress {
+    /// The node at one address.
+    pub fn one(addr: String, secure: secure::ClientArgs) -> Self {
+        Self { addr: vec![addr], reached: OnceLock::new(), secure }
+    }
+
+    /// As [`NodeAddress::client`], for looking inside the node.
+    pub async fn connect(&self) -> Result<Observer, Failure> {
+        Ok(self.client().await?.observer())
+    }
+
+    /// Connects to the first node that responds, in whatever state it is: the command is about that node.
+    pub async fn client(&self) -> Result<Client, Failure> {
+        self.client_with(&self.options()?).await
+    }
+
+    /// As [`NodeAddress::client`], with credentials that were read before. A pipe can be read only once.
+    pub async fn client_with(&self, options: &ClientOptions) -> Result<Client, Failure> {
+        let mut failed = None;
+        let mut addresses = addresses(&self.addr).into_iter().peekable();
+        while let Some(address) = addresses.next() {
+            match Client::connect(&address, options.clone()).await {
+                Ok(client) if addresses.peek().is_some() && is_silent(&client).await => {
+                    eprintln!("note: {address} does not answer; trying the next address");
+                }
+                Ok(client) => {
+                    self.reached.get_or_init(|| address);
+                    return Ok(client);
+                }
+                Err(error) if error.turned_away().is_some() => return Err(error.into()),
+                Err(error) => failed = Some(error),
+            }
+        }
+        Err(failed.expect("there is at least one address").into())
+    }
+
+    /// How to connect to any node, with the same credentials.
+    pub fn options(&self) -> Result<ClientOptions, Failure> {
+        self.secure.options()
+    }
+
+    /// The address that was reached, else the one that is tried first.
+    pub fn address(&self) -> String {
+        self.reached.get().cloned().unwrap_or_else(|| addresses(&self.addr).swap_remove(0))
+    }
+
+    /// Returns the addresses after the one that was reached, if there are any.
+    pub fn remaining(&self) -> Option<Self> {
+        let reached = self.reached.get()?;
+        let given = addresses(&self.addr).into_iter();
+        let addr: Vec<_> = given.skip_while(|address| address != reached).skip(1).collect();
+        let secure = self.secure.clone();
+        (!addr.is_empty()).then(|| Self { addr, reached: OnceLock::new(), secure })
+    }
+
+    /// Fails if several addresses are given. For commands that change one node.
+    pub fn must_be_one(&self) -> Result<(), Failure> {
+        let addresses = addresses(&self.addr);
+        if addresses.len() == 1 {
+            return Ok(());
+        }
+        let error =
+            format!("{} nodes are given, but this command changes only one", addresses.len());
+        Err(Failure::new(Class::BadInput, error).cause(addresses.join(", ")).advice(format!(
+            "name one of them, for example --addr {}; `duramen cluster status` lists all nodes",
+            addresses[0]
+        )))
+    }
+}
+
+/// Whether a node accepts connections without answering, as a frozen process does. An error is an answer too.
+/// The health service is asked, because a node that is starting or cut off lets other requests wait.
+async fn is_silent(client: &Client) -> bool {
+    const PROBE_MAX: Duration = Duration::from_millis(1500);
+    tokio::time::timeout(PROBE_MAX, client.is_ready()).await.is_err()
+}
+
+/// Where a node keeps what it stores; the node need not run.
+#[derive(Debug, Args)]
+pub struct NodeDirectory {
+    /// The node's data directory [default: the one that `duramen serve` would use].
+    #[arg(long, value_name = "DIR", value_parser = path::path())]
+    pub data_dir: Option<PathBuf>,
+}
+
+impl NodeDirectory {
+    /// The data directory, from the flag or the node's settings.
+    pub fn path(&self) -> Result<PathBuf, Failure> {
+        Ok(match &self.data_dir {
+            Some(named) => named.clone(),
+            None => Sources::gather(Vec::new(), None)?.data_dir()?,
+        })
+    }
+}
+
+/// The cluster that a client command speaks to.
+#[derive(Debug, Clone, Args)]
+pub struct ClusterAddress {
+    /// gRPC addresses of one or more nodes of the cluster; the others are found automatically. Of several,
+    /// the first whose node can serve is used
+    /// [env: DURAMEN_ADDR] [default: 127.0.0.1:8400].
+    #[arg(
+        long,
+        visible_alias = "rpc-addr",
+        value_name = "HOST:PORT[,HOST:PORT...]",
+        value_delimiter = ','
+    )]
+    addr: Vec<String>,
+    /// Print a line on standard error when the command stops using an unreachable node, and when it
+    /// tries that node again.
+    #[arg(long)]
+    verbose: bool,
+    #[command(flatten)]
+    secure: secure::ClientArgs,
+}
+
+impl ClusterAddress {
+    /// Keeps only the first address.
+    pub fn keep_first(&mut self) {
+        self.addr = addresses(&self.addr);
+        self.addr.truncate(1);
+    }
+
+    /// Asks the nodes to record the appends of this command in their audit logs.
+    pub fn ask_for_audit(&mut self) {
+        self.secure.is_audited = true;
+    }
+
+    /// Reads the password or token, for which a person may be asked.
+    pub fn read_password(&self) -> Result<(), Failure> {
+        self.secure.bearer().map(drop)
+    }
+
+    /// Connects to the first address, and asks nothing yet.
+    pub async fn first(&self) -> Result<Client, Failure> {
+        let address = addresses(&self.addr).swap_remove(0);
+        Ok(Client::connect(&address, self.secure.options()?).await?)
+    }
+
+    /// Connects to the first node that can serve, or else to the best one that responds. All commands about a cluster
+    /// pass here.
+    pub async fn connect(&self, traceparent: Option<String>) -> Result<ClusterClient, Failure> {
+        let addresses = addresses(&self.addr);
+        let on_change = self.verbose.then(|| {
+            BreakerListener::by(|address, from, to| {
+                eprintln!("the circuit breaker for {address} changed from {from} to {to}");
+            })
+        });
+        let client = self.secure.options()?;
+        let options = ClusterOptions { told: on_change, client, ..ClusterOptions::default() };
+        let cluster = ClusterClient::connect_to_fit_node(&addresses, options, traceparent).await?;
+        // A node has listed the cluster's nodes by now. With none known, the address may be an HTTP port.
+        if cluster.knows_no_node()
+            && let Some(failure) = misdirected::http_port(&addresses).await
+        {
+            return Err(failure);
+        }
+        Ok(cluster)
+    }
+
+    /// The given addresses, that of a node which can serve first, and how to connect to any node. For commands that
+    /// open their own connections, and report themselves if there is none.
+    pub async fn nodes(&self) -> Result<(Vec<String>, ClientOptions), Failure> {
+        let options = self.options()?;
+        let mut addresses = addresses(&self.addr);
+        if addresses.len() > 1
+            && let Ok(cluster) = self.connect(None).await
+        {
+            addresses = cluster.given_addresses();
+        }
+        Ok((addresses, options))
+    }
+
+    /// How to connect to any node, with the same credentials.
+    pub fn options(&self) -> Result<ClientOptions, Failure> {
+        self.secure.options()
+    }
+
+    /// Connects to one node of the cluster, with the same credentials.
+    pub async fn connect_to(&self, address: &str) -> Result<Client, Failure> {
+        Ok(Client::connect(address, self.secure.options()?).await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flag_wins_over_the_clients_variable_and_that_over_the_servers() {
+        let of = |flag: &[&str], variables: &[(&str, &str)]| {
+            let flag: Vec<String> = flag.iter().map(ToString::to_string).collect();
+            addresses_of(&flag, |name| {
+                let found = variables.iter().find(|(known, _)| *known == name);
+                found.map(|(_, value)| (*value).to_owned())
+            })
+        };
+        let both = [("DURAMEN_ADDR", "a:1, b:2"), ("DURAMEN_RPC_ADDR", "c:3")];
+        assert_eq!(of(&["f:9"], &both), ["f:9"]);
+        assert_eq!(of(&[], &both), ["a:1", "b:2"]);
+        assert_eq!(of(&[], &[("DURAMEN_ADDR", ""), both[1]]), ["c:3"], "empty says nothing");
+        assert_eq!(of(&[], &[("DURAMEN_RPC_ADDR", "127.0.0.1:0")]), [RPC_ADDR_DEFAULT]);
+        assert_eq!(of(&[], &[("DURAMEN_RPC_ADDR", "0.0.0.0:8500")]), ["127.0.0.1:8500"]);
+        assert_eq!(of(&[], &[]), [RPC_ADDR_DEFAULT]);
+    }
+
+    #[test]
+    fn an_address_is_taken_as_people_write_it() {
+        for (written, meant) in [
+            ("n1:9", "n1:9"),
+            (":8400", "127.0.0.1:8400"),
+            ("http://127.0.0.1:8400/", "127.0.0.1:8400"),
+            ("n1.example.net", "n1.example.net:8400"),
+            ("[::]:7", "[::1]:7"),
+            ("[fe80::1]", "[fe80::1]:8400"),
+            ("[fe80::1]:5", "[fe80::1]:5"),
+        ] {
+            assert_eq!(address(written), meant, "{written}");
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! Requests to `duramen.v1.Admin`, which every node serves, for the commands that administer a cluster.
+//!
+//! On a terminal these commands print tables, elsewhere JSON with the field names of `proto/duramen/v1/admin.proto`.
+
+use super::names::Names;
+use super::shape::Shape;
+use crate::{Class, ClusterAddress, Failure, block_on};
+use clap::Args;
+use duramen_client::{Admin, ClientError, ClusterClient};
+use duramen_guards::RetryPolicy;
+use std::time::Duration;
+use tonic::Code;
+
+/// How long a change may take: a majority of the controller's nodes must commit it.
+const ANSWER_MAX: Duration = Duration::from_secs(30);
+
+/// What these commands take beside what they are about.
+#[derive(Debug, Args)]
+pub struct About {
+    #[command(flatten)]
+    pub shape: Shape,
+    #[command(flatten)]
+    pub cluster: ClusterAddress,
+}
+
+impl About {
+    /// Sends one request to any node, and waits for a limited time.
+    pub(crate) fn ask<T>(
+        &self,
+        question: impl AsyncFnOnce(&mut Admin) -> Result<T, ClientError>,
+    ) -> Result<T, Failure> {
+        block_on(self.asked(question))
+    }
+
+    /// As `ask`, for an answer that has numbers of nodes.
+    pub(crate) fn ask_named<T>(
+        &self,
+        question: impl AsyncFnOnce(&mut Admin) -> Result<T, ClientError>,
+    ) -> Result<(T, Names), Failure> {
+        block_on(self.asked_of_cluster(async |cluster| {
+            Ok((question(&mut cluster.admin().await?).await?, Names::of(cluster)))
+        }))
+    }
+
+    pub(crate) async fn asked<T>(
+        &self,
+        question: impl AsyncFnOnce(&mut Admin) -> Result<T, ClientError>,
+    ) -> Result<T, Failure> {
+        self.asked_of_cluster(async |cluster| question(&mut cluster.admin().await?).await).await
+    }
+
+    /// As `asked`, for requests that only certain nodes answer.
+    pub(crate) async fn asked_of_cluster<T>(
+        &self,
+        question: impl AsyncFnOnce(&ClusterClient) -> Result<T, ClientError>,
+    ) -> Result<T, Failure> {
+        // The time that a person takes to type a password does not count.
+        self.cluster.read_password()?;
+        let asked = async {
+            let cluster = self.cluster.connect(None).await?;
+            question(&cluster).await.map_err(change_failed)
+        };
+        in_time(asked).await
+    }
+}
+
+/// Limits the wait for an answer.
+pub(crate) async fn in_time<T>(
+    asked: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    tokio::time::timeout(ANSWER_MAX, asked).await.unwrap_or_else(|_| {
+        let error = format!("no answer within {} s", ANSWER_MAX.as_secs());
+        Err(Failure::new(Class::Temporary, error)
+            .cause("it is not known whether the request was carried out")
+            .advice("`duramen cluster health` lists the problems"))
+    })
+}
+
+/// Converts an error. The advice differs from that of the commands that move records.
+pub fn failed(error: ClientError) -> Failure {
+    let code = error.code();
+    let failure = Failure::from(error);
+    match code {
+        Some(Code::NotFound) => {
+            failure.advice("`duramen topic list` and `duramen node list` show all topics and nodes")
+        }
+        Some(Code::AlreadyExists) => Failure { class: Class::BadInput, ..failure }
+            .advice("`duramen topic describe NAME` shows it, `duramen topic alter` changes it"),
+        Some(Code::InvalidArgument) => failure.advice("see also --help"),
+        Some(Code::FailedPrecondition) => {
+            failure.advice("`duramen cluster status` shows the reason")
+        }
+        Some(Code::Unimplemented) => Failure { class: Class::Unavailable, ..failure }
+            .advice("compare `duramen version` here and on the node"),
+        Some(Code::Unavailable | Code::DeadlineExceeded | Code::Aborted) => {
+            Failure { class: Class::Temporary, ..failure }
+                .advice("retry a little later; `duramen cluster health` shows the reason")
+        }
+        _ => failure,
+    }
+}
+
+/// As [`failed`], for a request that may change something. If it may have taken effect, the failure says so.
+pub fn change_failed(error: ClientError) -> Failure {
+    let is_interrupted = match &error {
+        ClientError::Refused(refusal) => refusal.may_be_interrupted(),
+        ClientError::Lost { .. } => error.turned_away().is_none(),
+        _ => false,
+    };
+    let failure = failed(error);
+    if !is_interrupted {
+        return failure;
+    }
+    let warning = "it is not known whether the request was carried out: if it changes something, \
+                   check that before you repeat it";
+    let usual = failure.advice.as_ref().map(|advice| format!("\n{advice}")).unwrap_or_default();
+    failure.advice(format!("{warning}{usual}"))
+}
+
+/// Waits between two questions about the progress of long work, each time twice as long. Counts the question.
+pub(crate) async fn pause_after(looks: &mut u32) {
+    const PAUSES: RetryPolicy =
+        RetryPolicy::doubling(Duration::from_millis(20), Duration::from_millis(500));
+    tokio::time::sleep(PAUSES.pause(*looks, 0.0)).await;
+    *looks = looks.saturating_add(1);
+}

@@ -1,0 +1,101 @@
+//! Asks before something that cannot be undone.
+
+use crate::{Class, Failure};
+use duramen_model::escape::one_line;
+use std::io::{IsTerminal, Write};
+
+/// Whether a person has agreed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[must_use = "it reports what was done without asking"]
+pub enum Consent {
+    /// By typing the name, or with --yes.
+    Given,
+    /// Standard input is no terminal. The command acts all the same, because scripts rely on it.
+    NotAsked,
+}
+
+impl Consent {
+    /// The consent, if nobody must be asked or can be. `None`: `Consent::ask` comes first.
+    pub fn without_asking(is_sure: bool) -> Option<Self> {
+        Self::of(is_sure, std::io::stdin().is_terminal())
+    }
+
+    fn of(is_sure: bool, is_terminal: bool) -> Option<Self> {
+        match (is_sure, is_terminal) {
+            (true, _) => Some(Self::Given),
+            (false, false) => Some(Self::NotAsked),
+            (false, true) => None,
+        }
+    }
+
+    /// The consent to remove something: asks the person at the terminal, if there is one who is not sure.
+    pub fn to(what: &str, name: &str, is_sure: bool) -> Result<Self, Failure> {
+        Self::without_asking(is_sure).map_or_else(|| Self::ask(what, name), Ok)
+    }
+
+    /// Asks the person at the terminal to type the name of what will be removed.
+    pub fn ask(what: &str, name: &str) -> Result<Self, Failure> {
+        eprint!(
+            "{}\ntype \"{}\" to continue: ",
+            duramen_model::escape::lines(what),
+            one_line(name)
+        );
+        let mut typed = String::new();
+        let read = std::io::stderr().flush().and_then(|()| std::io::stdin().read_line(&mut typed));
+        read.map_err(|error| Failure::io("cannot read the answer", &error))?;
+        Self::of_typed(&typed, name)
+    }
+
+    fn of_typed(typed: &str, name: &str) -> Result<Self, Failure> {
+        if typed.trim() == name {
+            return Ok(Self::Given);
+        }
+        Err(Failure::new(Class::BadInput, "nothing was done: the name was not typed")
+            .advice("repeat the command, or give --yes to skip this question"))
+    }
+
+    /// Prints what was done, if nobody was asked.
+    pub fn tell(self, done: &str) {
+        if let Some(note) = self.note(done) {
+            eprintln!("{note}");
+        }
+    }
+
+    fn note(self, done: &str) -> Option<String> {
+        (self == Self::NotAsked).then(|| {
+            format!(
+                "note: done without confirmation, because standard input is not a terminal: {}; \
+                 --yes hides this note",
+                one_line(done)
+            )
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_goes_for_good_must_be_named_at_a_terminal() {
+        assert_eq!(Consent::of(false, true), None, "somebody is asked");
+        assert_eq!(Consent::of_typed("orders\n", "orders"), Ok(Consent::Given));
+        for typed in ["", "\n", "order", "y\n"] {
+            let failure = Consent::of_typed(typed, "orders").unwrap_err();
+            assert_eq!(failure.class, Class::BadInput);
+        }
+    }
+
+    #[test]
+    fn without_a_terminal_a_command_acts_and_says_that_it_did_not_ask() {
+        let consent = Consent::of(false, false).unwrap();
+        let note = consent.note("topic orders was deleted").unwrap();
+        for part in ["without confirmation", "topic orders was deleted", "--yes"] {
+            assert!(note.contains(part), "{note}");
+        }
+        for is_terminal in [true, false] {
+            let consent = Consent::of(true, is_terminal).unwrap();
+            assert_eq!(consent.note("topic orders is gone"), None, "--yes was given");
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! People confuse the ports of a node: 8400 for commands (gRPC), 8401 for gossip, 8080
+//! for HTTP. If an address does not work, this module finds out what answers there.
+
+use crate::{Class, Failure};
+use duramen_client::{ClientError, TlsRejection};
+use duramen_ops::settings::HostPort;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+/// How long a port may take to answer.
+const ANSWER_MAX: Duration = Duration::from_secs(1);
+/// The beginning of HTTP/2: the preface and an empty SETTINGS frame.
+const HTTP2: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+/// An HTTP request that needs no permission.
+const HTTP1: &[u8] = b"GET /livez HTTP/1.1\r\nhost: duramen\r\nconnection: close\r\n\r\n";
+/// The TLS alert when client and port have no protocol in common.
+const NOTHING_IN_COMMON: &str = "NoApplicationProtocol";
+
+/// What a port speaks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Speaks {
+    Http,
+    Grpc,
+}
+
+impl Speaks {
+    fn by(answer: [u8; 5]) -> Option<Self> {
+        match answer {
+            [b'H', b'T', b'T', b'P', b'/'] => Some(Self::Http),
+            // A SETTINGS frame, which always comes first. Real ones are shorter than 256 bytes.
+            [0, 0, _, 4, 0] => Some(Self::Grpc),
+            _ => None,
+        }
+    }
+
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Http => "HTTP",
+            Self::Grpc => "gRPC",
+        }
+    }
+}
+
+/// The protocol that answers at `address` without TLS; `None`: none that is known here.
+async fn asked(address: &str) -> Option<Speaks> {
+    match answered(address, HTTP2).await {
+        None => answered(address, HTTP1).await,
+        speaks => speaks,
+    }
+}
+
+async fn answered(address: &str, question: &[u8]) -> Option<Speaks> {
+    let answer = async {
+        let mut stream = TcpStream::connect(address).await.ok()?;
+        stream.write_all(question).await.ok()?;
+        let mut answer = [0; 5];
+        stream.read_exact(&mut answer).await.ok()?;
+        Speaks::by(answer)
+    };
+    tokio::time::timeout(ANSWER_MAX, answer).await.ok().flatten()
+}
+
+/// The same host with another port.
+fn with_port(address: &str, port: u16) -> String {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    format!("{host}:{port}")
+}
+
+/// The failure for a user who gave a command a node's HTTP port; `None`: no address is one.
+pub async fn http_port(addresses: &[String]) -> Option<Failure> {
+    for address in addresses {
+        if asked(address).await == Some(Speaks::Http) {
+            return Some(is_http(address));
+        }
+    }
+    None
+}
+
+/// As [`http_port`], if TLS has already shown it.
+pub fn http_port_within_tls(error: &ClientError) -> Option<Failure> {
+    match (error, error.turned_away()?) {
+        (ClientError::Unavailable { address, .. }, TlsRejection::Shown(why))
+            if why.contains(NOTHING_IN_COMMON) =>
+        {
+            Some(is_http(address))
+        }
+        _ => None,
+    }
+}
+
+fn is_http(address: &str) -> Failure {
+    let error = format!("{address} is an HTTP port, but commands use gRPC");
+    Failure::new(Class::Unavailable, error).advice(format!(
+        "use --addr {}: the gRPC port is 8400, unless rpc.addr is set (see ports.json in the \
+         node's data directory)",
+        with_port(address, 8400)
+    ))
+}
+
+/// The failure for a node that is to join others at ports without gossip;
+/// `None`: at least one address may be right, or cannot be reached yet.
+pub async fn no_gossip(join: &[HostPort]) -> Option<Failure> {
+    let mut found = Vec::with_capacity(join.len());
+    for address in join {
+        found.push((address.as_str(), asked(address.as_str()).await?));
+    }
+    let (first, _) = found.first()?;
+    let wrong_ports =
+        found.iter().map(|(address, speaks)| format!("{address} is a port for {}", speaks.name()));
+    let error = "there is no node to join: these are not gossip ports";
+    Some(
+        Failure::new(Class::Config, error)
+            .cause(wrong_ports.collect::<Vec<_>>().join(", "))
+            .advice(format!(
+                "use --join {}: the gossip port is 8401, unless gossip.addr of that node is set",
+                with_port(first, 8401)
+            )),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_is_known_by_how_its_answer_begins() {
+        assert_eq!(Speaks::by(*b"HTTP/"), Some(Speaks::Http));
+        assert_eq!(Speaks::by([0, 0, 30, 4, 0]), Some(Speaks::Grpc));
+        assert_eq!(Speaks::by([0x15, 3, 3, 0, 2]), None, "an alert of TLS");
+        assert_eq!(with_port("[::1]:8080", 8400), "[::1]:8400");
+    }
+}

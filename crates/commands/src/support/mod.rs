@@ -1,0 +1,24 @@
+//! What the subcommands share: finding a node, credentials, argument parsers, output and failures.
+//!
+//! This crate is not optimised in the `release` profile. A function here that is called for each record or job must be
+//! generic or `#[inline]`, so that it is compiled in the optimised crate that calls it.
+
+pub mod address;
+pub mod admin;
+pub mod consent;
+pub mod duration;
+pub mod exit;
+pub mod members;
+pub mod misdirected;
+pub(crate) mod names;
+pub(crate) mod observer;
+pub mod password;
+pub mod path;
+pub mod position;
+pub mod progress;
+pub mod secure;
+pub mod shape;
+pub mod stdout;
+pub mod table;
+pub mod time;
+pub mod traced;

@@ -1,0 +1,84 @@
+//! The names of nodes, which commands print in place of or beside the numbers in answers.
+
+use crate::Failure;
+use crate::support::shape::Shape;
+use crate::support::table::dash;
+use duramen_client::ClusterClient;
+use duramen_client::wire::pb::duramen::v1::ClusterStatus;
+use duramen_model::NodeId;
+use duramen_model::escape::one_line;
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+/// Names by number. In answers the number 0 means no node.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct Names(BTreeMap<u32, String>);
+
+/// An answer as JSON, with the names for its numbers.
+#[derive(Serialize)]
+struct WithNames<'a, T> {
+    #[serde(flatten)]
+    answer: &'a T,
+    node_names: &'a Names,
+}
+
+impl Names {
+    /// Those that the client has learnt by connecting. That needs no permission.
+    pub fn of(cluster: &ClusterClient) -> Self {
+        Self(cluster.node_names())
+    }
+
+    /// Also those of removed nodes.
+    pub fn in_status(status: &ClusterStatus) -> Self {
+        Self(status.nodes.iter().map(|node| (node.id, node.name.clone())).collect())
+    }
+
+    /// The nodes whose names are known.
+    pub fn numbers(&self) -> impl Iterator<Item = u32> {
+        self.0.keys().copied()
+    }
+
+    /// The name, if it is known.
+    pub fn get(&self, node: u32) -> Option<&str> {
+        self.0.get(&node).map(String::as_str).filter(|name| !name.is_empty())
+    }
+
+    /// For sentences: `n3 (node 2)`.
+    pub fn full(&self, node: u32) -> String {
+        let name = one_line(self.get(node).unwrap_or_default());
+        if node == 0 { dash() } else { NodeId(node).named(&name) }
+    }
+
+    /// For tables: `n3`.
+    pub fn short(&self, node: u32) -> String {
+        self.get(node).map_or_else(|| self.full(node), Into::into)
+    }
+
+    /// The number in a label such as `n2`.
+    pub fn number_in(label: &str) -> Option<u32> {
+        label.strip_prefix('n')?.parse().ok()
+    }
+
+    /// As [`Shape::print`]. The JSON object gets the field `node_names`.
+    pub fn print<T: Serialize>(
+        &self,
+        shape: Shape,
+        answer: &T,
+        as_text: impl FnOnce(&T, &Self) -> String,
+    ) -> Result<(), Failure> {
+        shape.print(&WithNames { answer, node_names: self }, |_| as_text(answer, self))
+    }
+}
+
+/// The node that has answered. Older ones say only the identity of their data directory.
+pub fn name_or_id<'a>(name: &'a str, id: &'a str) -> &'a str {
+    if name.is_empty() { id } else { name }
+}
+
+#[cfg(test)]
+impl Names {
+    /// Node 1 is n1, node 2 is n3, and no other is known.
+    pub fn example() -> Self {
+        Self([(1, "n1".into()), (2, "n3".into())].into())
+    }
+}

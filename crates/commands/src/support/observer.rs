@@ -1,0 +1,112 @@
+//! Requests to `duramen.v1.Observe`, for the commands that inspect one running node and act on its parts.
+//!
+//! On a terminal these commands print tables, elsewhere JSON with the field names of `proto/duramen/v1/observe.proto`.
+
+use super::misdirected;
+use super::shape::Shape;
+use crate::{Class, Failure, NodeAddress};
+use clap::Args;
+use duramen_client::{ClientError, Observer};
+use std::time::Duration;
+use tonic::Code;
+
+/// How long a node may take to answer. These requests wait for no actor, so a node that takes longer hangs.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+
+/// What a command on one thing takes beside it.
+#[derive(Debug, Args)]
+pub struct Common {
+    #[command(flatten)]
+    pub shape: Shape,
+    #[command(flatten)]
+    pub node: NodeAddress,
+}
+
+pub async fn connect(node: &NodeAddress) -> Result<Observer, Failure> {
+    node.connect().await
+}
+
+/// Why a node did not answer: its HTTP port may have been asked.
+pub async fn explained(node: &NodeAddress, error: ClientError) -> Failure {
+    let is_lost = matches!(error, ClientError::Lost { .. }) && error.turned_away().is_none();
+    match is_lost {
+        true => misdirected::http_port(&[node.address()]).await.unwrap_or_else(|| failed(error)),
+        false => failed(error),
+    }
+}
+
+/// Whether the policy denied the request, rather than the place that it came from.
+fn is_by_policy(failure: &Failure) -> bool {
+    failure.cause.as_ref().is_some_and(|cause| cause.contains(" not permitted to "))
+}
+
+/// Waits for a limited time: the thread that serves gRPC may hang.
+pub async fn asked<T>(
+    node: &NodeAddress,
+    answer: impl Future<Output = Result<T, ClientError>>,
+) -> Result<T, Failure> {
+    within(ANSWER_MAX, node, answer).await
+}
+
+async fn within<T>(
+    time: Duration,
+    node: &NodeAddress,
+    answer: impl Future<Output = Result<T, ClientError>>,
+) -> Result<T, Failure> {
+    match tokio::time::timeout(time, answer).await {
+        Ok(Ok(answer)) => Ok(answer),
+        Ok(Err(error)) => Err(explained(node, error).await),
+        Err(_) => {
+            let address = node.address();
+            let host = address.rsplit_once(':').map_or("127.0.0.1", |(host, _)| host);
+            let seconds = time.as_secs();
+            Err(Failure::new(Class::Temporary, format!("no answer within {seconds} s"))
+                .cause(format!(
+                    "the node at {address} is paused, or its gRPC thread hangs or is busy"
+                ))
+                .advice(format!(
+                    "curl http://{host}:8080/observe/explain; the HTTP port (8080 unless \
+                     http.addr is set) has a thread of its own\n\
+                     if that does not answer either, check the node's process and machine"
+                )))
+        }
+    }
+}
+
+/// Converts an error. The advice differs from that of the commands that move records.
+pub fn failed(error: ClientError) -> Failure {
+    let code = error.code();
+    let failure = Failure::from(error);
+    match code {
+        Some(Code::NotFound) => failure.advice("`duramen ps` lists every place there is"),
+        Some(Code::InvalidArgument) => {
+            failure.advice("`duramen ps` lists all paths; see also --help")
+        }
+        Some(Code::FailedPrecondition) => {
+            failure.advice("`duramen ps` shows the state of each part")
+        }
+        Some(Code::PermissionDenied) if !is_by_policy(&failure) => {
+            failure.advice("run the command on the node's own machine")
+        }
+        Some(Code::ResourceExhausted) => failure.advice("end another `duramen tap` first"),
+        Some(Code::Unimplemented) => Failure { class: Class::Unavailable, ..failure }
+            .advice("compare `duramen version` here and on the node"),
+        Some(Code::Unavailable | Code::DeadlineExceeded) => failure.advice("retry a little later"),
+        _ => failure,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_node_that_does_not_answer_is_given_up_and_its_other_port_is_named() {
+        let node = NodeAddress::one("192.0.2.1:8400".into(), Default::default());
+        let failure =
+            within::<()>(Duration::ZERO, &node, std::future::pending()).await.unwrap_err();
+        assert_eq!(failure.class, Class::Temporary);
+        let advice = failure.advice.unwrap();
+        assert!(advice.starts_with("curl http://192.0.2.1:8080/observe/explain"), "{advice}");
+    }
+}

@@ -1,0 +1,58 @@
+//! Reads passwords: from a terminal, a file or standard input, never from an argument, which other users can see.
+
+use crate::{Class, Failure};
+use duramen_model::escape::one_line;
+use duramen_model::text_of;
+use std::io::{IsTerminal, Read};
+use std::path::Path;
+
+/// More is not read: no password is as long.
+const BYTES_MAX: u64 = 4 << 10;
+
+/// Asks at the terminal, without showing what is typed.
+pub fn ask(name: &str) -> Result<String, Failure> {
+    prompt(&format!("password of {}: ", one_line(name))).map_err(|failure| {
+        failure.advice("name a file with --password-file, or set DURAMEN_PASSWORD")
+    })
+}
+
+/// A new password: typed twice at a terminal, else standard input.
+pub fn new(name: &str) -> Result<String, Failure> {
+    if !std::io::stdin().is_terminal() {
+        return read(&mut std::io::stdin(), "standard input");
+    }
+    let password = prompt(&format!("new password of {}: ", one_line(name)))?;
+    if prompt("the same again: ")? != password {
+        return Err(Failure::new(Class::BadInput, "the passwords differ; nothing was changed"));
+    }
+    Ok(password)
+}
+
+/// The password in a file.
+#[allow(clippy::disallowed_methods, reason = "the edge where the file of the password is read")]
+pub fn of_file(file: &Path) -> Result<String, Failure> {
+    let from = file.display().to_string();
+    read(&mut std::fs::File::open(file).map_err(|error| unreadable(&from, &error))?, &from)
+}
+
+fn prompt(text: &str) -> Result<String, Failure> {
+    rpassword::prompt_password(text).map_err(|error| {
+        Failure::new(Class::BadInput, "cannot ask for the password at a terminal")
+            .cause(error.to_string())
+    })
+}
+
+/// Takes the text without its last line break. Spaces are part of a password.
+fn read(source: &mut dyn Read, from: &str) -> Result<String, Failure> {
+    let mut bytes = Vec::new();
+    let read = source.take(BYTES_MAX).read_to_end(&mut bytes);
+    let text = read.and_then(|_| text_of(bytes)).map_err(|error| unreadable(from, &error))?;
+    match text.trim_end_matches(['\r', '\n']) {
+        "" => Err(Failure::new(Class::BadInput, format!("{from} holds no password"))),
+        password => Ok(password.into()),
+    }
+}
+
+fn unreadable(from: &str, error: &std::io::Error) -> Failure {
+    Failure::io(format!("cannot read the password from {from}"), error)
+}

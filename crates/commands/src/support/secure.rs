@@ -1,0 +1,249 @@
+//! The credentials of client commands: certificates, tokens and passwords.
+
+use super::password;
+use super::path::{of_home, path};
+use crate::{Class, Failure};
+use clap::Args;
+use duramen_client::{Bearer, ClientOptions};
+use duramen_guards::tls::{ClientTls, TlsFiles};
+use duramen_model::text_of;
+use std::ffi::{OsStr, OsString};
+use std::path::PathBuf;
+use std::sync::OnceLock;
+
+/// How a client command connects.
+#[derive(Debug, Clone, Default, Args)]
+pub struct ClientArgs {
+    #[command(flatten)]
+    tls: TlsArgs,
+    #[command(flatten)]
+    token: TokenArgs,
+    /// Asks the node to audit appends.
+    #[arg(skip)]
+    pub is_audited: bool,
+}
+
+/// Credentials for commands that this process starts.
+pub struct ForChildren {
+    pub flags: Vec<OsString>,
+    /// Secrets are here, because other users can see a process's arguments.
+    pub variables: Vec<(&'static str, String)>,
+}
+
+impl ClientArgs {
+    /// As options of a client.
+    ///
+    /// # Errors
+    /// A file is missing or invalid.
+    pub fn options(&self) -> Result<ClientOptions, Failure> {
+        let token = self.bearer()?;
+        let tls = self.tls.tls(token != Bearer::default())?;
+        let token = if self.is_audited { token.audited() } else { token };
+        Ok(ClientOptions { tls, token, ..ClientOptions::default() })
+    }
+
+    /// The same credentials for child processes, which inherit the environment. They read the files of tokens
+    /// and certificates themselves, so renewed ones take effect. A password is read now, and never asked for.
+    ///
+    /// # Errors
+    /// A file is missing or invalid, or there is a user without a password.
+    pub fn for_children(&self) -> Result<ForChildren, Failure> {
+        let TlsArgs { tls_dir, ca, cert, key } = &self.tls;
+        let token_file = &self.token.token_file;
+        let files = [
+            ("tls-dir", tls_dir),
+            ("ca", ca),
+            ("cert", cert),
+            ("key", key),
+            ("token-file", token_file),
+        ];
+        let flag = |name: &str, value: &OsStr| {
+            let mut flag = OsString::from(format!("--{name}="));
+            flag.push(value);
+            flag
+        };
+        let flags =
+            files.iter().filter_map(|(name, file)| Some(flag(name, file.as_ref()?.as_ref())));
+        let mut passed = ForChildren { flags: flags.collect(), variables: Vec::new() };
+        if self.token.is_user() {
+            let (name, password) = self.token.name_and_password(|name| {
+                Err(Failure::new(Class::BadInput, format!("there is no password for {name:?}"))
+                    .cause("this command cannot ask for one: another program uses its terminal")
+                    .advice("name a file with --password-file, or set DURAMEN_PASSWORD"))
+            })?;
+            sign_in(&name, &password)?;
+            passed.flags.push(flag("user", name.as_ref()));
+            passed.variables.push(("DURAMEN_PASSWORD", password));
+        }
+        passed.variables.extend(self.token.token.clone().map(|token| ("DURAMEN_TOKEN", token)));
+        self.options().map(|_| passed)
+    }
+
+    /// As [`TokenArgs::bearer`].
+    pub fn bearer(&self) -> Result<Bearer, Failure> {
+        self.token.bearer()
+    }
+}
+
+/// An environment variable; `None` if it is unset or empty. clap does not read these
+/// variables, because it would treat them like flags: two of them could then conflict.
+fn variable(name: &str) -> Option<OsString> {
+    std::env::var_os(name).filter(|value| !value.is_empty())
+}
+
+/// As [`variable`], for a file or directory.
+fn variable_path(name: &str) -> Result<Option<PathBuf>, Failure> {
+    let path = variable(name).map(|path| of_home(path.as_ref())).transpose();
+    path.map_err(|error| Failure::new(Class::Config, format!("{name}: {error}")))
+}
+
+/// The certificates of a client command.
+#[derive(Debug, Clone, Default, Args)]
+struct TlsArgs {
+    /// Use TLS, with ca.pem, client.pem and client-key.pem from this directory (see `duramen tls
+    /// client`) [env: DURAMEN_TLS_DIR].
+    #[arg(long, value_name = "DIR", value_parser = path())]
+    tls_dir: Option<PathBuf>,
+    /// The CA that signed the nodes' certificates. Given alone, it means TLS without a client
+    /// certificate [default: ca.pem of --tls-dir].
+    #[arg(long, value_name = "FILE", value_parser = path())]
+    ca: Option<PathBuf>,
+    /// The client's certificate [default: client.pem of --tls-dir].
+    #[arg(long, value_name = "FILE", requires = "key", value_parser = path())]
+    cert: Option<PathBuf>,
+    /// The key of the certificate [default: client-key.pem of --tls-dir].
+    #[arg(long, value_name = "FILE", requires = "cert", value_parser = path())]
+    key: Option<PathBuf>,
+}
+
+impl TlsArgs {
+    /// The TLS settings; `None`: no TLS. With a password or token (`has_name`), the directory need not have a
+    /// certificate.
+    ///
+    /// # Errors
+    /// A file is missing or invalid.
+    pub fn tls(&self, has_name: bool) -> Result<Option<ClientTls>, Failure> {
+        let Self { tls_dir, ca, cert, key } = self;
+        let named = variable_path("DURAMEN_TLS_DIR")?;
+        // A revocation list in DURAMEN_TLS_DIR belongs to the CA there, not to the one from --ca.
+        let is_other_ca = tls_dir.is_none() && ca.is_some();
+        let tls_dir = tls_dir.as_ref().or(named.as_ref());
+        if tls_dir.is_none() && ca.is_none() && cert.is_none() {
+            return Ok(None);
+        }
+        let mut files = TlsFiles::in_dir(tls_dir.map_or(".".as_ref(), PathBuf::as_path), "client");
+        if is_other_ca {
+            files.crl = None;
+        }
+        if tls_dir.is_none() && ca.is_none() {
+            let error =
+                "a client needs --ca for its --cert and --key, or --tls-dir with all of them";
+            return Err(Failure::new(Class::BadInput, error)
+                .advice("create a certificate with `duramen tls client NAME`"));
+        }
+        for (file, given) in [(&mut files.ca, ca), (&mut files.cert, cert), (&mut files.key, key)] {
+            if let Some(given) = given {
+                file.clone_from(given);
+            }
+        }
+        let has_none = || has_name && !files.cert.exists() && !files.key.exists();
+        if cert.is_none() && (tls_dir.is_none() || has_none()) {
+            return Ok(Some(ClientTls::without_certificate(&files)?));
+        }
+        let tls = ClientTls::new(&files.load()?);
+        tls.map(Some).map_err(|error| Failure::new(Class::Config, error))
+    }
+}
+
+/// How a client shows who it is, beside its certificate or without one.
+#[derive(Debug, Clone, Default, Args)]
+pub struct TokenArgs {
+    /// A file with an access token [default: the token in DURAMEN_TOKEN, else the file that
+    /// DURAMEN_TOKEN_FILE names].
+    #[arg(long, value_name = "FILE", value_parser = path())]
+    token_file: Option<PathBuf>,
+    /// The access token itself. Other users of this machine can see it: prefer --token-file.
+    #[arg(long, value_name = "TOKEN", conflicts_with = "token_file")]
+    token: Option<String>,
+    /// Sign in as this user (see `duramen user`) [env: DURAMEN_USER].
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["token", "token_file"])]
+    user: Option<String>,
+    /// A file with the user's password [default: DURAMEN_PASSWORD, else the file that
+    /// DURAMEN_PASSWORD_FILE names, else it is asked for].
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["token", "token_file"], value_parser = path())]
+    password_file: Option<PathBuf>,
+}
+
+/// The user with its password. A person is asked once, and a pipe can be read only once.
+static USER: OnceLock<Bearer> = OnceLock::new();
+
+impl TokenArgs {
+    /// The token or password; empty if none is given. Flags come before variables, and there a token before a user.
+    ///
+    /// # Errors
+    /// The file cannot be read, or holds no token.
+    #[allow(clippy::disallowed_methods, reason = "the edge where the file of the token is read")]
+    pub fn bearer(&self) -> Result<Bearer, Failure> {
+        if self.is_user() {
+            if let Some(known) = USER.get() {
+                return Ok(known.clone());
+            }
+            let (name, password) = self.name_and_password(password::ask)?;
+            return sign_in(&name, &password);
+        }
+        let (mut token, mut file) = (self.token.clone(), self.token_file.clone());
+        if token.is_none() && file.is_none() {
+            token = variable("DURAMEN_TOKEN").map(|token| token.to_string_lossy().into_owned());
+            file = variable_path("DURAMEN_TOKEN_FILE")?;
+        }
+        let text = match (token, file) {
+            (Some(token), _) => token,
+            (None, Some(file)) => std::fs::read(&file).and_then(text_of).map_err(|error| {
+                Failure::io(format!("cannot read the token from {}", file.display()), &error)
+            })?,
+            (None, None) => return Ok(Bearer::default()),
+        };
+        Bearer::new(&text).ok_or_else(|| {
+            Failure::new(Class::BadInput, "the given text is not a token")
+                .advice("`duramen token new` creates one")
+        })
+    }
+
+    fn is_user(&self) -> bool {
+        let has_token = self.token.is_some()
+            || self.token_file.is_some()
+            || variable("DURAMEN_TOKEN").or_else(|| variable("DURAMEN_TOKEN_FILE")).is_some();
+        self.user.is_some()
+            || self.password_file.is_some()
+            || !has_token && variable("DURAMEN_USER").is_some()
+    }
+
+    fn name_and_password(
+        &self,
+        ask: fn(&str) -> Result<String, Failure>,
+    ) -> Result<(String, String), Failure> {
+        let text = |name| variable(name).map(|value| value.to_string_lossy().into_owned());
+        let Some(name) = self.user.clone().or_else(|| text("DURAMEN_USER")) else {
+            let failure = Failure::new(Class::BadInput, "--password-file needs a user");
+            return Err(failure.advice("add --user NAME"));
+        };
+        let password = match (&self.password_file, text("DURAMEN_PASSWORD")) {
+            (Some(file), _) => password::of_file(file)?,
+            (None, Some(password)) => password,
+            (None, None) => match variable_path("DURAMEN_PASSWORD_FILE")? {
+                Some(file) => password::of_file(&file)?,
+                None => ask(&name)?,
+            },
+        };
+        Ok((name, password))
+    }
+}
+
+/// Keeps the user for the rest of the process.
+fn sign_in(name: &str, password: &str) -> Result<Bearer, Failure> {
+    let bearer = Bearer::password(name, password).ok_or_else(|| {
+        Failure::new(Class::BadInput, "a user's name has no colon")
+            .advice("give only the name; the password comes from --password-file or a prompt")
+    })?;
+    Ok(USER.get_or_init(|| bearer).clone())
+}

@@ -1,0 +1,72 @@
+//! Tables on a terminal, JSON elsewhere; two flags choose.
+
+use super::stdout;
+use crate::Failure;
+use clap::Args;
+use duramen_model::escape;
+use serde::Serialize;
+use std::io::IsTerminal;
+
+/// What the output looks like.
+#[derive(Debug, Clone, Copy, Args)]
+pub struct Shape {
+    /// Print JSON, even on a terminal.
+    #[arg(long, conflicts_with = "table")]
+    json: bool,
+    /// Print text for people, even if standard output is not a terminal.
+    #[arg(long)]
+    table: bool,
+}
+
+impl Shape {
+    /// Whether to print JSON.
+    pub fn is_json(self) -> bool {
+        self.json || !self.table && !std::io::stdout().is_terminal()
+    }
+
+    /// Prints an answer in one of its two forms.
+    pub fn print<T: Serialize>(
+        self,
+        answer: &T,
+        as_text: impl FnOnce(&T) -> String,
+    ) -> Result<(), Failure> {
+        if self.is_json() {
+            stdout::write(json_line(answer).as_bytes())
+        } else {
+            stdout::write_text(&as_text(answer))
+        }
+    }
+}
+
+/// An answer as one line of JSON, [escaped](escape_json) for a terminal.
+pub fn json_line<T: Serialize>(answer: &T) -> String {
+    let written = serde_json::to_string(answer).expect("an answer has text keys and plain values");
+    escape_json(&written) + "\n"
+}
+
+/// Escapes the characters that JSON permits in a string, but that would move a terminal's cursor or reverse its direction
+/// of writing. The result means the same to a parser. Line breaks between values stay.
+pub fn escape_json(json: &str) -> String {
+    let mut escaped = String::with_capacity(json.len() + 1);
+    for c in json.chars() {
+        if escape::is_odd(c) && c != '\n' {
+            escaped.push_str(&format!("\\u{:04x}", u32::from(c)));
+        } else {
+            escaped.push(c);
+        }
+    }
+    escaped
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn json_moves_no_cursor_and_is_read_back_the_same() {
+        let text = "\x1b[2J\u{9b}2J\x7f\né\u{202e}\u{2066}\u{2028}";
+        let line = json_line(&text);
+        assert_eq!(line.chars().filter(|c| escape::is_odd(*c)).count(), 1, "the newline: {line:?}");
+        assert_eq!(serde_json::from_str::<String>(&line).unwrap(), text);
+    }
+}

@@ -1,0 +1,55 @@
+//! Fast standard output: no lock and no flush for each line. It is no error when the reader goes away.
+
+use crate::{Class, Failure};
+use duramen_model::escape;
+use std::fs::File;
+use std::io::{self, BufWriter, ErrorKind, Write};
+use std::os::fd::AsFd;
+
+/// How much is collected before a write.
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// Standard output, buffered by size only.
+pub fn buffered() -> Result<BufWriter<File>, Failure> {
+    let owned = io::stdout().as_fd().try_clone_to_owned();
+    let owned = owned.map_err(|error| Failure::io("cannot use standard output", &error))?;
+    Ok(BufWriter::with_capacity(BUFFER_BYTES, File::from(owned)))
+}
+
+/// Writes bytes to standard output. A reader that went away is no failure: it had enough.
+pub fn write(bytes: &[u8]) -> Result<(), Failure> {
+    let mut output = buffered()?;
+    settle(output.write_all(bytes).and_then(|()| output.flush())).map(|_| ())
+}
+
+/// As [`write()`], for a command that must handle signals while nobody reads its output.
+pub async fn write_in_background(text: String) -> Result<(), Failure> {
+    let outcome = duramen_ops::output::in_background(move || write(text.as_bytes())).await;
+    outcome.map_err(|error| Failure::io("cannot write to standard output", &error))?
+}
+
+/// Writes text for people, with control characters escaped: the answer of a node can contain text from its clients.
+pub fn write_text(text: &str) -> Result<(), Failure> {
+    write(escape::lines(text).as_bytes())
+}
+
+/// Writes JSON. [`write_text`] would escape the same characters, but in a form that no JSON parser accepts.
+pub fn write_json(json: &str) -> Result<(), Failure> {
+    write(super::shape::escape_json(json).as_bytes())
+}
+
+/// Writes JSON or human-readable text, each with its own escapes.
+pub fn write_as(is_json: bool, text: &str) -> Result<(), Failure> {
+    if is_json { write_json(text) } else { write_text(text) }
+}
+
+/// The outcome of a write: `true` to go on, `false` if the reader has gone, or a failure.
+pub fn settle(outcome: io::Result<()>) -> Result<bool, Failure> {
+    match outcome {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(false),
+        Err(error) => {
+            Err(Failure::new(Class::Io, "cannot write to standard output").cause(error.to_string()))
+        }
+    }
+}

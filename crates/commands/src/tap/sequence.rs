@@ -1,0 +1,448 @@
+//! Draws one client's request as a Mermaid sequence diagram, from the messages of a tap. Pure.
+//!
+//! Requests share flushes, so the messages that lead to an answer may have been caused by
+//! another request. The chain is therefore followed backwards: from the message whose handler
+//! gave the answer, along the causes, to the first message handled after the request arrived.
+
+use crate::support::table::time;
+use duramen_client::wire::pb::duramen::v1::Envelope;
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Write;
+use std::time::Duration;
+
+/// Handled messages that are remembered; the oldest are forgotten.
+const HANDLED_MAX: usize = 65_536;
+/// Answers that wait for missing messages; the oldest are dropped.
+const ANSWERS_MAX: usize = 64;
+/// An answer is dropped when this many messages were sent after its request.
+const BEHIND_MAX: u64 = 16_384;
+
+/// The message that an answer still needs before it can be drawn.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Missing {
+    /// The message of this number.
+    Id(u64),
+    /// The message whose handler gave the answer.
+    Answering,
+}
+
+/// Gathers messages until those of one request are complete.
+#[derive(Debug)]
+pub struct Sequencer {
+    slower_than_ns: u64,
+    handled: BTreeMap<u64, Envelope>,
+    /// For each actor: when it took a message, and that message's number.
+    taken: BTreeMap<String, BTreeMap<u64, u64>>,
+    waiting: VecDeque<(Envelope, Missing)>,
+    /// When answers were given, and how many at that time.
+    together: VecDeque<(u64, usize)>,
+    #[cfg(test)]
+    tries: std::cell::Cell<usize>,
+}
+
+impl Sequencer {
+    /// For the first request that took this long or longer.
+    pub fn new(slower_than: Duration) -> Self {
+        Self {
+            slower_than_ns: u64::try_from(slower_than.as_nanos()).unwrap_or(u64::MAX),
+            handled: BTreeMap::new(),
+            taken: BTreeMap::new(),
+            waiting: VecDeque::new(),
+            together: VecDeque::new(),
+            #[cfg(test)]
+            tries: std::cell::Cell::default(),
+        }
+    }
+
+    /// Takes a message of a tap, in any order. Returns the diagram once a request is complete.
+    pub fn take(&mut self, envelope: Envelope) -> Option<String> {
+        let newest = self.handled.last_key_value().map_or(0, |(id, _)| *id).max(envelope.id);
+        self.waiting.retain(|(answer, _)| answer.id.saturating_add(BEHIND_MAX) >= newest);
+        match envelope.answered_after_ns {
+            Some(after_ns) => self.note_answer(envelope, after_ns),
+            None => self.note_handled(envelope),
+        }
+    }
+
+    fn note_handled(&mut self, envelope: Envelope) -> Option<String> {
+        let is_it = |(answer, missing): &(Envelope, Missing)| match missing {
+            Missing::Id(id) => *id == envelope.id,
+            Missing::Answering => is_answering(&envelope, answer),
+        };
+        // Newest first: the missing message of an old answer was most likely dropped.
+        let ready: Vec<usize> =
+            (0..self.waiting.len()).rev().filter(|at| is_it(&self.waiting[*at])).collect();
+        self.taken
+            .entry(envelope.path.clone())
+            .or_default()
+            .insert(taken_at(&envelope), envelope.id);
+        self.handled.insert(envelope.id, envelope);
+        if self.handled.len() > HANDLED_MAX {
+            self.forget_oldest();
+        }
+        for at in ready {
+            match self.diagram(&self.waiting[at].0) {
+                Ok(diagram) => return Some(diagram),
+                Err(missing) => self.waiting[at].1 = missing,
+            }
+        }
+        None
+    }
+
+    fn forget_oldest(&mut self) {
+        let Some((id, envelope)) = self.handled.pop_first() else { return };
+        let Some(taken) = self.taken.get_mut(&envelope.path) else { return };
+        if taken.get(&taken_at(&envelope)) == Some(&id) {
+            taken.remove(&taken_at(&envelope));
+        }
+        if taken.is_empty() {
+            self.taken.remove(&envelope.path);
+        }
+    }
+
+    fn note_answer(&mut self, answer: Envelope, after_ns: u64) -> Option<String> {
+        let at = answered_at(&answer);
+        match self.together.back_mut().filter(|(known, _)| *known == at) {
+            Some((_, count)) => *count += 1,
+            None => self.together.push_back((at, 1)),
+        }
+        if self.together.len() > ANSWERS_MAX {
+            self.together.pop_front();
+        }
+        if after_ns < self.slower_than_ns {
+            return None;
+        }
+        match self.diagram(&answer) {
+            Ok(diagram) => return Some(diagram),
+            Err(missing) => self.waiting.push_back((answer, missing)),
+        }
+        if self.waiting.len() > ANSWERS_MAX {
+            self.waiting.pop_front();
+        }
+        None
+    }
+
+    fn diagram(&self, answer: &Envelope) -> Result<String, Missing> {
+        #[cfg(test)]
+        self.tries.set(self.tries.get() + 1);
+        let request = self.handled.get(&answer.id).ok_or(Missing::Id(answer.id))?;
+        let chain = self.chain(request, answer)?;
+        let at = answered_at(answer);
+        let together = self.together.iter().find(|(known, _)| *known == at);
+        Ok(render(request, answer, &chain, together.map_or(1, |(_, count)| *count)))
+    }
+
+    /// The messages from the request's arrival to its answer, in causal
+    /// order, without the request itself. `Err`: the message that is missing.
+    fn chain<'a>(
+        &'a self,
+        request: &Envelope,
+        answer: &Envelope,
+    ) -> Result<Vec<&'a Envelope>, Missing> {
+        let taken = self.taken.get(&answer.path);
+        let last = taken.and_then(|taken| taken.range(..=answered_at(answer)).next_back());
+        let mut step = last
+            .and_then(|(_, id)| self.handled.get(id))
+            .filter(|envelope| is_answering(envelope, answer))
+            .ok_or(Missing::Answering)?;
+        let mut chain = Vec::new();
+        while step.id != request.id {
+            // A message handled before the request arrived belongs to another request.
+            if taken_at(step) < taken_at(request) {
+                break;
+            }
+            chain.push(step);
+            // A message that an actor sends by itself, as on a timer, has
+            // no cause. Causes have lower numbers than their effects.
+            if step.cause == 0 || step.cause >= step.id {
+                break;
+            }
+            step = self.handled.get(&step.cause).ok_or(Missing::Id(step.cause))?;
+        }
+        chain.reverse();
+        Ok(chain)
+    }
+}
+
+/// Whether the answer was given while this message was handled.
+fn is_answering(envelope: &Envelope, answer: &Envelope) -> bool {
+    let (at, taken) = (answered_at(answer), taken_at(envelope));
+    envelope.id >= answer.id
+        && envelope.path == answer.path
+        && taken <= at
+        && at <= taken.saturating_add(envelope.handled_ns)
+}
+
+/// When a message's handler began, by the node's clock.
+fn taken_at(envelope: &Envelope) -> u64 {
+    envelope.sent_ns.saturating_add(envelope.waited_ns)
+}
+
+fn answered_at(answer: &Envelope) -> u64 {
+    answer.sent_ns.saturating_add(answer.answered_after_ns.unwrap_or_default())
+}
+
+/// Draws the request, the messages between, and its answer.
+fn render(request: &Envelope, answer: &Envelope, chain: &[&Envelope], together: usize) -> String {
+    let mut actors = Actors::default();
+    actors.name(&request.sender);
+    actors.name(&request.path);
+    for step in chain {
+        actors.name(&step.sender);
+        actors.name(&step.path);
+    }
+    let mut text = String::from("sequenceDiagram\n");
+    for (path, name) in &actors.0 {
+        let path = if path.is_empty() { "client" } else { path };
+        writeln!(text, "    participant {name} as {path}").expect("a string accepts any text");
+    }
+    let mut arrow = |step: &Envelope| {
+        let (from, to) = (actors.known(&step.sender), actors.known(&step.path));
+        let after = step.sent_ns.saturating_sub(request.sent_ns);
+        let (waited, took) = (time(step.waited_ns), time(step.handled_ns));
+        let load = load(step);
+        // A later request may have triggered the flush.
+        let is_another = step.id != request.id && step.message == request.message;
+        let whose = if is_another { " of another request" } else { "" };
+        let outcome = if step.outcome == "done" { "took" } else { &step.outcome };
+        writeln!(
+            text,
+            "    {from}->>{to}: {}{whose}{load} at +{}, waited {waited}, {outcome} {took}",
+            step.message,
+            time(after)
+        )
+        .expect("a string accepts any text");
+    };
+    arrow(request);
+    chain.iter().for_each(|step| arrow(step));
+    let (from, to) = (actors.known(&request.path), actors.known(&request.sender));
+    let word = answer.answer.as_deref().unwrap_or("answered");
+    let after = time(answer.answered_after_ns.unwrap_or_default());
+    writeln!(text, "    {from}-->>{to}: {word} after {after}").expect("a string accepts any text");
+    if together > 1 {
+        let others = together - 1;
+        let requests = if others == 1 { "request" } else { "requests" };
+        writeln!(text, "    Note over {from}: {others} other {requests} answered together with it")
+            .expect("a string accepts any text");
+    }
+    text
+}
+
+fn load(step: &Envelope) -> String {
+    match (step.items, step.bytes) {
+        (0, 0) => String::new(),
+        (items, 0) => format!(" ({items})"),
+        (items, bytes) => format!(" ({items}, {bytes} B)"),
+    }
+}
+
+/// Short names of paths, in the order of their first appearance.
+#[derive(Debug, Default)]
+struct Actors(Vec<(String, String)>);
+
+impl Actors {
+    fn name(&mut self, path: &str) {
+        if self.0.iter().any(|(known, _)| known == path) {
+            return;
+        }
+        let last = if path.is_empty() { "client" } else { path.rsplit('/').next().unwrap_or(path) };
+        // Keep only letters and digits: other characters may be Mermaid syntax.
+        let plain: String = last.chars().filter(char::is_ascii_alphanumeric).collect();
+        let is_taken = |name: &str| self.0.iter().any(|(_, known)| known == name);
+        let mut name = plain.clone();
+        let mut number = 2;
+        while name.is_empty() || name == "end" || is_taken(&name) {
+            name = format!("{plain}{number}");
+            number += 1;
+        }
+        self.0.push((path.into(), name));
+    }
+
+    fn known(&self, path: &str) -> &str {
+        self.0.iter().find(|(known, _)| known == path).map_or("unknown", |(_, name)| name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GRPC: &str = "node/frontends/grpc";
+    const RAFT: &str = "node/partitions/log/0/raft";
+    const LOG: &str = "node/partitions/log/0/log";
+    const FLUSH: &str = "node/partitions/log/0/log/flush";
+
+    /// A message that was sent at `at_us`, waited 1 µs, and was handled in 2 µs.
+    fn envelope(id: u64, cause: u64, from: &str, to: &str, message: &str, at_us: u64) -> Envelope {
+        Envelope {
+            id,
+            cause,
+            sender: from.into(),
+            path: to.into(),
+            message: message.into(),
+            sent_ns: at_us * 1000,
+            waited_ns: 1000,
+            handled_ns: 2000,
+            outcome: "done".into(),
+            ..Default::default()
+        }
+    }
+
+    fn answer(of: &Envelope, at_us: u64) -> Envelope {
+        let answered_after_ns = Some(at_us * 1000 - of.sent_ns);
+        Envelope { answer: Some("ok".into()), answered_after_ns, ..of.clone() }
+    }
+
+    /// A pump, and the messages that follow.
+    fn flush_from(pump: Envelope) -> Vec<Envelope> {
+        let (id, at) = (pump.id, pump.sent_ns / 1000);
+        vec![
+            pump,
+            envelope(id + 1, id, RAFT, LOG, "Append", at + 3),
+            Envelope {
+                handled_ns: 900_000,
+                ..envelope(id + 2, id + 1, LOG, FLUSH, "Write", at + 6)
+            },
+            envelope(id + 3, id + 2, FLUSH, LOG, "Report", at + 900),
+            envelope(id + 4, id + 3, LOG, RAFT, "Persisted", at + 905),
+        ]
+    }
+
+    fn first(envelope: impl IntoIterator<Item = Envelope>) -> Option<String> {
+        let mut sequencer = Sequencer::new(Duration::ZERO);
+        envelope.into_iter().find_map(|envelope| sequencer.take(envelope))
+    }
+
+    #[test]
+    fn a_lone_request_is_drawn_from_its_arrival_to_its_answer() {
+        let propose =
+            Envelope { items: 1, bytes: 5, ..envelope(10, 0, GRPC, RAFT, "Propose", 100) };
+        let mut story = vec![propose.clone()];
+        story.extend(flush_from(envelope(11, 10, RAFT, RAFT, "Pump", 102)));
+        story.insert(5, answer(&propose, 1009));
+        assert_eq!(
+            first(story).unwrap(),
+            "sequenceDiagram
+    participant grpc as node/frontends/grpc
+    participant raft as node/partitions/log/0/raft
+    participant log as node/partitions/log/0/log
+    participant flush as node/partitions/log/0/log/flush
+    grpc->>raft: Propose (1, 5 B) at +0 ns, waited 1 µs, took 2 µs
+    raft->>raft: Pump at +2 µs, waited 1 µs, took 2 µs
+    raft->>log: Append at +5 µs, waited 1 µs, took 2 µs
+    log->>flush: Write at +8 µs, waited 1 µs, took 900 µs
+    flush->>log: Report at +902 µs, waited 1 µs, took 2 µs
+    log->>raft: Persisted at +907 µs, waited 1 µs, took 2 µs
+    raft-->>grpc: ok after 909 µs
+"
+        );
+    }
+
+    #[test]
+    fn a_request_that_joined_anothers_flush_shares_its_way_from_the_pump_on() {
+        let leader = envelope(10, 0, "", RAFT, "Propose", 100);
+        let joined = envelope(12, 0, "", RAFT, "Propose", 101);
+        let mut story = vec![leader.clone(), joined.clone()];
+        story.extend(flush_from(envelope(20, 10, RAFT, RAFT, "Pump", 103)));
+        // Both requests are answered while the last message is handled.
+        story.insert(6, answer(&leader, 1010));
+        story.insert(7, answer(&joined, 1010));
+        let drawn = first(story).unwrap();
+        assert!(drawn.contains("participant client as client\n"), "{drawn}");
+        assert!(drawn.contains("client->>raft: Propose at +0 ns"), "{drawn}");
+        assert!(drawn.contains("raft->>raft: Pump at +2 µs"), "of the one that joined: {drawn}");
+        assert_eq!(drawn.matches("Propose").count(), 1, "the other's arrival is not its story");
+        assert!(drawn.contains("1 other request answered together with it"), "{drawn}");
+    }
+
+    #[test]
+    fn a_later_request_that_started_the_flush_is_drawn_as_another_one() {
+        let request = envelope(10, 0, "", RAFT, "Propose", 100);
+        let later = envelope(11, 0, "", RAFT, "Propose", 200);
+        let mut story = vec![request.clone(), later];
+        story.extend(flush_from(envelope(12, 11, RAFT, RAFT, "Pump", 203)));
+        story.push(answer(&request, 1110));
+        let drawn = first(story).unwrap();
+        assert!(drawn.contains("Propose of another request at +100 µs"), "{drawn}");
+    }
+
+    #[test]
+    fn a_request_that_came_during_a_flush_shows_the_end_of_that_flush_and_nothing_before() {
+        let mut story = flush_from(envelope(1, 0, RAFT, RAFT, "Pump", 0));
+        let propose = envelope(30, 0, "", RAFT, "Propose", 500);
+        story.insert(1, propose.clone());
+        story.extend(flush_from(envelope(31, 5, RAFT, RAFT, "Pump", 910)));
+        story.push(answer(&propose, 1817));
+        let drawn = first(story).unwrap();
+        assert_eq!(drawn.matches("Persisted").count(), 2, "{drawn}");
+        assert_eq!(drawn.matches("Write").count(), 1, "the earlier write began before it: {drawn}");
+    }
+
+    #[test]
+    fn an_answer_given_at_once_needs_no_further_message() {
+        let propose = envelope(10, 0, "", RAFT, "Propose", 100);
+        let refused = Envelope { answer: Some("refused".into()), ..answer(&propose, 102) };
+        // In the order of a handler that answers before it returns.
+        let drawn = first([refused, propose]).unwrap();
+        assert!(drawn.ends_with("raft-->>client: refused after 2 µs\n"), "{drawn}");
+    }
+
+    #[test]
+    fn nothing_is_drawn_while_a_message_is_missing_and_a_late_one_completes_it() {
+        let propose = envelope(10, 0, "", RAFT, "Propose", 100);
+        let flush = flush_from(envelope(11, 10, RAFT, RAFT, "Pump", 102));
+        for missing in 0..flush.len() {
+            let mut story = vec![propose.clone(), answer(&propose, 1009)];
+            story.extend(
+                flush.iter().enumerate().filter(|(at, _)| *at != missing).map(|(_, e)| e.clone()),
+            );
+            assert_eq!(first(story.clone()), None, "without {}", flush[missing].message);
+            story.push(flush[missing].clone());
+            assert!(first(story).is_some(), "with {} in the end", flush[missing].message);
+        }
+    }
+
+    #[test]
+    fn an_answer_is_tried_again_only_when_what_it_lacks_has_come() {
+        let mut sequencer = Sequencer::new(Duration::ZERO);
+        for id in 1..=ANSWERS_MAX as u64 {
+            let lost = envelope(id, 0, GRPC, RAFT, "Propose", id);
+            assert_eq!(sequencer.take(answer(&lost, 1_000_000 + id)), None);
+        }
+        let tries = sequencer.tries.get();
+        for id in 100..5_000 {
+            assert_eq!(sequencer.take(envelope(id, 0, RAFT, LOG, "Append", id)), None);
+        }
+        assert_eq!(sequencer.tries.get(), tries, "nothing of theirs has come");
+        assert_eq!(sequencer.take(envelope(7, 0, GRPC, RAFT, "Propose", 7)), None);
+        assert_eq!(sequencer.tries.get(), tries + 1, "that is the seventh's");
+    }
+
+    #[test]
+    fn causes_that_go_round_in_a_circle_end() {
+        let propose = envelope(10, 0, GRPC, RAFT, "Propose", 100);
+        let pump = envelope(11, 12, RAFT, RAFT, "Pump", 102);
+        let persisted = envelope(12, 11, LOG, RAFT, "Persisted", 105);
+        let story = [propose.clone(), pump, persisted, answer(&propose, 107)];
+        assert!(first(story).is_some());
+    }
+
+    #[test]
+    fn a_slow_request_is_waited_for() {
+        let mut sequencer = Sequencer::new(Duration::from_millis(5));
+        let propose = envelope(10, 0, "", RAFT, "Propose", 100);
+        let mut story = vec![propose.clone(), answer(&propose, 1009)];
+        story.extend(flush_from(envelope(11, 10, RAFT, RAFT, "Pump", 102)));
+        assert!(story.into_iter().all(|envelope| sequencer.take(envelope).is_none()));
+    }
+
+    #[test]
+    fn names_that_mean_something_to_mermaid_are_not_used() {
+        let mut actors = Actors::default();
+        for path in ["a/end", "b/end", "node/log/0", "ü"] {
+            actors.name(path);
+        }
+        let names: Vec<_> = actors.0.iter().map(|(_, name)| name.as_str()).collect();
+        assert_eq!(names, ["end2", "end3", "0", "2"]);
+    }
+}

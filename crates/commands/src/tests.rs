@@ -1,0 +1,114 @@
+//! Tests of what the commands about a cluster print.
+
+use crate::support::admin::failed;
+use crate::support::names::Names;
+use crate::{Class, cluster, getservers, topic};
+use duramen_client::wire::pb::duramen::v1::*;
+use duramen_client::{ClientError, Refusal};
+use tonic::Code;
+
+fn topic() -> TopicDescription {
+    let replica =
+        |node, state: &str| ReplicaPlacement { node, incarnation: 1, state: state.into() };
+    let replicas = vec![replica(1, "member"), replica(2, "joining")];
+    let partition = PartitionPlacement { partition: 0, leader: 1, term: 4, replicas };
+    let leaderless = PartitionPlacement { partition: 1, ..Default::default() };
+    TopicDescription {
+        name: "orders".into(),
+        id: 2,
+        replication_factor: 3,
+        settings: Some(TopicSettings { values: [("retention_age".into(), "7d".into())].into() }),
+        partitions: vec![partition, leaderless],
+    }
+}
+
+fn status() -> ClusterStatus {
+    let node = NodeStatus {
+        id: 1,
+        name: "a\x1b".into(),
+        state: "active".into(),
+        presence: "alive".into(),
+        controller_voter: true,
+        ..Default::default()
+    };
+    ClusterStatus {
+        cluster_id: "c".into(),
+        node: 1,
+        nodes: vec![node],
+        topics: vec![topic()],
+        troubles: vec!["partition orders/1 has no leader".into()],
+        ..Default::default()
+    }
+}
+
+#[test]
+fn a_topic_is_printed_with_its_settings_and_the_states_of_its_replicas() {
+    let text = topic::as_text(&topic(), &Names::example());
+    assert!(text.contains("topic orders (id 2): 2 partitions, 3 replicas wanted"), "{text}");
+    assert!(text.contains("retention_age = 7d"), "{text}");
+    assert!(text.contains("n1 n3 (joining)"), "{text}");
+    let table = topic::as_table(&ListTopicsResponse { topics: vec![topic()] });
+    assert!(table.lines().nth(1).is_some_and(|line| line.ends_with('1')), "{table}");
+}
+
+#[test]
+fn a_new_topic_without_a_leader_is_a_temporary_failure() {
+    let failure = topic::led(&topic()).unwrap_err();
+    assert_eq!(failure.class, Class::Temporary);
+    assert_eq!(failure.error, "topic orders was created, but 1 of its 2 partitions have no leader");
+    assert!(failure.advice.unwrap().contains("duramen topic describe orders"));
+    let mut led = topic();
+    led.partitions[1].leader = 2;
+    assert_eq!(topic::led(&led), Ok(()));
+}
+
+#[test]
+fn a_cluster_is_printed_with_its_problems_and_without_control_characters() {
+    let text = cluster::as_text(&status());
+    assert!(text.contains("controller - in term 0"), "nobody is known to lead it: {text}");
+    assert!(text.ends_with("not healthy\n  partition orders/1 has no leader\n"), "{text}");
+    assert!(!text.contains('\x1b') && text.contains("orders"), "{text}");
+    let well = ClusterStatus { healthy: true, ..ClusterStatus::default() };
+    assert!(cluster::as_text(&well).ends_with("healthy\n"));
+}
+
+#[test]
+fn a_removed_node_has_no_role_in_the_controllers_group() {
+    let node = |state: &str| NodeStatus { state: state.into(), ..Default::default() };
+    assert!(cluster::nodes_table(&[node("active")]).contains("learner"));
+    assert!(!cluster::nodes_table(&[node("removed")]).contains("learner"));
+}
+
+#[test]
+fn a_lost_connection_without_an_address_leaves_no_hole_in_the_message() {
+    let lost = ClientError::Lost { address: String::new(), source: "it has ended".into() };
+    assert_eq!(failed(lost).error, "the connection to the cluster was lost");
+}
+
+#[test]
+fn servers_are_printed_as_the_book_prints_them() {
+    use duramen_client::wire::pb::log::v1::Server;
+    let server = |id: &str, is_leader| Server { id: id.into(), rpc_addr: "h:1".into(), is_leader };
+    let text = getservers::as_text(&[server("0", true), server("1", false)]);
+    assert_eq!(
+        text,
+        "servers:\n\t- id:\"0\" rpc_addr:\"h:1\" is_leader:true\n\t- id:\"1\" rpc_addr:\"h:1\"\n"
+    );
+}
+
+#[test]
+fn every_refusal_says_what_to_type_next() {
+    for (code, class) in [
+        (Code::NotFound, 64),
+        (Code::AlreadyExists, 64),
+        (Code::FailedPrecondition, 1),
+        (Code::Unavailable, 75),
+        (Code::Unimplemented, 69),
+    ] {
+        let (message, retry_after, leader) = ("no".into(), None, None);
+        let refusal = Refusal { code, message, retry_after, definite: true, leader };
+        let failure = failed(ClientError::Refused(refusal));
+        assert_eq!(failure.class.code(), class, "{code:?}");
+        assert!(failure.advice.is_some_and(|advice| advice.contains("duramen")), "{code:?}");
+    }
+}

@@ -1,0 +1,175 @@
+//! `duramen topic compact`, and what commands show of compaction.
+
+use crate::support::admin::{About, failed, in_time};
+use crate::support::names::Names;
+use crate::support::progress::Progress;
+use crate::support::table::{align, dash};
+use crate::{Class, Failure, block_on};
+use clap::Args;
+use duramen_client::ClientError;
+use duramen_client::wire::pb::duramen::v1::{
+    CompactTopicRequest, Compaction, DescribeCompactionRequest, ReplicaCompaction, TopicCompaction,
+};
+use duramen_model::Timestamp;
+use duramen_ops::settings::ByteSize;
+use std::collections::BTreeSet;
+use tonic::Code;
+
+/// The states in which the last pass has failed.
+const FAILED: [&str; 3] = ["disk_full", "damaged", "failed"];
+/// The states that need no explanation.
+const PLAIN: [&str; 3] = ["clean", "queued", "running"];
+/// So many reasons are printed below the table.
+const REASONS_MAX: usize = 10;
+
+#[derive(Debug, Args)]
+pub(super) struct Compact {
+    /// The topic; it must have the setting cleanup=compact or record_bytes.
+    name: String,
+    /// Start the passes, and do not wait for their end.
+    #[arg(long)]
+    no_wait: bool,
+    #[command(flatten)]
+    about: About,
+}
+
+/// Requests a pass on every replica, and waits until all have ended.
+pub(super) fn run(args: Compact) -> Result<(), Failure> {
+    let progress = if args.no_wait { Progress::none() } else { Progress::begin(Some(0)) };
+    let state = block_on(compact(&args, &progress));
+    progress.end();
+    let (state, names) = state?;
+    names.print(args.about.shape, &state, as_text)?;
+    let name = &args.name;
+    let advice = format!("`duramen topic describe {name}` shows all replicas");
+    for replica in &state.replicas {
+        let place = format!("{name}/{} on {}", replica.partition, names.full(replica.node));
+        let (class, cause) = match &replica.compaction {
+            None => (Class::Temporary, &replica.error),
+            Some(one) if !one.requested && FAILED.contains(&&*one.state) => {
+                (Class::Io, &one.reason)
+            }
+            Some(_) => continue,
+        };
+        let failure = Failure::new(class, format!("{place} was not compacted"));
+        return Err(failure.cause(cause.clone()).advice(advice));
+    }
+    Ok(())
+}
+
+async fn compact(args: &Compact, progress: &Progress) -> Result<(TopicCompaction, Names), Failure> {
+    let name = &args.name;
+    let cluster = in_time(args.about.cluster.connect(None)).await?;
+    let mut admin = in_time(async { cluster.admin().await.map_err(failed) }).await?;
+    let request = CompactTopicRequest { name: name.clone() };
+    let refused = |error: ClientError| match error.code() {
+        // The node's message names the command that helps.
+        Some(Code::FailedPrecondition) => Failure { advice: None, ..failed(error) },
+        _ => failed(error),
+    };
+    let first = in_time(async { admin.compact_topic(request).await.map_err(refused) }).await?;
+    let (mut state, mut looks, mut noted) = (first.clone(), 0, BTreeSet::new());
+    loop {
+        let all = state.replicas.iter().filter_map(|replica| replica.compaction.as_ref());
+        let busy: Vec<_> = all.filter(|one| one.requested).collect();
+        if busy.is_empty() || args.no_wait {
+            break;
+        }
+        let (done, total) = busy
+            .iter()
+            .fold((0, 0), |(done, total), one| (done + one.done_bytes, total + one.total_bytes));
+        let count = state.replicas.len();
+        progress.show(done, total, format!("{} of {count} replicas done", count - busy.len()));
+        for one in busy.iter().filter(|one| matches!(&*one.state, "follower" | "copying")) {
+            if noted.insert(one.state.clone()) {
+                progress.note(&one.reason);
+            }
+        }
+        crate::support::admin::pause_after(&mut looks).await;
+        let request = DescribeCompactionRequest { name: name.clone() };
+        state = in_time(async { admin.describe_compaction(request).await.map_err(failed) }).await?;
+    }
+    // A replica that missed the request has run no pass, even if it answers by now.
+    for missed in first.replicas.into_iter().filter(|replica| replica.compaction.is_none()) {
+        let place = (missed.partition, missed.node);
+        if let Some(same) = state.replicas.iter_mut().find(|it| (it.partition, it.node) == place) {
+            *same = missed;
+        }
+    }
+    Ok((state, Names::of(&cluster)))
+}
+
+/// A row for each replica, and why some do not shrink.
+pub(super) fn as_text(topic: &TopicCompaction, names: &Names) -> String {
+    let heads =
+        ["PARTITION", "NODE", "COMPACTION", "KEPT", "WAITING", "RECLAIMED", "REMOVED", "LAST PASS"];
+    let mut rows = vec![heads.map(String::from).to_vec()];
+    rows.extend(topic.replicas.iter().map(|replica| row(replica, names)));
+    let mut text = align(&rows);
+    let mut explained = BTreeSet::new();
+    let reasons = topic.replicas.iter().filter_map(|replica| {
+        let (state, reason) = match &replica.compaction {
+            Some(one) => (&*one.state, &one.reason),
+            None => ("", &replica.error),
+        };
+        // Of the replicas of a partition that are in the same state, one speaks for all.
+        let is_new = !PLAIN.contains(&state) && explained.insert((replica.partition, state));
+        (is_new && !reason.is_empty()).then(|| {
+            format!("partition {} on {}: {reason}\n", replica.partition, names.full(replica.node))
+        })
+    });
+    let reasons: String = reasons.take(REASONS_MAX).collect();
+    if !reasons.is_empty() {
+        text += &format!("\n{reasons}");
+    }
+    text
+}
+
+fn row(replica: &ReplicaCompaction, names: &Names) -> Vec<String> {
+    let mut row = vec![replica.partition.to_string(), names.short(replica.node)];
+    let Some(one): Option<&Compaction> = replica.compaction.as_ref() else {
+        row.extend(["unknown".into(), dash(), dash(), dash(), dash(), dash()]);
+        return row;
+    };
+    let size = |bytes| ByteSize(bytes).approximate();
+    row.extend([
+        one.state.clone(),
+        size(one.cold_bytes),
+        size(one.dirty_bytes + one.open_bytes),
+        size(one.reclaimed_bytes),
+        one.reclaimed_records.to_string(),
+        if one.last_pass_ms == 0 { dash() } else { Timestamp(one.last_pass_ms).rfc3339() },
+    ]);
+    row
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_replica_has_a_row_and_each_reason_is_given_once_for_a_partition() {
+        let waiting = Compaction {
+            state: "open_segment".into(),
+            reason: "all is in the open segment".into(),
+            reclaimed_bytes: 3 << 20,
+            ..Default::default()
+        };
+        let replica = |node, compaction, error: &str| ReplicaCompaction {
+            partition: 0,
+            node,
+            compaction,
+            error: error.into(),
+        };
+        let replicas = vec![
+            replica(1, Some(waiting.clone()), ""),
+            replica(2, Some(waiting), ""),
+            replica(3, None, "it does not answer"),
+        ];
+        let text = as_text(&TopicCompaction { replicas }, &Names::example());
+        assert_eq!(text.matches("3.0 MiB").count(), 2, "{text}");
+        let reasons = "\n\npartition 0 on n1 (node 1): all is in the open segment\n\
+                       partition 0 on node 3: it does not answer\n";
+        assert!(text.ends_with(reasons), "{text}");
+    }
+}

@@ -1,0 +1,380 @@
+//! `duramen topic`: creates, lists, describes, alters, compacts and deletes topics, and transfers leadership.
+
+mod compact;
+
+use crate::support::admin::About;
+use crate::support::consent::Consent;
+use crate::support::names::Names;
+use crate::support::stdout;
+use crate::support::table::{align, dash};
+use crate::{Class, Failure};
+use clap::{Args, Subcommand};
+use compact::Compact;
+use duramen_client::wire::notes::two_replicas_warning;
+use duramen_client::wire::pb::duramen::v1::{
+    AlterTopicRequest, CreateTopicRequest, DeleteTopicRequest, DescribeCompactionRequest,
+    DescribeTopicRequest, ListTopicsRequest, ListTopicsResponse, PartitionPlacement,
+    TopicCompaction, TopicDescription, TopicSettings, TransferLeaderRequest,
+};
+use duramen_metadata::cluster;
+use std::fmt::Write;
+use std::time::Duration;
+
+/// How long to wait for the leaders of a new topic: an election or two.
+const LEADERS_MAX: Duration = Duration::from_secs(20);
+
+/// Arguments of `duramen topic`.
+#[derive(Debug, Args)]
+pub struct TopicArgs {
+    #[command(subcommand)]
+    action: Act,
+}
+
+#[derive(Debug, Subcommand)]
+enum Act {
+    /// Create a topic.
+    Create(Create),
+    /// List all topics.
+    List(List),
+    /// Show where a topic's partitions and replicas are, and what compaction has reclaimed.
+    Describe(One),
+    /// Add partitions, or change replicas or settings.
+    Alter(Alter),
+    /// Compact a topic now, on all replicas, including the records in its open segments.
+    Compact(Compact),
+    /// Delete a topic with all its records.
+    Delete(Delete),
+    /// Move the leadership of a partition to another replica, and wait until it has moved.
+    Transfer(Transfer),
+}
+
+#[derive(Debug, Args)]
+struct Create {
+    /// The topic's name: 1 to 249 of the characters A-Z a-z 0-9 . _ -
+    name: String,
+    /// Number of partitions.
+    #[arg(short, long, value_name = "N", default_value_t = 1,
+        value_parser = clap::value_parser!(u32).range(1..))]
+    partitions: u32,
+    /// Number of replicas of each partition. With fewer nodes, replicas are added when nodes join
+    /// [default: the node's setting cluster.replication_factor].
+    #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    replication_factor: Option<u32>,
+    /// Override a setting of section [log] for this topic; can be repeated.
+    #[arg(long = "set", value_name = "KEY=VALUE", value_parser = setting)]
+    settings: Vec<(String, String)>,
+    /// Do not wait until each partition has a leader.
+    #[arg(long)]
+    no_wait: bool,
+    #[command(flatten)]
+    about: About,
+}
+
+#[derive(Debug, Args)]
+struct List {
+    #[command(flatten)]
+    about: About,
+}
+
+#[derive(Debug, Args)]
+struct One {
+    /// The topic.
+    name: String,
+    #[command(flatten)]
+    about: About,
+}
+
+#[derive(Debug, Args)]
+#[group(skip)]
+struct Alter {
+    /// The topic.
+    name: String,
+    /// The new number of partitions; it can only grow.
+    #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    partitions: Option<u32>,
+    /// Number of replicas of each partition.
+    #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    replication_factor: Option<u32>,
+    /// Override a setting of section [log] for this topic; KEY= returns to the nodes' own value.
+    #[arg(long = "set", value_name = "KEY=VALUE", value_parser = setting)]
+    settings: Vec<(String, String)>,
+    #[command(flatten)]
+    about: About,
+}
+
+#[derive(Debug, Args)]
+struct Delete {
+    /// The topic.
+    name: String,
+    /// Do not ask for confirmation.
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    about: About,
+}
+
+#[derive(Debug, Args)]
+struct Transfer {
+    /// The partition, for example orders/0.
+    #[arg(value_name = "TOPIC/PARTITION", value_parser = place)]
+    place: (String, u32),
+    /// The new leader: a node's name, number or UUID [default: any replica that is up to date].
+    #[arg(long, value_name = "NODE", default_value = "", hide_default_value = true)]
+    to: String,
+    #[command(flatten)]
+    about: About,
+}
+
+fn place(text: &str) -> Result<(String, u32), String> {
+    let parts = text.rsplit_once('/').filter(|(topic, _)| !topic.is_empty());
+    let place = parts.and_then(|(topic, number)| Some((topic.to_owned(), number.parse().ok()?)));
+    place.ok_or_else(|| "expected TOPIC/NUMBER, for example orders/0".into())
+}
+
+fn setting(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((key, value)) if !key.is_empty() => Ok((key.into(), value.into())),
+        _ => Err("expected KEY=VALUE, for example retention_age=7d".into()),
+    }
+}
+
+/// Runs the subcommand.
+pub fn run(args: TopicArgs) -> Result<(), Failure> {
+    match args.action {
+        Act::Create(Create { name, partitions, replication_factor, settings, no_wait, about }) => {
+            let settings = Some(TopicSettings { values: settings.into_iter().collect() });
+            let replication_factor = replication_factor.unwrap_or(0);
+            let request = CreateTopicRequest { name, partitions, replication_factor, settings };
+            let patience = if no_wait { Duration::ZERO } else { LEADERS_MAX };
+            let (made, names) =
+                about.ask_named(async |admin| admin.create_led_topic(request, patience).await)?;
+            warn_of_two_replicas(&made);
+            names.print(about.shape, &made, as_text)?;
+            if no_wait { Ok(()) } else { led(&made) }
+        }
+        Act::List(List { about }) => {
+            let (listed, names) =
+                about.ask_named(async |admin| admin.list_topics(ListTopicsRequest {}).await)?;
+            names.print(about.shape, &listed, |listed, _| as_table(listed))
+        }
+        Act::Describe(one) => describe(one),
+        Act::Alter(Alter { name, partitions, replication_factor, settings, about }) => {
+            let ends_compact = would_end_compact(&about, &name, &settings);
+            let keys: Vec<_> = settings.iter().map(|(key, _)| key.clone()).collect();
+            let request = AlterTopicRequest {
+                name,
+                partitions: partitions.unwrap_or(0),
+                replication_factor: replication_factor.unwrap_or(0),
+                settings: Some(TopicSettings { values: settings.into_iter().collect() }),
+            };
+            let (topic, names) = about.ask_named(async |admin| admin.alter_topic(request).await)?;
+            if ends_compact && !settings_of(&topic).only_reports_compact() {
+                eprintln!(
+                    "warning: Kafka's clients saw {0} as compact, and now retention removes its \
+                     records; to keep them: duramen topic alter {0} --set cleanup=compact",
+                    topic.name
+                );
+            }
+            if replication_factor.is_some() {
+                warn_of_two_replicas(&topic);
+            }
+            for note in keys.iter().filter_map(|key| space_note(&topic, key)) {
+                eprintln!("note: {note}");
+            }
+            names.print(about.shape, &topic, as_text)
+        }
+        Act::Compact(args) => compact::run(args),
+        Act::Delete(Delete { name, yes, about }) => {
+            let what = format!("this deletes the topic {name} with all its records, on every node");
+            let consent = Consent::to(&what, &name, yes)?;
+            let request = DeleteTopicRequest { name: name.clone() };
+            about.ask(async |admin| admin.delete_topic(request).await)?;
+            consent.tell(&format!("topic {name} was deleted with all its records, on every node"));
+            if about.shape.is_json() {
+                return stdout::write_json(&format!("{}\n", serde_json::json!({"deleted": name})));
+            }
+            stdout::write_text(&format!("topic {name} is deleted\n"))
+        }
+        Act::Transfer(Transfer { place: (topic, partition), to, about }) => {
+            let request = TransferLeaderRequest { topic: topic.clone(), partition, to };
+            let (done, names) =
+                about.ask_named(async |admin| admin.transfer_leader(request).await)?;
+            let leader = done.leader;
+            let answer =
+                serde_json::json!({"topic": topic, "partition": partition, "leader": leader});
+            names.print(about.shape, &answer, |_, names| {
+                format!("{} is now the leader of {topic}/{partition}\n", names.full(leader))
+            })
+        }
+    }
+}
+
+fn warn_of_two_replicas(topic: &TopicDescription) {
+    if let Some(warning) = two_replicas_warning([(topic.name.as_str(), topic.replication_factor)]) {
+        eprintln!("warning: {}", duramen_model::escape::one_line(&warning));
+    }
+}
+
+/// A topic, and the compaction of its replicas if it has any.
+#[derive(serde::Serialize)]
+struct Described {
+    #[serde(flatten)]
+    topic: TopicDescription,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    compaction: Option<TopicCompaction>,
+}
+
+fn describe(One { name, about }: One) -> Result<(), Failure> {
+    let (described, names) = about.ask_named(async |admin| {
+        let topic = admin.describe_topic(DescribeTopicRequest { name: name.clone() }).await?;
+        let (settings, mut compaction) = (settings_of(&topic), None);
+        if settings.asks_compaction() || settings.record_bytes().is_some() {
+            match admin.describe_compaction(DescribeCompactionRequest { name }).await {
+                Ok(known) => compaction = Some(known),
+                Err(error) => {
+                    let error = duramen_model::escape::one_line(&error.to_string()).to_string();
+                    eprintln!("note: the state of its compaction is not known: {error}");
+                }
+            }
+        }
+        Ok(Described { topic, compaction })
+    })?;
+    names.print(
+        about.shape,
+        &described,
+        |Described { topic, compaction }, names| match compaction {
+            Some(compaction) => {
+                format!("{}\n{}", as_text(topic, names), compact::as_text(compaction, names))
+            }
+            None => as_text(topic, names),
+        },
+    )
+}
+
+/// Fails if a partition has no leader to take records.
+pub(crate) fn led(made: &TopicDescription) -> Result<(), Failure> {
+    let leaderless = made.partitions.iter().filter(|partition| partition.leader == 0);
+    let count = leaderless.count();
+    if count == 0 {
+        return Ok(());
+    }
+    let (name, all) = (&made.name, made.partitions.len());
+    let text =
+        format!("topic {name} was created, but {count} of its {all} partitions have no leader");
+    Err(Failure::new(Class::Temporary, text).advice(format!(
+        "`duramen topic describe {name}` shows the leaders, `duramen cluster health` the problems"
+    )))
+}
+
+pub(crate) fn as_table(listed: &ListTopicsResponse) -> String {
+    let heads = ["TOPIC", "ID", "PARTITIONS", "REPLICAS", "WITHOUT LEADER"];
+    let mut rows = vec![heads.map(String::from).to_vec()];
+    for topic in &listed.topics {
+        let leaderless = topic.partitions.iter().filter(|partition| partition.leader == 0).count();
+        rows.push(vec![
+            topic.name.clone(),
+            topic.id.to_string(),
+            topic.partitions.len().to_string(),
+            topic.replication_factor.to_string(),
+            if leaderless == 0 { dash() } else { leaderless.to_string() },
+        ]);
+    }
+    align(&rows)
+}
+
+pub(crate) fn as_text(topic: &TopicDescription, names: &Names) -> String {
+    let partitions = topic.partitions.len();
+    let mut text = format!(
+        "topic {} (id {}): {partitions} partition{}, {} replicas wanted of each\n",
+        topic.name,
+        topic.id,
+        if partitions == 1 { "" } else { "s" },
+        topic.replication_factor
+    );
+    let settings = settings_of(topic);
+    for (key, value) in &settings.0 {
+        let is_idle = settings.is_without_effect(key)
+            || key.starts_with("retention_") && !settings.has_retention();
+        let note = if is_idle { " (no effect)" } else { "" };
+        writeln!(text, "  {key} = {value}{note}").expect("a string accepts any text");
+    }
+    text += &compact_note(topic).unwrap_or_default();
+    let mut rows = vec![["PARTITION", "LEADER", "TERM", "REPLICAS"].map(String::from).to_vec()];
+    rows.extend(topic.partitions.iter().map(|partition| row(partition, names)));
+    format!("{text}\n{}", align(&rows))
+}
+
+fn settings_of(topic: &TopicDescription) -> cluster::TopicSettings {
+    let values = topic.settings.iter().flat_map(|settings| settings.values.clone());
+    cluster::TopicSettings(values.collect())
+}
+
+/// Whether these changes alter the retention of a topic that is `compact` only by its unlimited retentions.
+fn would_end_compact(about: &About, name: &str, changes: &[(String, String)]) -> bool {
+    let sets = |prefix: &str| changes.iter().any(|(key, _)| key.starts_with(prefix));
+    if !sets("retention_") || sets(cluster::CLEANUP) {
+        return false;
+    }
+    // A client may be permitted to alter a topic that it may not describe.
+    let request = DescribeTopicRequest { name: name.into() };
+    let before = about.ask(async |admin| admin.describe_topic(request).await);
+    before.is_ok_and(|topic| settings_of(&topic).looks_compacted())
+}
+
+/// When space comes free after a limit on size was set, and how to get it sooner.
+fn space_note(topic: &TopicDescription, key: &str) -> Option<String> {
+    let (name, settings) = (&topic.name, settings_of(topic));
+    let value = settings.0.get(key)?;
+    if cluster::UNLIMITED.iter().any(|(_, unlimited)| unlimited == value) {
+        return None;
+    }
+    let when = match key {
+        cluster::LOCAL_RETENTION_BYTES => {
+            "records beyond this limit leave the nodes as soon as they are in the store".into()
+        }
+        "retention_bytes" if !settings.has_retention() => {
+            return Some(format!("{key} frees no space while the topic's cleanup lacks delete"));
+        }
+        "retention_bytes" => format!(
+            "closed segments beyond this limit go within a minute. An open segment that is larger \
+             stays until it is full (segment_bytes_max), and then goes with all its records. To \
+             remove it now: duramen topic alter {name} --set segment_age_max=1s, and once it is \
+             gone, --set segment_age_max=\n      A file of restored or compacted records stays \
+             until the newer records alone reach the limit"
+        ),
+        _ => return None,
+    };
+    Some(format!("{when}\n      `duramen explain partition {name}/0` shows what is left to free"))
+}
+
+/// A line about a topic of which it is not known whether it was meant to be compacted.
+pub(crate) fn compact_note(topic: &TopicDescription) -> Option<String> {
+    let (name, settings) = (&topic.name, settings_of(topic));
+    settings.only_reports_compact().then(|| {
+        let cleanup = settings.compacting_cleanup();
+        let keeps =
+            if cleanup.contains("delete") { "is not compacted" } else { "keeps all records" };
+        format!(
+            "{name} {keeps}, and Kafka's clients see it as compact; if that is meant: \
+             duramen topic alter {name} --set cleanup={cleanup}\n"
+        )
+    })
+}
+
+/// Replicas that are not plain members are shown with their state.
+fn row(partition: &PartitionPlacement, names: &Names) -> Vec<String> {
+    let replicas: Vec<String> = partition
+        .replicas
+        .iter()
+        .map(|replica| match replica.state.as_str() {
+            "member" | "" => names.short(replica.node),
+            state => format!("{} ({state})", names.short(replica.node)),
+        })
+        .collect();
+    vec![
+        partition.partition.to_string(),
+        names.short(partition.leader),
+        partition.term.to_string(),
+        replicas.join(" "),
+    ]
+}

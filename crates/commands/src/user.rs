@@ -1,0 +1,84 @@
+//! `duramen user`: the clients that sign in with a name and a password, over `duramen.v1.Admin`.
+
+use crate::Failure;
+use crate::support::admin::About;
+use crate::support::password;
+use crate::support::table::align;
+use clap::{Args, Subcommand};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::escape::one_line;
+
+/// Arguments of `duramen user`.
+#[derive(Debug, Args)]
+pub struct UserArgs {
+    #[command(subcommand)]
+    act: Act,
+}
+
+#[derive(Debug, Subcommand)]
+enum Act {
+    /// Create a user, or change its password. Asks for the password, or reads it from standard input.
+    Add(Named),
+    /// List the users.
+    List(About),
+    /// Delete a user and end its connections. Rules that name it stay.
+    Delete(Named),
+}
+
+#[derive(Debug, Args)]
+struct Named {
+    /// The user's name, as rules name it.
+    name: String,
+    #[command(flatten)]
+    about: About,
+}
+
+/// Runs the subcommand.
+pub fn run(args: UserArgs) -> Result<(), Failure> {
+    match args.act {
+        Act::Add(Named { name, about }) => {
+            let request =
+                pb::SetUserRequest { password: password::new(&name)?, name: name.clone() };
+            about.ask(async |admin| admin.set_user(request).await).map_err(with_advice)?;
+            let text = format!(
+                "user {} has its password; `duramen acl add` gives it permissions\n",
+                one_line(&name)
+            );
+            about.shape.print(&serde_json::json!({ "name": name }), |_| text)
+        }
+        Act::Delete(Named { name, about }) => {
+            let request = pb::DeleteUserRequest { name: name.clone() };
+            about.ask(async |admin| admin.delete_user(request).await).map_err(with_advice)?;
+            let text = format!("user {} is deleted\n", one_line(&name));
+            about.shape.print(&serde_json::json!({ "deleted": name }), |_| text)
+        }
+        Act::List(about) => {
+            let listed =
+                about.ask(async |admin| admin.list_users(pb::ListUsersRequest {}).await)?;
+            about.shape.print(&listed, table)
+        }
+    }
+}
+
+fn with_advice(failure: Failure) -> Failure {
+    match &failure.cause {
+        Some(cause) if cause.contains("there is no user") => {
+            failure.advice("`duramen user list` shows all users")
+        }
+        _ => failure,
+    }
+}
+
+fn table(listed: &pb::ListUsersResponse) -> String {
+    if listed.users.is_empty() {
+        return "no users; `duramen user add NAME` creates one\n".into();
+    }
+    let mut rows = vec![vec!["USER".to_owned(), "MECHANISMS".to_owned()]];
+    rows.extend(
+        listed
+            .users
+            .iter()
+            .map(|user| vec![one_line(&user.name).to_string(), user.mechanisms.join(", ")]),
+    );
+    align(&rows)
+}

@@ -1,0 +1,160 @@
+//! Compares a topic of fixed-length records with an ordinary one that holds the same records.
+
+use super::BenchError;
+use super::load;
+use super::process::{LogGrpc, Target};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{Admin, Client, ClientError, ClientOptions};
+use duramen_guards::chance_of_machine;
+use duramen_model::{Clock, SystemClock};
+use pb::fetch_request::Position;
+use serde_json::json;
+use std::path::PathBuf;
+use std::time::Duration;
+
+const TOPIC: &str = "measured";
+/// Random reads with the files in the page cache, and without.
+const WARM_READS: u32 = 5000;
+const COLD_READS: u32 = 200;
+/// How long a new topic may take to get its leader.
+const LEADER_MAX: Duration = Duration::from_secs(20);
+/// The time between two checks whether the segments are converted.
+const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Arguments of `duramen bench fixed`.
+#[derive(Debug, clap::Args)]
+pub struct FixedArgs {
+    /// Number of records in each topic
+    #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
+    records: u64,
+    /// Size of a record, in bytes
+    #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u32).range(1..=4096))]
+    size: u32,
+    /// Records in each batch of the producer
+    #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=2048))]
+    batch: u32,
+    /// Where to put the temporary data directories
+    #[arg(long, default_value = ".", value_parser = duramen_commands::support::path::path())]
+    dir: PathBuf,
+    /// Print JSON instead of a table
+    #[arg(long)]
+    json: bool,
+}
+
+/// The names of the figures, in the order of [`measure`].
+const FIGURES: [&str; 5] = [
+    "stored_bytes_per_record",
+    "disk_mib",
+    "random_warm_median_us",
+    "random_cold_median_us",
+    "sequential_records_per_s",
+];
+
+/// Measures and prints.
+pub async fn run(args: FixedArgs) -> Result<(), BenchError> {
+    let (ordinary, fixed) = (measure(&args, false).await?, measure(&args, true).await?);
+    let rows = FIGURES.into_iter().zip(ordinary.into_iter().zip(fixed));
+    if args.json {
+        let row = |(name, (a, b)): (&str, _)| (name.into(), json!({"ordinary": a, "fixed": b}));
+        println!("{:#}", serde_json::Value::Object(rows.map(row).collect()));
+        return Ok(());
+    }
+    println!("{:24}  {:>12}  {:>12}  {:>6}", "", "ordinary", "fixed", "ratio");
+    for (name, (ordinary, fixed)) in rows {
+        println!("{name:24}  {ordinary:12.1}  {fixed:12.1}  {:6.2}", fixed / ordinary);
+    }
+    Ok(())
+}
+
+impl From<ClientError> for BenchError {
+    fn from(error: ClientError) -> Self {
+        Self::Refused { message: error.to_string() }
+    }
+}
+
+/// Fills a topic on a node of its own, and reads it.
+async fn measure(args: &FixedArgs, is_fixed: bool) -> Result<[f64; 5], BenchError> {
+    // Appends are not measured.
+    let target = Target::start(&args.dir, "os").await?;
+    let mut admin = Client::connect(&target.reach.addr, ClientOptions::default()).await?.admin();
+    let disk_before = target.disk_bytes();
+    let values = is_fixed.then(|| ("record_bytes".to_owned(), args.size.to_string()));
+    let settings = Some(pb::TopicSettings { values: values.into_iter().collect() });
+    let name = TOPIC.into();
+    let topic = pb::CreateTopicRequest { name, partitions: 1, settings, ..Default::default() };
+    admin.create_led_topic(topic, LEADER_MAX).await?;
+    let mut log = target.connect().await?;
+    let batches = args.records.div_ceil(args.batch.into());
+    let records = batches * u64::from(args.batch);
+    let batch = load::encoded_batch(args.batch as usize, args.size as usize);
+    let append = pb::ProduceRequest { topic: TOPIC.into(), batch, ..Default::default() };
+    for _ in 0..batches {
+        log.produce_once(append.clone()).await?;
+    }
+    if is_fixed {
+        convert(&mut admin).await?;
+    }
+    let described = log.describe(pb::DescribeRequest { topic: TOPIC.into() }).await?.into_inner();
+    let stored: u64 = described.partitions.iter().map(|partition| partition.size_bytes).sum();
+    let format = pb::FetchFormat::Batches.into();
+    let all = pb::FetchRequest { topic: TOPIC.into(), format, ..Default::default() };
+    // The first read brings the files into the page cache.
+    load::read(&target.reach, all.clone()).await?;
+    let sequential = load::read(&target.reach, all).await?;
+    if sequential.records != records {
+        let what = format!("{records} records stored, {} read back", sequential.records);
+        return Err(BenchError::Broken { what });
+    }
+    Ok([
+        stored as f64 / records as f64,
+        target.disk_bytes().saturating_sub(disk_before) as f64 / f64::from(1 << 20),
+        read_at_random(&mut log, records, WARM_READS, &|| Ok(())).await?,
+        read_at_random(&mut log, records, COLD_READS, &|| target.evict_files()).await?,
+        sequential.rate(),
+    ])
+}
+
+/// Has all segments converted to rows.
+async fn convert(admin: &mut Admin) -> Result<(), BenchError> {
+    let mut state = admin.compact_topic(pb::CompactTopicRequest { name: TOPIC.into() }).await?;
+    loop {
+        let replica = state.replicas.pop().unwrap_or_default();
+        match replica.compaction {
+            Some(one) if one.requested => tokio::time::sleep(LOOK_INTERVAL).await,
+            Some(one) if one.cold_files > 0 && one.dirty_bytes == 0 => return Ok(()),
+            Some(one) => return Err(BenchError::Refused { message: one.reason }),
+            None => return Err(BenchError::Refused { message: replica.error }),
+        }
+        let request = pb::DescribeCompactionRequest { name: TOPIC.into() };
+        state = admin.describe_compaction(request).await?;
+    }
+}
+
+/// The median time to read one record (unit: microseconds). `before` runs before each read, and is not measured.
+async fn read_at_random(
+    log: &mut LogGrpc,
+    records: u64,
+    reads: u32,
+    before: &dyn Fn() -> Result<(), BenchError>,
+) -> Result<f64, BenchError> {
+    let (clock, mut chance, mut times) =
+        (SystemClock::new(), chance_of_machine(), load::histogram());
+    for _ in 0..reads {
+        let offset = chance.next_u64() % records;
+        let request = pb::FetchRequest {
+            topic: TOPIC.into(),
+            position: Some(Position::Offset(offset)),
+            max_records: 1,
+            max_bytes: 1,
+            ..Default::default()
+        };
+        before()?;
+        let began = clock.monotonic();
+        let found = log.fetch_once(request).await?.into_inner();
+        times.saturating_record((clock.monotonic() - began).as_nanos() as u64);
+        if found.records.first().map(|record| record.offset) != Some(offset) {
+            return Err(BenchError::Broken { what: format!("the record {offset} is gone") });
+        }
+    }
+    Ok(times.value_at_quantile(0.5) as f64 / 1e3)
+}

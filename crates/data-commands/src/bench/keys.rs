@@ -1,0 +1,223 @@
+//! Measures tables: reads among many keys, the index's memory and build, and conditional writes.
+
+use super::process::Target;
+use super::{BenchError, load};
+use bytes::Bytes;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{self as client, Client, ClientError, ClientOptions};
+use duramen_guards::chance_of_machine;
+use duramen_model::batch::BatchBuilder;
+use duramen_model::{Clock, Record, SystemClock, Timestamp};
+use futures_util::future::try_join_all;
+use pb::put_key_request::Condition::{IfAbsent, IfVersion};
+use serde_json::{Value, json};
+use std::path::PathBuf;
+use std::time::Duration;
+
+const TOPIC: &str = "measured";
+const VALUE_BYTES: usize = 32;
+/// About the 16 KiB of a batch of Kafka's producer.
+const BATCH_RECORDS: u64 = 300;
+const BATCHES_AT_ONCE: u64 = 64;
+const READS: u32 = 10_000;
+const WRITERS: u32 = 64;
+const WRITE_TIME: Duration = Duration::from_secs(3);
+const LEADER_MAX: Duration = Duration::from_secs(20);
+
+/// Arguments of `duramen bench keys`.
+#[derive(Debug, clap::Args)]
+pub struct KeysArgs {
+    /// Number of keys in the table; each number gives a column
+    #[arg(
+        long,
+        value_name = "COUNT,...",
+        value_delimiter = ',',
+        default_value = "1000000,10000000"
+    )]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=15_000_000))]
+    keys: Vec<u64>,
+    /// Where to put the temporary data directories
+    #[arg(long, default_value = ".", value_parser = duramen_commands::support::path::path())]
+    dir: PathBuf,
+    /// Print JSON instead of a table
+    #[arg(long)]
+    json: bool,
+}
+
+/// The names of the figures, in the order of [`measure`].
+const FIGURES: [&str; 8] = [
+    "keys",
+    "read_median_us",
+    "read_p99_us",
+    "resident_bytes_per_key",
+    "index_build_s",
+    "appends_during_build",
+    "slowest_append_ms",
+    "conditional_writes_per_s",
+];
+
+/// Measures and prints.
+pub async fn run(args: KeysArgs) -> Result<(), BenchError> {
+    let mut columns = Vec::new();
+    for keys in &args.keys {
+        columns.push(measure(&args, *keys).await?);
+    }
+    if args.json {
+        let object = |column: &[f64; 8]| FIGURES.into_iter().zip(*column).collect::<Value>();
+        println!("{:#}", json!(columns.iter().map(object).collect::<Vec<_>>()));
+        return Ok(());
+    }
+    for (row, name) in FIGURES.into_iter().enumerate() {
+        let cells: String =
+            columns.iter().map(|column| format!("  {:12.1}", column[row])).collect();
+        println!("{name:24}{cells}");
+    }
+    Ok(())
+}
+
+fn key(number: u64) -> Bytes {
+    format!("key-{number:010}").into()
+}
+
+/// Fills a compacted topic on a node of its own, makes it a table, and uses it.
+async fn measure(args: &KeysArgs, keys: u64) -> Result<[f64; 8], BenchError> {
+    let target = Target::start(&args.dir, "fsync").await?;
+    let mut client = Client::connect(&target.reach.addr, ClientOptions::default()).await?;
+    // No pass begins meanwhile: it would take memory and time of its own.
+    let settings = settings_of(&[("cleanup", "compact"), ("min.compaction.lag.ms", "86400000")]);
+    let topic = pb::CreateTopicRequest {
+        name: TOPIC.into(),
+        partitions: 1,
+        settings,
+        ..Default::default()
+    };
+    client.admin().create_led_topic(topic, LEADER_MAX).await?;
+    fill(&mut client, keys).await?;
+    let resident = || target.resident_bytes().unwrap_or(0) as f64;
+    let before = resident();
+    let settings = settings_of(&[("key_index", "true")]);
+    client
+        .admin()
+        .alter_topic(pb::AlterTopicRequest { name: TOPIC.into(), settings, ..Default::default() })
+        .await?;
+    let [build, appends, slowest] = append_until_indexed(&client).await?;
+    let bytes = (resident() - before) / keys as f64;
+    let [median, p99] = read_at_random(&client, keys).await?;
+    Ok([
+        keys as f64,
+        median,
+        p99,
+        bytes,
+        build,
+        appends,
+        slowest,
+        write_conditionally(&target).await?,
+    ])
+}
+
+fn settings_of(pairs: &[(&str, &str)]) -> Option<pb::TopicSettings> {
+    Some(pb::TopicSettings {
+        values: pairs.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect(),
+    })
+}
+
+async fn fill(client: &mut Client, keys: u64) -> Result<(), BenchError> {
+    let (mut builder, mut batches) = (BatchBuilder::new(), Vec::new());
+    let template =
+        Record::of_value(load::value(VALUE_BYTES), Timestamp(SystemClock::new().wall().0));
+    for number in 0..keys {
+        let pushed = builder.push(&Record { key: Some(key(number).into()), ..template.clone() });
+        pushed.map_err(|error| BenchError::Refused { message: error.to_string() })?;
+        let ends = |records: u64| (number + 1) % records == 0 || number + 1 == keys;
+        if ends(BATCH_RECORDS) {
+            batches.extend(builder.finish().iter().flat_map(|batch| batch.bytes().iter()));
+        }
+        if ends(BATCH_RECORDS * BATCHES_AT_ONCE) {
+            client
+                .produce_once(&client::Target::topic(TOPIC), std::mem::take(&mut batches).into())
+                .await?;
+        }
+    }
+    Ok(())
+}
+
+fn put(key: Bytes, condition: Option<pb::put_key_request::Condition>) -> pb::PutKeyRequest {
+    let record =
+        pb::Record { key: Some(key), value: Some(load::value(VALUE_BYTES)), ..Default::default() };
+    pb::PutKeyRequest { topic: TOPIC.into(), record: Some(record), condition, ..Default::default() }
+}
+
+/// The seconds until a condition is judged, the appends that were stored meanwhile, and the milliseconds of the slowest.
+async fn append_until_indexed(client: &Client) -> Result<[f64; 3], BenchError> {
+    let (clock, mut appends, mut slowest) = (SystemClock::new(), 0.0, Duration::ZERO);
+    let began = clock.monotonic();
+    // Conditional writes are rejected until the replica has the setting.
+    let stored = async |request: pb::PutKeyRequest| match client.keys().put_key(request).await {
+        Err(ClientError::Refused(it))
+            if it.retry_after.is_some() || it.code == tonic::Code::Unavailable =>
+        {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            Ok(false)
+        }
+        answer => answer.map(|_| true),
+    };
+    let indexed = async {
+        while !stored(put(key(0), Some(IfAbsent(true)))).await? {}
+        Ok::<_, ClientError>(())
+    };
+    let appending = async {
+        loop {
+            let sent = clock.monotonic();
+            if stored(put("beside".into(), None)).await? {
+                (appends, slowest) = (appends + 1.0, slowest.max(clock.monotonic() - sent));
+            }
+        }
+    };
+    tokio::select! { ended = indexed => ended, ended = appending => ended }?;
+    Ok([(clock.monotonic() - began).as_secs_f64(), appends, slowest.as_secs_f64() * 1e3])
+}
+
+/// The median and the 99th percentile (unit: microseconds).
+async fn read_at_random(client: &Client, keys: u64) -> Result<[f64; 2], BenchError> {
+    let (clock, mut chance, mut times) =
+        (SystemClock::new(), chance_of_machine(), load::histogram());
+    for _ in 0..READS {
+        let number = chance.below(keys);
+        let request = pb::GetKeysRequest {
+            topic: TOPIC.into(),
+            keys: vec![key(number)],
+            ..Default::default()
+        };
+        let began = clock.monotonic();
+        let found =
+            client.keys().get_keys(request).await?.keys.pop().and_then(|state| state.record);
+        times.saturating_record((clock.monotonic() - began).as_nanos() as u64);
+        if found.map(|record| record.offset) != Some(number) {
+            return Err(BenchError::Broken { what: format!("the key {number} is not found") });
+        }
+    }
+    Ok([0.5, 0.99].map(|quantile| times.value_at_quantile(quantile) as f64 / 1e3))
+}
+
+/// Each client has a connection and a key of its own, and waits for each answer.
+async fn write_conditionally(target: &Target) -> Result<f64, BenchError> {
+    let clock = SystemClock::new();
+    let began = clock.monotonic();
+    let writer = async |number: u32| {
+        let mut keys = Client::connect(&target.reach.addr, ClientOptions::default()).await?.keys();
+        let (key, mut condition, mut writes) =
+            (Bytes::from(format!("writer-{number}")), IfAbsent(true), 0.0);
+        while clock.monotonic() - began < WRITE_TIME {
+            let answer = keys.put_key(put(key.clone(), Some(condition))).await?;
+            if !answer.stored {
+                return Err(BenchError::Broken {
+                    what: "a key that nobody else writes has changed".into(),
+                });
+            }
+            (condition, writes) = (IfVersion(answer.version), writes + 1.0);
+        }
+        Ok(writes)
+    };
+    let writes: f64 = try_join_all((0..WRITERS).map(writer)).await?.into_iter().sum();
+    Ok(writes / (clock.monotonic() - began).as_secs_f64())
+}

@@ -1,0 +1,311 @@
+//! The work queue: messages through the full cycle of enqueue, dequeue and acknowledgement; and what many waiting
+//! messages cost.
+
+use super::process::Target;
+use super::{BenchError, seconds};
+use bytes::Bytes;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{Client, ClientError, ClientOptions, Queue};
+use duramen_commands::support::path::path;
+use duramen_model::{Clock, SystemClock};
+use futures_util::future::try_join_all;
+use pb::settled_message::Verdict;
+use serde_json::json;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::sync::Semaphore;
+
+const NAMESPACE: &str = "bench";
+/// How long a consumer waits for a message at a time.
+const WAIT_MS: u64 = 1_000;
+
+/// How long to wait for the node to remove the segments that it no longer needs.
+const RELEASE_SECONDS_MAX: u32 = 15;
+/// A producer waits while its consumer is so many batches behind.
+const BATCHES_AHEAD: u32 = 10;
+
+/// Arguments of `duramen bench queue`.
+#[derive(Debug, clap::Args)]
+pub struct QueueArgs {
+    /// Messages to send through the full cycle in batches
+    #[arg(long, default_value_t = 500_000)]
+    messages: u64,
+    /// Queues, with a producer and a consumer each
+    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=1000))]
+    queues: u64,
+    /// Shards of the namespace
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=256))]
+    shards: u32,
+    /// Messages in a batch
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    batch: u32,
+    /// Connections that each send one message after another through the cycle
+    #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    connections: u32,
+    /// Seconds to measure these connections
+    #[arg(long, default_value_t = 5.0, value_parser = seconds)]
+    seconds: f64,
+    /// Payload of a message, in bytes
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(0..=1_000_000))]
+    size: u32,
+    /// Messages that wait while memory, dequeues and a restart are measured; 0 skips this
+    #[arg(long, default_value_t = 1_000_000)]
+    waiting: u64,
+    /// Where to put the temporary data directory
+    #[arg(long, default_value = ".", value_parser = path())]
+    dir: PathBuf,
+    /// Print JSON instead of text
+    #[arg(long)]
+    json: bool,
+}
+
+fn refused(error: ClientError) -> BenchError {
+    BenchError::Refused { message: error.to_string() }
+}
+
+async fn connect(target: &Target) -> Result<Queue, BenchError> {
+    let client = Client::connect(&target.reach.addr, ClientOptions::default()).await;
+    Ok(client.map_err(refused)?.queue())
+}
+
+/// A new node with an empty namespace.
+async fn start(args: &QueueArgs) -> Result<Target, BenchError> {
+    let target = Target::start(&args.dir, "fsync").await?;
+    let request = pb::CreateNamespaceRequest { name: NAMESPACE.into(), shards: args.shards };
+    connect(&target).await?.create_namespace(request).await.map_err(refused)?;
+    Ok(target)
+}
+
+/// Measures and prints.
+pub async fn run(args: QueueArgs) -> Result<(), BenchError> {
+    let target = start(&args).await?;
+    let batched = batched(&target, &args).await?;
+    let single = one_by_one(&target, &args).await?;
+    drop(target);
+    let waiting = match args.waiting {
+        0 => None,
+        // On a new node: this one has freed memory that the messages would use unnoticed.
+        _ => Some(waiting(start(&args).await?, &args).await?),
+    };
+    if args.json {
+        let mut figures = json!({ "messages_per_second": batched, "cycles_per_second": single });
+        if let Some(waiting) = &waiting {
+            figures["waiting"] = json!({
+                "bytes_each": waiting.bytes_each,
+                "dequeue_p50_us": waiting.dequeue_us,
+                "dequeue_p50_us_when_empty": waiting.dequeue_empty_us,
+                "restart_to_delivery_ms": waiting.restart_ms,
+                "disk_bytes": waiting.disk_bytes,
+                "disk_bytes_when_done": waiting.disk_bytes_done,
+            });
+        }
+        println!("{figures:#}");
+        return Ok(());
+    }
+    println!("{batched:9.0} messages/s through the full cycle in batches of {}", args.batch);
+    println!("{single:9.0} full cycles/s one by one over {} connections", args.connections);
+    if let Some(waiting) = waiting {
+        println!("with {} waiting messages:", args.waiting);
+        println!("{:9.0} bytes of memory for each", waiting.bytes_each.unwrap_or(f64::NAN));
+        println!(
+            "{:9} us to dequeue one (median); {} us with an almost empty queue",
+            waiting.dequeue_us, waiting.dequeue_empty_us
+        );
+        println!(
+            "{:9.0} ms from a restart after kill -9 to the first delivery",
+            waiting.restart_ms
+        );
+        println!(
+            "{:9} MiB on disk; {} MiB when they are done, and an older message waits for tomorrow",
+            waiting.disk_bytes >> 20,
+            waiting.disk_bytes_done >> 20
+        );
+    }
+    Ok(())
+}
+
+fn messages(queue: &str, count: u64, size: u32) -> pb::EnqueueRequest {
+    let payload = Bytes::from(vec![b'x'; size as usize]);
+    let message = pb::QueueMessage { queue: queue.into(), payload, ..Default::default() };
+    pb::EnqueueRequest { namespace: NAMESPACE.into(), messages: vec![message; count as usize] }
+}
+
+fn next(queue: &str, limit: u32, wait_ms: u64) -> pb::DequeueRequest {
+    let (namespace, queue) = (NAMESPACE.into(), queue.into());
+    pb::DequeueRequest { namespace, queue, limit, wait_ms, lease_ms: 0 }
+}
+
+/// Acknowledges messages, and checks that each was still leased.
+async fn done(queue: &mut Queue, messages: Vec<pb::DeliveredMessage>) -> Result<(), BenchError> {
+    let messages = messages.into_iter().map(|message| pb::SettledMessage {
+        id: message.id,
+        attempt: message.attempt,
+        verdict: Some(Verdict::Done(true)),
+        ..Default::default()
+    });
+    let request = pb::SettleRequest { messages: messages.collect() };
+    let settled = queue.settle(request).await.map_err(refused)?.settled;
+    if settled.iter().all(|settled| *settled) {
+        return Ok(());
+    }
+    Err(BenchError::Broken { what: "a leased message could not be acknowledged".into() })
+}
+
+/// Messages a second through the full cycle, in batches.
+async fn batched(target: &Target, args: &QueueArgs) -> Result<f64, BenchError> {
+    let clock = SystemClock::new();
+    let each = args.messages.div_ceil(args.queues);
+    let mut clients = Vec::new();
+    for number in 0..args.queues {
+        clients.push((format!("q{number}"), connect(target).await?, connect(target).await?));
+    }
+    let began = clock.monotonic();
+    let working = clients.iter_mut().map(|(name, producer, consumer)| async move {
+        let room = Semaphore::new((BATCHES_AHEAD * args.batch) as usize);
+        let producing = async {
+            let mut left = each;
+            while left > 0 {
+                let count = left.min(args.batch.into());
+                room.acquire_many(count as u32).await.expect("it is never closed").forget();
+                let request = messages(name, count, args.size);
+                producer.enqueue(request).await.map_err(refused)?;
+                left -= count;
+            }
+            Ok::<_, BenchError>(())
+        };
+        let consuming = async {
+            let mut left = each;
+            while left > 0 {
+                let request = next(name, args.batch, WAIT_MS);
+                let messages = consumer.dequeue(request).await.map_err(refused)?.messages;
+                let count = messages.len();
+                left -= count as u64;
+                if count > 0 {
+                    done(consumer, messages).await?;
+                    room.add_permits(count);
+                }
+            }
+            Ok::<_, BenchError>(())
+        };
+        tokio::try_join!(producing, consuming)
+    });
+    try_join_all(working).await?;
+    Ok((each * args.queues) as f64 / (clock.monotonic() - began).as_secs_f64())
+}
+
+/// Full cycles a second of clients that send one message after another.
+async fn one_by_one(target: &Target, args: &QueueArgs) -> Result<f64, BenchError> {
+    let (clock, cycles) = (SystemClock::new(), AtomicU64::new(0));
+    let mut clients = Vec::new();
+    for number in 0..args.connections {
+        clients.push((format!("single{number}"), connect(target).await?));
+    }
+    let until = clock.monotonic() + Duration::from_secs_f64(args.seconds);
+    let working = clients.iter_mut().map(|(name, queue)| {
+        let (clock, cycles) = (&clock, &cycles);
+        async move {
+            while clock.monotonic() < until {
+                queue.enqueue(messages(name, 1, args.size)).await.map_err(refused)?;
+                let messages = queue.dequeue(next(name, 1, WAIT_MS)).await.map_err(refused)?;
+                done(queue, messages.messages).await?;
+                cycles.fetch_add(1, Ordering::Relaxed);
+            }
+            Ok::<_, BenchError>(())
+        }
+    });
+    try_join_all(working).await?;
+    Ok(cycles.into_inner() as f64 / args.seconds)
+}
+
+struct Waiting {
+    bytes_each: Option<f64>,
+    dequeue_us: u64,
+    dequeue_empty_us: u64,
+    restart_ms: f64,
+    disk_bytes: u64,
+    disk_bytes_done: u64,
+}
+
+/// Memory, dequeues and a restart with many waiting messages.
+async fn waiting(target: Target, args: &QueueArgs) -> Result<Waiting, BenchError> {
+    let clock = SystemClock::new();
+    let mut queue = connect(&target).await?;
+    let mut tomorrow = messages("many", 1, args.size);
+    tomorrow.messages[0].delay_ms = 24 * 3600 * 1_000;
+    queue.enqueue(tomorrow).await.map_err(refused)?;
+    queue.enqueue(messages("few", 1_000, args.size)).await.map_err(refused)?;
+    let dequeue_empty_us = median_dequeue(&mut queue, "few", &clock).await?;
+    let before = target.resident_bytes();
+    let mut left = args.waiting;
+    while left > 0 {
+        let count = left.min(args.batch.into());
+        queue.enqueue(messages("many", count, args.size)).await.map_err(refused)?;
+        left -= count;
+    }
+    let grown = target.resident_bytes().zip(before).map(|(now, before)| now as f64 - before as f64);
+    let dequeue_us = median_dequeue(&mut queue, "many", &clock).await?;
+    drop(queue);
+    let disk_bytes = target.disk_bytes();
+    let home = target.kill();
+    let began = clock.monotonic();
+    let target = Target::start_on(home, "fsync").await?;
+    loop {
+        let mut queue = connect(&target).await?;
+        let delivered = queue.dequeue(next("many", 1, WAIT_MS)).await;
+        if delivered.is_ok_and(|delivered| !delivered.messages.is_empty()) {
+            break;
+        }
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    let restart_ms = (clock.monotonic() - began).as_secs_f64() * 1e3;
+    let bytes_each = grown.map(|grown| grown / args.waiting as f64);
+    let disk_bytes_done = finish_all(&target, disk_bytes).await?;
+    Ok(Waiting {
+        bytes_each,
+        dequeue_us,
+        dequeue_empty_us,
+        restart_ms,
+        disk_bytes,
+        disk_bytes_done,
+    })
+}
+
+/// Finishes the waiting messages. Returns the disk space that is in use once the node has given some back.
+async fn finish_all(target: &Target, disk_bytes: u64) -> Result<u64, BenchError> {
+    let mut queue = connect(target).await?;
+    loop {
+        let messages = queue.dequeue(next("many", 1_000, WAIT_MS)).await.map_err(refused)?.messages;
+        if messages.is_empty() {
+            break;
+        }
+        done(&mut queue, messages).await?;
+    }
+    for _ in 0..RELEASE_SECONDS_MAX {
+        let is_released = target.disk_bytes() < disk_bytes / 4;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        if is_released {
+            break;
+        }
+    }
+    Ok(target.disk_bytes())
+}
+
+/// The median time of dequeues, one after another (unit: µs).
+async fn median_dequeue(
+    queue: &mut Queue,
+    name: &str,
+    clock: &SystemClock,
+) -> Result<u64, BenchError> {
+    let mut times = Vec::new();
+    for _ in 0..500 {
+        let began = clock.monotonic();
+        let messages = queue.dequeue(next(name, 1, 0)).await.map_err(refused)?.messages;
+        times.push((clock.monotonic() - began).as_micros() as u64);
+        if messages.is_empty() {
+            return Err(BenchError::Broken { what: "a waiting message was not delivered".into() });
+        }
+    }
+    times.sort_unstable();
+    Ok(times[times.len() / 2])
+}

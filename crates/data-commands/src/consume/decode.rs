@@ -1,0 +1,99 @@
+//! `--decode`: replaces keys and values in Confluent's wire format by their JSON.
+
+use duramen_commands::schema::Registry;
+use duramen_commands::support::progress::Progress;
+use duramen_commands::{Class, Failure};
+use duramen_model::{Clock, Offset, Payload, Record, SystemClock};
+use duramen_schemas::{Decoded, Decoder, Definition, Error};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// After this time, schemas that could not be fetched are asked for again.
+const ASK_AGAIN_AFTER: Duration = Duration::from_secs(60);
+/// Different reasons that are noted.
+const NOTES_MAX: usize = 20;
+
+/// What became of a record's key and value. `None`: it is null, or not in the wire format.
+pub type Decodings = [Option<Decoded>; 2];
+
+pub struct Decoding {
+    registry: Registry,
+    decoder: Decoder,
+    clock: SystemClock,
+    /// When the last schema could not be fetched.
+    failed_at: Option<Duration>,
+    /// Set while the registry is away, so that no further id waits for it.
+    outage: Option<Error>,
+    noted: BTreeSet<(&'static str, Option<u32>)>,
+}
+
+impl Decoding {
+    pub fn new(registry: Registry) -> Self {
+        let (decoder, clock, noted) = (Decoder::default(), SystemClock::new(), BTreeSet::new());
+        Self { registry, decoder, clock, failed_at: None, outage: None, noted }
+    }
+
+    /// A string is left without its quotes. What cannot be decoded stays as it is; the first case of each id is noted.
+    pub fn apply(
+        &mut self,
+        record: &mut Record,
+        (partition, offset): (u32, Offset),
+        progress: &Progress,
+    ) -> Decodings {
+        if self.failed_at.take_if(|at| self.clock.monotonic() > *at + ASK_AGAIN_AFTER).is_some() {
+            self.decoder.forget_failures();
+            self.outage = None;
+        }
+        [("key", &mut record.key), ("value", &mut record.value)].map(|(part, payload)| {
+            let decoded = self.decode(payload.as_ref()?);
+            let (id, reason) = match &decoded {
+                Some(Decoded { json: Ok(json), .. }) => {
+                    let text = serde_json::from_str::<String>(json).unwrap_or_else(|_| json.clone());
+                    *payload = Some(text.into_bytes().into());
+                    return decoded;
+                }
+                Some(Decoded { id, json: Err(error) }) => (Some(*id), format!("schema {id}: {error}")),
+                // Keys are often plain text.
+                None if part == "key" => return None,
+                None => (None, "it does not begin with a schema's id".into()),
+            };
+            if self.noted.len() < NOTES_MAX && self.noted.insert((part, id)) {
+                progress.note(&format!(
+                    "the {part} at offset {offset} of partition {partition}, and others like it, are not decoded: {reason}"
+                ));
+            }
+            decoded
+        })
+    }
+
+    /// Gives a decoded string its quotes back where `produce --encode` would misread the line without them.
+    pub fn quote_value(&self, record: &mut Record, decodings: &Decodings) {
+        let [_, Some(Decoded { id, json: Ok(json) })] = decodings else { return };
+        if json.starts_with('"')
+            && let Some(schema) = self.decoder.schema(*id)
+            && let Some(text) = record.value.as_deref().and_then(|it| str::from_utf8(it).ok())
+            && schema.needs_quotes(text)
+        {
+            record.value = Some(json.clone().into_bytes().into());
+        }
+    }
+
+    fn decode(&mut self, bytes: &Payload) -> Option<Decoded> {
+        let Self { registry, decoder, clock, failed_at, outage, .. } = self;
+        decoder.decode(bytes, |id| {
+            outage.clone().map_or(Ok(()), Err)?;
+            let fetched = registry.get::<Definition>(&format!("/schemas/ids/{id}"));
+            fetched.and_then(|definition| registry.parse_for_records(id, &definition)).map_err(
+                |Failure { class, error, cause, .. }| {
+                    let error = Error::new(
+                        [Some(error), cause].into_iter().flatten().collect::<Vec<_>>().join(": "),
+                    );
+                    *failed_at = Some(clock.monotonic());
+                    *outage = matches!(class, Class::Temporary | Class::Unavailable)
+                        .then(|| error.clone());
+                    error
+                },
+            )
+        })
+    }
+}

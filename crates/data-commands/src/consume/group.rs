@@ -1,0 +1,235 @@
+//! Reads as a member of a consumer group. Positions are committed after their records were written to standard
+//! output: whatever happens, no record is left out, and few are read twice.
+
+use super::print::{Piece, Printed};
+use super::read::{FOLLOWED_BY_CONNECTION, Part, Reading};
+use duramen_client::{ClientError, ClusterClient, GroupEvent, GroupMember, Position, Target};
+use duramen_commands::Failure;
+use duramen_model::Offset;
+use duramen_ops::signals::{StopSignal, stopped};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc::Sender;
+use tokio::sync::watch;
+use tonic::Code;
+
+/// How long to retry while no node answers.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// How often positions are committed: about as much is read again if this command is killed.
+const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the partitions that can be read wait for others to get their first position.
+const PLACING_MAX: Duration = Duration::from_secs(5);
+/// How long the last records may take to be printed, and their positions to be committed.
+const LAST_COMMIT_MAX: Duration = Duration::from_secs(5);
+
+/// The reads of all assigned partitions.
+type Reads<'r> = FuturesUnordered<Pin<Box<dyn Future<Output = Result<(), Failure>> + 'r>>>;
+
+pub struct GroupReader<'r> {
+    reading: &'r Reading<'r>,
+    member: GroupMember,
+    to_print: Sender<Piece>,
+    printed: Printed,
+    /// The positions that the group has, of the assigned partitions.
+    stored: BTreeMap<u32, Offset>,
+    /// Positions that were sent, and may not be stored yet.
+    sent: Option<BTreeMap<u32, Offset>>,
+}
+
+impl<'r> GroupReader<'r> {
+    pub fn new(
+        reading: &'r Reading<'r>,
+        group: &str,
+        to_print: Sender<Piece>,
+        printed: Printed,
+    ) -> Self {
+        let topics = vec![reading.topic().to_owned()];
+        let member = reading.cluster().member(group, topics, "duramen-consume", PATIENCE);
+        let (stored, sent) = (BTreeMap::new(), None);
+        Self { reading, member, to_print, printed, stored, sent }
+    }
+
+    /// Takes part until everything is read or printed, or a signal comes; that is returned. Then the member
+    /// commits and leaves.
+    pub async fn run(mut self, follow: bool) -> Result<Option<StopSignal>, Failure> {
+        let ended = tokio::select! {
+            signal = stopped() => Ok(Some(signal)),
+            ended = self.take_part(follow) => ended.map(|()| None),
+        };
+        // Whatever the end was, what is printed by now counts.
+        let _ = tokio::time::timeout(LAST_COMMIT_MAX, self.commit_last()).await;
+        self.member.leave().await;
+        ended
+    }
+
+    async fn take_part(&mut self, follow: bool) -> Result<(), Failure> {
+        let mut commits = tokio::time::interval(COMMIT_INTERVAL);
+        let mut reads = Reads::new();
+        let to_print = self.to_print.clone();
+        loop {
+            tokio::select! {
+                () = to_print.closed() => return Ok(()),
+                event = self.member.next() => match event.map_err(failed)? {
+                    GroupEvent::Assigned(partitions) => {
+                        reads.clear();
+                        self.until_printed().await;
+                        reads = self.begin(partitions).await?;
+                        if reads.is_empty() && !follow {
+                            eprintln!("note: the group has no partition for this member");
+                            return Ok(());
+                        }
+                    }
+                    GroupEvent::Revoked => {
+                        reads.clear();
+                        self.until_printed().await;
+                        self.commit().await;
+                        self.member.release().await;
+                        self.printed.send_modify(BTreeMap::clear);
+                    }
+                    GroupEvent::Committed(outcome) => self.answered(outcome),
+                },
+                Some(ended) = reads.next() => {
+                    ended?;
+                    if reads.is_empty() {
+                        return Ok(());
+                    }
+                }
+                _ = commits.tick() => if self.sent.is_none() { self.commit().await },
+            }
+        }
+    }
+
+    /// Reads the assigned partitions from the group's positions on.
+    async fn begin(
+        &mut self,
+        partitions: Vec<(Target, Option<Offset>)>,
+    ) -> Result<Reads<'r>, Failure> {
+        let stored = partitions.iter().filter_map(|(at, next)| Some((at.partition, (*next)?)));
+        (self.stored, self.sent) = (stored.collect(), None);
+        let is_assigned = |partition| partitions.iter().any(|(at, _)| at.partition == partition);
+        self.printed.send_modify(|printed| printed.retain(|partition, _| is_assigned(*partition)));
+        let (reads, mut cluster) = (Reads::new(), self.reading.cluster().clone());
+        let unplaced = partitions.iter().filter(|(_, stored)| stored.is_none()).count();
+        let unplaced = watch::Sender::new(unplaced);
+        for (count, (at, stored)) in (1..).zip(partitions) {
+            // After a lost connection, more may be printed than the group knows.
+            let next = stored.max(self.printed.borrow().get(&at.partition).copied());
+            let (reading, client) = (self.reading, cluster.clone());
+            let or = reading.position_in(at.partition);
+            let (printed, to_print) = (Arc::clone(&self.printed), self.to_print.clone());
+            let unplaced = unplaced.clone();
+            let read = async move {
+                let partition = at.partition;
+                let first = first(&client, at, next, or).await?;
+                // Also if no record comes: the group has a position from now on.
+                printed.send_if_modified(|printed| {
+                    printed.entry(partition).or_insert(first);
+                    false
+                });
+                // With --count, the first partition that is read may end the command. Any other that had no
+                // position by then would be missing from the group and its lag.
+                unplaced.send_modify(|count| *count -= usize::from(stored.is_none()));
+                let mut others = unplaced.subscribe();
+                let _ =
+                    tokio::time::timeout(PLACING_MAX, others.wait_for(|count| *count == 0)).await;
+                let part = Part { partition, position: Position::Offset(first), end: None };
+                reading.read(&client, part, &to_print).await
+            };
+            reads.push(Box::pin(read) as Pin<Box<_>>);
+            if count % FOLLOWED_BY_CONNECTION == 0 {
+                cluster = self.reading.connect().await?;
+            }
+        }
+        Ok(reads)
+    }
+
+    /// Waits until everything that was read is printed, or nothing more will be.
+    async fn until_printed(&self) {
+        let handed = self.reading.take_handed();
+        let is_printed = |printed: &BTreeMap<u32, Offset>| {
+            handed.iter().all(|(partition, next)| printed.get(partition) >= Some(next))
+        };
+        let mut printed = self.printed.subscribe();
+        tokio::select! {
+            _ = printed.wait_for(is_printed) => {}
+            () = self.to_print.closed() => {}
+        }
+    }
+
+    /// Sends the positions of what was printed and is not stored.
+    async fn commit(&mut self) {
+        let is_news = |at: &(u32, Offset)| self.stored.get(&at.0) < Some(&at.1);
+        let printed = self.printed.borrow().clone();
+        let news: BTreeMap<u32, Offset> = printed.into_iter().filter(is_news).collect();
+        if news.is_empty() {
+            return;
+        }
+        let topic = self.reading.topic();
+        let target = |partition| Target { topic: topic.to_owned(), partition };
+        let positions = news.iter().map(|(partition, next)| (target(*partition), *next));
+        if self.member.commit(positions.collect()).await {
+            self.sent = Some(news);
+        }
+    }
+
+    fn answered(&mut self, outcome: Result<(), String>) {
+        // Positions that could not be stored are sent again.
+        if let (Some(sent), Ok(())) = (self.sent.take(), outcome) {
+            self.stored.extend(sent);
+        }
+    }
+
+    /// Commits what is printed by now, and waits for the answer. An earlier commit may be under way.
+    async fn commit_last(&mut self) {
+        self.until_printed().await;
+        for _ in 0..2 {
+            if self.sent.is_none() {
+                self.commit().await;
+            }
+            while self.sent.is_some() {
+                match self.member.next().await {
+                    Ok(GroupEvent::Committed(outcome)) => self.answered(outcome),
+                    Ok(_) => {}
+                    Err(_) => return,
+                }
+            }
+        }
+    }
+}
+
+/// The first record to read: the group's next one, or the start of the log if that one is deleted. `or` is for
+/// partitions without a position.
+async fn first(
+    cluster: &ClusterClient,
+    at: Target,
+    next: Option<Offset>,
+    or: Position,
+) -> Result<Offset, Failure> {
+    let Some(next) = next else { return Ok(cluster.offset_of(&at, or, PATIENCE).await?) };
+    let start = cluster.offset_of(&at, Position::Start, PATIENCE).await?;
+    if next < start {
+        let Target { topic, partition } = at;
+        eprintln!(
+            "note: {topic}/{partition}: the group has not read the records from {next} on, and those \
+             before {start} are deleted"
+        );
+    }
+    Ok(next.max(start))
+}
+
+/// Converts an error of the membership.
+fn failed(error: ClientError) -> Failure {
+    let code = error.code();
+    let failure = Failure::from(error);
+    match code {
+        Some(Code::InvalidArgument) => Failure { advice: None, ..failure },
+        Some(Code::FailedPrecondition) => {
+            failure.advice("`duramen group list` and `duramen group describe NAME` show the group")
+        }
+        _ => failure,
+    }
+}

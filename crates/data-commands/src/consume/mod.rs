@@ -1,0 +1,280 @@
+//! `duramen consume`: prints records of a log.
+
+mod csv;
+pub(crate) mod decode;
+mod fields;
+mod filter;
+pub mod format;
+mod group;
+mod print;
+mod read;
+
+use crate::produce::{Columns, columns};
+use clap::Args;
+use decode::Decoding;
+use duramen_client::{Consistency, Position};
+use duramen_commands::schema::RegistryArgs;
+use duramen_commands::support::position;
+use duramen_commands::support::progress::Progress;
+use duramen_commands::support::stdout;
+use duramen_commands::support::time::{self, now};
+use duramen_commands::{Class, ClusterAddress, Failure, block_on};
+use duramen_model::{SystemClock, Timestamp};
+use duramen_schemas::limits::STACK_BYTES;
+use fields::Fields;
+use filter::Filter;
+use format::Format;
+use group::GroupReader;
+use jiff::Zoned;
+use print::{Piece, Printed, Printer};
+use read::Reading;
+use std::io::{self, IsTerminal};
+use std::sync::Arc;
+use std::thread;
+use tokio::sync::mpsc;
+
+/// Chunks that have arrived and are not yet printed.
+const CHUNKS_WAITING_MAX: usize = 4;
+
+/// Arguments of `duramen consume`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Times, in the time zone of this machine unless they name one:
+  @2026-12-18  '@2026-12-18 22:00'  @2026-12-18T22:00Z  @yesterday
+  @22:00 (the most recent one)  @10min or @2h (ago)  @$(date +%s) (seconds or ms since 1970)
+
+Formats; on a terminal, all but raw escape a record's control characters:
+  text   the value and a newline
+  raw    the value and a newline, byte for byte
+  json   one object per line: partition, offset, timestamp (ms since 1970), key, value, headers
+         ({key, value}); bytes that are not UTF-8 are key_base64 or value_base64 instead
+  csv    a header, then partition,offset,timestamp,key,value,headers; for spreadsheets, not exact:
+         text that could be a formula (= + - @) gets a ' before it, and binary bytes become \\xNN.
+         With --columns, the cells are fields of the JSON value instead
+  a template, such as '%o %k: %v%n':
+         %p partition  %o offset  %k key  %v value  %t timestamp (ms)  %T timestamp (text)
+         %h headers (name=value,...)  %s size of the value  %K size of the key  %n newline  %%
+         \\n \\t \\r \\0 \\\\")]
+pub struct ConsumeArgs {
+    /// The topic.
+    #[arg(default_value = "log")]
+    topic: String,
+    /// Where to start: start, end, an offset, -N for the last N records of each partition, or
+    /// @TIME; see below.
+    #[arg(
+        short,
+        long,
+        value_name = "POSITION",
+        default_value = "start",
+        allow_hyphen_values = true
+    )]
+    offset: String,
+    /// Stop at the first record of this time or later, in each partition; see below.
+    #[arg(long, value_name = "TIME", conflicts_with = "follow")]
+    until: Option<String>,
+    /// Stop after this many printed records.
+    #[arg(short = 'n', long, value_name = "RECORDS")]
+    count: Option<u64>,
+    /// At the end, wait for new records instead of stopping.
+    #[arg(short = 'F', long)]
+    follow: bool,
+    #[command(flatten)]
+    filter: Filter,
+    /// Print keys and values in Confluent's wire format (Avro, Protobuf, JSON Schema) as JSON. Filters and
+    /// columns then apply to that text. What cannot be decoded is printed as it is, with a note.
+    #[arg(long)]
+    decode: bool,
+    #[command(flatten)]
+    registry: RegistryArgs,
+    /// How to print a record: text, raw, json, csv or a template; see below.
+    #[arg(long, value_name = "FORMAT", default_value = "text")]
+    format: Format,
+    /// With --format csv: write these fields of each JSON value as the columns; paths such as user.id too.
+    #[arg(long, value_name = "A,B,…", value_parser = columns)]
+    columns: Option<Columns>,
+    /// Read as a member of this consumer group: it shares the partitions with the group's other members,
+    /// Kafka's clients too, and continues after the last record that the group has read. Only for a
+    /// partition that it has not read yet, --offset says where to begin.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["until", "partition"])]
+    group: Option<String>,
+    /// The partition to read [default: all, each in its order; if --offset is a number: 0].
+    #[arg(long, value_name = "N|all", value_parser = partition)]
+    partition: Option<Partition>,
+    /// committed: read what the contacted node knows to be committed; a follower can lag a moment
+    /// behind. linearizable: read at least all records that were acknowledged before.
+    #[arg(long, value_name = "LEVEL", default_value = "committed")]
+    consistency: Level,
+    #[command(flatten)]
+    cluster: ClusterAddress,
+}
+
+/// Which partitions are read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Partition {
+    Number(u32),
+    All,
+}
+
+fn partition(text: &str) -> Result<Partition, String> {
+    match text {
+        "all" => Ok(Partition::All),
+        text => {
+            text.parse().map(Partition::Number).map_err(|_| "expected a number, or `all`".into())
+        }
+    }
+}
+
+/// What a reader may count on to see.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Level {
+    Committed,
+    Linearizable,
+}
+
+impl From<Level> for Consistency {
+    fn from(level: Level) -> Self {
+        match level {
+            Level::Committed => Self::Committed,
+            Level::Linearizable => Self::Linearizable,
+        }
+    }
+}
+
+/// Prints the requested records.
+pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
+    let now = now(&SystemClock::new());
+    let position = position::parse(&args.offset, &now)
+        .map_err(|error| Failure::new(Class::BadInput, error.to_string()))?;
+    let until = args.until.as_deref().map(|text| end(text, position, &now)).transpose()?;
+    if args.partition == Some(Partition::All) && matches!(position, Position::Offset(_)) {
+        return Err(Failure::new(
+            Class::BadInput,
+            "an offset belongs to one partition, not to all",
+        )
+        .advice(
+            "give --partition N with the offset; or read all partitions from -o start, -N or @TIME",
+        ));
+    }
+    if args.group.is_some() && matches!(position, Position::Offset(_)) {
+        return Err(Failure::new(
+            Class::BadInput,
+            "an offset belongs to one partition, and the group chooses which are read",
+        )
+        .advice(
+            "`duramen group reset NAME --topic TOPIC:N --to OFFSET` sets the group's position",
+        ));
+    }
+    if args.columns.is_some() && args.format != Format::Csv {
+        return Err(Failure::new(Class::BadInput, "--columns applies only to --format csv")
+            .advice("add --format csv"));
+    }
+    if args.count == Some(0) {
+        return Ok(());
+    }
+    block_on(consume(args, position, until))
+}
+
+fn end(text: &str, position: Position, now: &Zoned) -> Result<Timestamp, Failure> {
+    let from = if let Position::Time(from) = position { Some(from) } else { None };
+    let end = time::parse_end(text, from, now).ok_or_else(|| {
+        Failure::new(Class::BadInput, format!("--until \"{text}\" is not a time"))
+            .advice(format!("one of {}", time::WAYS))
+    })?;
+    match from {
+        Some(from) if from >= end => {
+            let error =
+                format!("--until {} is not after the beginning, {}", end.rfc3339(), from.rfc3339());
+            Err(Failure::new(Class::BadInput, error))
+        }
+        _ => Ok(end),
+    }
+}
+
+async fn consume(
+    args: ConsumeArgs,
+    position: Position,
+    until: Option<Timestamp>,
+) -> Result<(), Failure> {
+    let (to_print, printing) = mpsc::channel(CHUNKS_WAITING_MAX);
+    let Some(group) = &args.group else {
+        let reading = Reading::begin(&args, position, until).await?;
+        let printer = start_printer(&args, printing, None)?;
+        let received = tokio::select! {
+            biased;
+            () = to_print.closed() => Ok(()),
+            received = reading.run(&to_print) => received,
+        };
+        drop(to_print);
+        let printed = printer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        return printed.and(received);
+    };
+    let reading = Reading::of_group(&args, position).await?;
+    let printed = Printed::default();
+    let printer = start_printer(&args, printing, Some(Arc::clone(&printed)))?;
+    let ended = GroupReader::new(&reading, group, to_print, printed).run(args.follow).await;
+    if let Ok(Some(signal)) = ended {
+        // Do not wait for the printer: the program that reads the output may have stopped reading.
+        std::process::exit(signal.exit_code().into());
+    }
+    let printed = printer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    printed.and(ended.map(drop))
+}
+
+fn start_printer(
+    args: &ConsumeArgs,
+    pieces: mpsc::Receiver<Piece>,
+    printed: Option<Printed>,
+) -> Result<thread::JoinHandle<Result<(), Failure>>, Failure> {
+    let for_terminal = io::stdout().is_terminal();
+    let output = stdout::buffered()?;
+    // Progress only for files: else the terminal may show the records, or another program's output.
+    let is_file = output.get_ref().metadata().is_ok_and(|metadata| metadata.is_file());
+    let (filter, format, wanted) = (args.filter.clone(), args.format.clone(), args.count);
+    let fields = args.columns.clone().map(|columns| Fields::new(columns.0));
+    let decoding = args.registry.open(&args.cluster, args.decode, "--decode")?.map(Decoding::new);
+    let print = move || {
+        let progress = if is_file { Progress::begin(None) } else { Progress::none() };
+        Printer {
+            output,
+            decoding,
+            filter,
+            format,
+            fields,
+            for_terminal,
+            wanted,
+            progress,
+            printed,
+        }
+        .run(pieces)
+    };
+    let started =
+        thread::Builder::new().name("printer".into()).stack_size(STACK_BYTES).spawn(print);
+    started.map_err(|error| Failure::io("cannot start a thread", &error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use duramen_model::{ManualClock, Offset};
+
+    #[test]
+    fn an_end_before_the_beginning_is_refused_with_both_times() {
+        let clock = ManualClock::at(Timestamp(1_795_255_200_000));
+        let now = now(&clock);
+        assert_eq!(now.timestamp().as_millisecond(), 1_795_255_200_000);
+        let from = Position::Time(Timestamp(1_795_255_200_000));
+        let refused = end("2h", from, &now).unwrap_err();
+        assert!(refused.error.contains("2026-11-21T08:00"), "{refused}");
+        assert!(end("soon", from, &now).unwrap_err().advice.unwrap().contains("yesterday"));
+        assert!(end("2h", Position::Offset(Offset(3)), &now).is_ok());
+    }
+
+    #[test]
+    fn a_partition_is_a_number_or_all() {
+        assert_eq!(
+            (partition("3"), partition("all")),
+            (Ok(Partition::Number(3)), Ok(Partition::All))
+        );
+        assert!(partition("-1").is_err() && partition("").is_err());
+    }
+}

@@ -1,0 +1,330 @@
+//! Prints chunks of records: verifies checksums, and skips records outside the requested
+//! range, filter and count. Runs on a thread of its own, beside the one that receives.
+
+use super::decode::{Decoding, Decodings};
+use super::fields::Fields;
+use super::filter::Filter;
+use super::format::{Format, RecordPosition, write_json};
+use duramen_client::Chunk;
+use duramen_commands::support::progress::Progress;
+use duramen_commands::support::stdout::settle;
+use duramen_commands::{Class, Failure};
+use duramen_model::batch::{BatchLimits, batches, records, verify_crc};
+use duramen_model::{Offset, Record};
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::sync::Arc;
+use tokio::sync::{mpsc, watch};
+
+/// Formatted records are handed on in pieces of about this size.
+const PIECE_BYTES: usize = 64 << 10;
+
+/// A chunk, and which of its records to print.
+#[derive(Debug)]
+pub struct Piece {
+    pub partition: u32,
+    /// The first offset to print: batches are whole, and may begin earlier.
+    pub first: Offset,
+    /// The offset to stop before.
+    pub end: Offset,
+    pub chunk: Chunk,
+}
+
+/// How far each partition is printed or filtered out: the next offset. Others may follow it.
+pub type Printed = Arc<watch::Sender<BTreeMap<u32, Offset>>>;
+
+/// Prints records.
+pub struct Printer<W> {
+    /// Where to write.
+    pub output: W,
+    /// Set if records are decoded first.
+    pub decoding: Option<Decoding>,
+    /// Which records are printed.
+    pub filter: Filter,
+    /// What a record looks like.
+    pub format: Format,
+    /// The columns, in place of those of the format.
+    pub fields: Option<Fields>,
+    /// Whether the output is a terminal.
+    pub for_terminal: bool,
+    /// How many more are wanted; `None`: all.
+    pub wanted: Option<u64>,
+    /// Progress for people.
+    pub progress: Progress,
+    /// Set if each piece is to be flushed, and reported after that.
+    pub printed: Option<Printed>,
+}
+
+/// Whether more pieces are wanted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Demand {
+    /// Yes.
+    More,
+    /// No: enough was printed, or the reader is gone.
+    Enough,
+}
+
+impl<W: Write> Printer<W> {
+    /// Prints pieces until there are no more, or no more are wanted.
+    /// Flushes whenever no further piece is waiting. Blocks.
+    pub fn run(mut self, mut pieces: mpsc::Receiver<Piece>) -> Result<(), Failure> {
+        let outcome = self.run_through(&mut pieces);
+        self.progress.end();
+        outcome
+    }
+
+    fn run_through(&mut self, pieces: &mut mpsc::Receiver<Piece>) -> Result<(), Failure> {
+        let header = match &self.fields {
+            Some(fields) => fields.header(self.for_terminal),
+            None => self.format.header().into(),
+        };
+        if !settle(self.output.write_all(&header))? {
+            return Ok(());
+        }
+        loop {
+            let piece = match pieces.try_recv() {
+                Ok(piece) => piece,
+                Err(_) => {
+                    if !settle(self.output.flush())? {
+                        return Ok(());
+                    }
+                    match pieces.blocking_recv() {
+                        Some(piece) => piece,
+                        None => return Ok(()),
+                    }
+                }
+            };
+            if self.print(piece)? == Demand::Enough {
+                return settle(self.output.flush()).map(|_| ());
+            }
+        }
+    }
+
+    /// Prints one piece.
+    ///
+    /// # Errors
+    /// A batch has a wrong checksum or offset: none of its records are printed.
+    pub fn print(&mut self, piece: Piece) -> Result<Demand, Failure> {
+        let Piece { partition, first, end, chunk } = piece;
+        let mut next = chunk.base;
+        let mut text = Vec::with_capacity(PIECE_BYTES * 2);
+        let bytes = chunk.batches.len() as u64;
+        let (mut printed, mut unprinted) = (0, None);
+        for batch in batches(&chunk.batches) {
+            let checked =
+                batch.and_then(|(_, batch)| verify_crc(&batch).map(|header| (header, batch)));
+            let (header, batch) = checked.map_err(|error| damaged(next, error.to_string()))?;
+            if header.base_offset < next {
+                let what = format!("its base offset is {}", header.base_offset);
+                return Err(damaged(next, what));
+            }
+            // The node checked sizes when it stored the batches, by its own limits.
+            for record in records(batch, BatchLimits::STORED) {
+                let (offset, mut record) =
+                    record.map_err(|error| damaged(next, error.to_string()))?;
+                if offset < first || offset >= end {
+                    continue;
+                }
+                if self.wanted == Some(0) {
+                    unprinted.get_or_insert(offset);
+                    break;
+                }
+                let decoded = self.decode(&mut record, (partition, offset));
+                if !self.filter.accepts(&record) {
+                    continue;
+                }
+                self.wanted = self.wanted.map(|wanted| wanted - 1);
+                if let Some(decoding) = &self.decoding
+                    && self.format == Format::Text
+                    && self.fields.is_none()
+                {
+                    decoding.quote_value(&mut record, &decoded);
+                }
+                self.write(&mut text, (partition, offset), &record, &decoded);
+                printed += 1;
+                if text.len() >= PIECE_BYTES {
+                    if !settle(self.output.write_all(&text))? {
+                        return Ok(Demand::Enough);
+                    }
+                    text.clear();
+                }
+            }
+            next = header.next_offset();
+        }
+        if next > chunk.next {
+            return Err(damaged(
+                next,
+                format!("the node announced that it ends at {}", chunk.next),
+            ));
+        }
+        self.progress.advance(printed, bytes);
+        let mut is_read = settle(self.output.write_all(&text))?;
+        if let Some(report) = self.printed.as_ref().filter(|_| is_read) {
+            is_read = settle(self.output.flush())?;
+            if is_read {
+                let next = unprinted.unwrap_or(chunk.next);
+                report.send_modify(|printed| printed.extend([(partition, next)]));
+            }
+        }
+        Ok(if is_read && self.wanted != Some(0) { Demand::More } else { Demand::Enough })
+    }
+
+    fn decode(&mut self, record: &mut Record, place: (u32, Offset)) -> Decodings {
+        self.decoding.as_mut().map_or([None, None], |it| it.apply(record, place, &self.progress))
+    }
+
+    fn write(
+        &mut self,
+        text: &mut Vec<u8>,
+        (partition, offset): (u32, Offset),
+        record: &Record,
+        decoded: &Decodings,
+    ) {
+        let Some(fields) = &mut self.fields else {
+            let place = RecordPosition { partition: Some(partition), offset };
+            return match self.format {
+                Format::Json => write_json(text, place, (record, decoded), self.for_terminal),
+                _ => self.format.write(text, place, record, self.for_terminal),
+            };
+        };
+        for note in
+            fields.write(text, (partition, offset), record.value.as_deref(), self.for_terminal)
+        {
+            self.progress.note(&note);
+        }
+    }
+}
+
+fn damaged(offset: Offset, what: String) -> Failure {
+    Failure::new(Class::Io, format!("the batch at offset {offset} arrived damaged"))
+        .cause(what)
+        .advice("`duramen partition check` shows whether it is damaged on disk too")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bytes::{Bytes, BytesMut};
+    use duramen_model::Timestamp;
+    use duramen_model::batch::BatchBuilder;
+    use std::ops::Range;
+
+    /// A batch of records "base", "base + 1", … whose timestamps are ten times their offsets.
+    fn batch(base: u64, count: u64) -> Bytes {
+        let mut builder = BatchBuilder::new();
+        for offset in base..base + count {
+            let time = Timestamp(offset as i64 * 10);
+            builder.push(&Record::of_value(offset.to_string().into_bytes(), time)).unwrap();
+        }
+        builder.finish().unwrap().stamped(Offset(base), 1).into_bytes()
+    }
+
+    fn chunk(base: u64, next: u64, batches: &[Bytes]) -> Chunk {
+        let mut all = BytesMut::new();
+        batches.iter().for_each(|batch| all.extend_from_slice(batch));
+        let batches = all.freeze();
+        Chunk { base: Offset(base), next: Offset(next), high_watermark: Offset(next), batches }
+    }
+
+    /// All records of a chunk, as of partition 0.
+    fn everything(chunk: Chunk) -> Piece {
+        Piece { partition: 0, first: Offset(0), end: Offset(u64::MAX), chunk }
+    }
+
+    fn printer<W: Write>(output: W, wanted: Option<u64>) -> Printer<W> {
+        let progress = Progress::begin(None);
+        let (format, for_terminal, printed) = (Format::Text, false, None);
+        Printer {
+            output,
+            decoding: None,
+            filter: Filter::default(),
+            format,
+            fields: None,
+            for_terminal,
+            wanted,
+            progress,
+            printed,
+        }
+    }
+
+    fn printed(range: Range<u64>, wanted: Option<u64>, chunks: Vec<Chunk>) -> (String, Demand) {
+        let mut output = Vec::new();
+        let mut printer = printer(&mut output, wanted);
+        let mut demand = Demand::More;
+        for chunk in chunks {
+            let (first, end) = (Offset(range.start), Offset(range.end));
+            demand = printer.print(Piece { first, end, ..everything(chunk) }).unwrap();
+            if demand == Demand::Enough {
+                break;
+            }
+        }
+        (String::from_utf8(output).unwrap().replace('\n', " "), demand)
+    }
+
+    #[test]
+    fn records_outside_of_the_range_are_left_out_and_no_more_than_wanted_are_printed() {
+        let chunks = || vec![chunk(0, 5, &[batch(0, 3), batch(3, 2)]), chunk(5, 9, &[batch(5, 4)])];
+        let all = ("0 1 2 3 4 5 6 7 8 ".to_owned(), Demand::More);
+        assert_eq!(printed(0..99, None, chunks()), all);
+        assert_eq!(printed(4..99, None, chunks()).0, "4 5 6 7 8 ");
+        assert_eq!(printed(4..6, None, chunks()).0, "4 5 ");
+        let some = ("1 2 3 ".to_owned(), Demand::Enough);
+        assert_eq!(printed(1..99, Some(3), chunks()), some);
+    }
+
+    #[test]
+    fn a_report_names_the_next_record_that_is_not_printed() {
+        let reached = |wanted| {
+            let (mut output, printed) = (Vec::new(), Printed::default());
+            let mut printer = printer(&mut output, wanted);
+            printer.printed = Some(Arc::clone(&printed));
+            printer.print(everything(chunk(0, 5, &[batch(0, 3), batch(3, 2)]))).unwrap();
+            printed.borrow()[&0]
+        };
+        assert_eq!((reached(None), reached(Some(5))), (Offset(5), Offset(5)));
+        assert_eq!((reached(Some(2)), reached(Some(3))), (Offset(2), Offset(3)));
+    }
+
+    #[test]
+    fn every_damaged_byte_behind_the_stamp_is_noticed_and_nothing_of_the_batch_printed() {
+        let whole = batch(7, 2);
+        for at in 16..whole.len() {
+            let mut bytes = BytesMut::from(&whole[..]);
+            bytes[at] ^= 0x10;
+            let mut output = Vec::new();
+            let mut printer = printer(&mut output, None);
+            let outcome = printer.print(everything(chunk(7, 9, &[bytes.freeze()])));
+            assert_eq!(outcome.map_err(|failure| failure.class), Err(Class::Io), "byte {at}");
+            drop(printer);
+            assert!(output.is_empty(), "byte {at}");
+        }
+    }
+
+    #[test]
+    fn holes_are_passed_and_a_batch_outside_of_its_chunk_is_noticed() {
+        let holes = vec![chunk(0, 12, &[batch(3, 2), batch(9, 1)]), chunk(12, 14, &[])];
+        assert_eq!(printed(0..99, None, holes).0, "3 4 9 ");
+        for wrong in [chunk(8, 9, &[batch(7, 2)]), chunk(7, 8, &[batch(7, 2)])] {
+            assert!(printer(Vec::new(), None).print(everything(wrong)).is_err());
+        }
+    }
+
+    /// A reader that has gone away.
+    struct Closed;
+
+    impl Write for Closed {
+        fn write(&mut self, _: &[u8]) -> std::io::Result<usize> {
+            Err(std::io::ErrorKind::BrokenPipe.into())
+        }
+
+        fn flush(&mut self) -> std::io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn a_reader_that_goes_away_ends_it_without_a_failure() {
+        let mut printer = printer(Closed, None);
+        assert_eq!(printer.print(everything(chunk(0, 1, &[batch(0, 1)]))), Ok(Demand::Enough));
+    }
+}

@@ -1,0 +1,312 @@
+//! Reads one partition or all of them: one after another, or at the same time when following.
+
+use super::print::Piece;
+use super::{ConsumeArgs, Partition};
+use duramen_client::{
+    ClientError, ClusterClient, Consistency, FetchOptions, Position, Selection, Target,
+};
+use duramen_commands::{Class, ClusterAddress, Failure};
+use duramen_model::{Offset, Timestamp};
+use futures_util::stream::{self, FuturesUnordered};
+use futures_util::{StreamExt, TryStreamExt};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::sync::mpsc::Sender;
+use tonic::Code;
+
+/// How long to retry while no node answers.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// How soon to ask again if no node knows the topic yet.
+const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
+/// The size requested for a response: large enough to make its overhead negligible.
+const CHUNK_BYTES: u32 = 256 << 10;
+/// Partitions whose first offsets are requested at the same time.
+const LOCATED_AT_ONCE: usize = 16;
+/// Partitions followed over one connection: a node allows 128 calls on each.
+pub const FOLLOWED_BY_CONNECTION: usize = 100;
+/// The most partitions that one command follows.
+const FOLLOWED_MAX: usize = 500;
+/// How often to check for new partitions when following all of them.
+const LOOK_INTERVAL: Duration = Duration::from_secs(10);
+
+pub struct Reading<'a> {
+    address: &'a ClusterAddress,
+    cluster: ClusterClient,
+    topic: &'a str,
+    partitions: Vec<u32>,
+    /// `partitions` are all partitions of the topic.
+    are_all: bool,
+    position: Position,
+    until: Option<Timestamp>,
+    follow: bool,
+    consistency: Consistency,
+    selection: Selection,
+    /// How far each partition was handed to the printer: the next offset.
+    handed: RefCell<BTreeMap<u32, Offset>>,
+    /// Whether it has said that it waits for the object store.
+    has_waited: Cell<bool>,
+}
+
+/// A partition with the range to read.
+#[derive(Debug, Clone, Copy)]
+pub struct Part {
+    pub partition: u32,
+    pub position: Position,
+    /// Where to stop; `None`: at the end.
+    pub end: Option<Offset>,
+}
+
+impl<'a> Reading<'a> {
+    /// Connects, and finds out which partitions are meant.
+    pub async fn begin(
+        args: &'a ConsumeArgs,
+        position: Position,
+        until: Option<Timestamp>,
+    ) -> Result<Self, Failure> {
+        let cluster = args.cluster.connect(None).await?;
+        let topic = &args.topic;
+        let partitions = match (args.partition, position) {
+            (Some(Partition::Number(number)), _) => vec![number],
+            (None, Position::Offset(_)) => {
+                if let Some(count) = cluster.partitions(topic).await.filter(|count| *count > 1) {
+                    eprintln!(
+                        "note: {topic} has {count} partitions, and an offset belongs to one of \
+                         them: reading partition 0; --partition N chooses another"
+                    );
+                }
+                vec![0]
+            }
+            _ => (0..count(&cluster, topic).await?).collect(),
+        };
+        let is_one = matches!(args.partition, Some(Partition::Number(_)));
+        let are_all = !is_one && !matches!(position, Position::Offset(_));
+        if args.follow && partitions.len() > FOLLOWED_MAX {
+            let error = format!(
+                "{topic} has {} partitions; one command can follow at most {FOLLOWED_MAX}",
+                partitions.len()
+            );
+            return Err(Failure::new(Class::BadInput, error).advice("--partition N chooses one"));
+        }
+        Ok(Self {
+            address: &args.cluster,
+            cluster,
+            topic,
+            partitions,
+            are_all,
+            position,
+            until,
+            follow: args.follow,
+            consistency: args.consistency.into(),
+            selection: args.filter.selection(args.decode),
+            handed: RefCell::default(),
+            has_waited: Cell::default(),
+        })
+    }
+
+    /// Connects, to read the partitions that a group assigns.
+    pub async fn of_group(args: &'a ConsumeArgs, position: Position) -> Result<Self, Failure> {
+        let cluster = args.cluster.connect(None).await?;
+        let partitions = (0..count(&cluster, &args.topic).await?).collect();
+        Ok(Self {
+            address: &args.cluster,
+            cluster,
+            topic: &args.topic,
+            partitions,
+            are_all: false,
+            position,
+            until: None,
+            follow: args.follow,
+            consistency: args.consistency.into(),
+            selection: args.filter.selection(args.decode),
+            handed: RefCell::default(),
+            has_waited: Cell::default(),
+        })
+    }
+
+    /// Reads to the end, or until the printer wants no more.
+    pub async fn run(self, to_print: &Sender<Piece>) -> Result<(), Failure> {
+        if self.follow { self.follow(to_print).await } else { self.read_through(to_print).await }
+    }
+
+    /// Reads one partition after another. All their ranges are determined before the first is read.
+    async fn read_through(&self, to_print: &Sender<Piece>) -> Result<(), Failure> {
+        let parts = stream::iter(&self.partitions).map(|partition| self.locate(*partition));
+        let parts: Vec<Part> = parts.buffered(LOCATED_AT_ONCE).try_collect().await?;
+        for part in parts {
+            self.read(&self.cluster, part, to_print).await?;
+        }
+        Ok(())
+    }
+
+    async fn locate(&self, partition: u32) -> Result<Part, Failure> {
+        let offset_of = async |position| {
+            let target = self.target(partition);
+            let located = self.cluster.offset_of(&target, position, PATIENCE).await;
+            located.map_err(|error| self.failed(partition, error))
+        };
+        let position = match self.position {
+            // A single partition is located when it is opened.
+            position if self.partitions.len() == 1 => position,
+            position @ (Position::Start | Position::Offset(_)) => position,
+            position => Position::Offset(offset_of(position).await?),
+        };
+        let end = match self.until {
+            Some(until) => Some(offset_of(Position::Time(until)).await?),
+            None => None,
+        };
+        Ok(Part { partition, position, end })
+    }
+
+    /// All partitions at the same time, and those added meanwhile.
+    async fn follow(&self, to_print: &Sender<Piece>) -> Result<(), Failure> {
+        let mut clients = vec![self.cluster.clone()];
+        let mut readers = FuturesUnordered::new();
+        let (mut position, mut count) = (self.position, 0);
+        let mut partitions = self.partitions.clone();
+        loop {
+            for partition in partitions.drain(..) {
+                if count / FOLLOWED_BY_CONNECTION == clients.len() {
+                    clients.push(self.connect().await?);
+                }
+                let client = clients[count / FOLLOWED_BY_CONNECTION].clone();
+                let part = Part { partition, position, end: None };
+                readers.push(async move { self.read(&client, part, to_print).await });
+                count += 1;
+            }
+            tokio::select! {
+                Some(ended) = readers.next() => return ended,
+                () = tokio::time::sleep(LOOK_INTERVAL), if self.are_all => {
+                    let now = self.cluster.partitions_now(self.topic).await.unwrap_or(0);
+                    let now = now.min(FOLLOWED_MAX as u32);
+                    partitions.extend(count as u32..now);
+                    // All records of a new partition were added after this command began.
+                    position = Position::Start;
+                }
+            }
+        }
+    }
+
+    /// Reads one partition.
+    pub async fn read(
+        &self,
+        cluster: &ClusterClient,
+        part: Part,
+        to_print: &Sender<Piece>,
+    ) -> Result<(), Failure> {
+        let Part { partition, position, end } = part;
+        let failed = |error| self.failed(partition, error);
+        let options = FetchOptions {
+            position,
+            chunk_bytes_max: CHUNK_BYTES,
+            // No limit here: the node would also count records of the first batch that are skipped.
+            records_max: None,
+            follow: self.follow,
+            consistency: self.consistency,
+        };
+        let mut chunks = loop {
+            let (target, selection) = (self.target(partition), self.selection.clone());
+            match cluster.fetch_selected(&target, options, PATIENCE, selection).await {
+                Err(error) if self.waits_out(&error) => {}
+                fetched => break fetched.map_err(failed)?,
+            }
+        };
+        let first = chunks.first().unwrap_or_default();
+        let end = end.unwrap_or(Offset(u64::MAX));
+        let mut next = first;
+        while next < end {
+            let chunk = match chunks.next().await {
+                Err(error) if self.waits_out(&error) => continue,
+                received => received.map_err(failed)?,
+            };
+            let Some(chunk) = chunk else { break };
+            next = chunk.next;
+            if to_print.send(Piece { partition, first, end, chunk }).await.is_err() {
+                break;
+            }
+            self.handed.borrow_mut().insert(partition, next);
+        }
+        Ok(())
+    }
+
+    /// Whether to go on after this error: a read that follows outlasts an outage of the object store, and says so once.
+    fn waits_out(&self, error: &ClientError) -> bool {
+        let waits = self.follow && error.waits_for_store();
+        if waits && !self.has_waited.replace(true) {
+            eprintln!(
+                "note: waiting for the object store, which has old records of {0}; \
+                 `duramen describe {0}` shows its error",
+                self.topic
+            );
+        }
+        waits
+    }
+
+    /// The first connection to the cluster.
+    pub fn cluster(&self) -> &ClusterClient {
+        &self.cluster
+    }
+
+    /// Another one, because a node limits the calls of each.
+    pub async fn connect(&self) -> Result<ClusterClient, Failure> {
+        self.address.connect(None).await
+    }
+
+    /// Where to begin in a partition. All records of a new one were added after this command began.
+    pub fn position_in(&self, partition: u32) -> Position {
+        if self.partitions.contains(&partition) { self.position } else { Position::Start }
+    }
+
+    /// The topic.
+    pub fn topic(&self) -> &str {
+        self.topic
+    }
+
+    /// How far each partition was handed to the printer since the last call.
+    pub fn take_handed(&self) -> BTreeMap<u32, Offset> {
+        self.handed.take()
+    }
+
+    fn target(&self, partition: u32) -> Target {
+        Target { topic: self.topic.to_owned(), partition }
+    }
+
+    fn failed(&self, partition: u32, error: ClientError) -> Failure {
+        let is_deleted =
+            error.code() == Some(Code::NotFound) && error.to_string().contains("deleted");
+        let mut failure = Failure::from(error);
+        if is_deleted {
+            failure.error = format!("{} was deleted while it was read", self.topic);
+            failure.cause = None;
+            return failure.advice(
+                "`duramen topic list` shows whether a new topic has this name; repeat the command \
+                 to read that one",
+            );
+        }
+        if self.partitions.len() > 1 {
+            failure.error = format!("partition {partition}: {}", failure.error);
+        }
+        failure
+    }
+}
+
+/// How many partitions a topic has.
+async fn count(cluster: &ClusterClient, topic: &str) -> Result<u32, Failure> {
+    if let Some(count) = cluster.partitions(topic).await {
+        return Ok(count);
+    }
+    // Either the topic does not exist, or a new node does not know it yet: a read shows which.
+    cluster.offset_of(&Target::topic(topic), Position::Start, PATIENCE).await?;
+    let described = async {
+        loop {
+            if let Some(count) = cluster.partitions_now(topic).await {
+                return count;
+            }
+            tokio::time::sleep(ASK_AGAIN_AFTER).await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, described).await.map_err(|_| {
+        Failure::new(Class::Temporary, format!("no node knows how many partitions {topic} has"))
+            .advice("retry a little later, or read --partition 0")
+    })
+}

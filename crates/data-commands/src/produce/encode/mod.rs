@@ -1,0 +1,369 @@
+//! Encodes lines, values or files as record batches. One thread reads and one
+//! encodes, so that neither waits for the network, nor the network for them.
+//!
+//! Batches are sent in runs. A run holds consecutive lines, even if keys spread them
+//! over several partitions. So the number of acknowledged lines shows where to continue.
+
+mod writer;
+
+#[cfg(test)]
+mod tests;
+
+use super::lines::LineSplitter;
+use super::notes::LineNotes;
+use super::schemas::Schemas;
+use crate::input::{Entry, InputError, Reader, Sink};
+use bytes::Bytes;
+use duramen_commands::support::progress::Progress;
+use duramen_commands::{Class, Failure};
+use duramen_model::batch::Compression;
+use duramen_model::{Clock, SystemClock, Timestamp};
+use duramen_schemas::limits::STACK_BYTES;
+use std::io::{self, Read};
+use std::num::NonZeroU32;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TryRecvError, sync_channel};
+use std::thread;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use writer::Writer;
+
+/// How much is read at once.
+const PIECE_BYTES: usize = 256 << 10;
+/// Pieces that were read and not yet split.
+const PIECES_WAITING_MAX: usize = 4;
+/// Runs that may wait to be sent.
+const BATCHES_WAITING_MAX: usize = 2;
+/// After this silence of the input, rows are no longer held to find a header.
+const SILENCE_MAX: Duration = Duration::from_secs(1);
+/// A longer line exceeds any node's limit, so it is not read further.
+const UNFINISHED_BYTES_MAX: usize = 1 << 30;
+
+/// The source of the records.
+pub enum Input {
+    /// Each line is a record.
+    Lines(Box<dyn Read + Send>),
+    /// The reader finds the records.
+    File(Box<dyn Read + Send>, Box<Reader>),
+    /// Each value is a record, newlines included.
+    Values(Vec<Vec<u8>>),
+}
+
+/// How lines become batches.
+#[derive(Debug, Clone)]
+pub struct EncodeOptions {
+    /// A batch is sent when it has this many records.
+    pub records_max: usize,
+    /// A batch is sent when it has this many bytes, or one larger record.
+    pub bytes_max: usize,
+    /// The part of a line before the first of these is the key.
+    pub key_separator: Option<Vec<u8>>,
+    /// The key of records whose line has none.
+    pub key: Option<Vec<u8>>,
+    /// Each line is a key, and its record has no value.
+    pub are_tombstones: bool,
+    /// The headers of every record.
+    pub headers: Vec<(String, Vec<u8>)>,
+    /// How records are spread over partitions; `None`: all go to one.
+    pub spread: Option<Spread>,
+    /// How batches are compressed.
+    pub compression: Compression,
+    /// The schemas that keys and values are written with.
+    pub schemas: Arc<Schemas>,
+    /// Prints the notes.
+    pub progress: Progress,
+}
+
+/// How records are spread over partitions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Spread {
+    pub partitions: NonZeroU32,
+    pub by: By,
+    /// The first partition: random, so that many single records are spread as well.
+    pub turn: u32,
+}
+
+/// What chooses a record's partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum By {
+    /// Each partition has its turn.
+    Turn,
+    /// The key; records without one take turns.
+    Key,
+    /// The partition that the record names, or else 0.
+    Record,
+}
+
+/// A run of lines, ready to send.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Encoded {
+    /// The batches as they are stored, each with its partition if records are spread.
+    pub batches: Vec<(Option<u32>, Bytes)>,
+    /// How many records it holds.
+    pub records: u64,
+    /// Their size in the input, newlines included (unit: bytes).
+    pub input_bytes: u64,
+    /// Its largest line.
+    pub largest: Largest,
+    /// The last line of its last record.
+    pub last_line: u64,
+}
+
+/// The largest line of a run, which may exceed a node's limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Largest {
+    /// Counted from 1.
+    pub line: u64,
+    pub bytes: usize,
+}
+
+/// Starts to read and encode `input`. If that fails, the error comes last.
+pub fn start(
+    input: Input,
+    options: EncodeOptions,
+) -> io::Result<mpsc::Receiver<Result<Encoded, Failure>>> {
+    let (pieces, cut) = sync_channel(PIECES_WAITING_MAX);
+    let (batches, encoded) = mpsc::channel(BATCHES_WAITING_MAX);
+    let (bytes, reader, values) = match input {
+        Input::Lines(bytes) => (Some(bytes), None, Vec::new()),
+        Input::File(bytes, reader) => (Some(bytes), Some(reader), Vec::new()),
+        Input::Values(values) => (None, None, values),
+    };
+    if let Some(bytes) = bytes {
+        thread::Builder::new().name("reader".into()).spawn(move || read(bytes, &pieces))?;
+    }
+    thread::Builder::new().name("encoder".into()).stack_size(STACK_BYTES).spawn(move || {
+        let mut encoder = Encoder::new(options, reader);
+        let mut send = |encoded| batches.blocking_send(Ok(encoded)).map_err(|_| Stop::Unwanted);
+        let mut outcome = encoder.take_values(&values, SystemClock::new().wall(), &mut send);
+        if outcome.is_ok() {
+            outcome = encode(&mut encoder, &cut, &mut send);
+        }
+        if let Err(Stop::Failed(failure)) = outcome {
+            // Send everything before the failed line first, so that this line is always the one to continue with.
+            if encoder.flush(&mut send).is_err() {
+                return;
+            }
+            // If nobody receives any more, another failure was reported first.
+            let _ = batches.blocking_send(Err(failure));
+        }
+    })?;
+    Ok(encoded)
+}
+
+fn read(mut input: Box<dyn Read + Send>, pieces: &SyncSender<io::Result<Vec<u8>>>) {
+    loop {
+        let mut piece = vec![0; PIECE_BYTES];
+        let read = input.read(&mut piece);
+        let sent = match read {
+            Ok(0) => return,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+            Ok(length) => {
+                piece.truncate(length);
+                pieces.send(Ok(piece))
+            }
+            Err(error) => {
+                // Stop after an error: later input would follow a gap.
+                let _ = pieces.send(Err(error));
+                return;
+            }
+        };
+        if sent.is_err() {
+            return;
+        }
+    }
+}
+
+/// Why encoding stops early.
+enum Stop {
+    Failed(Failure),
+    /// The receiver is gone.
+    Unwanted,
+}
+
+fn encode(
+    encoder: &mut Encoder,
+    pieces: &Receiver<io::Result<Vec<u8>>>,
+    send: Emit<'_>,
+) -> Result<(), Stop> {
+    let clock = SystemClock::new();
+    loop {
+        let piece = match pieces.try_recv() {
+            Ok(piece) => piece,
+            Err(TryRecvError::Empty) => {
+                // The input pauses: send what there is now, without waiting for more.
+                encoder.flush(send)?;
+                let mut next = pieces.recv_timeout(SILENCE_MAX);
+                if matches!(next, Err(RecvTimeoutError::Timeout)) {
+                    encoder.pause(clock.wall(), send)?;
+                    next = pieces.recv().map_err(Into::into);
+                }
+                let Ok(piece) = next else { break };
+                piece
+            }
+            Err(TryRecvError::Disconnected) => break,
+        };
+        let piece = piece.map_err(|error| {
+            Stop::Failed(Failure::io(
+                format!("cannot read the input after line {}", encoder.output.writer.last_line),
+                &error,
+            ))
+        })?;
+        encoder.take(&piece, clock.wall(), send)?;
+    }
+    encoder.finish(clock.wall(), send)
+}
+
+type Emit<'s> = &'s mut dyn FnMut(Encoded) -> Result<(), Stop>;
+
+impl From<InputError> for Stop {
+    fn from(error: InputError) -> Self {
+        let failure = Failure::new(Class::BadInput, error.to_string());
+        Self::Failed(failure.cause(error.cause).advice(error.advice))
+    }
+}
+
+/// Finds the records in the input, and encodes them.
+struct Encoder {
+    splitter: LineSplitter,
+    /// Takes the place of the splitter, unless the input is plain lines.
+    reader: Option<Box<Reader>>,
+    output: Output,
+}
+
+struct Output {
+    writer: Writer,
+    notes: LineNotes,
+    options: EncodeOptions,
+}
+
+/// Takes the records that a reader finds in one piece.
+struct FileSink<'s> {
+    output: &'s mut Output,
+    now: Timestamp,
+    send: Emit<'s>,
+}
+
+impl Sink for FileSink<'_> {
+    type Error = Stop;
+
+    fn record(&mut self, entry: Entry<'_>) -> Result<(), Stop> {
+        self.output.writer.push(entry, 0, self.now, self.send)
+    }
+
+    fn note(&mut self, text: &str) {
+        self.output.options.progress.note(text);
+    }
+}
+
+impl Encoder {
+    fn new(options: EncodeOptions, reader: Option<Box<Reader>>) -> Self {
+        let output = Output { writer: Writer::new(&options), notes: LineNotes::default(), options };
+        Self { splitter: LineSplitter::default(), reader, output }
+    }
+
+    fn take(&mut self, piece: &[u8], now: Timestamp, send: Emit<'_>) -> Result<(), Stop> {
+        let Self { splitter, reader, output } = self;
+        if let Some(reader) = reader {
+            // Counted by piece: after decoding, a row no longer has its size in the file.
+            output.writer.input_bytes += piece.len() as u64;
+            return reader.take(piece, &mut FileSink { output, now, send });
+        }
+        splitter.split(piece, |line| output.line(line, 1, now, send))?;
+        let unfinished = splitter.unfinished_bytes();
+        if unfinished > UNFINISHED_BYTES_MAX {
+            return Err(too_large(output.writer.last_line + 1, unfinished, UNFINISHED_BYTES_MAX));
+        }
+        Ok(())
+    }
+
+    fn take_values(
+        &mut self,
+        values: &[Vec<u8>],
+        now: Timestamp,
+        send: Emit<'_>,
+    ) -> Result<(), Stop> {
+        values.iter().try_for_each(|value| self.output.value(value, 0, now, send))
+    }
+
+    fn flush(&mut self, send: Emit<'_>) -> Result<(), Stop> {
+        self.output.writer.flush(send)
+    }
+
+    fn pause(&mut self, now: Timestamp, send: Emit<'_>) -> Result<(), Stop> {
+        if let Some(reader) = &mut self.reader {
+            reader.pause(&mut FileSink { output: &mut self.output, now, send })?;
+        }
+        self.flush(send)
+    }
+
+    fn finish(&mut self, now: Timestamp, send: Emit<'_>) -> Result<(), Stop> {
+        let Self { splitter, reader, output } = self;
+        match reader {
+            Some(reader) => reader.finish(&mut FileSink { output, now, send })?,
+            None => splitter.finish(|line| output.line(line, 0, now, send))?,
+        }
+        self.flush(send)
+    }
+}
+
+impl Output {
+    fn line(
+        &mut self,
+        line: &[u8],
+        newline_bytes: u64,
+        now: Timestamp,
+        send: Emit<'_>,
+    ) -> Result<(), Stop> {
+        let number = self.writer.last_line + 1;
+        if number == 1
+            && let Some(note) = LineNotes::encoding(line)
+        {
+            self.options.progress.note(&note);
+        }
+        if newline_bytes > 0
+            && let Some(note) = self.notes.line_end(number, line)
+        {
+            self.options.progress.note(&note);
+        }
+        self.value(line, newline_bytes, now, send)
+    }
+
+    fn value(
+        &mut self,
+        text: &[u8],
+        newline_bytes: u64,
+        now: Timestamp,
+        send: Emit<'_>,
+    ) -> Result<(), Stop> {
+        let line = self.writer.last_line + 1;
+        let separator = self.options.key_separator.as_deref();
+        let (key, value) = split_key(text, separator);
+        if let (Some(separator), None) = (separator, key)
+            && let Some(note) = self.notes.lacks_separator(line, separator)
+        {
+            self.options.progress.note(&note);
+        }
+        let (key, value) =
+            if self.options.are_tombstones { (Some(text), None) } else { (key, Some(value)) };
+        let entry = Entry { line, last_line: line, key, value, ..Entry::default() };
+        self.writer.push(entry, text.len() as u64 + newline_bytes, now, send)
+    }
+}
+
+fn too_large(line: u64, bytes: usize, bytes_max: usize) -> Stop {
+    Stop::Failed(
+        Failure::new(Class::BadInput, format!("line {line} is too large for a record"))
+            .cause(format!("it has at least {bytes} bytes; {bytes_max} are allowed"))
+            .advice("split or leave out that line"),
+    )
+}
+
+/// Splits a line into key and value. Without a separator there is no key.
+fn split_key<'l>(line: &'l [u8], separator: Option<&[u8]>) -> (Option<&'l [u8]>, &'l [u8]) {
+    let found = separator.and_then(|separator| {
+        let at = line.windows(separator.len()).position(|window| window == separator)?;
+        Some((&line[..at], &line[at + separator.len()..]))
+    });
+    found.map_or((None, line), |(key, value)| (Some(key), value))
+}

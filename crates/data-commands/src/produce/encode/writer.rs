@@ -1,0 +1,154 @@
+//! Gathers records into a batch for each partition, and gives them out in runs.
+
+use super::{By, Emit, EncodeOptions, Encoded, Largest, Spread, Stop, too_large};
+use crate::input::Entry;
+use duramen_client::partition_of_key;
+use duramen_commands::{Class, Failure};
+use duramen_model::Timestamp;
+use duramen_model::batch::{BatchBuilder, BatchError, HEADER_BYTES};
+use std::collections::BTreeMap;
+
+/// The most that the records of a run hold, however many batches it has (unit: bytes).
+const RUN_BYTES_MAX: usize = 16 << 20;
+
+pub struct Writer {
+    /// One builder for each partition; only partition 0 if records are not spread.
+    builders: BTreeMap<u32, BatchBuilder>,
+    options: EncodeOptions,
+    records: u64,
+    run_bytes: usize,
+    /// The input that the next run accounts for (unit: bytes).
+    pub input_bytes: u64,
+    largest: Largest,
+    /// The last line of the last record.
+    pub last_line: u64,
+    /// The next partition in turn.
+    turn: u32,
+}
+
+impl Writer {
+    pub fn new(options: &EncodeOptions) -> Self {
+        Self {
+            builders: BTreeMap::new(),
+            options: options.clone(),
+            records: 0,
+            run_bytes: 0,
+            input_bytes: 0,
+            largest: Largest::default(),
+            last_line: 0,
+            turn: options.spread.map_or(0, |spread| spread.turn),
+        }
+    }
+
+    /// Adds a record, which takes `input_bytes` in the input.
+    pub fn push(
+        &mut self,
+        entry: Entry<'_>,
+        input_bytes: u64,
+        now: Timestamp,
+        send: Emit<'_>,
+    ) -> Result<(), Stop> {
+        let (line, EncodeOptions { schemas, key, .. }) = (entry.line, &self.options);
+        let key = schemas.key(line, entry.key.or(key.as_deref())).map_err(Stop::Failed)?;
+        let value = schemas.value(line, entry.value).map_err(Stop::Failed)?;
+        let entry = Entry {
+            key: key.as_deref().or(entry.key),
+            value: value.as_deref().or(entry.value),
+            ..entry
+        };
+        let place = self.place(&entry)?;
+        let pushed = match self.push_to(place, &entry, now) {
+            Err(BatchError::Full) => {
+                self.flush(send)?;
+                self.push_to(place, &entry, now)
+            }
+            pushed => pushed,
+        };
+        let bytes = pushed.map_err(|error| match error {
+            BatchError::RecordTooLarge { record_bytes, record_bytes_max } => {
+                too_large(line, record_bytes, record_bytes_max)
+            }
+            error => Stop::Failed(
+                Failure::new(Class::BadInput, format!("line {line} cannot be a record"))
+                    .cause(error.to_string()),
+            ),
+        })?;
+        self.input_bytes += input_bytes;
+        self.run_bytes += bytes;
+        self.records += 1;
+        self.last_line = entry.last_line;
+        if bytes >= self.largest.bytes {
+            self.largest = Largest { line, bytes };
+        }
+        let builder = &self.builders[&place];
+        let is_full = builder.len() >= self.options.records_max
+            || builder.estimated_bytes() >= self.options.bytes_max
+            || self.run_bytes >= RUN_BYTES_MAX;
+        if is_full { self.flush(send) } else { Ok(()) }
+    }
+
+    pub fn flush(&mut self, send: Emit<'_>) -> Result<(), Stop> {
+        let records = std::mem::take(&mut self.records);
+        if records == 0 {
+            return Ok(());
+        }
+        self.run_bytes = 0;
+        let input_bytes = std::mem::take(&mut self.input_bytes);
+        let largest = std::mem::take(&mut self.largest);
+        let is_parted = self.options.spread.is_some();
+        let finished = self.builders.iter_mut().filter_map(|(place, builder)| {
+            let batch = builder.finish()?.into_bytes();
+            Some((is_parted.then_some(*place), batch))
+        });
+        let (batches, last_line) = (finished.collect(), self.last_line);
+        send(Encoded { batches, records, input_bytes, largest, last_line })
+    }
+
+    /// The partition for a record; 0 if records are not spread.
+    fn place(&mut self, entry: &Entry<'_>) -> Result<u32, Stop> {
+        let Some(Spread { partitions, by, .. }) = self.options.spread else { return Ok(0) };
+        match (by, entry.key.or(self.options.key.as_deref())) {
+            (By::Record, _) => {
+                let partition = entry.partition.unwrap_or(0);
+                if partition < partitions.get() {
+                    return Ok(partition);
+                }
+                let error = format!("line {} belongs to partition {partition}", entry.line);
+                let last = partitions.get() - 1;
+                Err(Stop::Failed(
+                    Failure::new(Class::BadInput, error)
+                        .cause(format!("the topic's last partition is {last}"))
+                        .advice(
+                            "use a topic with as many partitions as the original, or choose \
+                             anew with --partition key, any or a number",
+                        ),
+                ))
+            }
+            (By::Key, Some(key)) => Ok(partition_of_key(key, partitions.get())),
+            _ => {
+                let turn = self.turn % partitions;
+                self.turn = turn + 1;
+                Ok(turn)
+            }
+        }
+    }
+
+    /// Returns by how much the batch has grown, without its header (unit: bytes).
+    fn push_to(
+        &mut self,
+        place: u32,
+        entry: &Entry<'_>,
+        now: Timestamp,
+    ) -> Result<usize, BatchError> {
+        let compression = self.options.compression;
+        let new = || BatchBuilder::new().with_compression(compression);
+        let builder = self.builders.entry(place).or_insert_with(new);
+        let key = entry.key.or(self.options.key.as_deref());
+        let own = entry.headers.iter().map(|header| (header.key.as_str(), header.value.as_deref()));
+        let given = self.options.headers.iter();
+        let given = given.map(|(name, value)| (name.as_str(), Some(value.as_slice())));
+        let before = builder.estimated_bytes().max(HEADER_BYTES);
+        builder.push_parts(key, entry.value, own.chain(given), entry.timestamp.unwrap_or(now))?;
+        Ok(builder.estimated_bytes() - before)
+    }
+}

@@ -1,0 +1,189 @@
+//! The flags that say how a file is read, and which of them go together.
+
+use crate::input::{Encoding, Escapes, Format, Options, Quote};
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, ValueEnum, value_parser};
+use duramen_commands::{Class, Failure};
+
+/// What the input holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Kind {
+    /// Each line is a record, byte for byte
+    Lines,
+    /// Each row becomes a JSON object of texts
+    Csv,
+    /// Each line is a JSON value
+    Jsonl,
+    /// What `consume --format json` writes: keys, values, headers, times and partitions
+    Records,
+}
+
+/// Whose backslash escapes a file has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Writer {
+    /// Backslashes are ordinary characters
+    None,
+    /// Within quotes, a backslash stands before a quote or a backslash
+    Spark,
+    /// A backslash escapes the next character in any cell, and \N is null; also for PostgreSQL's COPY
+    Mysql,
+}
+
+/// Arguments of `duramen produce` about the input's format.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Files")]
+pub struct FileArgs {
+    /// What the input holds [default: lines].
+    #[arg(long, value_name = "FORMAT", conflicts_with = "values")]
+    input: Option<Kind>,
+    /// csv, jsonl: take the key from this column, or JSON path such as user.id, and choose the
+    /// partition by it.
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    key_field: Option<String>,
+    /// csv: the names of the columns, for a file without a header.
+    #[arg(long, value_name = "A,B,…", value_parser = columns, conflicts_with = "header_line")]
+    columns: Option<Columns>,
+    /// csv: the character between cells, or `tab` [default: found in the file].
+    #[arg(long, value_name = "CHARACTER", value_parser = separator)]
+    separator: Option<u8>,
+    /// csv: the character that encloses cells, or `none` if quotes are ordinary characters, as in many
+    /// files with tabs [default: "].
+    #[arg(long, value_name = "CHARACTER", value_parser = quote)]
+    quote: Option<Quote>,
+    /// csv: read backslash escapes as this program writes them [default: none].
+    #[arg(long, value_name = "STYLE")]
+    escapes: Option<Writer>,
+    /// csv: the line with the names of the columns; lines above it are left out.
+    #[arg(long, value_name = "LINE", value_parser = value_parser!(u64).range(1..))]
+    header_line: Option<u64>,
+    /// csv: take cells that are missing at the end of a row as empty.
+    #[arg(long)]
+    pad_rows: bool,
+    /// csv, jsonl, records: the encoding of a file without a byte-order mark, such as windows-1252
+    /// [default: utf-8].
+    #[arg(long, value_name = "NAME", value_parser = encoding)]
+    encoding: Option<&'static Encoding>,
+    /// csv, jsonl, records: leave out the records before this line, to continue after an error.
+    #[arg(long, value_name = "LINE", value_parser = value_parser!(u64).range(1..))]
+    from_line: Option<u64>,
+}
+
+/// The names that `--columns` gives.
+#[derive(Debug, Clone)]
+pub struct Columns(pub Vec<String>);
+
+impl FileArgs {
+    /// `None`: plain lines.
+    pub fn format(&self) -> Option<Format> {
+        match self.input? {
+            Kind::Lines => None,
+            Kind::Csv => Some(Format::Csv),
+            Kind::Jsonl => Some(Format::Jsonl),
+            Kind::Records => Some(Format::Records),
+        }
+    }
+
+    pub fn default_to_jsonl(&mut self) {
+        self.input.get_or_insert(Kind::Jsonl);
+    }
+
+    pub fn has_key_field(&self) -> bool {
+        self.key_field.is_some()
+    }
+
+    pub fn options(&self) -> Options {
+        Options {
+            encoding: self.encoding,
+            key_field: self.key_field.clone(),
+            from_line: self.from_line.unwrap_or(0),
+            columns: self.columns.clone().map(|columns| columns.0),
+            separator: self.separator,
+            header_line: self.header_line,
+            pads_rows: self.pad_rows,
+            quote: self.quote,
+            escapes: self.escapes.map(|writer| match writer {
+                Writer::None => Escapes::None,
+                Writer::Spark => Escapes::Spark,
+                Writer::Mysql => Escapes::Mysql,
+            }),
+            ..Options::default()
+        }
+    }
+
+    /// Rejects flags that would have no effect on this format.
+    pub fn check(&self, has_record_key: bool, has_key_separator: bool) -> Result<(), Failure> {
+        use Kind::{Csv, Jsonl, Lines, Records};
+        let flags: [(&str, bool, &[Kind]); 11] = [
+            ("--key-field", self.key_field.is_some(), &[Csv, Jsonl]),
+            ("--columns", self.columns.is_some(), &[Csv]),
+            ("--separator", self.separator.is_some(), &[Csv]),
+            ("--quote", self.quote.is_some(), &[Csv]),
+            ("--escapes", self.escapes.is_some(), &[Csv]),
+            ("--header-line", self.header_line.is_some(), &[Csv]),
+            ("--pad-rows", self.pad_rows, &[Csv]),
+            ("--encoding", self.encoding.is_some(), &[Csv, Jsonl, Records]),
+            ("--from-line", self.from_line.is_some(), &[Csv, Jsonl, Records]),
+            ("--record-key", has_record_key, &[Lines, Csv, Jsonl]),
+            ("--key-separator", has_key_separator, &[Lines]),
+        ];
+        let kind = self.input.unwrap_or(Lines);
+        let name = |kind: &Kind| format!("--input {kind:?}").to_lowercase();
+        match flags.iter().find(|(_, is_given, kinds)| *is_given && !kinds.contains(&kind)) {
+            None => self.check_separator(),
+            Some((flag, _, kinds)) => {
+                let kinds = kinds.iter().map(name).collect::<Vec<_>>().join(" or ");
+                let error = format!("{flag} does not apply to {}", name(&kind));
+                Err(Failure::new(Class::BadInput, error)
+                    .advice(format!("leave it out, or give {kinds}")))
+            }
+        }
+    }
+
+    fn check_separator(&self) -> Result<(), Failure> {
+        let has_escapes = self.escapes.is_some_and(|writer| writer != Writer::None);
+        let other = match self.separator {
+            Some(separator) if self.quote == Some(Quote::Character(separator)) => "--quote",
+            Some(b'\\') if has_escapes => "--escapes",
+            _ => return Ok(()),
+        };
+        let error = format!("--separator and {other} need the same character");
+        Err(Failure::new(Class::BadInput, error).advice("correct or leave out one of them"))
+    }
+}
+
+fn quote(text: &str) -> Result<Quote, String> {
+    match text.as_bytes() {
+        b"none" | b"" => Ok(Quote::None),
+        [byte] if byte.is_ascii_punctuation() && !b",;|\\".contains(byte) => {
+            Ok(Quote::Character(*byte))
+        }
+        _ => {
+            Err("expected `none`, or one punctuation mark other than , ; | \\ such as \"'\"".into())
+        }
+    }
+}
+
+/// Parses the value of `--columns`.
+pub fn columns(text: &str) -> Result<Columns, String> {
+    let names: Vec<String> = text.split(',').map(|name| name.trim().to_owned()).collect();
+    for (position, name) in names.iter().enumerate() {
+        if name.is_empty() || names[..position].contains(name) {
+            return Err("each column needs a name of its own, as in id,name,city".into());
+        }
+    }
+    Ok(Columns(names))
+}
+
+fn separator(text: &str) -> Result<u8, String> {
+    match text.as_bytes() {
+        b"tab" | b"\t" | b"\\t" => Ok(b'\t'),
+        [byte] if byte.is_ascii_punctuation() && *byte != b'"' => Ok(*byte),
+        _ => Err("expected `tab` or one punctuation mark, such as ';'".into()),
+    }
+}
+
+fn encoding(text: &str) -> Result<&'static Encoding, String> {
+    Encoding::for_label_no_replacement(text.as_bytes()).ok_or_else(|| {
+        "expected an encoding such as utf-8, utf-16le, windows-1252, shift_jis or gbk".into()
+    })
+}

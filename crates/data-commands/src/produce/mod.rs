@@ -1,0 +1,384 @@
+//! `duramen produce`: appends lines, values or the rows of a file as records.
+
+mod encode;
+mod file;
+mod ledger;
+mod lines;
+mod notes;
+mod report;
+mod schemas;
+mod send;
+
+pub(super) use file::{Columns, columns};
+pub(super) use lines::LineSplitter;
+
+use crate::input::{Format, Reader};
+use clap::builder::NonEmptyStringValueParser;
+use clap::{ArgGroup, Args};
+use duramen_client::{ClusterClient, ProducerOptions};
+use duramen_commands::support::path::path_text;
+use duramen_commands::support::progress::Progress;
+use duramen_commands::support::stdout;
+use duramen_commands::support::traced::Traced;
+use duramen_commands::{Class, ClusterAddress, Failure, block_on};
+use duramen_guards::chance_of_machine;
+use duramen_model::batch::Compression;
+use duramen_model::{Clock, SystemClock};
+use duramen_ops::settings::ByteSize;
+use encode::{By, EncodeOptions, Input, Spread};
+use file::FileArgs;
+use ledger::Ledger;
+use report::{as_json, as_sentence, with_place};
+use schemas::{SchemaArgs, Schemas};
+use send::Sending;
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, IsTerminal, Read};
+use std::num::{NonZeroU32, NonZeroUsize};
+use std::os::unix::ffi::OsStringExt;
+use std::sync::{Arc, Once};
+use std::time::Duration;
+
+/// Arguments of `duramen produce`.
+#[derive(Debug, Args)]
+#[command(
+    group = ArgGroup::new("keys").args(["record_key", "key_separator", "key_field", "tombstones"]),
+    group = ArgGroup::new("keyed").multiple(true).args(["record_key", "key_separator", "key_field", "input", "tombstones"]),
+    after_help = "\
+Without --input, each line is a record: all bytes before the newline. The last line needs no
+newline. Lines are appended in order. If one cannot be stored, or the connection is lost, the error
+says how many records are acknowledged, and from which line to continue."
+)]
+pub struct ProduceArgs {
+    /// The topic.
+    #[arg(default_value = "log")]
+    topic: String,
+    /// The records to append, instead of lines.
+    #[arg(value_name = "VALUE", conflicts_with = "file")]
+    values: Vec<OsString>,
+    /// The file to read; - is standard input.
+    #[arg(short, long, value_name = "FILE", default_value = "-", value_parser = path_text())]
+    file: String,
+    /// The key of every record.
+    #[arg(short = 'k', long, value_name = "KEY")]
+    record_key: Option<OsString>,
+    /// A header of every record; can be repeated.
+    #[arg(short = 'H', long = "header", value_name = "NAME=VALUE", value_parser = header)]
+    headers: Vec<(String, Vec<u8>)>,
+    /// Split each line at the first TEXT into key and value; a line without it has no key.
+    #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
+    key_separator: Option<String>,
+    /// Take each line or VALUE as a key, and append a record without a value for it. In a compacted
+    /// topic that deletes the key, if it goes to the key's partition: see --partition.
+    #[arg(long, conflicts_with = "input")]
+    tombstones: bool,
+    /// Maximum number of records in a batch. If the input pauses, a smaller batch is sent.
+    #[arg(long, value_name = "RECORDS", default_value = "4000")]
+    batch: NonZeroUsize,
+    /// Size at which a batch is sent.
+    #[arg(long, value_name = "SIZE", default_value = "512KiB")]
+    batch_bytes: ByteSize,
+    /// Maximum number of unacknowledged batches of a partition; at most 5, unless --no-idempotence
+    /// is given.
+    #[arg(long, value_name = "BATCHES", default_value = "16")]
+    outstanding: NonZeroU32,
+    /// Compression of the batches: none, gzip, snappy, lz4 or zstd.
+    #[arg(long, value_name = "KIND", default_value = "none")]
+    compression: Compression,
+    /// Print a summary as JSON on standard output.
+    #[arg(long)]
+    json: bool,
+    /// The partition for the records: its number; `key`, to choose it by the record's key as
+    /// Kafka's Java client does; or `any`, to use all partitions in turn. Records without a key also use
+    /// them in turn. Records keep their order within a partition [default: 0; with --key-field
+    /// `key`; with --input records each record's own].
+    #[arg(long, value_name = "N|key|any", value_parser = partition, requires_if("key", "keyed"))]
+    partition: Option<Partition>,
+    /// How long to retry a batch, with new leaders if necessary. Waiting for a quota does not count.
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = positive_duration)]
+    deadline: Duration,
+    /// Do not number the batches, and do not resend a batch that was not answered. By default,
+    /// batches are numbered, so that each is stored once even if it is sent several times.
+    #[arg(long)]
+    no_idempotence: bool,
+    /// false: send only to the first address, which rejects records for partitions that it does not
+    /// lead.
+    #[arg(long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
+    forward: bool,
+    /// Ask the node for a line in its audit log for each batch, without the records. Nodes of
+    /// version 0.2 and earlier write none.
+    #[arg(long)]
+    audit: bool,
+    #[command(flatten)]
+    cluster: ClusterAddress,
+    #[command(flatten)]
+    format: FileArgs,
+    #[command(flatten)]
+    schemas: SchemaArgs,
+}
+
+/// Which partition lines go to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Partition {
+    Number(u32),
+    /// By the record's key.
+    Key,
+    /// Each in turn.
+    Any,
+    /// The one that an exported record names.
+    Own,
+}
+
+impl ProduceArgs {
+    /// The partition that was asked for, or that follows from the input.
+    fn chosen(&self) -> Option<Partition> {
+        let is_export = self.format.format() == Some(Format::Records);
+        let by_field = self.format.has_key_field().then_some(Partition::Key);
+        self.partition.or(by_field).or(is_export.then_some(Partition::Own))
+    }
+
+    /// Rejects flags that do not go together.
+    fn check(&self) -> Result<(), Failure> {
+        let (has_key, has_separator) = (self.record_key.is_some(), self.key_separator.is_some());
+        self.format.check(has_key, has_separator)?;
+        let has_keys = has_key
+            || has_separator
+            || self.tombstones
+            || self.format.has_key_field()
+            || self.format.format() == Some(Format::Records);
+        if self.partition == Some(Partition::Key) && !has_keys {
+            return Err(Failure::new(Class::BadInput, "--partition key needs keys")
+                .advice("give --key-field for csv and jsonl, or --key-separator for lines"));
+        }
+        Ok(())
+    }
+
+    /// The one partition for all records; `None`: they are spread.
+    fn number(&self) -> Option<u32> {
+        match self.chosen() {
+            None => Some(0),
+            Some(Partition::Number(number)) => Some(number),
+            Some(Partition::Key | Partition::Any | Partition::Own) => None,
+        }
+    }
+}
+
+fn partition(text: &str) -> Result<Partition, String> {
+    match text {
+        "key" => Ok(Partition::Key),
+        "any" => Ok(Partition::Any),
+        text => text
+            .parse()
+            .map(Partition::Number)
+            .map_err(|_| "expected a number, `key` or `any`".into()),
+    }
+}
+
+fn header(text: &str) -> Result<(String, Vec<u8>), String> {
+    let (name, value) = text.split_once('=').ok_or("a header is NAME=VALUE")?;
+    if name.is_empty() {
+        return Err("a header needs a name: NAME=VALUE".into());
+    }
+    Ok((name.to_owned(), value.as_bytes().to_vec()))
+}
+
+fn positive_duration(text: &str) -> Result<Duration, String> {
+    let time = duramen_commands::support::duration::duration(text)?;
+    if time.is_zero() { Err("expected a time above zero, such as 30s".into()) } else { Ok(time) }
+}
+
+/// Appends all lines or values.
+pub fn run(mut args: ProduceArgs) -> Result<(), Failure> {
+    let named_format = args.format.format();
+    if args.schemas.encode && args.values.is_empty() && args.key_separator.is_none() {
+        args.format.default_to_jsonl();
+    }
+    args.check()?;
+    let schemas = args.schemas.fetch(&args.topic, &args.cluster, named_format)?;
+    if args.audit {
+        args.cluster.ask_for_audit();
+    }
+    let (input, progress) = open(&args, &schemas)?;
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
+    let began = clock.monotonic();
+    let mut sending = Sending {
+        partition: args.number(),
+        is_input_bad: false,
+        ledger: Ledger::default(),
+        progress,
+    };
+    let outcome = block_on(async {
+        // Connect before reading: without a node, nothing must be taken out of a pipe.
+        let traced = Traced::begin(&clock);
+        let traceparent = traced.as_ref().map(Traced::traceparent);
+        let outcome = send(&args, (input, schemas), &mut sending, traceparent).await;
+        if let Some(traced) = traced {
+            let records = sending.ledger.totals().records;
+            let attributes = vec![("duramen.records", records.into())];
+            traced.end("duramen produce", attributes, outcome.as_ref().err()).await;
+        }
+        outcome
+    });
+    sending.progress.end();
+    let totals = sending.ledger.totals();
+    let elapsed = clock.monotonic().saturating_sub(began);
+    if args.json {
+        stdout::write(as_json(&args.topic, totals, elapsed, outcome.is_ok()).as_bytes())?;
+    }
+    match outcome {
+        Ok(()) => {
+            eprintln!("{}", as_sentence(totals, elapsed));
+            Ok(())
+        }
+        Err(failure) => {
+            let unknown = sending.ledger.unanswered_records();
+            Err(with_place(failure, totals, unknown, sending.is_input_bad, &args))
+        }
+    }
+}
+
+async fn send(
+    args: &ProduceArgs,
+    (input, schemas): (Input, Schemas),
+    sending: &mut Sending,
+    traceparent: Option<String>,
+) -> Result<(), Failure> {
+    let cluster = args.cluster.connect(traceparent).await?;
+    let options = EncodeOptions {
+        records_max: args.batch.get(),
+        bytes_max: args.batch_bytes.len(),
+        key_separator: args.key_separator.clone().map(String::into_bytes),
+        key: args.record_key.clone().map(OsStringExt::into_vec),
+        are_tombstones: args.tombstones,
+        headers: args.headers.clone(),
+        spread: spread(&cluster, args).await?,
+        compression: args.compression,
+        schemas: Arc::new(schemas),
+        progress: sending.progress.clone(),
+    };
+    let producer = cluster.producer(
+        &args.topic,
+        ProducerOptions {
+            idempotent: !args.no_idempotence,
+            outstanding_max: args.outstanding.get() as usize,
+            deadline: args.deadline,
+            follow_leader: args.forward,
+            stop_at_failure: true,
+            ..ProducerOptions::default()
+        },
+    );
+    let progress = sending.progress.clone();
+    let noted = Once::new();
+    let mut producer = producer.waiting_for_quotas(move |refusal| {
+        noted.call_once(|| progress.note(&format!("slowing down: {}", refusal.message)));
+    });
+    let mut batches = encode::start(input, options)
+        .map_err(|error| Failure::io("cannot start a thread", &error))?;
+    sending.run(&mut producer, &mut batches).await
+}
+
+/// How records are spread; the number of partitions is fixed at the
+/// start. Prints a note if the user chose none and there are several.
+async fn spread(cluster: &ClusterClient, args: &ProduceArgs) -> Result<Option<Spread>, Failure> {
+    let topic = &args.topic;
+    if let Some(Partition::Number(_)) = args.partition {
+        return Ok(None);
+    }
+    let known = cluster.partitions(topic).await.and_then(NonZeroU32::new);
+    let spread = |partitions, by| {
+        let turn = (chance_of_machine().next_u64() >> 32) as u32;
+        Some(Spread { partitions, by, turn })
+    };
+    match (args.chosen(), known) {
+        (Some(Partition::Key), Some(partitions)) => Ok(spread(partitions, By::Key)),
+        (Some(Partition::Own), Some(partitions)) => Ok(spread(partitions, By::Record)),
+        (Some(Partition::Key | Partition::Own), None) => {
+            let error = format!("no node knows how many partitions {topic} has");
+            Err(Failure::new(Class::Temporary, error).advice(format!(
+                "`duramen topic list` shows whether the topic exists, `duramen topic create \
+                 {topic}` creates it"
+            )))
+        }
+        // If no node knows the topic, the error for the first batch explains it best.
+        (Some(_), known) => Ok(known.and_then(|partitions| spread(partitions, By::Turn))),
+        (None, known) => {
+            if let Some(count) = known.filter(|count| count.get() > 1) {
+                eprintln!(
+                    "note: {topic} has {count} partitions, but all records go to partition 0; \
+                     --partition any uses all of them, --partition key chooses by the records' \
+                     keys"
+                );
+            }
+            Ok(None)
+        }
+    }
+}
+
+#[allow(clippy::disallowed_methods, reason = "the edge where the user's file is read")]
+fn open(args: &ProduceArgs, schemas: &Schemas) -> Result<(Input, Progress), Failure> {
+    if !args.values.is_empty() {
+        let values = args.values.iter().cloned().map(OsStringExt::into_vec);
+        return Ok((Input::Values(values.collect()), Progress::none()));
+    }
+    let options = schemas.adjust(args.format.options());
+    let input = |bytes: Box<dyn Read + Send>| match args.format.format() {
+        None => Input::Lines(bytes),
+        Some(format) => Input::File(bytes, Box::new(Reader::new(format, &options))),
+    };
+    let file = &args.file;
+    if file == "-" {
+        let lines: Box<dyn Read + Send> = Box::new(io::stdin());
+        if io::stdin().is_terminal() {
+            eprintln!("a line is a record; end with Ctrl-D");
+            // A progress line would overwrite what is typed.
+            return Ok((input(lines), Progress::none()));
+        }
+        return Ok((input(lines), Progress::begin(None)));
+    }
+    let failed = |error: io::Error| Failure::io(format!("cannot read {file}"), &error);
+    let opened = File::open(file).map_err(failed)?;
+    let metadata = opened.metadata().map_err(failed)?;
+    if metadata.is_dir() {
+        return Err(Failure::new(Class::BadInput, format!("{file} is a directory")));
+    }
+    let length = metadata.is_file().then_some(metadata.len());
+    Ok((input(Box::new(opened)), Progress::begin(length)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::{Args, FromArgMatches};
+
+    /// The arguments of `duramen produce log`.
+    pub(super) fn parse(rest: &[&str]) -> Result<ProduceArgs, clap::Error> {
+        let command = ProduceArgs::augment_args(clap::Command::new("produce"));
+        ProduceArgs::from_arg_matches(
+            &command.try_get_matches_from([&["produce", "log"], rest].concat())?,
+        )
+    }
+
+    #[test]
+    fn values_keys_and_headers_are_arguments() {
+        let args = parse(&["-k", "ada", "-H", "a=1", "-H", "b=x=y", "hello", "you"]).unwrap();
+        assert_eq!((args.values.len(), args.record_key.as_deref()), (2, Some("ada".as_ref())));
+        assert_eq!(args.headers[1], ("b".to_owned(), b"x=y".to_vec()));
+        for wrong in [&["-H", "a", "v"][..], &["-H", "=1", "v"], &["-f", "x", "v"]] {
+            assert!(parse(wrong).is_err(), "{wrong:?}");
+        }
+        assert!(parse(&["-k", "ada", "--key-separator", ":"]).is_err());
+        assert!(parse(&["-k", "ada", "--tombstones", "bob"]).is_err());
+        assert!(parse(&["--tombstones", "--partition", "key", "bob"]).unwrap().check().is_ok());
+        assert!(parse(&["-k", "ada", "--partition", "key", "v"]).is_ok());
+    }
+
+    #[test]
+    fn a_partition_is_a_number_or_a_way_to_choose() {
+        assert_eq!(partition("7"), Ok(Partition::Number(7)));
+        assert_eq!((partition("key"), partition("any")), (Ok(Partition::Key), Ok(Partition::Any)));
+        assert!(partition("-1").is_err() && partition("").is_err());
+        let refused = parse(&["--partition", "key"]).unwrap_err().to_string();
+        assert!(refused.contains("--key-separator <TEXT>"), "{refused}");
+        assert!(parse(&["--partition", "key", "--key-separator", ":"]).is_ok());
+    }
+}

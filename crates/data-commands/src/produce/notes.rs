@@ -1,0 +1,54 @@
+//! Notes about plain lines whose bytes may not be what the user meant. They change no record. Pure.
+
+use crate::input::unicode_of;
+
+const DECODED: &str = "--input csv and --input jsonl";
+
+/// Gives each note once.
+#[derive(Debug, Default)]
+pub struct LineNotes {
+    has_noted_crlf: bool,
+    has_noted_separator: bool,
+}
+
+impl LineNotes {
+    /// The note on how a file's first line is encoded.
+    pub fn encoding(first_line: &[u8]) -> Option<String> {
+        let name = unicode_of(first_line)?.0.name();
+        Some(match name {
+            "UTF-8" => format!(
+                "the input begins with a byte-order mark, which becomes part of the first record; \
+                 {DECODED} remove it"
+            ),
+            _ => format!(
+                "the input looks like {name}, but is split and stored as bytes; {DECODED} decode \
+                 it, and so does `iconv -f {name} -t UTF-8`"
+            ),
+        })
+    }
+
+    /// The note on the first line that ends with CRLF.
+    pub fn line_end(&mut self, number: u64, line: &[u8]) -> Option<String> {
+        (line.ends_with(b"\r") && !std::mem::replace(&mut self.has_noted_crlf, true)).then(|| {
+            format!(
+                "line {number} ends with CRLF, and the CR stays in the record; {DECODED} remove \
+                 it, and so does `tr -d '\\r'`"
+            )
+        })
+    }
+
+    /// The note on the first line that lacks the key separator.
+    pub fn lacks_separator(&mut self, number: u64, separator: &[u8]) -> Option<String> {
+        if std::mem::replace(&mut self.has_noted_separator, true) {
+            return None;
+        }
+        let hint = match separator {
+            b"\\t" => ". '\\t' is a backslash and a t: for a tab, write --key-separator $'\\t'",
+            _ => "",
+        };
+        let separator = String::from_utf8_lossy(separator);
+        Some(format!(
+            "line {number} lacks the key separator '{separator}'; such lines get no key{hint}"
+        ))
+    }
+}

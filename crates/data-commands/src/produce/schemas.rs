@@ -1,0 +1,118 @@
+//! `--encode`: converts JSON to records in Confluent's wire format.
+
+use crate::input::{Format, Options};
+use clap::Args;
+use duramen_commands::schema::{Registry, RegistryArgs};
+use duramen_commands::{Class, ClusterAddress, Failure};
+use duramen_schemas::Schema;
+
+/// Arguments of `duramen produce` about schemas.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Schemas")]
+pub struct SchemaArgs {
+    /// Take each value as JSON, and write it with the latest schema of the subject TOPIC-value. Without
+    /// --input, each line is JSON, or a string without quotes as `consume --decode` prints it.
+    #[arg(long, conflicts_with = "tombstones")]
+    pub encode: bool,
+    /// The subject for --encode, in place of TOPIC-value.
+    #[arg(long, value_name = "NAME", requires = "encode")]
+    subject: Option<String>,
+    /// Protobuf: the message for --encode [default: the schema's first].
+    #[arg(long, value_name = "NAME", requires = "encode")]
+    message: Option<String>,
+    /// Write each key with the latest schema of the subject TOPIC-key. A key is JSON, or a string without quotes.
+    #[arg(long, requires = "keyed")]
+    encode_key: bool,
+    #[command(flatten)]
+    registry: RegistryArgs,
+}
+
+/// The latest schema of a subject.
+#[derive(Debug)]
+struct Latest {
+    id: u32,
+    schema: Schema,
+    subject: String,
+}
+
+/// The schemas that keys and values are written with. The default leaves them as they are.
+#[derive(Debug, Default)]
+pub struct Schemas {
+    key: Option<Latest>,
+    value: Option<Latest>,
+    /// The format that `--input` names; `None` for plain lines and for arguments.
+    input: Option<Format>,
+}
+
+impl SchemaArgs {
+    pub fn fetch(
+        &self,
+        topic: &str,
+        cluster: &ClusterAddress,
+        input: Option<Format>,
+    ) -> Result<Schemas, Failure> {
+        let Some(registry) =
+            self.registry.open(cluster, self.encode || self.encode_key, "--encode")?
+        else {
+            return Ok(Schemas::default());
+        };
+        let key = self.encode_key.then(|| Latest::of(&registry, format!("{topic}-key")));
+        let subject = self.subject.clone().unwrap_or_else(|| format!("{topic}-value"));
+        let mut value = self.encode.then(|| Latest::of(&registry, subject)).transpose()?;
+        if let Some((latest, name)) = value.as_mut().zip(self.message.as_ref()) {
+            latest.schema.choose_message(name)?;
+        }
+        Ok(Schemas { key: key.transpose()?, value, input })
+    }
+}
+
+impl Latest {
+    fn of(registry: &Registry, subject: String) -> Result<Self, Failure> {
+        let found =
+            registry.version(&subject, "latest", false).map_err(|failure| match failure.class {
+                Class::BadInput => failure
+                    .advice(format!("`duramen schema add {subject} FILE` registers a schema")),
+                _ => failure,
+            })?;
+        let schema = registry.parse_for_records(found.id, &found.definition)?;
+        Ok(Self { id: found.id, schema, subject })
+    }
+
+    fn misfit(&self, what: String, error: &duramen_schemas::Error) -> Failure {
+        Failure::new(Class::BadInput, format!("{what} does not fit the schema of {}", self.subject))
+            .cause(error.to_string())
+            .advice(format!("`duramen schema show {}` prints the schema", self.subject))
+    }
+}
+
+impl Schemas {
+    /// Lets the reader of JSON Lines pass what `consume --decode` prints for the values' schema.
+    pub fn adjust(&self, options: Options) -> Options {
+        let Some(latest) = &self.value else { return options };
+        let top_level = latest.schema.top_level();
+        let allows_text = top_level.strings && self.input.is_none();
+        Options { allows_text, allows_lone_array: top_level.arrays, ..options }
+    }
+
+    /// `None`: it stays as it is.
+    pub fn key(&self, line: u64, key: Option<&[u8]>) -> Result<Option<Vec<u8>>, Failure> {
+        let Some((latest, key)) = self.key.as_ref().zip(key) else { return Ok(None) };
+        let encoded = latest.schema.encode(latest.id, key).or_else(|error| {
+            let quoted =
+                serde_json::json!(str::from_utf8(key).map_err(|_| error.clone())?).to_string();
+            latest.schema.encode(latest.id, quoted.as_bytes()).map_err(|_| error)
+        });
+        encoded.map(Some).map_err(|error| latest.misfit(format!("the key of line {line}"), &error))
+    }
+
+    /// `None`: it stays as it is.
+    pub fn value(&self, line: u64, value: Option<&[u8]>) -> Result<Option<Vec<u8>>, Failure> {
+        let Some((latest, value)) = self.value.as_ref().zip(value) else { return Ok(None) };
+        let encoded = match self.input {
+            None => latest.schema.encode_line(latest.id, value),
+            Some(Format::Csv) => latest.schema.encode_row(latest.id, value),
+            Some(Format::Jsonl | Format::Records) => latest.schema.encode(latest.id, value),
+        };
+        encoded.map(Some).map_err(|error| latest.misfit(format!("line {line}"), &error))
+    }
+}

@@ -1,0 +1,122 @@
+//! Sends runs of batches to the cluster, and records their outcome in the ledger.
+
+use super::encode::Encoded;
+use super::ledger::{Failed, Ledger, Sent};
+use duramen_client::{ClientError, ClusterProducer, Delivered, Partitioning};
+use duramen_commands::support::progress::Progress;
+use duramen_commands::{Class, Failure};
+use duramen_ops::signals::StopSignal;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesOrdered;
+use tokio::sync::mpsc;
+use tonic::Code;
+
+/// Runs that may wait for their outcome: more than partitions can have outstanding.
+const UNSETTLED_MAX: usize = 1024;
+
+/// The batches to send.
+pub type Batches = mpsc::Receiver<Result<Encoded, Failure>>;
+
+/// The state of one command, from the first batch to the last answer.
+#[derive(Debug)]
+pub struct Sending {
+    /// The partition of batches without one; `None`: each in turn.
+    pub partition: Option<u32>,
+    /// The input could not be read to its end, or made into records.
+    pub is_input_bad: bool,
+    /// The outcome of each run.
+    pub ledger: Ledger,
+    /// Progress for people.
+    pub progress: Progress,
+}
+
+impl Sending {
+    /// Sends everything. The ledger shows what was acknowledged, whatever the outcome.
+    pub async fn run(
+        &mut self,
+        producer: &mut ClusterProducer,
+        batches: &mut Batches,
+    ) -> Result<(), Failure> {
+        let work = self.send_all(producer, batches);
+        tokio::select! {
+            outcome = work => outcome,
+            _ = tokio::signal::ctrl_c() => {
+                Err(Failure::new(Class::Signal(StopSignal::Interrupt), "interrupted"))
+            }
+        }
+    }
+
+    /// Sends runs until the input ends or one fails, and waits for every answer. An
+    /// input error is returned last, after the answers for everything before it.
+    async fn send_all(
+        &mut self,
+        producer: &mut ClusterProducer,
+        batches: &mut Batches,
+    ) -> Result<(), Failure> {
+        let mut open = FuturesOrdered::new();
+        let mut input = Ok(true);
+        loop {
+            let goes_on = matches!(input, Ok(true)) && !self.ledger.has_failed();
+            if !goes_on && open.is_empty() {
+                break;
+            }
+            tokio::select! {
+                biased;
+                Some((sent, fates)) = open.next() => self.settle(sent, fates),
+                next = batches.recv(), if goes_on && open.len() < UNSETTLED_MAX => match next {
+                    None => input = Ok(false),
+                    Some(Err(failure)) => {
+                        self.is_input_bad = true;
+                        input = Err(failure);
+                    }
+                    Some(Ok(encoded)) => {
+                        let sent = self.ledger.sent(&encoded);
+                        let mut receipts = Vec::new();
+                        for (chosen, batch) in encoded.batches {
+                            let partition = chosen.or(self.partition);
+                            let place = partition.map_or(Partitioning::Any, Partitioning::Partition);
+                            receipts.push(producer.send(place, batch).await);
+                        }
+                        open.push_back(async move {
+                            let mut fates = Vec::new();
+                            for receipt in receipts {
+                                fates.push(match receipt {
+                                    Ok(receipt) => receipt.await,
+                                    Err(error) => Err(error),
+                                });
+                            }
+                            (sent, fates)
+                        });
+                    }
+                },
+            }
+        }
+        if let Some(Failed { error, is_overtaken, largest }) = self.ledger.failure() {
+            let is_too_large = is_too_large(&error);
+            let mut failure = Failure::from(error);
+            if is_too_large {
+                self.is_input_bad = true;
+                failure.error = format!("line {} is too large for a record", largest.line);
+                failure.advice = Some("split or leave out that line".into());
+            }
+            if !is_overtaken {
+                return Err(failure);
+            }
+            let error = "the node rejected a batch, but stored a later one";
+            return Err(Failure { error: error.into(), ..failure });
+        }
+        input.map(|_| ())
+    }
+
+    fn settle(&mut self, sent: Sent, fates: Vec<Result<Delivered, ClientError>>) {
+        if let Some((records, bytes)) = self.ledger.settle(sent, fates) {
+            self.progress.advance(records, bytes);
+        }
+    }
+}
+
+/// Whether the node has a lower limit for records than the one checked here.
+fn is_too_large(error: &ClientError) -> bool {
+    matches!(error, ClientError::Refused(refusal)
+        if refusal.code == Code::InvalidArgument && refusal.message.contains("log.record_bytes_max"))
+}

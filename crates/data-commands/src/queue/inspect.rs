@@ -1,0 +1,144 @@
+//! `duramen queue peek`, `show`, `redrive` and `delete`: looking at messages, and dealing with dead letters.
+
+use super::printed::{self, print_with_details};
+use clap::Args;
+use duramen_api::queue::{DEAD_SUFFIX, MessageId};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_commands::queue::{QueuePath, ask, change, counted, queue_path};
+use duramen_commands::support::admin::About;
+use duramen_commands::support::consent::Consent;
+use duramen_commands::{Class, Failure};
+use duramen_model::escape::one_line;
+use std::collections::HashSet;
+
+/// Delayed or leased messages that one request asks for.
+const PAGE_MAX: u32 = 1_000;
+
+#[derive(Debug, Args)]
+pub(super) struct Peek {
+    /// The queue, as NAMESPACE/QUEUE.
+    #[arg(value_parser = queue_path)]
+    queue: QueuePath,
+    /// How many messages at most.
+    #[arg(short = 'n', long, default_value_t = 10)]
+    limit: u32,
+    /// Print the messages that wait for their time instead.
+    #[arg(long, conflicts_with = "leased")]
+    delayed: bool,
+    /// Print the messages that workers have leased instead.
+    #[arg(long)]
+    leased: bool,
+    #[command(flatten)]
+    about: About,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Show {
+    /// The id of the message.
+    id: MessageId,
+    #[command(flatten)]
+    about: About,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Redrive {
+    /// The dead-letter queue, as NAMESPACE/QUEUE.dead.
+    #[arg(value_parser = queue_path, required_unless_present = "id")]
+    queue: Option<QueuePath>,
+    /// Send back only this message.
+    #[arg(long)]
+    id: Option<MessageId>,
+    #[command(flatten)]
+    about: About,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Delete {
+    /// The id of the message.
+    id: MessageId,
+    /// Do not ask for confirmation.
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    about: About,
+}
+
+pub(super) fn peek(args: Peek) -> Result<(), Failure> {
+    let Peek { queue: QueuePath { namespace, queue }, limit, delayed, leased, about } = args;
+    if delayed || leased {
+        let request = pb::ListMessagesRequest { namespace, queue, leased, limit: 0, from: None };
+        return list(&about, request, limit.max(1));
+    }
+    let request = pb::PeekQueueRequest { namespace, queue, limit };
+    let peeked = ask(&about, async |queue| queue.peek_queue(request.clone()).await)?;
+    print_with_details(&about, &peeked.messages).map(drop)
+}
+
+/// Prints page after page. Asks for one message more than `limit`, to tell whether there are more.
+fn list(about: &About, mut request: pb::ListMessagesRequest, limit: u32) -> Result<(), Failure> {
+    let (mut seen, mut left) = (HashSet::new(), limit as usize);
+    loop {
+        request.limit = u32::try_from(left + 1).map_or(PAGE_MAX, |wanted| wanted.min(PAGE_MAX));
+        let mut page = ask(about, async |queue| queue.list_messages(request.clone()).await)?;
+        // A message comes again if its lease was extended meanwhile.
+        page.messages.retain(|message| seen.insert(message.id.clone()));
+        let (wanted, more) = page.messages.split_at(left.min(page.messages.len()));
+        if print_with_details(about, wanted)? < wanted.len() {
+            return Ok(());
+        }
+        if !more.is_empty() {
+            eprintln!("note: there are more than {limit}: a larger --limit prints them");
+        }
+        if !more.is_empty() || page.next.is_none() {
+            return Ok(());
+        }
+        (left, request.from) = (left - wanted.len(), page.next);
+    }
+}
+
+pub(super) fn show(Show { id, about }: Show) -> Result<(), Failure> {
+    printed::show(&about, &get(&about, id)?)
+}
+
+pub(super) fn redrive(Redrive { queue, id, about }: Redrive) -> Result<(), Failure> {
+    let (namespace, queue) = queue.map(|path| (path.namespace, path.queue)).unwrap_or_default();
+    if !queue.is_empty() && !queue.ends_with(DEAD_SUFFIX) {
+        return Err(Failure::new(Class::BadInput, "this is no dead-letter queue")
+            .advice(format!("did you mean {namespace}/{queue}.dead?")));
+    }
+    let done = if let Some(id) = id {
+        let request = pb::MessageRequest { namespace, queue, id: id.to_string() };
+        change(&about, async |queue| queue.redrive_message(request.clone()).await)
+            .map_err(advised)?
+    } else {
+        let request = pb::SweepQueueRequest { namespace, queue };
+        change(&about, async |queue| queue.redrive_queue(request.clone()).await)?
+    };
+    counted(&about, done.messages, "sent back")
+}
+
+pub(super) fn delete(Delete { id, yes, about }: Delete) -> Result<(), Failure> {
+    let pb::DeliveredMessage { namespace, current_queue: queue, .. } = get(&about, id)?;
+    let what = format!("this removes message {id} of {namespace}/{}", one_line(&queue));
+    let consent = Consent::to(&what, &queue, yes)?;
+    // With its queue: a dead letter that was sent back meanwhile stays.
+    let request = pb::MessageRequest { namespace, queue, id: id.to_string() };
+    let done = change(&about, async |queue| queue.delete_message(request.clone()).await)
+        .map_err(advised)?;
+    consent.tell(&format!("message {id} was removed"));
+    counted(&about, done.messages, "removed")
+}
+
+fn get(about: &About, id: MessageId) -> Result<pb::DeliveredMessage, Failure> {
+    let request = pb::MessageRequest { id: id.to_string(), ..pb::MessageRequest::default() };
+    ask(about, async |queue| queue.get_message(request.clone()).await).map_err(advised)
+}
+
+/// The usual advice after a refusal is about topics and nodes, which does not help with a message.
+fn advised(failure: Failure) -> Failure {
+    let cause = failure.cause.as_deref().unwrap_or_default();
+    if !cause.contains("message ") {
+        return failure;
+    }
+    failure.advice("`duramen queue peek NAMESPACE/QUEUE.dead` lists dead letters, `duramen queue show ID` shows a message")
+}

@@ -1,0 +1,208 @@
+//! `duramen queue enqueue` without a text: each line of standard input is a message. Lines are sent as soon as the input
+//! pauses, and after a signal those that were read are still sent.
+
+use super::warn;
+use crate::produce::LineSplitter;
+use bytes::Bytes;
+use duramen_api::queue::REQUEST_BYTES_MAX;
+use duramen_client::ClusterClient;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_commands::queue::{change_in, counted};
+use duramen_commands::support::admin::About;
+use duramen_commands::{Class, Failure, block_on};
+use duramen_ops::signals::StopSignal;
+use std::fs::File;
+use std::io::{self, Read, Seek};
+use std::os::fd::AsFd;
+use std::os::unix::fs::FileExt;
+use std::pin::pin;
+use tokio::net::unix::pipe;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::{Notify, mpsc};
+
+/// Lines that are sent at a time.
+const LINES_AT_ONCE: usize = 1_000;
+/// Bytes that are sent at a time, but for a longer line.
+const BYTES_AT_ONCE: usize = 1 << 20;
+/// How much is read at once.
+const PIECE_BYTES: usize = 64 << 10;
+/// Pieces that were read and not yet sent.
+const PIECES_WAITING_MAX: usize = 16;
+
+type Pieces = mpsc::Receiver<io::Result<Vec<u8>>>;
+
+/// Enqueues each line as a message like `template`.
+pub(super) fn enqueue(
+    about: &About,
+    namespace: String,
+    template: pb::QueueMessage,
+) -> Result<(), Failure> {
+    let added = block_on(async {
+        if is_input_empty().await {
+            return Ok(0);
+        }
+        // Connect before reading: without a node, nothing must be taken out of a pipe.
+        let cluster = about.cluster.connect(None).await?;
+        let mut sender =
+            Sender { cluster, namespace, template, lines: 0, added: 0, is_sending: false };
+        let outcome = sender.until_signal().await;
+        outcome.map(|()| sender.added).map_err(|failure| sender.with_place(failure))
+    })?;
+    counted(about, added, "enqueued")
+}
+
+struct Sender {
+    cluster: ClusterClient,
+    namespace: String,
+    template: pb::QueueMessage,
+    /// Lines that the node has confirmed.
+    lines: u64,
+    /// Those of them whose unique key was free.
+    added: u64,
+    /// Whether a request has no positive answer.
+    is_sending: bool,
+}
+
+impl Sender {
+    /// The first signal ends the reading, and a second one the wait for the node.
+    async fn until_signal(&mut self) -> Result<(), Failure> {
+        let listen =
+            |kind| signal(kind).map_err(|error| Failure::io("cannot listen for signals", &error));
+        let mut interrupt = listen(SignalKind::interrupt())?;
+        let mut terminate = listen(SignalKind::terminate())?;
+        let (stop, mut stopped) = (Notify::new(), None);
+        let mut sending = pin!(self.send_all(read()?, &stop));
+        let ended = |signal| Failure::new(Class::Signal(signal), format!("ended by {signal}"));
+        loop {
+            let signal = tokio::select! {
+                biased;
+                _ = interrupt.recv() => StopSignal::Interrupt,
+                _ = terminate.recv() => StopSignal::Terminate,
+                sent = &mut sending => return sent.and(stopped.map(ended).map_or(Ok(()), Err)),
+            };
+            if stopped.replace(signal).is_some() {
+                return Err(ended(signal));
+            }
+            stop.notify_one();
+        }
+    }
+
+    async fn send_all(&mut self, mut pieces: Pieces, stop: &Notify) -> Result<(), Failure> {
+        let (mut splitter, mut is_stopped) = (LineSplitter::default(), false);
+        loop {
+            let (mut read, mut lines) = (Vec::new(), Vec::new());
+            tokio::select! {
+                biased;
+                () = stop.notified() => {
+                    is_stopped = true;
+                    pieces.close();
+                    continue;
+                }
+                _ = pieces.recv_many(&mut read, PIECES_WAITING_MAX) => {}
+            }
+            let mut take = |line: &[u8]| {
+                lines.push(Bytes::copy_from_slice(line.strip_suffix(b"\r").unwrap_or(line)));
+                Ok(())
+            };
+            let is_end = read.is_empty();
+            let mut outcome =
+                read.into_iter().try_for_each(|piece| splitter.split(&piece?, &mut take));
+            // After a signal, the bytes behind the last newline are only a part of a line.
+            if is_end && !is_stopped {
+                outcome = splitter.finish(&mut take);
+            }
+            self.send(&lines).await?;
+            outcome
+                .map_err(|error: io::Error| Failure::io("cannot read standard input", &error))?;
+            if is_end {
+                return Ok(());
+            }
+            if splitter.unfinished_bytes() > REQUEST_BYTES_MAX + "\r".len() {
+                return Err(self.too_long());
+            }
+        }
+    }
+
+    async fn send(&mut self, mut lines: &[Bytes]) -> Result<(), Failure> {
+        while let Some(first) = lines.first() {
+            if first.len() > REQUEST_BYTES_MAX {
+                return Err(self.too_long());
+            }
+            let mut bytes = 0;
+            let fitting = lines.iter().take(LINES_AT_ONCE).take_while(|line| {
+                bytes += line.len();
+                bytes <= BYTES_AT_ONCE
+            });
+            let (now, later) = lines.split_at(fitting.count().max(1));
+            let message =
+                |line: &Bytes| pb::QueueMessage { payload: line.clone(), ..self.template.clone() };
+            let messages = now.iter().map(message).collect();
+            let request = pb::EnqueueRequest { namespace: self.namespace.clone(), messages };
+            self.is_sending = true;
+            let done = change_in(&self.cluster, async |queue| queue.enqueue(request.clone()).await);
+            let done = done.await?;
+            self.is_sending = false;
+            // All lines have the same times, so later requests get the same warnings.
+            if self.lines == 0 {
+                warn(&done.warnings);
+            }
+            self.lines += now.len() as u64;
+            self.added += done.messages.iter().filter(|message| !message.existed).count() as u64;
+            lines = later;
+        }
+        Ok(())
+    }
+
+    fn too_long(&self) -> Failure {
+        let error = format!("line {} has more than {REQUEST_BYTES_MAX} bytes", self.lines + 1);
+        Failure::new(Class::BadInput, error)
+            .advice("keep large data elsewhere, and enqueue its name")
+    }
+
+    /// Adds to a failure what was enqueued, and how to go on.
+    fn with_place(&self, failure: Failure) -> Failure {
+        let is_unknown =
+            self.is_sending && !matches!(failure.class, Class::BadInput | Class::Permission);
+        if self.lines == 0 && self.is_sending && !is_unknown {
+            return failure;
+        }
+        let more = if is_unknown { "; later ones were sent, and may be stored" } else { "" };
+        let place = format!("lines enqueued: {}{more}", self.lines);
+        let next = format!("continue with line {} of the input", self.lines + 1);
+        let cause = failure.cause.map_or(place.clone(), |cause| format!("{cause}\n{place}"));
+        let advice = failure.advice.map_or(next.clone(), |advice| format!("{advice}\nthen {next}"));
+        Failure { cause: Some(cause), advice: Some(advice), ..failure }
+    }
+}
+
+/// Waits until standard input has bytes or ends, and takes nothing out of it. False if that cannot be told.
+async fn is_input_empty() -> bool {
+    let Ok(input) = io::stdin().as_fd().try_clone_to_owned().map(File::from) else { return false };
+    if let Ok(read) = (&input).stream_position().and_then(|at| input.read_at(&mut [0], at)) {
+        return read == 0;
+    }
+    // A pipe, a socket or a terminal. It may stay in blocking mode, as nothing is read here.
+    let Ok(input) = pipe::Receiver::from_file_unchecked(input) else { return false };
+    input.readable().await.is_ok() && matches!(rustix::io::ioctl_fionread(&input), Ok(0))
+}
+
+/// Starts a thread that reads standard input. If that fails, the error comes last.
+fn read() -> Result<Pieces, Failure> {
+    let (sender, pieces) = mpsc::channel(PIECES_WAITING_MAX);
+    let reading = move || {
+        let mut buffer = vec![0; PIECE_BYTES];
+        loop {
+            let piece = match io::stdin().read(&mut buffer) {
+                Ok(0) => return,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                read => read.map(|length| buffer[..length].to_vec()),
+            };
+            let has_failed = piece.is_err();
+            if sender.blocking_send(piece).is_err() || has_failed {
+                return;
+            }
+        }
+    };
+    let started = std::thread::Builder::new().name("reader".into()).spawn(reading);
+    started.map(|_| pieces).map_err(|error| Failure::io("cannot start a thread", &error))
+}

@@ -1,0 +1,254 @@
+//! `duramen queue`: the work queue from a shell. The subcommands that handle no messages, `namespace`, `stats` and
+//! `purge`, are in [`duramen_commands::queue`].
+
+mod inspect;
+mod lines;
+mod printed;
+mod work;
+
+use clap::{Args, Subcommand};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_commands::queue::{
+    Purge, QueuePath, Stats, ask, change, counted, namespace, purge, queue_path, stats,
+};
+use duramen_commands::support::admin::About;
+use duramen_commands::support::duration::duration;
+use duramen_commands::{Class, Failure};
+use duramen_model::escape;
+use pb::settled_message::Verdict;
+use printed::print;
+use std::time::Duration;
+
+/// The longest wait of one request; a longer one is made of several.
+const WAIT_AT_ONCE: Duration = Duration::from_secs(10);
+
+/// Arguments of `duramen queue`.
+#[derive(Debug, Args)]
+pub struct QueueArgs {
+    #[command(subcommand)]
+    action: Act,
+}
+
+#[derive(Debug, Subcommand)]
+enum Act {
+    /// Create, list, resize and delete namespaces.
+    Namespace(namespace::NamespaceArgs),
+    /// Add a message, or each line of standard input as one.
+    Enqueue(Enqueue),
+    /// Lease messages and print them.
+    Dequeue(Dequeue),
+    /// Run a command for each message, until Ctrl-C.
+    Work(work::WorkArgs),
+    /// Finish leased messages.
+    Ack(Ack),
+    /// Return leased messages, so that they are delivered again.
+    Nack(Nack),
+    /// Print the next messages of a queue, which stay there.
+    Peek(inspect::Peek),
+    /// Show one message: its queue, its state and its last error.
+    Show(inspect::Show),
+    /// Show the queues of a namespace that are not empty.
+    Stats(Stats),
+    /// Remove the waiting messages of a queue.
+    Purge(Purge),
+    /// Send the messages of a dead-letter queue back to where they came from.
+    Redrive(inspect::Redrive),
+    /// Remove one message.
+    Delete(inspect::Delete),
+}
+
+#[derive(Debug, Args)]
+struct Enqueue {
+    /// The queue, as NAMESPACE/QUEUE.
+    #[arg(value_parser = queue_path)]
+    to: QueuePath,
+    /// The message; without one, each line of standard input is a message.
+    text: Option<String>,
+    /// Lower numbers are delivered first.
+    #[arg(short, long, default_value_t = 0, allow_hyphen_values = true)]
+    priority: i32,
+    /// Deliver it only after this time.
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    delay: Option<Duration>,
+    /// Do not deliver it after this time.
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    ttl: Option<Duration>,
+    /// How often to deliver it at most, before it goes to the dead-letter queue [default: 25].
+    #[arg(long, value_name = "NUMBER", default_value_t = 0, hide_default_value = true)]
+    attempts: u16,
+    /// Add nothing while a message with this key is in the queue.
+    #[arg(long, value_name = "KEY", default_value = "", hide_default_value = true)]
+    unique: String,
+    /// Messages of different keys take turns.
+    #[arg(long, value_name = "KEY", default_value = "", hide_default_value = true)]
+    fairness: String,
+    #[command(flatten)]
+    about: About,
+}
+
+#[derive(Debug, Args)]
+struct Dequeue {
+    /// The queue, as NAMESPACE/QUEUE.
+    #[arg(value_parser = queue_path)]
+    from: QueuePath,
+    /// How many messages at most.
+    #[arg(short = 'n', long, default_value_t = 1)]
+    limit: u32,
+    /// How long to wait for a message.
+    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "0s")]
+    wait: Duration,
+    /// How long other workers do not get the messages.
+    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "30s")]
+    lease: Duration,
+    /// Finish the messages at once, after they are printed.
+    #[arg(long)]
+    ack: bool,
+    #[command(flatten)]
+    about: About,
+}
+
+#[derive(Debug, Args)]
+struct Ack {
+    /// The ids of the messages.
+    #[arg(required = true)]
+    ids: Vec<String>,
+    #[command(flatten)]
+    about: About,
+}
+
+#[derive(Debug, Args)]
+struct Nack {
+    /// The ids of the messages.
+    #[arg(required = true)]
+    ids: Vec<String>,
+    /// Deliver them again only after this time.
+    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "0s")]
+    delay: Duration,
+    /// The attempt that dequeue printed: a message that was delivered again since is left to its new worker.
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
+    attempt: Option<u32>,
+    /// Why the work failed. A dead letter shows the last error.
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
+    error: Option<String>,
+    #[command(flatten)]
+    about: About,
+}
+
+/// Runs the subcommand.
+pub fn run(args: QueueArgs) -> Result<(), Failure> {
+    match args.action {
+        Act::Namespace(args) => namespace::run(args),
+        Act::Enqueue(enqueue) => self::enqueue(enqueue),
+        Act::Dequeue(dequeue) => self::dequeue(dequeue),
+        Act::Work(args) => work::run(args),
+        Act::Ack(Ack { ids, about }) => {
+            settle(&about, ids, &settled(String::new(), 0, Verdict::Done(true)))
+        }
+        Act::Nack(Nack { ids, delay, attempt, error, about }) => {
+            let verdict = Verdict::ReturnAfterMs(millis(delay));
+            let returned = settled(String::new(), attempt.unwrap_or_default(), verdict);
+            settle(
+                &about,
+                ids,
+                &pb::SettledMessage { error: error.unwrap_or_default(), ..returned },
+            )
+        }
+        Act::Peek(peek) => inspect::peek(peek),
+        Act::Show(show) => inspect::show(show),
+        Act::Redrive(redrive) => inspect::redrive(redrive),
+        Act::Delete(delete) => inspect::delete(delete),
+        Act::Stats(args) => stats(args),
+        Act::Purge(args) => purge(args),
+    }
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn warn(warnings: &[String]) {
+    for warning in warnings {
+        eprintln!("warning: {}", escape::one_line(warning));
+    }
+}
+
+fn enqueue(args: Enqueue) -> Result<(), Failure> {
+    let QueuePath { namespace, queue } = args.to;
+    let message = pb::QueueMessage {
+        queue,
+        priority: args.priority,
+        delay_ms: args.delay.map_or(0, millis),
+        lifetime_ms: args.ttl.map_or(0, millis),
+        attempts_max: args.attempts.into(),
+        unique_key: args.unique,
+        fairness_key: args.fairness,
+        ..pb::QueueMessage::default()
+    };
+    let Some(text) = args.text else { return lines::enqueue(&args.about, namespace, message) };
+    let messages = vec![pb::QueueMessage { payload: text.into(), ..message }];
+    let request = pb::EnqueueRequest { namespace, messages };
+    let done = change(&args.about, async |queue| queue.enqueue(request.clone()).await)?;
+    warn(&done.warnings);
+    args.about.shape.print(&done, |done| {
+        let ids = done.messages.iter().map(|message| match message.existed {
+            true => format!("{} (it was there already)\n", message.id),
+            false => format!("{}\n", message.id),
+        });
+        ids.collect()
+    })
+}
+
+fn dequeue(args: Dequeue) -> Result<(), Failure> {
+    let Dequeue { from: QueuePath { namespace, queue }, limit, wait, lease, ack, about } = args;
+    let mut left = wait;
+    let messages = loop {
+        let at_once = left.min(WAIT_AT_ONCE);
+        left -= at_once;
+        let (namespace, queue) = (namespace.clone(), queue.clone());
+        let (wait_ms, lease_ms) = (millis(at_once), millis(lease));
+        let request = pb::DequeueRequest { namespace, queue, limit, wait_ms, lease_ms };
+        let answer = ask(&about, async |queue| queue.dequeue(request.clone()).await)?;
+        if !answer.messages.is_empty() || left.is_zero() {
+            break answer.messages;
+        }
+    };
+    if messages.is_empty() {
+        return Err(Failure::new(Class::Temporary, "no message is ready")
+            .advice("give --wait; `duramen queue stats NAMESPACE` shows what there is"));
+    }
+    let printed = print(&about, &messages)?;
+    // Messages that nobody has read go back.
+    let settled = messages.into_iter().enumerate().filter_map(|(number, message)| {
+        let is_printed = number < printed;
+        let verdict = if is_printed { Verdict::Done(true) } else { Verdict::Release(true) };
+        (ack || !is_printed).then(|| settled(message.id, message.attempt, verdict))
+    });
+    let request = pb::SettleRequest { messages: settled.collect() };
+    if request.messages.is_empty() {
+        return Ok(());
+    }
+    ask(&about, async |queue| queue.settle(request.clone()).await).map(drop)
+}
+
+fn settled(id: String, attempt: u32, verdict: Verdict) -> pb::SettledMessage {
+    pb::SettledMessage { id, attempt, verdict: Some(verdict), ..Default::default() }
+}
+
+/// Settles each message as `template` says.
+fn settle(about: &About, ids: Vec<String>, template: &pb::SettledMessage) -> Result<(), Failure> {
+    let messages = ids.iter().map(|id| pb::SettledMessage { id: id.clone(), ..template.clone() });
+    let request = pb::SettleRequest { messages: messages.collect() };
+    let pb::SettleResponse { settled, stores_errors } =
+        ask(about, async |queue| queue.settle(request.clone()).await)?;
+    if !template.error.is_empty() && !stores_errors {
+        eprintln!(
+            "warning: the error was not stored: a node runs an earlier release. `duramen node list` shows the nodes"
+        );
+    }
+    let without_effect = ids.iter().zip(&settled).filter(|(_, settled)| !**settled);
+    for (id, _) in without_effect {
+        eprintln!("note: no effect on {id}: it is done, or its lease has ended");
+    }
+    let count = settled.iter().filter(|settled| **settled).count() as u64;
+    counted(about, count, "settled")
+}

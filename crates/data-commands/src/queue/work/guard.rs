@@ -1,0 +1,107 @@
+//! Ends the commands of a worker that dies, even by `kill -9`.
+//!
+//! The guard is a second process of this program. The worker writes the number of each command's process group to the
+//! guard's standard input when the command starts, and the negated number when it has ended. The system closes that pipe
+//! when the worker ends, and the guard then kills the groups that are left.
+
+use super::children::{Child, Children};
+use duramen_commands::{Failure, block_on};
+use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
+use std::collections::BTreeSet;
+use std::io::{self, PipeWriter, Read, Write};
+use std::os::unix::process::CommandExt;
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::signal::unix::{SignalKind, signal};
+
+/// How often a group that was asked to end is looked at. No event tells when it is empty.
+const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The worker's connection to its guard.
+pub struct Guard {
+    pipe: Arc<PipeWriter>,
+    children: Children,
+}
+
+/// A command with the processes that it has started. They are killed when this is dropped, or the worker dies.
+pub struct ProcessGroup {
+    id: Pid,
+    pipe: Arc<PipeWriter>,
+}
+
+impl Guard {
+    /// Starts the guard.
+    pub fn start() -> io::Result<Self> {
+        let (reader, writer) = io::pipe()?;
+        let mut command = Command::new(std::env::current_exe()?);
+        command.args(["queue", "work", "--guard"]);
+        // It needs no credentials. In a group of its own it outlives a signal to the worker's group.
+        for (name, _) in std::env::vars_os() {
+            if name.as_encoded_bytes().starts_with(b"DURAMEN_") {
+                command.env_remove(name);
+            }
+        }
+        command.stdin(reader).stdout(Stdio::null()).process_group(0);
+        let children = Children::watch()?;
+        children.spawn(&mut command)?;
+        Ok(Self { pipe: Arc::new(writer), children })
+    }
+
+    /// Starts a command in a process group of its own, so that Ctrl-C reaches only the worker.
+    pub fn spawn(&self, command: &mut Command) -> io::Result<(Child, ProcessGroup)> {
+        // 0 is no group. Without a guard, no command starts.
+        send(&self.pipe, 0)
+            .map_err(|_| io::Error::other("the worker's guard process has ended"))?;
+        let child = self.children.spawn(command.process_group(0))?;
+        let id = child.id;
+        let _ = send(&self.pipe, id.as_raw_pid());
+        Ok((child, ProcessGroup { id, pipe: Arc::clone(&self.pipe) }))
+    }
+}
+
+impl ProcessGroup {
+    /// Sends a signal to all its processes; there may be none left.
+    pub fn signal(&self, signal: Signal) {
+        let _ = kill_process_group(self.id, signal);
+    }
+
+    /// Resolves when all its processes have ended.
+    pub async fn emptied(&self) {
+        while test_kill_process_group(self.id).is_ok() {
+            tokio::time::sleep(LOOK_INTERVAL).await;
+        }
+    }
+}
+
+impl Drop for ProcessGroup {
+    fn drop(&mut self) {
+        self.signal(Signal::KILL);
+        let _ = send(&self.pipe, -self.id.as_raw_pid());
+    }
+}
+
+fn send(mut pipe: &PipeWriter, number: i32) -> io::Result<()> {
+    pipe.write_all(&number.to_ne_bytes())
+}
+
+/// Runs the guard until its worker has ended. Blocks.
+pub fn run() -> Result<(), Failure> {
+    block_on(async {
+        // Caught and never read: `killall duramen` must leave the guard to a worker that is finishing its commands.
+        let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
+        let _caught = kinds.map(signal);
+        let (mut groups, mut bytes) = (BTreeSet::new(), [0; 4]);
+        while io::stdin().read_exact(&mut bytes).is_ok() {
+            match i32::from_ne_bytes(bytes) {
+                // To `kill`, group 1 means all processes.
+                started @ 2.. => groups.insert(started),
+                ended => groups.remove(&ended.saturating_neg()),
+            };
+        }
+        for group in groups.into_iter().filter_map(Pid::from_raw) {
+            let _ = kill_process_group(group, Signal::KILL);
+        }
+        Ok(())
+    })
+}

@@ -1,0 +1,245 @@
+//! `duramen queue work`: runs a command for each message. The client's `Worker` leases and settles the messages.
+
+mod children;
+mod guard;
+mod process;
+
+use clap::Args;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{ClusterClient, Job, NotBegun};
+use duramen_commands::queue::{QueuePath, ask_cluster, queue_path};
+use duramen_commands::support::duration::duration;
+use duramen_commands::{Class, ClusterAddress, Failure, block_on};
+use duramen_model::escape;
+use duramen_ops::signals::StopSignal;
+use guard::Guard;
+use process::{Failed, Program, is_output_closed, write_stderr};
+use rustix::fs::{Access, access};
+use std::cell::OnceCell;
+use std::error::Error;
+use std::ffi::{OsStr, OsString};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+
+/// The most commands at the same time. Each takes three open files, of the 1,024 that a process usually has.
+const CONCURRENCY_MAX: i64 = 256;
+/// How long the messages of killed commands may take to be returned. Else their leases end by themselves.
+const LAST_SETTLE_MAX: Duration = Duration::from_secs(2);
+
+/// Arguments of `duramen queue work`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The command gets the payload on standard input, and DURAMEN_MESSAGE_ID, DURAMEN_MESSAGE_ATTEMPT and
+DURAMEN_MESSAGE_METADATA in its environment. Exit code 0 finishes the message. After any other end it
+is delivered again later, and keeps the exit status and the end of standard error as its error.
+
+The first SIGINT or SIGTERM lets running commands finish; the second kills them.")]
+pub struct WorkArgs {
+    /// The queue, as NAMESPACE/QUEUE.
+    #[arg(value_parser = queue_path, required = true)]
+    queue: Option<QueuePath>,
+    /// The program and its arguments. No shell reads them; for one, write: -- sh -c 'SCRIPT'
+    #[arg(last = true, required = true)]
+    command: Vec<OsString>,
+    /// How many commands run at the same time, at most 256.
+    #[arg(short, long, value_name = "NUMBER", default_value_t = 1)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=CONCURRENCY_MAX))]
+    concurrency: u32,
+    /// How soon another worker gets a message if this one dies. The lease is extended while the command runs.
+    #[arg(long, value_name = "TIME", value_parser = lease, default_value = "30s")]
+    lease: Duration,
+    /// A command that runs longer has failed: it gets SIGTERM, and SIGKILL 5 s later [default: no limit].
+    #[arg(long, value_name = "TIME", value_parser = time_limit)]
+    timeout: Option<Duration>,
+    /// Run as the guard process of a worker.
+    #[arg(long, hide = true, exclusive = true)]
+    guard: bool,
+    #[command(flatten)]
+    cluster: ClusterAddress,
+}
+
+fn lease(text: &str) -> Result<Duration, String> {
+    let lease = duration(text)?;
+    if lease < Duration::from_secs(1) { Err("expected at least 1s".into()) } else { Ok(lease) }
+}
+
+fn time_limit(text: &str) -> Result<Duration, String> {
+    let limit = duration(text)?;
+    if limit.is_zero() { Err("for no limit, leave the flag out".into()) } else { Ok(limit) }
+}
+
+/// How far the worker is with stopping. It only advances.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    Working,
+    Finishing,
+    Killing,
+}
+
+/// Resolves at this stage or a later one.
+fn reached(stage: &watch::Sender<Stage>, wanted: Stage) -> impl Future<Output = ()> + use<> {
+    let mut stage = stage.subscribe();
+    async move { drop(stage.wait_for(|stage| *stage >= wanted).await) }
+}
+
+fn advance(stage: &watch::Sender<Stage>, to: Stage) {
+    stage.send_modify(|stage| *stage = to.max(*stage));
+}
+
+/// Works until a signal or a failure.
+pub fn run(args: WorkArgs) -> Result<(), Failure> {
+    match (&args.queue, args.command.split_first()) {
+        (Some(queue), Some((name, arguments))) if !args.guard => {
+            find(name).map_err(|error| cannot_start(name, &error))?;
+            block_on(work(&args, queue, name, arguments))
+        }
+        _ => guard::run(),
+    }
+}
+
+async fn work(
+    args: &WorkArgs,
+    path: &QueuePath,
+    name: &OsStr,
+    arguments: &[OsString],
+) -> Result<(), Failure> {
+    let QueuePath { namespace, queue } = path;
+    let cluster = args.cluster.connect(None).await?;
+    check_access(&cluster, path).await?;
+    let guard = Guard::start().map_err(|error| Failure::io("cannot start a process", &error))?;
+    let (name, arguments) = (name.to_owned(), arguments.to_vec());
+    let program = Program { name, arguments, time_limit: args.timeout, guard };
+    let (stage, start_failure) = (watch::Sender::new(Stage::Working), OnceCell::new());
+    let signals = stop_at_signals(&stage)?;
+    note(format!("working on {namespace}/{queue}; Ctrl-C stops it")).await;
+    let worker = cluster.worker(namespace, queue).concurrency(args.concurrency).lease(args.lease);
+    let working = worker.until(reached(&stage, Stage::Finishing)).run(|job: Job| {
+        // Started here and not in the future, so that a failure stops the worker before it leases more.
+        let started = program.start(&job).map_err(|error| {
+            start_failure.get_or_init(|| cannot_start(&program.name, &error));
+            advance(&stage, Stage::Finishing);
+        });
+        let (kill, stage) = (reached(&stage, Stage::Killing), stage.clone());
+        async move {
+            let Ok(running) = started else { return Err(NotBegun.into()) };
+            let Err(failed) = running.finish(kill).await else { return Ok(None) };
+            Err(error_of(&job, failed, &stage).await)
+        }
+    });
+    let last_settle = async {
+        reached(&stage, Stage::Killing).await;
+        tokio::time::sleep(LAST_SETTLE_MAX).await;
+    };
+    let mut second_signal = None;
+    tokio::select! {
+        worked = working => worked.map_err(duramen_commands::support::admin::failed)?,
+        () = async { tokio::join!(async { second_signal = Some(signals.await) }, last_settle); } => {}
+    }
+    if let Some(signal) = second_signal {
+        return Err(Failure::new(Class::Signal(signal), format!("ended by {signal}"))
+            .cause("running commands were killed, which counts as an attempt of their messages"));
+    }
+    start_failure.into_inner().map_or(Ok(()), Err)
+}
+
+/// Gives a wrong name or a missing permission the same advice as in other commands.
+async fn check_access(cluster: &ClusterClient, path: &QueuePath) -> Result<(), Failure> {
+    let (namespace, queue) = (path.namespace.clone(), path.queue.clone());
+    let peek = pb::PeekQueueRequest { namespace, queue, limit: 1 };
+    ask_cluster(cluster, async |queue| match queue.peek_queue(peek.clone()).await {
+        // A shard does not answer. The others do, and the worker can wait for their messages.
+        Err(error) if error.to_string().contains("the others have no message ready") => Ok(()),
+        peeked => peeked.map(drop),
+    })
+    .await
+}
+
+/// What a failed command means for its message. After `| head` has ended, each command that writes would fail.
+async fn error_of(
+    job: &Job,
+    failed: Failed,
+    stage: &watch::Sender<Stage>,
+) -> Box<dyn Error + Send + Sync> {
+    if failed.is_own_end && is_output_closed().await {
+        advance(stage, Stage::Finishing);
+        note(format!(
+            "standard output is closed, so the worker stops; {} goes back without losing an attempt",
+            job.id
+        ))
+        .await;
+        return NotBegun.into();
+    }
+    note(format!("{} failed at attempt {}: {}", job.id, job.attempt, failed.status)).await;
+    failed.text().into()
+}
+
+/// Listens from now on. The future advances the stage at each signal, and returns the second one.
+#[allow(clippy::disallowed_methods, reason = "prints one line")]
+fn stop_at_signals(
+    stage: &watch::Sender<Stage>,
+) -> Result<impl Future<Output = StopSignal>, Failure> {
+    let listen =
+        |kind| signal(kind).map_err(|error| Failure::io("cannot listen for signals", &error));
+    let mut interrupt = listen(SignalKind::interrupt())?;
+    let mut terminate = listen(SignalKind::terminate())?;
+    let mut next = async move || {
+        tokio::select! {
+            _ = interrupt.recv() => StopSignal::Interrupt,
+            _ = terminate.recv() => StopSignal::Terminate,
+        }
+    };
+    Ok(async move {
+        let first = next().await;
+        advance(stage, Stage::Finishing);
+        tokio::spawn(note(format!("{first}: running commands finish; a second signal kills them")));
+        let second = next().await;
+        advance(stage, Stage::Killing);
+        second
+    })
+}
+
+async fn note(text: String) {
+    write_stderr(format!("note: {}\n", escape::one_line(&text)).into_bytes()).await;
+}
+
+/// Looks for the program as its start will, so that a wrong name is noticed also while the queue is empty.
+fn find(name: &OsStr) -> io::Result<()> {
+    let usable = |path: &Path| -> io::Result<()> {
+        if path.is_dir() {
+            return Err(ErrorKind::IsADirectory.into());
+        }
+        Ok(access(path, Access::EXEC_OK)?)
+    };
+    if name.as_encoded_bytes().contains(&b'/') {
+        return usable(Path::new(name));
+    }
+    // Without PATH, the system has a default of its own.
+    let Some(path) = std::env::var_os("PATH") else { return Ok(()) };
+    let is_here = |directory: PathBuf| usable(&directory.join(name)).is_ok();
+    if std::env::split_paths(&path).any(is_here) {
+        return Ok(());
+    }
+    Err(io::Error::new(ErrorKind::NotFound, "no directory of PATH has such a program"))
+}
+
+fn cannot_start(name: &OsStr, error: &io::Error) -> Failure {
+    let name = name.to_string_lossy();
+    let is_file = Path::new(&*name).is_file();
+    let is_unknown_format = error.raw_os_error() == Some(rustix::io::Errno::NOEXEC.raw_os_error());
+    let advice = match error.kind() {
+        ErrorKind::NotFound if is_file && !name.contains('/') => format!("write ./{name}"),
+        ErrorKind::NotFound if !is_file && name.contains(' ') => {
+            "give each argument as a word of its own, or ask for a shell: -- sh -c 'SCRIPT'".into()
+        }
+        ErrorKind::NotFound if is_file => "check the interpreter in its first line (#!)".into(),
+        ErrorKind::NotFound | ErrorKind::IsADirectory => "check the program's name".into(),
+        ErrorKind::PermissionDenied => format!("chmod +x {name}"),
+        _ if is_unknown_format => "begin a script with a line such as #!/bin/sh".into(),
+        _ => "start the worker again; if files or memory ran out, lower --concurrency".into(),
+    };
+    Failure::io(format!("cannot start {name}; no message has lost an attempt by this"), error)
+        .advice(advice)
+}
