@@ -15,7 +15,7 @@ mod store_flags;
 #[cfg(test)]
 mod tests;
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{Args, CommandFactory, Parser, Subcommand};
 use duramen_commands::support::{path, stdout};
 use duramen_commands::{
     Class, Failure, acl, actor, alerts, audit, cluster, config, crash, describe, dns, explain,
@@ -67,9 +67,36 @@ impl Cli {
                 Ok(Self { command: None, serve: *serve })
             }
             None => Ok(Self { command: None, serve: serve::ServeArgs::default() }),
-            Some(_) => parsed(args),
+            Some(_) => match data_command(&args[1..]) {
+                Some(command) => {
+                    Ok(Self { command: Some(command), serve: serve::ServeArgs::default() })
+                }
+                None => parsed(args),
+            },
         }
     }
+}
+
+/// Parses a command that handles records or jobs; `words` begins with its name. Scripts call these commands in loops, and
+/// the unoptimised code that builds the tree of all commands would take longer than their request.
+///
+/// Returns `None` for other commands, for `--help` and for wrong usage: the whole tree provides those texts.
+fn data_command(words: &[OsString]) -> Option<Command> {
+    match words.first()?.to_str()? {
+        "produce" => parsed_alone(words).map(Command::Produce),
+        "consume" => parsed_alone(words).map(Command::Consume),
+        "get" => parsed_alone(words).map(Command::Get),
+        "put" => parsed_alone(words).map(Command::Put),
+        "delete" => parsed_alone(words).map(Command::Delete),
+        "queue" => parsed_alone(words).map(Command::Queue),
+        _ => None,
+    }
+}
+
+fn parsed_alone<A: Args>(words: &[OsString]) -> Option<A> {
+    let command = A::augment_args(clap::Command::new("duramen").args_override_self(true));
+    let mut matches = command.try_get_matches_from(words).ok()?;
+    A::from_arg_matches_mut(&mut matches).ok()
 }
 
 /// The command line as `--help` shows it: with examples, and with a node's flags under `serve` only.

@@ -48,6 +48,39 @@ fn a_node_alone_is_started_as_by_all_commands_together() {
 }
 
 #[test]
+fn a_data_command_alone_is_parsed_as_by_all_commands_together() {
+    let words = |line: &str| -> Vec<OsString> { line.split(' ').map(OsString::from).collect() };
+    for line in [
+        "duramen produce log -k a -k b -H x=1 -H y=2 -- --value",
+        "duramen consume log -o -3 --decode --addr a:1,b:2",
+        "duramen get table key",
+        "duramen put table key value",
+        "duramen delete table key",
+        "duramen queue enqueue mail/welcome hello -p 1 -p -2",
+        "duramen queue work mail/welcome -- echo --help",
+    ] {
+        let args = words(line);
+        assert!(data_command(&args[1..]).is_some(), "{line}");
+        let alone = Cli::of(&args).unwrap();
+        let together = parsed::<Cli>(&args).unwrap();
+        assert_eq!(format!("{alone:?}"), format!("{together:?}"));
+    }
+    for line in [
+        "duramen produce --help",
+        "duramen produce --version",
+        "duramen consume --nonsense",
+        "duramen get",
+        "duramen queue",
+        "duramen queue help enqueue",
+    ] {
+        let args = words(line);
+        let alone = Cli::of(&args).unwrap_err();
+        let together = parsed::<Cli>(&args).unwrap_err();
+        assert_eq!(alone.to_string(), together.to_string(), "{line}");
+    }
+}
+
+#[test]
 fn without_a_subcommand_the_flags_are_those_of_serve() {
     let cli = Cli::try_parse_from(["duramen", "--durability", "os"]).unwrap();
     assert!(cli.command.is_none());

@@ -33,6 +33,7 @@ impl Progress {
     }
 
     /// Adds records and bytes that are done.
+    #[inline]
     pub fn advance(&mut self, records: u64, bytes: u64) {
         self.records += records;
         self.bar.inc(bytes);

@@ -20,6 +20,7 @@ pub struct Shape {
 
 impl Shape {
     /// Whether to print JSON.
+    #[inline]
     pub fn is_json(self) -> bool {
         self.json || !self.table && !std::io::stdout().is_terminal()
     }
@@ -46,6 +47,7 @@ pub fn json_line<T: Serialize>(answer: &T) -> String {
 
 /// Escapes the characters that JSON permits in a string, but that would move a terminal's cursor or reverse its direction
 /// of writing. The result means the same to a parser. Line breaks between values stay.
+#[inline]
 pub fn escape_json(json: &str) -> String {
     let mut escaped = String::with_capacity(json.len() + 1);
     for c in json.chars() {

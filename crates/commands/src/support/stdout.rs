@@ -44,6 +44,7 @@ pub fn write_as(is_json: bool, text: &str) -> Result<(), Failure> {
 }
 
 /// The outcome of a write: `true` to go on, `false` if the reader has gone, or a failure.
+#[inline]
 pub fn settle(outcome: io::Result<()>) -> Result<bool, Failure> {
     match outcome {
         Ok(()) => Ok(true),
