@@ -6,6 +6,7 @@
 //! ├─ memory.rs    when a large request may be read
 //! ├─ faults/      errors, delays and lost answers that tests have requested
 //! ├─ table.rs     one row for each request that is answered
+//! ├─ shape/       the fields of each request, which are checked before it is decoded
 //! └─ produce.rs, fetch/, metadata.rs, …   one module for each of them
 //! ```
 //!

@@ -1,11 +1,13 @@
-//! The requests that are answered. A new one is a function and a row here; `ApiVersions` lists the rows.
+//! The requests that the node serves. A new one needs a handler, a row here, and its fields in `shape/requests.rs`.
+//! `ApiVersions` lists the rows.
 
 use super::fields::Unanswerable;
 use super::frame::{Answer, Request};
 use super::session::Session;
+use super::shape::{self, Shape};
 use super::{
     acls, admin, create, delete_records, describe, faults, features, fetch, groups, metadata,
-    offsets, operators, produce, producer_id, sasl, shape, share, transactions, users, versions,
+    offsets, operators, produce, producer_id, sasl, share, transactions, users, versions,
 };
 use crate::net::authenticator::Needed;
 use bytes::BytesMut;
@@ -46,31 +48,43 @@ pub enum Serve {
     InTurn(for<'s> fn(&'s mut Session, Request, &'static Api) -> Answering<'s>),
 }
 
-/// Serves a message of `kafka-protocol` of this [`shape`] by a function from request to response. With `try` the
-/// function may close the connection instead. With `informed` it is called only if the node knows all topics and the
-/// policy: these answers have no code for "not known yet" after which clients ask again.
+/// Serves a request that `kafka-protocol` decodes, with a handler from request to response. The request's type must
+/// implement [`Shape`]. A word before the handler changes how it is called:
+///
+/// - `try`: the handler returns a `Result`, whose error closes the connection.
+/// - `informed`: the handler is called only once the node knows all topics and the policy, because the response has no
+///   error code for "not known yet" after which clients retry.
+/// - `faults`: while a test has armed a fault, the call passes through [`faults::wrap`].
 macro_rules! typed {
-    ($shape:literal, $answer:path) => {
-        typed!(@ $shape, session, asked, $answer(session, asked).await)
-    };
-    (try $shape:literal, $answer:path) => {
-        typed!(@ $shape, session, asked, $answer(session, asked).await?)
-    };
-    (informed $shape:literal, $answer:path) => {
-        typed!(@ $shape, session, asked, {
-            session.until_informed().await?;
-            $answer(session, asked).await
-        })
-    };
-    (@ $shape:literal, $session:ident, $asked:ident, $answer:expr) => {
+    (@ $session:ident, $decoded:ident, $response:expr) => {
         InTurn(|$session, request, api| {
             Box::pin(async move {
-                let $asked = api.decode($shape, &request)?;
-                ($session.version, $session.client) = (request.version, request.client()?);
-                let answer = $answer;
-                api.encode(&request, &answer)
+                let $decoded = api.decode(&request)?;
+                $session.client = request.client()?;
+                $session.version = request.version;
+                let response = $response;
+                api.encode(&request, &response)
             })
         })
+    };
+    (try, $handler:path) => {
+        typed!(@ session, decoded, $handler(session, decoded).await?)
+    };
+    (informed, $handler:path) => {
+        typed!(@ session, decoded, {
+            session.until_informed().await?;
+            $handler(session, decoded).await
+        })
+    };
+    (faults, $handler:path) => {
+        typed!(@ session, decoded, if !session.app.faults.is_armed() {
+            $handler(session, decoded).await
+        } else {
+            faults::wrap(session, decoded, |session, rest| Box::pin($handler(session, rest))).await?
+        })
+    };
+    ($handler:path) => {
+        typed!(@ session, decoded, $handler(session, decoded).await)
     };
 }
 
@@ -102,107 +116,90 @@ apis! {
     Produce "produce" (0, 13), 9, Topic(Action::Produce) => AtOnce(produce::propose);
     Fetch "fetch" (4, 18), 12, Topic(Action::Consume)
         => InTurn(|session, request, api| Box::pin(fetch::answer(session, request, api)));
-    ListOffsets "list_offsets" (1, 10), 6, Topic(Action::Consume)
-        => typed!("4 2+:1 [ s [ 4 4+:4 8 ] ] 10+:4", offsets::answer);
+    ListOffsets "list_offsets" (1, 10), 6, Topic(Action::Consume) => typed!(offsets::answer);
     OffsetForLeaderEpoch "offset_for_leader_epoch" (2, 4), 4, Topic(Action::Consume)
-        => typed!("3+:4 [ s [ 4 4 4 ] ]", offsets::epoch_ends);
-    Metadata "metadata" (0, 13), 9, Known
-        => typed!(try "[ 10+:16 s ] 4+:1 8-10:1 8+:1", metadata::answer);
+        => typed!(offsets::epoch_ends);
+    Metadata "metadata" (0, 13), 9, Known => typed!(try, metadata::answer);
     ApiVersions "api_versions" (0, 4), 3, Nothing
         => InTurn(|session, request, _| Box::pin(ready(versions::answer(session, &request))));
     // Never flexible.
-    SaslHandshake "sasl_handshake" (0, 1), 2, Nothing => typed!("s", sasl::handshake);
-    SaslAuthenticate "sasl_authenticate" (0, 2), 2, Nothing => typed!(try "b", sasl::authenticate);
+    SaslHandshake "sasl_handshake" (0, 1), 2, Nothing => typed!(sasl::handshake);
+    SaslAuthenticate "sasl_authenticate" (0, 2), 2, Nothing => typed!(try, sasl::authenticate);
     DescribeUserScramCredentials "describe_user_scram_credentials" (0, 0), 0, Known
-        => typed!(informed "[ s ]", users::describe);
+        => typed!(informed, users::describe);
     AlterUserScramCredentials "alter_user_scram_credentials" (0, 0), 0, Known
-        => typed!(informed "[ s 1 ] [ s 1 4 b b ]", users::alter);
-    InitProducerId "init_producer_id" (0, 5), 2, Known
-        => typed!("s 4 3+:8 3+:2", producer_id::answer);
-    FindCoordinator "find_coordinator" (0, 4), 3, Known
-        => typed!("-3:s 1+:1 4+:*s", transactions::find_coordinator);
+        => typed!(informed, users::alter);
+    InitProducerId "init_producer_id" (0, 5), 2, Known => typed!(producer_id::answer);
+    FindCoordinator "find_coordinator" (0, 4), 3, Known => typed!(transactions::find_coordinator);
     // Later versions are for brokers only.
     AddPartitionsToTxn "add_partitions_to_txn" (0, 3), 3, Known
-        => typed!("s 8 2 [ s *4 ]", transactions::add_partitions);
-    AddOffsetsToTxn "add_offsets_to_txn" (0, 4), 3, Known
-        => typed!("s 8 2 s", transactions::add_group);
+        => typed!(transactions::add_partitions);
+    AddOffsetsToTxn "add_offsets_to_txn" (0, 4), 3, Known => typed!(transactions::add_group);
     TxnOffsetCommit "txn_offset_commit" (0, 5), 3, Known
-        => typed!(try "s s 8 2 3+:4 3+:s 3+:s [ s [ 4 8 2+:4 s ] ]", faults::commit_in_transaction);
-    EndTxn "end_txn" (0, 5), 3, Known => typed!(try "s 8 2 1", faults::end);
+        => typed!(faults, transactions::commit_positions);
+    EndTxn "end_txn" (0, 5), 3, Known => typed!(faults, transactions::end);
     ListTransactions "list_transactions" (0, 1), 0, Known
-        => typed!("*s *8 1+:8", transactions::list_transactions);
+        => typed!(transactions::list_transactions);
     DescribeTransactions "describe_transactions" (0, 0), 0, Known
-        => typed!("*s", transactions::describe_transactions);
+        => typed!(transactions::describe_transactions);
     WriteTxnMarkers "write_txn_markers" (1, 1), 1, Known
-        => typed!(informed "[ 8 2 1 [ s *4 ] 4 ]", transactions::write_markers);
-    JoinGroup "join_group" (0, 9), 6, Known
-        => typed!("s 4 1+:4 s 5+:s s [ s b ] 8+:s", groups::join);
-    SyncGroup "sync_group" (0, 5), 4, Known
-        => typed!("s 4 s 3+:s 5+:s 5+:s [ s b ]", groups::sync);
-    Heartbeat "heartbeat" (0, 4), 4, Known => typed!(try "s 4 s 3+:s", faults::heartbeat);
-    LeaveGroup "leave_group" (0, 5), 4, Known
-        => typed!("s -2:s 3+:[ s s 5+:s ]", groups::leave);
+        => typed!(informed, transactions::write_markers);
+    JoinGroup "join_group" (0, 9), 6, Known => typed!(groups::join);
+    SyncGroup "sync_group" (0, 5), 4, Known => typed!(groups::sync);
+    Heartbeat "heartbeat" (0, 4), 4, Known => typed!(faults, groups::heartbeat);
+    LeaveGroup "leave_group" (0, 5), 4, Known => typed!(groups::leave);
     ConsumerGroupHeartbeat "consumer_group_heartbeat" (0, 1), 0, Known
-        => typed!(try "s s 4 s s 4 *s 1+:s s [ 16 *4 ]", faults::consumer_heartbeat);
+        => typed!(faults, groups::consumer_heartbeat);
     ConsumerGroupDescribe "consumer_group_describe" (0, 1), 0, Known
-        => typed!("*s 1", groups::consumer_describe);
-    OffsetCommit "offset_commit" (2, 9), 8, Known
-        => typed!(try "s 4 s 7+:s 2-4:8 [ s [ 4 8 6+:4 s ] ]", faults::commit);
-    OffsetFetch "offset_fetch" (1, 9), 6, Known
-        => typed!("-7:s -7:[ s *4 ] 8+:[ s 9+:s 9+:4 [ s *4 ] ] 7+:1", groups::fetch);
-    ListGroups "list_groups" (0, 5), 3, Known => typed!("4+:*s 5+:*s", groups::list_groups);
-    DescribeGroups "describe_groups" (0, 5), 5, Known => typed!("*s 3+:1", groups::describe_groups);
-    DeleteGroups "delete_groups" (0, 2), 2, Known => typed!("*s", groups::delete_groups);
-    OffsetDelete "offset_delete" (0, 0), 1, Known
-        => typed!("s [ s [ 4 ] ]", groups::delete_positions);
+        => typed!(groups::consumer_describe);
+    OffsetCommit "offset_commit" (2, 9), 8, Known => typed!(faults, groups::commit);
+    OffsetFetch "offset_fetch" (1, 9), 6, Known => typed!(groups::fetch);
+    ListGroups "list_groups" (0, 5), 3, Known => typed!(groups::list_groups);
+    DescribeGroups "describe_groups" (0, 5), 5, Known => typed!(groups::describe_groups);
+    DeleteGroups "delete_groups" (0, 2), 2, Known => typed!(groups::delete_groups);
+    OffsetDelete "offset_delete" (0, 0), 1, Known => typed!(groups::delete_positions);
     CreateTopics "create_topics" (2, 7), 5, Topic(Action::Create)
-        => typed!(informed "[ s 4 2 [ 4 *4 ] [ s s ] ] 4 1", create::create_topics);
+        => typed!(informed, create::create_topics);
     DeleteTopics "delete_topics" (1, 6), 4, Topic(Action::Delete)
-        => typed!(informed "6+:[ s 16 ] -5:*s 4", admin::delete_topics);
+        => typed!(informed, admin::delete_topics);
     DeleteRecords "delete_records" (0, 2), 2, Topic(Action::Delete)
-        => typed!(informed "[ s [ 4 8 ] ] 4", delete_records::answer);
+        => typed!(informed, delete_records::answer);
     CreatePartitions "create_partitions" (0, 3), 2, Topic(Action::Alter)
-        => typed!(informed "[ s 4 [ *4 ] ] 4 1", create::create_partitions);
+        => typed!(informed, create::create_partitions);
     DescribeConfigs "describe_configs" (1, 4), 4, Known
-        => typed!(informed "[ 1 s *s ] 1 3+:1", describe::describe_configs);
+        => typed!(informed, describe::describe_configs);
     AlterConfigs "alter_configs" (0, 2), 2, Topic(Action::Alter)
-        => typed!(informed "[ 1 s [ s s ] ] 1", describe::alter_configs);
+        => typed!(informed, describe::alter_configs);
     IncrementalAlterConfigs "incremental_alter_configs" (0, 1), 1, Topic(Action::Alter)
-        => typed!(informed "[ 1 s [ s 1 s ] ] 1", describe::incremental_alter_configs);
+        => typed!(informed, describe::incremental_alter_configs);
     DescribeProducers "describe_producers" (0, 0), 0, Topic(Action::Consume)
-        => typed!("[ s *4 ]", super::producers::describe);
+        => typed!(super::producers::describe);
     DescribeCluster "describe_cluster" (0, 2), 0, Known
-        => typed!(informed "1 1+:1 2+:1", describe::describe_cluster);
+        => typed!(informed, describe::describe_cluster);
     DescribeTopicPartitions "describe_topic_partitions" (0, 0), 0, Known
-        => typed!(try "[ s ] 4 { s 4 }", operators::describe_topic_partitions);
+        => typed!(try, operators::describe_topic_partitions);
     // These check `describe` or `admin` on the cluster themselves, so that a denial is answered with its code.
-    DescribeAcls "describe_acls" (1, 3), 2, Known
-        => typed!(informed "1 s 1 s s 1 1", acls::describe);
-    CreateAcls "create_acls" (1, 3), 2, Known
-        => typed!(informed "[ 1 s 1 s s 1 1 ]", acls::create);
-    DeleteAcls "delete_acls" (1, 3), 2, Known
-        => typed!(informed "[ 1 s 1 s s 1 1 ]", acls::delete);
+    DescribeAcls "describe_acls" (1, 3), 2, Known => typed!(informed, acls::describe);
+    CreateAcls "create_acls" (1, 3), 2, Known => typed!(informed, acls::create);
+    DeleteAcls "delete_acls" (1, 3), 2, Known => typed!(informed, acls::delete);
     DescribeLogDirs "describe_log_dirs" (1, 4), 2, Known
-        => typed!(informed "[ s *4 ]", operators::describe_log_dirs);
-    ElectLeaders "elect_leaders" (0, 2), 2, Known
-        => typed!(informed "1+:1 [ s *4 ] 4", operators::elect_leaders);
+        => typed!(informed, operators::describe_log_dirs);
+    ElectLeaders "elect_leaders" (0, 2), 2, Known => typed!(informed, operators::elect_leaders);
     ListPartitionReassignments "list_partition_reassignments" (0, 0), 0, Known
-        => typed!(informed "4 [ s *4 ]", operators::list_reassignments);
+        => typed!(informed, operators::list_reassignments);
     AlterPartitionReassignments "alter_partition_reassignments" (0, 1), 0, Known
-        => typed!(informed "4 1+:1 [ s [ 4 *4 ] ]", operators::alter_reassignments);
+        => typed!(informed, operators::alter_reassignments);
     DescribeQuorum "describe_quorum" (0, 2), 0, Known
-        => typed!(informed "[ s [ 4 ] ]", operators::describe_quorum);
-    UpdateFeatures "update_features" (0, 2), 0, Known
-        => typed!(informed "4 [ s 2 1 ] 1+:1", features::update);
+        => typed!(informed, operators::describe_quorum);
+    UpdateFeatures "update_features" (0, 2), 0, Known => typed!(informed, features::update);
     DescribeClientQuotas "describe_client_quotas" (0, 1), 1, Known
-        => typed!(informed "[ s 1 s ] 1", operators::describe_quotas);
+        => typed!(informed, operators::describe_quotas);
     AlterClientQuotas "alter_client_quotas" (0, 1), 1, Known
-        => typed!(informed "[ [ s s ] [ s 8 1 ] ] 1", operators::alter_quotas);
+        => typed!(informed, operators::alter_quotas);
     ListConfigResources "list_config_resources" (0, 1), 0, Known
-        => typed!(informed "1+:*1", describe::list_config_resources);
-    ShareGroupHeartbeat "share_group_heartbeat" (1, 1), 0, Known
-        => typed!("s s 4 s *s", share::heartbeat);
-    ShareGroupDescribe "share_group_describe" (1, 1), 0, Known => typed!("*s 1", share::describe);
+        => typed!(informed, describe::list_config_resources);
+    ShareGroupHeartbeat "share_group_heartbeat" (1, 1), 0, Known => typed!(share::heartbeat);
+    ShareGroupDescribe "share_group_describe" (1, 1), 0, Known => typed!(share::describe);
     ShareFetch "share_fetch" (1, 2), 0, Known
         => InTurn(|session, request, _| Box::pin(share::answer(session, request)));
     ShareAcknowledge "share_acknowledge" (1, 2), 0, Known
@@ -210,9 +207,9 @@ apis! {
     DescribeShareGroupOffsets "describe_share_group_offsets" (0, 1), 0, Known
         => InTurn(|session, request, _| Box::pin(share::describe_offsets(session, request)));
     AlterShareGroupOffsets "alter_share_group_offsets" (0, 0), 0, Known
-        => typed!("s [ s [ 4 8 ] ]", share::alter_offsets);
+        => typed!(share::alter_offsets);
     DeleteShareGroupOffsets "delete_share_group_offsets" (0, 0), 0, Known
-        => typed!("s [ s ]", share::delete_offsets);
+        => typed!(share::delete_offsets);
 }
 
 impl Api {
@@ -231,9 +228,9 @@ impl Api {
         version >= self.flexible_from
     }
 
-    fn decode<Q: Decodable>(&self, shape: &str, request: &Request) -> Result<Q, Unanswerable> {
+    fn decode<Q: Decodable + Shape>(&self, request: &Request) -> Result<Q, Unanswerable> {
         let message = request.message(self.is_flexible(request.version))?;
-        shape::check(shape, request.version, message.clone())?;
+        shape::check(Q::FIELDS, request.version, &mut message.clone())?;
         let decoded = Q::decode(&mut message.rest().clone(), request.version);
         decoded.map_err(|error| Unanswerable::Invalid(format!("a {:?} request: {error}", self.key)))
     }

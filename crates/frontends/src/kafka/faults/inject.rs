@@ -1,18 +1,10 @@
-//! What a fault does to a request. `Produce` and `Fetch` call [`Session::inject`] themselves.
+//! Fires the fault for a request. `Produce` and `Fetch` call [`Session::inject`] themselves; other requests reach it
+//! through [`super::wrap()`].
 
 use super::rule::{Effect, RequestKind};
 use crate::kafka::errors::Code;
 use crate::kafka::fields::Unanswerable;
 use crate::kafka::session::Session;
-use crate::kafka::{groups, transactions};
-use kafka_protocol::messages::offset_commit_response::{
-    OffsetCommitResponsePartition, OffsetCommitResponseTopic,
-};
-use kafka_protocol::messages::{
-    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, EndTxnRequest, EndTxnResponse,
-    HeartbeatRequest, HeartbeatResponse, OffsetCommitRequest, OffsetCommitResponse,
-    TxnOffsetCommitRequest, TxnOffsetCommitResponse,
-};
 
 /// What is left to do for the handler of a request. The default: nothing.
 #[derive(Debug, Default)]
@@ -28,6 +20,11 @@ impl Injected {
     /// The error with which the partitions of a topic are answered.
     pub fn error_for(&self, topic: Option<&str>) -> Option<Code> {
         self.error.filter(|_| self.topic.is_none() || self.topic.as_deref() == topic)
+    }
+
+    /// The injected error, whichever topic it is for.
+    pub fn error(&self) -> Option<Code> {
+        self.error
     }
 
     pub fn has_error(&self) -> bool {
@@ -69,72 +66,4 @@ impl Session {
             },
         }
     }
-}
-
-pub async fn commit(
-    session: &mut Session,
-    mut asked: OffsetCommitRequest,
-) -> Result<OffsetCommitResponse, Unanswerable> {
-    let names = |name: &str| asked.topics.iter().any(|topic| topic.name.as_str() == name);
-    let injected = session.inject(RequestKind::OffsetCommit, names).await?;
-    let mut failed = Vec::new();
-    asked.topics.retain(|topic| {
-        let Some(code) = injected.error_for(Some(topic.name.as_str())) else { return true };
-        let partitions = topic.partitions.iter().map(|partition| {
-            let answer = OffsetCommitResponsePartition::default().with_error_code(code.code());
-            answer.with_partition_index(partition.partition_index)
-        });
-        let answer = OffsetCommitResponseTopic::default().with_name(topic.name.clone());
-        failed.push(answer.with_partitions(partitions.collect()));
-        false
-    });
-    let mut answer = match injected.has_error() && asked.topics.is_empty() {
-        true => OffsetCommitResponse::default(),
-        false => groups::commit(session, asked).await,
-    };
-    answer.topics.extend(failed);
-    injected.deliver(answer)
-}
-
-pub async fn commit_in_transaction(
-    session: &mut Session,
-    asked: TxnOffsetCommitRequest,
-) -> Result<TxnOffsetCommitResponse, Unanswerable> {
-    let names = |name: &str| asked.topics.iter().any(|topic| topic.name.as_str() == name);
-    let injected = session.inject(RequestKind::OffsetCommit, names).await?;
-    let error_for = |topic: &str| injected.error_for(Some(topic));
-    injected.deliver(transactions::commit_positions(session, asked, error_for).await)
-}
-
-pub async fn heartbeat(
-    session: &mut Session,
-    asked: HeartbeatRequest,
-) -> Result<HeartbeatResponse, Unanswerable> {
-    let injected = session.inject(RequestKind::Heartbeat, |_| false).await?;
-    injected.deliver(match injected.error {
-        Some(code) => HeartbeatResponse::default().with_error_code(code.code()),
-        None => groups::heartbeat(session, asked).await,
-    })
-}
-
-pub async fn consumer_heartbeat(
-    session: &mut Session,
-    asked: ConsumerGroupHeartbeatRequest,
-) -> Result<ConsumerGroupHeartbeatResponse, Unanswerable> {
-    let injected = session.inject(RequestKind::Heartbeat, |_| false).await?;
-    injected.deliver(match injected.error {
-        Some(code) => ConsumerGroupHeartbeatResponse::default().with_error_code(code.code()),
-        None => groups::consumer_heartbeat(session, asked).await,
-    })
-}
-
-pub async fn end(
-    session: &mut Session,
-    asked: EndTxnRequest,
-) -> Result<EndTxnResponse, Unanswerable> {
-    let injected = session.inject(RequestKind::EndTxn, |_| false).await?;
-    injected.deliver(match injected.error {
-        Some(code) => EndTxnResponse::default().with_error_code(code.code()),
-        None => transactions::end(session, asked).await,
-    })
 }

@@ -4,15 +4,16 @@
 //! ```text
 //! rule.rs     one fault, and how gRPC and HTTP spell it
 //! inject.rs   what it does to a request
+//! wrap.rs     applies it around the handlers that the request table marks
 //! ```
 
 mod inject;
 mod rule;
+mod wrap;
 
-pub(super) use inject::{
-    Injected, commit, commit_in_transaction, consumer_heartbeat, end, heartbeat,
-};
+pub(super) use inject::Injected;
 pub(super) use rule::RequestKind;
+pub(super) use wrap::wrap;
 
 use crate::net::authenticator::AuthContext;
 use crate::refusal::Refusal;

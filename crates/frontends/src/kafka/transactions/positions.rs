@@ -14,17 +14,14 @@ use kafka_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 /// From this version on, the request adds its group to the transaction.
 const ADDS_GROUP: i16 = 5;
 
-/// A position gets an error if the client may not store it, or if `injected` has one for its topic. The other positions
-/// are stored.
+/// A position gets an error if the client may not store it. The other positions are stored.
 pub async fn commit_positions(
     session: &mut Session,
     asked: TxnOffsetCommitRequest,
-    injected: impl Fn(&str) -> Option<Code>,
 ) -> TxnOffsetCommitResponse {
     let may_use = session.requester(&asked.transactional_id).map(drop);
     let (mut positions, mut topics) = (Vec::new(), Vec::with_capacity(asked.topics.len()));
     for topic in &asked.topics {
-        let may_use = injected(&topic.name).map_or(may_use, Err);
         let partitions = topic.partitions.iter().map(|sent| {
             let plain = OffsetCommitRequestPartition::default()
                 .with_partition_index(sent.partition_index)

@@ -1,0 +1,135 @@
+//! Applies faults to the requests that the request table marks with `faults`. The table calls [`wrap`] only while a
+//! fault is armed, and the handlers know nothing of faults.
+
+use super::inject::Injected;
+use super::rule::RequestKind;
+use crate::kafka::errors::Code;
+use crate::kafka::fields::Unanswerable;
+use crate::kafka::session::Session;
+use futures_util::future::BoxFuture;
+use kafka_protocol::messages::offset_commit_response::{
+    OffsetCommitResponsePartition, OffsetCommitResponseTopic,
+};
+use kafka_protocol::messages::txn_offset_commit_response::{
+    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+};
+use kafka_protocol::messages::{
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, EndTxnRequest, EndTxnResponse,
+    HeartbeatRequest, HeartbeatResponse, OffsetCommitRequest, OffsetCommitResponse,
+    TxnOffsetCommitRequest, TxnOffsetCommitResponse,
+};
+
+/// The ordinary handler of a request.
+type Handler<Q, R> = for<'s> fn(&'s mut Session, Q) -> BoxFuture<'s, R>;
+
+/// Calls a request's handler under the first fault that applies to the request.
+///
+/// # Errors
+/// The fault closes the connection, before or after the handler has run.
+pub async fn wrap<Q: FaultTarget<R>, R>(
+    session: &mut Session,
+    request: Q,
+    handler: Handler<Q, R>,
+) -> Result<R, Unanswerable> {
+    let injected = session.inject(Q::KIND, |name| request.has_topic(name)).await?;
+    let Some(code) = injected.error() else {
+        return injected.deliver(handler(session, request).await);
+    };
+    let (errors, remainder) = request.fail(code, &injected);
+    match remainder {
+        Some(remainder) => Ok(Q::merge(errors, handler(session, remainder).await)),
+        None => Ok(errors),
+    }
+}
+
+/// A request that faults can apply to. `R` is its response.
+pub trait FaultTarget<R>: Sized {
+    /// The kind of request that a fault must name.
+    const KIND: RequestKind;
+
+    /// Whether a fault that is limited to this topic applies.
+    fn has_topic(&self, _name: &str) -> bool {
+        false
+    }
+
+    /// Returns the response with the injected error, and the part of the request that the error spares.
+    fn fail(self, code: Code, injected: &Injected) -> (R, Option<Self>);
+
+    /// Joins the injected errors and the response to the spared part. A request without topics has no such part.
+    fn merge(errors: R, _response: R) -> R {
+        errors
+    }
+}
+
+impl FaultTarget<HeartbeatResponse> for HeartbeatRequest {
+    const KIND: RequestKind = RequestKind::Heartbeat;
+
+    fn fail(self, code: Code, _: &Injected) -> (HeartbeatResponse, Option<Self>) {
+        (HeartbeatResponse::default().with_error_code(code.code()), None)
+    }
+}
+
+impl FaultTarget<ConsumerGroupHeartbeatResponse> for ConsumerGroupHeartbeatRequest {
+    const KIND: RequestKind = RequestKind::Heartbeat;
+
+    fn fail(self, code: Code, _: &Injected) -> (ConsumerGroupHeartbeatResponse, Option<Self>) {
+        (ConsumerGroupHeartbeatResponse::default().with_error_code(code.code()), None)
+    }
+}
+
+impl FaultTarget<EndTxnResponse> for EndTxnRequest {
+    const KIND: RequestKind = RequestKind::EndTxn;
+
+    fn fail(self, code: Code, _: &Injected) -> (EndTxnResponse, Option<Self>) {
+        (EndTxnResponse::default().with_error_code(code.code()), None)
+    }
+}
+
+/// Both requests that commit offsets have the same fields, but types of their own.
+macro_rules! offset_commit_target {
+    ($request:ty, $response:ty, $topic:ty, $partition:ty) => {
+        impl FaultTarget<$response> for $request {
+            const KIND: RequestKind = RequestKind::OffsetCommit;
+
+            fn has_topic(&self, name: &str) -> bool {
+                self.topics.iter().any(|topic| topic.name.as_str() == name)
+            }
+
+            fn fail(mut self, code: Code, injected: &Injected) -> ($response, Option<Self>) {
+                let mut errors = <$response>::default();
+                let failed_topics = self.topics.extract_if(.., |topic| {
+                    injected.error_for(Some(topic.name.as_str())).is_some()
+                });
+                for topic in failed_topics {
+                    let partitions = topic.partitions.iter().map(|partition| {
+                        <$partition>::default()
+                            .with_partition_index(partition.partition_index)
+                            .with_error_code(code.code())
+                    });
+                    let response = <$topic>::default().with_partitions(partitions.collect());
+                    errors.topics.push(response.with_name(topic.name));
+                }
+                let has_remainder = !self.topics.is_empty();
+                (errors, has_remainder.then_some(self))
+            }
+
+            fn merge(errors: $response, mut response: $response) -> $response {
+                response.topics.extend(errors.topics);
+                response
+            }
+        }
+    };
+}
+
+offset_commit_target!(
+    OffsetCommitRequest,
+    OffsetCommitResponse,
+    OffsetCommitResponseTopic,
+    OffsetCommitResponsePartition
+);
+offset_commit_target!(
+    TxnOffsetCommitRequest,
+    TxnOffsetCommitResponse,
+    TxnOffsetCommitResponseTopic,
+    TxnOffsetCommitResponsePartition
+);

@@ -1,0 +1,643 @@
+//! The fields of each request that `kafka-protocol` decodes, in the order in which they are sent.
+//!
+//! Names, types and versions follow Kafka's message definitions (`NAMERequest.json`). Only the versions that the
+//! request table accepts are described, and a nested field exists only in the versions of its parent.
+
+use super::Type::{
+    Array, Blob, Bool, Float64, Int8, Int16, Int32, Int64, NullableStruct, Structs, Text, Uuid,
+};
+use super::{Field, Shape, field};
+use kafka_protocol::messages;
+
+impl Shape for messages::ListOffsetsRequest {
+    const FIELDS: &[Field] = &[
+        field("replica_id", Int32),
+        field("isolation_level", Int8).since(2),
+        field("topics", Structs(&[
+            field("name", Text),
+            field("partitions", Structs(&[
+                field("partition_index", Int32),
+                field("current_leader_epoch", Int32).since(4),
+                field("timestamp", Int64),
+            ])),
+        ])),
+        field("timeout_ms", Int32).since(10),
+    ];
+}
+
+impl Shape for messages::OffsetForLeaderEpochRequest {
+    const FIELDS: &[Field] = &[
+        field("replica_id", Int32).since(3),
+        field("topics", Structs(&[
+            field("topic", Text),
+            field("partitions", Structs(&[
+                field("partition", Int32),
+                field("current_leader_epoch", Int32),
+                field("leader_epoch", Int32),
+            ])),
+        ])),
+    ];
+}
+
+impl Shape for messages::MetadataRequest {
+    const FIELDS: &[Field] = &[
+        field("topics", Structs(&[
+            field("topic_id", Uuid).since(10),
+            field("name", Text),
+        ])),
+        field("allow_auto_topic_creation", Bool).since(4),
+        field("include_cluster_authorized_operations", Bool).since(8).until(10),
+        field("include_topic_authorized_operations", Bool).since(8),
+    ];
+}
+
+impl Shape for messages::SaslHandshakeRequest {
+    const FIELDS: &[Field] = &[
+        field("mechanism", Text),
+    ];
+}
+
+impl Shape for messages::SaslAuthenticateRequest {
+    const FIELDS: &[Field] = &[
+        field("auth_bytes", Blob),
+    ];
+}
+
+impl Shape for messages::DescribeUserScramCredentialsRequest {
+    const FIELDS: &[Field] = &[
+        field("users", Structs(&[
+            field("name", Text),
+        ])),
+    ];
+}
+
+impl Shape for messages::AlterUserScramCredentialsRequest {
+    const FIELDS: &[Field] = &[
+        field("deletions", Structs(&[
+            field("name", Text),
+            field("mechanism", Int8),
+        ])),
+        field("upsertions", Structs(&[
+            field("name", Text),
+            field("mechanism", Int8),
+            field("iterations", Int32),
+            field("salt", Blob),
+            field("salted_password", Blob),
+        ])),
+    ];
+}
+
+impl Shape for messages::InitProducerIdRequest {
+    const FIELDS: &[Field] = &[
+        field("transactional_id", Text),
+        field("transaction_timeout_ms", Int32),
+        field("producer_id", Int64).since(3),
+        field("producer_epoch", Int16).since(3),
+    ];
+}
+
+impl Shape for messages::FindCoordinatorRequest {
+    const FIELDS: &[Field] = &[
+        field("key", Text).until(3),
+        field("key_type", Int8).since(1),
+        field("coordinator_keys", Array(&Text)).since(4),
+    ];
+}
+
+impl Shape for messages::AddPartitionsToTxnRequest {
+    const FIELDS: &[Field] = &[
+        field("v3_and_below_transactional_id", Text),
+        field("v3_and_below_producer_id", Int64),
+        field("v3_and_below_producer_epoch", Int16),
+        field("v3_and_below_topics", Structs(&[
+            field("name", Text),
+            field("partitions", Array(&Int32)),
+        ])),
+    ];
+}
+
+impl Shape for messages::AddOffsetsToTxnRequest {
+    const FIELDS: &[Field] = &[
+        field("transactional_id", Text),
+        field("producer_id", Int64),
+        field("producer_epoch", Int16),
+        field("group_id", Text),
+    ];
+}
+
+impl Shape for messages::TxnOffsetCommitRequest {
+    const FIELDS: &[Field] = &[
+        field("transactional_id", Text),
+        field("group_id", Text),
+        field("producer_id", Int64),
+        field("producer_epoch", Int16),
+        field("generation_id", Int32).since(3),
+        field("member_id", Text).since(3),
+        field("group_instance_id", Text).since(3),
+        field("topics", Structs(&[
+            field("name", Text),
+            field("partitions", Structs(&[
+                field("partition_index", Int32),
+                field("committed_offset", Int64),
+                field("committed_leader_epoch", Int32).since(2),
+                field("committed_metadata", Text),
+            ])),
+        ])),
+    ];
+}
+
+impl Shape for messages::EndTxnRequest {
+    const FIELDS: &[Field] = &[
+        field("transactional_id", Text),
+        field("producer_id", Int64),
+        field("producer_epoch", Int16),
+        field("committed", Bool),
+    ];
+}
+
+impl Shape for messages::ListTransactionsRequest {
+    const FIELDS: &[Field] = &[
+        field("state_filters", Array(&Text)),
+        field("producer_id_filters", Array(&Int64)),
+        field("duration_filter", Int64).since(1),
+    ];
+}
+
+impl Shape for messages::DescribeTransactionsRequest {
+    const FIELDS: &[Field] = &[
+        field("transactional_ids", Array(&Text)),
+    ];
+}
+
+impl Shape for messages::WriteTxnMarkersRequest {
+    const FIELDS: &[Field] = &[
+        field("markers", Structs(&[
+            field("producer_id", Int64),
+            field("producer_epoch", Int16),
+            field("transaction_result", Bool),
+            field("topics", Structs(&[
+                field("name", Text),
+                field("partition_indexes", Array(&Int32)),
+            ])),
+            field("coordinator_epoch", Int32),
+        ])),
+    ];
+}
+
+impl Shape for messages::JoinGroupRequest {
+    const FIELDS: &[Field] = &[
+        field("group_id", Text),
+        field("session_timeout_ms", Int32),
+        field("rebalance_timeout_ms", Int32).since(1),
+        field("member_id", Text),
+        field("group_instance_id", Text).since(5),
+        field("protocol_type", Text),
+        field("protocols", Structs(&[
+            field("name", Text),
+            field("metadata", Blob),
+        ])),
+        field("reason", Text).since(8),
+    ];
+}
+
+impl Shape for messages::SyncGroupRequest {
+    const FIELDS: &[Field] = &[
+        field("group_id", Text),
+        field("generation_id", Int32),
+        field("member_id", Text),
+        field("group_instance_id", Text).since(3),
+        field("protocol_type", Text).since(5),
+        field("protocol_name", Text).since(5),
+        field("assignments", Structs(&[
+            field("member_id", Text),
+            field("assignment", Blob),
+        ])),
+    ];
+}
+
+impl Shape for messages::HeartbeatRequest {
+    const FIELDS: &[Field] = &[
+        field("group_id", Text),
+        field("generation_id", Int32),
+        field("member_id", Text),
+        field("group_instance_id", Text).since(3),
+    ];
+}
+
+impl Shape for messages::LeaveGroupRequest {
+    const FIELDS: &[Field] = &[
+        field("group_id", Text),
+        field("member_id", Text).until(2),
+        field("members", Structs(&[
+            field("member_id", Text),
+            field("group_instance_id", Text),
+            field("reason", Text).since(5),
+        ])).since(3),
+    ];
+}
+
+impl Shape for messages::ConsumerGroupHeartbeatRequest {
+    const FIELDS: &[Field] = &[
+        field("group_id", Text),
+        field("member_id", Text),
+        field("member_epoch", Int32),
+        field("instance_id", Text),
+        field("rack_id", Text),
+        field("rebalance_timeout_ms", Int32),
+        field("subscribed_topic_names", Array(&Text)),
+        field("subscribed_topic_regex", Text).since(1),
+        field("server_assignor", Text),
+        field("topic_partitions", Structs(&[
+            field("topic_id", Uuid),
+            field("partitions", Array(&Int32)),
+        ])),
+    ];
+}
+
+impl Shape for messages::ConsumerGroupDescribeRequest {
+    const FIELDS: &[Field] = &[
+        field("group_ids", Array(&Text)),
+        field("include_authorized_operations", Bool),
+    ];
+}
+
+impl Shape for messages::OffsetCommitRequest {
+    const FIELDS: &[Field] = &[
+        field("group_id", Text),
+        field("generation_id_or_member_epoch", Int32),
+        field("member_id", Text),
+        field("group_instance_id", Text).since(7),
+        field("retention_time_ms", Int64).until(4),
+        field("topics", Structs(&[
+            field("name", Text),
+            field("partitions", Structs(&[
+                field("partition_index", Int32),
+                field("committed_offset", Int64),
+                field("committed_leader_epoch", Int32).since(6),
+                field("committed_metadata", Text),
+            ])),
+        ])),
+    ];
+}
+
+impl Shape for messages::OffsetFetchRequest {
+    const FIELDS: &[Field] = &[
+        field("group_id", Text).until(7),
+        field("topics", Structs(&[
+            field("name", Text),
+            field("partition_indexes", Array(&Int32)),
+        ])).until(7),
+        field("groups", Structs(&[
+            field("group_id", Text),
+            field("member_id", Text).since(9),
+            field("member_epoch", Int32).since(9),
+            field("topics", Structs(&[
+                field("name", Text),
+                field("partition_indexes", Array(&Int32)),
+            ])),
+        ])).since(8),
+        field("require_stable", Bool).since(7),
+    ];
+}
+
+impl Shape for messages::ListGroupsRequest {
+    const FIELDS: &[Field] = &[
+        field("states_filter", Array(&Text)).since(4),
+        field("types_filter", Array(&Text)).since(5),
+    ];
+}
+
+impl Shape for messages::DescribeGroupsRequest {
+    const FIELDS: &[Field] = &[
+        field("groups", Array(&Text)),
+        field("include_authorized_operations", Bool).since(3),
+    ];
+}
+
+impl Shape for messages::DeleteGroupsRequest {
+    const FIELDS: &[Field] = &[
+        field("groups_names", Array(&Text)),
+    ];
+}
+
+impl Shape for messages::OffsetDeleteRequest {
+    const FIELDS: &[Field] = &[
+        field("group_id", Text),
+        field("topics", Structs(&[
+            field("name", Text),
+            field("partitions", Structs(&[
+                field("partition_index", Int32),
+            ])),
+        ])),
+    ];
+}
+
+impl Shape for messages::CreateTopicsRequest {
+    const FIELDS: &[Field] = &[
+        field("topics", Structs(&[
+            field("name", Text),
+            field("num_partitions", Int32),
+            field("replication_factor", Int16),
+            field("assignments", Structs(&[
+                field("partition_index", Int32),
+                field("broker_ids", Array(&Int32)),
+            ])),
+            field("configs", Structs(&[
+                field("name", Text),
+                field("value", Text),
+            ])),
+        ])),
+        field("timeout_ms", Int32),
+        field("validate_only", Bool),
+    ];
+}
+
+impl Shape for messages::DeleteTopicsRequest {
+    const FIELDS: &[Field] = &[
+        field("topics", Structs(&[
+            field("name", Text),
+            field("topic_id", Uuid),
+        ])).since(6),
+        field("topic_names", Array(&Text)).until(5),
+        field("timeout_ms", Int32),
+    ];
+}
+
+impl Shape for messages::DeleteRecordsRequest {
+    const FIELDS: &[Field] = &[
+        field("topics", Structs(&[
+            field("name", Text),
+            field("partitions", Structs(&[
+                field("partition_index", Int32),
+                field("offset", Int64),
+            ])),
+        ])),
+        field("timeout_ms", Int32),
+    ];
+}
+
+impl Shape for messages::CreatePartitionsRequest {
+    const FIELDS: &[Field] = &[
+        field("topics", Structs(&[
+            field("name", Text),
+            field("count", Int32),
+            field("assignments", Structs(&[
+                field("broker_ids", Array(&Int32)),
+            ])),
+        ])),
+        field("timeout_ms", Int32),
+        field("validate_only", Bool),
+    ];
+}
+
+impl Shape for messages::DescribeConfigsRequest {
+    const FIELDS: &[Field] = &[
+        field("resources", Structs(&[
+            field("resource_type", Int8),
+            field("resource_name", Text),
+            field("configuration_keys", Array(&Text)),
+        ])),
+        field("include_synonyms", Bool),
+        field("include_documentation", Bool).since(3),
+    ];
+}
+
+impl Shape for messages::AlterConfigsRequest {
+    const FIELDS: &[Field] = &[
+        field("resources", Structs(&[
+            field("resource_type", Int8),
+            field("resource_name", Text),
+            field("configs", Structs(&[
+                field("name", Text),
+                field("value", Text),
+            ])),
+        ])),
+        field("validate_only", Bool),
+    ];
+}
+
+impl Shape for messages::IncrementalAlterConfigsRequest {
+    const FIELDS: &[Field] = &[
+        field("resources", Structs(&[
+            field("resource_type", Int8),
+            field("resource_name", Text),
+            field("configs", Structs(&[
+                field("name", Text),
+                field("config_operation", Int8),
+                field("value", Text),
+            ])),
+        ])),
+        field("validate_only", Bool),
+    ];
+}
+
+impl Shape for messages::DescribeProducersRequest {
+    const FIELDS: &[Field] = &[
+        field("topics", Structs(&[
+            field("name", Text),
+            field("partition_indexes", Array(&Int32)),
+        ])),
+    ];
+}
+
+impl Shape for messages::DescribeClusterRequest {
+    const FIELDS: &[Field] = &[
+        field("include_cluster_authorized_operations", Bool),
+        field("endpoint_type", Int8).since(1),
+        field("include_fenced_brokers", Bool).since(2),
+    ];
+}
+
+impl Shape for messages::DescribeTopicPartitionsRequest {
+    const FIELDS: &[Field] = &[
+        field("topics", Structs(&[
+            field("name", Text),
+        ])),
+        field("response_partition_limit", Int32),
+        field("cursor", NullableStruct(&[
+            field("topic_name", Text),
+            field("partition_index", Int32),
+        ])),
+    ];
+}
+
+impl Shape for messages::DescribeAclsRequest {
+    const FIELDS: &[Field] = &[
+        field("resource_type_filter", Int8),
+        field("resource_name_filter", Text),
+        field("pattern_type_filter", Int8),
+        field("principal_filter", Text),
+        field("host_filter", Text),
+        field("operation", Int8),
+        field("permission_type", Int8),
+    ];
+}
+
+impl Shape for messages::CreateAclsRequest {
+    const FIELDS: &[Field] = &[
+        field("creations", Structs(&[
+            field("resource_type", Int8),
+            field("resource_name", Text),
+            field("resource_pattern_type", Int8),
+            field("principal", Text),
+            field("host", Text),
+            field("operation", Int8),
+            field("permission_type", Int8),
+        ])),
+    ];
+}
+
+impl Shape for messages::DeleteAclsRequest {
+    const FIELDS: &[Field] = &[
+        field("filters", Structs(&[
+            field("resource_type_filter", Int8),
+            field("resource_name_filter", Text),
+            field("pattern_type_filter", Int8),
+            field("principal_filter", Text),
+            field("host_filter", Text),
+            field("operation", Int8),
+            field("permission_type", Int8),
+        ])),
+    ];
+}
+
+impl Shape for messages::DescribeLogDirsRequest {
+    const FIELDS: &[Field] = &[
+        field("topics", Structs(&[
+            field("topic", Text),
+            field("partitions", Array(&Int32)),
+        ])),
+    ];
+}
+
+impl Shape for messages::ElectLeadersRequest {
+    const FIELDS: &[Field] = &[
+        field("election_type", Int8).since(1),
+        field("topic_partitions", Structs(&[
+            field("topic", Text),
+            field("partitions", Array(&Int32)),
+        ])),
+        field("timeout_ms", Int32),
+    ];
+}
+
+impl Shape for messages::ListPartitionReassignmentsRequest {
+    const FIELDS: &[Field] = &[
+        field("timeout_ms", Int32),
+        field("topics", Structs(&[
+            field("name", Text),
+            field("partition_indexes", Array(&Int32)),
+        ])),
+    ];
+}
+
+impl Shape for messages::AlterPartitionReassignmentsRequest {
+    const FIELDS: &[Field] = &[
+        field("timeout_ms", Int32),
+        field("allow_replication_factor_change", Bool).since(1),
+        field("topics", Structs(&[
+            field("name", Text),
+            field("partitions", Structs(&[
+                field("partition_index", Int32),
+                field("replicas", Array(&Int32)),
+            ])),
+        ])),
+    ];
+}
+
+impl Shape for messages::DescribeQuorumRequest {
+    const FIELDS: &[Field] = &[
+        field("topics", Structs(&[
+            field("topic_name", Text),
+            field("partitions", Structs(&[
+                field("partition_index", Int32),
+            ])),
+        ])),
+    ];
+}
+
+impl Shape for messages::UpdateFeaturesRequest {
+    const FIELDS: &[Field] = &[
+        field("timeout_ms", Int32),
+        field("feature_updates", Structs(&[
+            field("feature", Text),
+            field("max_version_level", Int16),
+            field("allow_downgrade", Bool).until(0),
+            field("upgrade_type", Int8).since(1),
+        ])),
+        field("validate_only", Bool).since(1),
+    ];
+}
+
+impl Shape for messages::DescribeClientQuotasRequest {
+    const FIELDS: &[Field] = &[
+        field("components", Structs(&[
+            field("entity_type", Text),
+            field("match_type", Int8),
+            field("match", Text),
+        ])),
+        field("strict", Bool),
+    ];
+}
+
+impl Shape for messages::AlterClientQuotasRequest {
+    const FIELDS: &[Field] = &[
+        field("entries", Structs(&[
+            field("entity", Structs(&[
+                field("entity_type", Text),
+                field("entity_name", Text),
+            ])),
+            field("ops", Structs(&[
+                field("key", Text),
+                field("value", Float64),
+                field("remove", Bool),
+            ])),
+        ])),
+        field("validate_only", Bool),
+    ];
+}
+
+impl Shape for messages::ListConfigResourcesRequest {
+    const FIELDS: &[Field] = &[
+        field("resource_types", Array(&Int8)).since(1),
+    ];
+}
+
+impl Shape for messages::ShareGroupHeartbeatRequest {
+    const FIELDS: &[Field] = &[
+        field("group_id", Text),
+        field("member_id", Text),
+        field("member_epoch", Int32),
+        field("rack_id", Text),
+        field("subscribed_topic_names", Array(&Text)),
+    ];
+}
+
+impl Shape for messages::ShareGroupDescribeRequest {
+    const FIELDS: &[Field] = &[
+        field("group_ids", Array(&Text)),
+        field("include_authorized_operations", Bool),
+    ];
+}
+
+impl Shape for messages::AlterShareGroupOffsetsRequest {
+    const FIELDS: &[Field] = &[
+        field("group_id", Text),
+        field("topics", Structs(&[
+            field("topic_name", Text),
+            field("partitions", Structs(&[
+                field("partition_index", Int32),
+                field("start_offset", Int64),
+            ])),
+        ])),
+    ];
+}
+
+impl Shape for messages::DeleteShareGroupOffsetsRequest {
+    const FIELDS: &[Field] = &[
+        field("group_id", Text),
+        field("topics", Structs(&[
+            field("topic_name", Text),
+        ])),
+    ];
+}
