@@ -13,14 +13,17 @@ use super::layout::{
 use super::unfinished::{self, note_key};
 use super::{BackupError, Depth, Manifest, check, index};
 use bytes::Bytes;
+use duramen_guards::RetryPolicy;
 use duramen_store::{Object, Store, StoreError};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How often the search for unused files begins, and the first pause before it begins again. Each is twice the last.
+/// How many times the search for unused files is attempted.
 const SEARCHES_MAX: u32 = 6;
-const PAUSE: Duration = Duration::from_millis(100);
+/// The pauses between those attempts.
+const SEARCH_RETRIES: RetryPolicy =
+    RetryPolicy::doubling(Duration::from_millis(100), Duration::from_secs(2));
 
 /// What [`collect`] did.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -109,7 +112,7 @@ pub async fn collect(store: &Store, lease: Duration) -> Result<Collected, Backup
         if searches == SEARCHES_MAX {
             return Err(doubt);
         }
-        tokio::time::sleep(PAUSE * (1 << (searches - 1))).await;
+        tokio::time::sleep(SEARCH_RETRIES.pause(searches - 1, 0.0)).await;
     };
     index::update(store, &present, &gone).await?;
     let deleting = stream::iter(&unused).map(|object| store.delete(&object.key));

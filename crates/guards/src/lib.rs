@@ -6,6 +6,7 @@
 
 #![warn(missing_docs)]
 
+mod backoff;
 mod breaker;
 mod chance;
 mod class;
@@ -17,6 +18,8 @@ mod sliding_window;
 pub mod tls;
 mod token_bucket;
 
+#[doc(hidden)] // internal
+pub use backoff::Backoff;
 pub use breaker::{
     Admission, Breaker, BreakerOpen, BreakerOptions, BreakerState, CircuitBreaker, Permit,
     Transition,

@@ -5,6 +5,7 @@ use super::change::Control;
 use crate::partition::handle::PartitionHandle;
 use duramen_api::control::{Answered, ControlApi, ControlError, Joined, Joining, NodeJoinRequest};
 use duramen_api::presence::{Presence, Seen};
+use duramen_guards::Backoff;
 use duramen_metadata::cluster::{
     Catalogue, Command, DAMAGED_LABEL, NodeReport, NodeState, SLOW_DISK_LABEL,
 };
@@ -81,6 +82,10 @@ pub struct FormationOptions {
 }
 
 impl FormationOptions {
+    fn backoff(&self) -> Backoff {
+        Backoff::doubling(self.pause_min, self.pause_max)
+    }
+
     /// With the usual times.
     pub fn new(me: NodeReport, joins: bool, rpc_addrs: Vec<String>, cluster_id: String) -> Self {
         Self {
@@ -162,7 +167,7 @@ impl FormationTask {
         let me = ReplicaId::FIRST;
         let handle = self.host.plant(me, Formation::Found);
         self.control.open(me.node(), handle);
-        let mut pause = self.options.pause_min;
+        let mut backoff = self.options.backoff();
         // After a crash between founding the cluster and saving that, the cluster is already in the catalogue.
         while !self.control.catalogue().is_founded() {
             let (cluster_id, node) = (self.options.cluster_id.clone(), self.options.me.clone());
@@ -171,8 +176,7 @@ impl FormationTask {
                 Err(error) => self.waits_for(&format!("its own first record ({error})")),
             }
             if !self.control.catalogue().is_founded() {
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(self.options.pause_max);
+                tokio::time::sleep(backoff.next_pause()).await;
             }
         }
         let catalogue = self.control.catalogue();
@@ -218,7 +222,7 @@ impl FormationTask {
 
     /// Asks until a cluster accepts this node. `None`: there is no cluster, and this node is to found it.
     async fn be_joined(&mut self) -> Option<Joined> {
-        let mut pause = self.options.pause_min;
+        let mut backoff = self.options.backoff();
         let mut presence = self.control.parts().presence.watch();
         let since = self.clock.monotonic();
         let mut answer = "none yet".to_owned();
@@ -258,11 +262,10 @@ impl FormationTask {
             self.waits_for(&waits_for);
             tokio::select! {
                 _ = presence.changed() => {}
-                () = tokio::time::sleep(pause) => {}
+                () = tokio::time::sleep(backoff.next_pause()) => {}
             }
             // The shortest pause, however often gossip changes.
             tokio::time::sleep(self.options.pause_min).await;
-            pause = (pause * 2).min(self.options.pause_max);
         }
     }
 
@@ -336,7 +339,7 @@ impl FormationTask {
 
     async fn keep_registered(&mut self) -> FormationError {
         let mut catalogue = self.control.watch();
-        let mut pause = self.options.pause_min;
+        let mut backoff = self.options.backoff();
         loop {
             let known = catalogue.borrow_and_update().clone();
             match entry_is(&known, &self.options.me) {
@@ -351,14 +354,13 @@ impl FormationTask {
                 }
                 EntryState::Differs => {
                     match self.control.change(Command::Register(self.options.me.clone())).await {
-                        Ok(_) => pause = self.options.pause_min,
+                        Ok(_) => backoff.reset(),
                         Err(error) => {
                             if self.is_due() {
                                 warn!(self.logger, "the cluster does not know this node's address yet";
                                 "error" => %error);
                             }
-                            tokio::time::sleep(pause).await;
-                            pause = (pause * 2).min(self.options.pause_max);
+                            tokio::time::sleep(backoff.next_pause()).await;
                             continue;
                         }
                     }

@@ -96,8 +96,8 @@ struct Attempt {
     is_under_way: bool,
     /// The earliest time of the next attempt, on the tree's clock.
     not_before: Duration,
-    /// The last pause after a failure; zero after a success.
-    pause: Duration,
+    /// The number of attempts that have failed since the last success.
+    failures: u32,
     /// The number of attempts, so that addresses take turns.
     count: usize,
 }
@@ -197,7 +197,7 @@ impl MembershipActor {
             Ok(gossip) => actor.began(gossip, context),
             Err(error) => {
                 let (addr, logger) = (actor.options.addr, actor.env.logger());
-                if actor.attempt.pause.is_zero() {
+                if actor.attempt.failures == 0 {
                     warn!(logger, "cannot gossip, and tries again"; "addr" => %addr,
                         "error" => error, "advice" => "set gossip.addr to an address that is free");
                 } else {

@@ -4,6 +4,7 @@ use super::discovery::Found;
 use super::{Announced, Attempt, Ending, MembershipActor, discovery};
 use actix::prelude::*;
 use duramen_api::presence::Seen;
+use duramen_guards::RetryPolicy;
 use duramen_metadata::cluster::NodeState;
 use duramen_model::Disposition;
 use slog::{debug, info, warn};
@@ -142,7 +143,7 @@ impl MembershipActor {
         match outcome {
             Ok(()) => info!(logger, "has reached a node"; "gossip_addr" => address),
             // Only the first of several failures is logged as a warning.
-            Err(error) if self.attempt.pause.is_zero() => {
+            Err(error) if self.attempt.failures == 0 => {
                 warn!(logger, "cannot reach a node, and tries again"; "gossip_addr" => address,
                     "error" => error,
                     "advice" => "is it up, and do both have the same gossip.key?");
@@ -154,13 +155,14 @@ impl MembershipActor {
 
     pub(super) fn attempted(&mut self, is_done: bool) {
         let look = self.options.pace.look;
-        let pause = if is_done { Duration::ZERO } else { (self.attempt.pause * 2).max(look) };
-        let pause = pause.min(PAUSE_MAX);
+        let failures = if is_done { 0 } else { self.attempt.failures.saturating_add(1) };
+        let policy = RetryPolicy::doubling(look, PAUSE_MAX.max(look));
+        let pause = policy.pause(failures.saturating_sub(1), 0.0);
         let count = self.attempt.count.wrapping_add(1);
         // Jitter, so that nodes that lost each other at the same time do not all retry at the same time.
         let salt = crc32c::crc32c_append(count as u32, self.me.uuid.as_bytes());
-        let wait = pause.max(look).mul_f64(0.75 + f64::from(salt % 512) / 1024.0);
+        let wait = pause.mul_f64(0.75 + f64::from(salt % 512) / 1024.0);
         let not_before = self.now() + wait;
-        self.attempt = Attempt { is_under_way: false, not_before, pause, count };
+        self.attempt = Attempt { is_under_way: false, not_before, failures, count };
     }
 }

@@ -9,6 +9,7 @@ use duramen::backup::restore::Standby;
 use duramen::backup::{self, BackupError, Follower, Manifest, Meter, serve_metrics};
 use duramen_commands::support::stdout;
 use duramen_commands::{Class, Failure};
+use duramen_guards::Backoff;
 use duramen_model::Timestamp;
 use duramen_ops::signals::stopped;
 use duramen_store::Store;
@@ -123,7 +124,7 @@ async fn keep_current(
     }
     follower.held().map_or(Ok(()), |held| print(args, held))?;
     let interval = args.every.unwrap_or(LOOK_INTERVAL);
-    let mut pause = interval;
+    let mut backoff = Backoff::doubling(interval.saturating_mul(2), PAUSE_MAX);
     loop {
         let outcome = catch_up(store, standby, follower).await;
         figures.hold(follower.held());
@@ -142,7 +143,12 @@ async fn keep_current(
                 );
             }
         }
-        pause = if outcome.is_ok() { interval } else { PAUSE_MAX.min(2 * pause).max(interval) };
+        let pause = if outcome.is_ok() {
+            backoff.reset();
+            interval
+        } else {
+            backoff.next_pause().max(interval)
+        };
         match (outcome, follower.held()) {
             (Ok(true), Some(held)) => print(args, held)?,
             (Ok(_), _) => {}

@@ -5,6 +5,7 @@ use super::{IndexState, Table};
 use crate::actors::task::Step;
 use crate::partition::handle::PartitionHandle;
 use duramen_api::partition::{Isolation, PartitionApi, ReadError};
+use duramen_guards::Backoff;
 use duramen_model::Offset;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,21 +13,24 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 const READ_BYTES: usize = 512 << 10;
-/// While a replica cannot be read, the pause between attempts grows from the first to the second.
-const PAUSES: [Duration; 2] = [Duration::from_millis(5), Duration::from_secs(1)];
-/// The same after an error, when each attempt reads from the start again.
-const PAUSES_AFTER_ERRORS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(300)];
+/// The pauses between attempts while a replica cannot be read.
+const UNAVAILABLE_BACKOFF: Backoff =
+    Backoff::doubling(Duration::from_millis(5), Duration::from_secs(1));
+/// The pauses after an error. They are long, because each attempt reads from the start again.
+const ERROR_BACKOFF: Backoff = Backoff::doubling(Duration::from_secs(1), Duration::from_secs(300));
 /// How often an index that was given up looks for room.
 const ROOM_INTERVAL: Duration = Duration::from_secs(1);
-/// An evicted index is also rebuilt without more room, because keys may have been deleted since. The pause between
-/// such attempts grows from the first to the second.
-const PAUSES_WITHOUT_ROOM: [Duration; 2] = [Duration::from_secs(15), Duration::from_secs(600)];
+/// An evicted index is also rebuilt without more room, because keys may have been deleted since. These are the pauses
+/// between such attempts.
+const NO_ROOM_BACKOFF: Backoff =
+    Backoff::doubling(Duration::from_secs(15), Duration::from_secs(600));
 
 /// Never returns.
 pub(crate) async fn follow(table: Arc<Table>, partition: PartitionHandle) {
     let mut moves = partition.watch();
-    let (mut pause, mut after_error) = (PAUSES[0], PAUSES_AFTER_ERRORS[0]);
-    let mut without_room = PAUSES_WITHOUT_ROOM[0];
+    let mut while_unavailable = UNAVAILABLE_BACKOFF;
+    let mut after_error = ERROR_BACKOFF;
+    let mut without_room = NO_ROOM_BACKOFF;
     loop {
         moves.mark_unchanged();
         let (state, generation) = {
@@ -36,26 +40,24 @@ pub(crate) async fn follow(table: Arc<Table>, partition: PartitionHandle) {
         let outcome = match state {
             IndexState::Building => step(&table, &partition, generation).await,
             IndexState::Ready => {
-                without_room = PAUSES_WITHOUT_ROOM[0];
+                without_room.reset();
                 step(&table, &partition, generation).await
             }
             IndexState::NoRoom { bytes, .. } => {
                 announce(&table, &partition);
-                let _ = timeout(without_room, until_room(&table, bytes)).await;
-                without_room = PAUSES_WITHOUT_ROOM[1].min(2 * without_room);
+                let _ = timeout(without_room.next_pause(), until_room(&table, bytes)).await;
                 table.replace(|_| IndexState::Building);
                 continue;
             }
             IndexState::Failed(_) => {
                 announce(&table, &partition);
-                sleep(after_error).await;
-                after_error = PAUSES_AFTER_ERRORS[1].min(2 * after_error);
+                sleep(after_error.next_pause()).await;
                 table.replace(|_| IndexState::Building);
                 continue;
             }
         };
         match &outcome {
-            Ok(_) => pause = PAUSES[0],
+            Ok(_) => while_unavailable.reset(),
             // Appends wait behind conditions, which must not wait for this.
             Err(ReadError::Unavailable { .. } | ReadError::OutOfRange { .. }) => {
                 table.change(generation, |indexed| indexed.state = IndexState::Building);
@@ -69,10 +71,7 @@ pub(crate) async fn follow(table: Arc<Table>, partition: PartitionHandle) {
                 _ = moves.changed() => {}
                 () = table.discarded.notified() => {}
             },
-            Err(_) => {
-                sleep(pause).await;
-                pause = PAUSES[1].min(2 * pause);
-            }
+            Err(_) => sleep(while_unavailable.next_pause()).await,
         }
     }
 }
