@@ -1,13 +1,14 @@
 //! The services of users on this node. The registrations are in an internal topic, which most nodes have a copy of.
 
-use super::hosts::{Hosts, LOOK_INTERVAL, NotCreated, Place};
+use super::hosts::{Hosts, NotCreated, Place};
+use super::leader_wait::LeaderWait;
 use crate::replicas::topics::NodeTopics;
 use crate::tree::task;
 use duramen_api::directory::{
     DIRECTORY_TOPIC, DirectoryAnswer, DirectoryApi, DirectoryError, DirectoryRequest, Registration,
 };
 use duramen_api::topics::TopicsApi;
-use duramen_model::{Clock, TopicId, TopicName};
+use duramen_model::{Clock, GroupId, TopicId, TopicName};
 use duramen_services::directory::{Directory, Registrations};
 use duramen_supervision::Supervisor;
 use std::fmt;
@@ -89,6 +90,7 @@ impl NodeDirectory {
                 }
             }
         }
+        let mut wait = LeaderWait::new(&self.topics);
         loop {
             let leader = self.topics.leader(DIRECTORY_TOPIC, PARTITION);
             let me = self.topics.control().node();
@@ -102,7 +104,8 @@ impl NodeDirectory {
             {
                 return answer;
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            let group = self.topic().map(|topic| GroupId::partition_of(topic, PARTITION));
+            wait.next_attempt(group).await;
         }
     }
 }

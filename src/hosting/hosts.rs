@@ -7,7 +7,7 @@ use crate::actors::task::recorder;
 use crate::replicas::topics::NodeTopics;
 use crate::tree::task::{self, Step};
 use arc_swap::ArcSwap;
-use duramen_api::control::ControlError;
+use duramen_api::control::{ControlError, until_complete};
 use duramen_api::partition::Partition;
 use duramen_metadata::cluster::{
     Catalogue, Command, INTERNAL, INTERNAL_SINCE, OnBehalf, RejectionKind, Topic, TopicSettings,
@@ -28,9 +28,6 @@ use tokio::sync::watch;
 const REJECTED_PAUSE: Duration = Duration::from_secs(5);
 /// Pause after a replica has ended. It stays in the node's table for a moment.
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
-
-/// Pause before a new topic is looked for again.
-pub(crate) const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Why there is no topic for a service.
 #[derive(Debug, thiserror::Error)]
@@ -154,9 +151,7 @@ impl<S: Service> Hosts<S> {
         replication_factor: u32,
         by: Option<OnBehalf>,
     ) -> Result<TopicId, NotCreated> {
-        while !self.knows_all() {
-            tokio::time::sleep(LOOK_INTERVAL).await;
-        }
+        until_complete(self.topics.control()).await;
         let control = self.topics.control();
         if control.catalogue().protocol < INTERNAL_SINCE {
             return Err(NotCreated::TooEarly);

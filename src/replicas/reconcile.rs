@@ -2,7 +2,7 @@
 
 use super::{Partitions, ReconcileError};
 use crate::tree::task;
-use duramen_api::control::ControlApi;
+use duramen_api::control::{ControlApi, until_catalogue};
 use duramen_metadata::cluster::Catalogue;
 use duramen_model::with_causes;
 use duramen_supervision::Supervisor;
@@ -12,8 +12,6 @@ use std::time::Duration;
 
 /// Pause before failed changes are tried again.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
-/// How often a node that has just started checks whether its catalogue is current.
-const CURRENT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long the controller may take to confirm the catalogue, before it is asked again.
 const CONFIRM_MAX: Duration = Duration::from_secs(2);
 
@@ -37,13 +35,14 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
     let mut is_confirmed = false;
     let mut is_current = false;
     loop {
+        catalogues.mark_unchanged();
         // Read before the catalogue, which may become current at any moment.
         if !is_current && control.is_current() {
             is_current = true;
             // No settings were compared so far.
             before = None;
         }
-        let catalogue = catalogues.borrow_and_update().clone();
+        let catalogue = catalogues.borrow().clone();
         let me = control.node();
         let step = task::Step::named("FollowCatalogue");
         let followed = match me {
@@ -77,7 +76,6 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
         tokio::select! {
             changed = catalogues.changed() => if changed.is_err() { return },
             () = again => {}
-            () = until_current(&*control), if !is_current => {}
             () = confirmed, if !is_confirmed => is_confirmed = true,
         }
     }
@@ -85,14 +83,8 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
 
 /// Resolves once the node's catalogue has all changes that were made before the call.
 async fn until_confirmed(control: &dyn ControlApi) {
-    until_current(control).await;
+    until_catalogue(control, |_| control.is_current()).await;
     while tokio::time::timeout(CONFIRM_MAX, control.confirm()).await != Ok(Ok(())) {
         tokio::time::sleep(AGAIN_AFTER).await;
-    }
-}
-
-async fn until_current(control: &dyn ControlApi) {
-    while !control.is_current() {
-        tokio::time::sleep(CURRENT_POLL_INTERVAL).await;
     }
 }

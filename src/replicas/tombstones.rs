@@ -19,8 +19,6 @@ use std::time::Duration;
 
 /// How long questions are collected, so that one call to each node serves all partitions of a topic.
 const GATHER: Duration = Duration::from_millis(20);
-/// How often to check whether the node has caught up with its cluster's catalogue.
-const CURRENT_LOOK: Duration = Duration::from_secs(1);
 /// Topics that are asked about at a time.
 const TOPICS_MAX: usize = 8;
 
@@ -47,9 +45,10 @@ pub(super) fn due_before(replica: &Partition) -> Offset {
 async fn run(topics: NodeTopics, compaction: Arc<dyn CompactionApi>, history: Arc<HistoryContext>) {
     let mut catalogues = topics.control().watch();
     loop {
+        catalogues.mark_unchanged();
         // Before the catalogue is taken, which may become current at any moment.
         let is_current = topics.is_current();
-        let catalogue = catalogues.borrow_and_update().clone();
+        let catalogue = catalogues.borrow().clone();
         let compacted = catalogue.topics.iter().filter(|(_, it)| it.settings.asks_compaction());
         futures_util::stream::iter(compacted.filter(|_| is_current))
             .for_each_concurrent(TOPICS_MAX, |topic| {
@@ -59,7 +58,6 @@ async fn run(topics: NodeTopics, compaction: Arc<dyn CompactionApi>, history: Ar
         tokio::select! {
             changed = catalogues.changed() => if changed.is_err() { return },
             () = history.expiry_asked.notified() => {}
-            () = tokio::time::sleep(CURRENT_LOOK), if !is_current => {}
         }
         tokio::time::sleep(GATHER).await;
     }

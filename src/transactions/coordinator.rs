@@ -1,7 +1,8 @@
 //! Transactions on this node. Each transactional id belongs to a partition of an internal topic, and the node that
 //! leads the partition coordinates it. The topic is created when a client first asks for a coordinator.
 
-use crate::hosting::hosts::{Hosts, LOOK_INTERVAL};
+use crate::hosting::hosts::Hosts;
+use crate::hosting::leader_wait::LeaderWait;
 use crate::log::batch::Marker;
 use crate::replicas::topics::NodeTopics;
 use crate::transactions::metrics::TransactionMetrics;
@@ -24,7 +25,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, RwLock};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use duramen_services::transactions::SERVICE;
 /// Partitions of the internal topic. They decide which id belongs where, so their number never changes.
@@ -135,6 +136,11 @@ impl NodeTransactions {
         self.0.topics.control().node() == Some(node)
     }
 
+    /// The Raft group of a partition of the internal topic; `None` while there is no such topic.
+    fn group(&self, partition: u32) -> Option<GroupId> {
+        self.topic().map(|(_, topic)| GroupId::partition_of(topic, partition))
+    }
+
     /// The other node that leads a partition of the internal topic; `None` if this one does.
     pub(super) fn elsewhere(&self, shard: Coordinator) -> Result<Option<NodeId>, TransactionError> {
         let leader = self.leader(shard).ok_or(TransactionError::Loading)?;
@@ -207,6 +213,7 @@ impl NodeTransactions {
     ) -> Result<Vec<Described>, TransactionError> {
         let is_needed = filter.id.is_some() || filter.coordinator.is_some();
         let until = Instant::now() + ELECTION_MAX;
+        let mut wait = LeaderWait::new(&self.0.topics);
         loop {
             let listed = match (self.elsewhere(shard), scope) {
                 (Ok(Some(_)), Scope::Here) if is_needed => {
@@ -223,7 +230,7 @@ impl NodeTransactions {
             if listed.is_ok() || Instant::now() >= until {
                 return listed;
             }
-            sleep(10 * LOOK_INTERVAL).await;
+            wait.next_attempt(self.group(shard.1)).await;
         }
     }
 
@@ -252,6 +259,7 @@ impl TransactionsApi for NodeTransactions {
         let (this, partition) = (self.clone(), partition_of(id));
         Box::pin(async move {
             let until = Instant::now() + ELECTION_MAX;
+            let mut wait = LeaderWait::new(&this.0.topics);
             loop {
                 match this.usable_topic().map(|topic| this.leader((topic, partition))) {
                     Ok(Some(node)) => return Ok(node),
@@ -262,7 +270,7 @@ impl TransactionsApi for NodeTransactions {
                 if Instant::now() >= until {
                     return Err(TransactionError::Loading);
                 }
-                sleep(4 * LOOK_INTERVAL).await;
+                wait.next_attempt(this.group(partition)).await;
             }
         })
     }
@@ -285,6 +293,7 @@ impl TransactionsApi for NodeTransactions {
         Box::pin(async move {
             // No answer to a batch can send its producer to another coordinator, so this node follows a hand-over.
             let mut until = None;
+            let mut wait = LeaderWait::new(&this.0.topics);
             loop {
                 match this.enlist_once(&id, enlist.clone(), by.clone()).await {
                     Err(TransactionError::NotCoordinator | TransactionError::Loading)
@@ -293,7 +302,7 @@ impl TransactionsApi for NodeTransactions {
                             && !this.0.topics.is_cut_off() => {}
                     answer => return answer,
                 }
-                sleep(2 * LOOK_INTERVAL).await;
+                wait.next_attempt(this.group(partition_of(&id))).await;
             }
         })
     }

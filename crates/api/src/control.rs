@@ -19,12 +19,28 @@ pub use NodeJoinRequest as JoinAsked;
 /// A pending answer.
 pub type Answering<T> = Pin<Box<dyn Future<Output = Result<T, ControlError>> + Send>>;
 
+/// Resolves once the catalogue is current and belongs to a founded cluster, so that it lists all topics and nodes.
+/// Never resolves if the node stops first.
+pub async fn until_complete(control: &dyn ControlApi) {
+    until_catalogue(control, |catalogue| control.is_current() && catalogue.is_founded()).await;
+}
+
+/// Resolves once `condition` holds. It is checked whenever the catalogue changes or becomes current, and must not
+/// read the catalogue from `control`. Never resolves if the node stops first.
+pub async fn until_catalogue(control: &dyn ControlApi, condition: impl Fn(&Catalogue) -> bool) {
+    let mut catalogues = control.watch();
+    let has_stopped = catalogues.wait_for(|catalogue| condition(catalogue)).await.is_err();
+    if has_stopped {
+        std::future::pending::<()>().await;
+    }
+}
+
 /// Everything that a node may do with the catalogue. Callable from any thread.
 pub trait ControlApi: Send + Sync + fmt::Debug {
     /// The catalogue as this node has applied it, without the topics that are being restored.
     fn catalogue(&self) -> Arc<Catalogue>;
 
-    /// Follows the catalogue as it changes.
+    /// Follows the catalogue as it changes. The receiver is also notified when the catalogue becomes current.
     fn watch(&self) -> watch::Receiver<Arc<Catalogue>>;
 
     /// The catalogue with those topics, for the parts that place and run replicas.

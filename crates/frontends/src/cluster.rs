@@ -2,7 +2,7 @@
 
 use crate::net::authenticator::AuthContext;
 use duramen_api::confirm::is_confirmed;
-use duramen_api::control::{ControlApi, ControlError};
+use duramen_api::control::{ControlApi, ControlError, until_complete};
 use duramen_api::leadership::Leadership;
 use duramen_api::presence::{Connections, PresenceBoard, Seen};
 use duramen_api::topics::CATALOGUE_RETRY_AFTER;
@@ -22,7 +22,7 @@ use std::time::Duration;
 
 /// How long a request waits for a node that is still reading its catalogue. A single node takes milliseconds.
 const CATALOGUE_WAIT: Duration = Duration::from_secs(1);
-/// How often the catalogue is checked meanwhile.
+/// How often [`wait_until`] checks its condition.
 const CATALOGUE_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Names listed in one sentence.
 const NAMED_MAX: usize = 5;
@@ -32,6 +32,14 @@ pub(crate) const CATALOGUE_BEHIND: &str = "this node does not know all topics an
     again in a moment, or ask another node; `duramen explain node` shows more";
 
 /// Gives a node that has just started a moment to read its catalogue. Returns whether it has.
+pub(crate) async fn wait_for_catalogue(control: &dyn ControlApi) -> bool {
+    if control.is_current() && control.catalogue().is_founded() {
+        return true;
+    }
+    tokio::time::timeout(CATALOGUE_WAIT, until_complete(control)).await.is_ok()
+}
+
+/// Waits as long for a condition whose parts signal no change. Returns whether it holds.
 pub(crate) async fn wait_until(is_known: impl Fn() -> bool) -> bool {
     let known = async {
         while !is_known() {
@@ -146,7 +154,7 @@ impl ClusterView {
     /// The catalogue is not complete yet: retry a little later.
     pub async fn whole_catalogue(&self) -> Result<Arc<Catalogue>, ControlError> {
         let control = &self.control;
-        if wait_until(|| control.is_current() && control.catalogue().is_founded()).await {
+        if wait_for_catalogue(&**control).await {
             return Ok(control.catalogue());
         }
         let why = match self.control.leader() {

@@ -130,6 +130,8 @@ impl Control {
             match self.caught_up().await {
                 Ok(()) => {
                     self.0.is_current.store(true, Ordering::Release);
+                    self.0.with_restoring.send_modify(|_| {});
+                    self.0.catalogue.send_modify(|_| {});
                     break;
                 }
                 Err(ControlError::Unavailable { .. }) => tokio::time::sleep(pause).await,

@@ -5,6 +5,7 @@
 use super::task::{LONG_REQUEST_MAX, REQUEST_MAX, Tiering, request};
 use crate::tiering::{Listing, Marker, TierState, list_objects};
 use bytes::Bytes;
+use duramen_api::control::until_catalogue;
 use duramen_api::partition::PartitionState;
 use duramen_guards::RetryPolicy;
 use duramen_metadata::cluster::{Command, STORE_MARKER_SINCE};
@@ -31,9 +32,9 @@ impl Default for Candidate {
 impl Tiering {
     /// A catalogue that is older than the node's start may only seem to have no marker.
     pub(super) async fn until_marker_is_known(&self) {
-        while !self.control.is_current() && self.control.catalogue().store_marker().is_none() {
-            sleep(Duration::from_millis(20)).await;
-        }
+        let control = &*self.control;
+        until_catalogue(control, |known| control.is_current() || known.store_marker().is_some())
+            .await;
     }
 
     /// Fails unless the store is the cluster's. Before the upgrade is finished, any store counts as that.

@@ -5,7 +5,7 @@ pub(crate) mod metrics;
 mod share;
 mod stuck_group;
 
-use super::hosts::{Hosts, LOOK_INTERVAL, Place};
+use super::hosts::{Hosts, Place};
 use crate::hosting::groups::metrics::GroupMetrics;
 use crate::replicas::topics::NodeTopics;
 use crate::tree::task;
@@ -46,6 +46,8 @@ const NUMBERED_SINCE: u32 = 7;
 const LOADING_MAX: Duration = Duration::from_secs(1);
 /// … and how often it asks them meanwhile.
 const LOADING_LOOK: Duration = Duration::from_millis(50);
+/// How often a request checks whether the replica and host of its coordinator have started. Neither signals that.
+const START_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long to wait for the controller to confirm the catalogue.
 const CONFIRM_MAX: Duration = Duration::from_secs(1);
 
@@ -275,7 +277,7 @@ impl NodeGroups {
     async fn started_host_of(&self, group: &str) -> Result<ServiceHandle<Groups>, GroupError> {
         let until = Instant::now() + LOADING_MAX;
         while self.is_starting(group) && Instant::now() < until {
-            sleep(LOOK_INTERVAL).await;
+            sleep(START_POLL_INTERVAL).await;
         }
         self.host_of(group)
     }

@@ -9,12 +9,13 @@ mod reads;
 mod results;
 mod slow_shards;
 
-use super::hosts::{Hosts, LOOK_INTERVAL, NotCreated, Place};
+use super::hosts::{Hosts, NotCreated, Place};
+use super::leader_wait::LeaderWait;
 use crate::hosting::queues::metrics::QueueMetrics;
 use crate::replicas::topics::NodeTopics;
 use crate::tree::task;
 use duramen_api::confirm::is_confirmed;
-use duramen_api::control::ControlError;
+use duramen_api::control::{ControlError, until_complete};
 use duramen_api::partition::{LeaderHint, PartitionApi};
 use duramen_api::queue::{
     Answering, Delivery, Dequeue, Enqueued, ListCursor, ListRequest, MessageId, MessageRef,
@@ -26,7 +27,7 @@ use duramen_frontends::route::Route;
 use duramen_metadata::cluster::{
     Catalogue, Command, INTERNAL_REPLICATION_MIN, OnBehalf, SHARDS_SINCE, Topic,
 };
-use duramen_model::{Clock, TopicId, TopicName};
+use duramen_model::{Clock, GroupId, TopicId, TopicName};
 use duramen_services::host::NotServed;
 use duramen_services::queue::{Answer, QueueShard, Recent, Request, SweepCursor};
 use duramen_supervision::Supervisor;
@@ -191,9 +192,7 @@ impl NodeQueues {
         shards: u32,
         by: Option<OnBehalf>,
     ) -> Result<Namespace, QueueError> {
-        while !self.hosts.knows_all() {
-            tokio::time::sleep(LOOK_INTERVAL).await;
-        }
+        until_complete(self.topics.control()).await;
         if shards > 1 && self.topics.control().catalogue().protocol < SHARDS_SINCE {
             let advice = NotCreated::TooEarly;
             return Err(QueueError::NotNow(format!("several shards cannot be used yet: {advice}")));
@@ -214,10 +213,12 @@ impl NodeQueues {
     async fn started(&self, name: &TopicName) -> Result<Namespace, QueueError> {
         let namespace = self.namespace(name.as_str())?;
         for shard in 0..namespace.shards.active {
+            let group = GroupId::partition_of(TopicId(namespace.id), shard);
+            let mut wait = LeaderWait::new(&self.topics);
             while self.leader_elsewhere(&namespace, shard).is_none()
                 && self.queues(&namespace, shard).await.is_err()
             {
-                tokio::time::sleep(LOOK_INTERVAL).await;
+                wait.next_attempt(Some(group)).await;
             }
         }
         Ok(namespace)

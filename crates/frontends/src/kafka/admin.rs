@@ -2,7 +2,7 @@
 
 use super::errors::{Code, OK, of_control, of_denied};
 use super::session::Session;
-use crate::cluster::wait_until;
+use crate::cluster::wait_for_catalogue;
 use duramen_api::control::ControlError;
 use duramen_metadata::access::Action;
 use duramen_metadata::cluster::Command;
@@ -77,8 +77,7 @@ impl Session {
 
     /// Waits a moment for a node that has just started. What it knows until then may be of any age.
     pub async fn until_current(&self) -> Result<(), KafkaError> {
-        let control = &self.app.control;
-        if wait_until(|| control.is_current() && control.catalogue().is_founded()).await {
+        if wait_for_catalogue(&*self.app.control).await {
             return Ok(());
         }
         let message = "this node does not know all topics yet: ask again, or ask another node";
