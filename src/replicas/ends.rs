@@ -9,7 +9,7 @@ use duramen_api::partition::{Partition, PartitionApi};
 use duramen_api::topics::{Found, Topics};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::ENDS_MAX;
-use duramen_frontends::links::{NodeLinks, OWN};
+use duramen_frontends::peers::links::{NodeLinks, OWN};
 use duramen_model::{NodeId, Offset, Timestamp, TopicId, TopicName};
 use futures_util::future::join_all;
 use pb::peer_client::PeerClient;

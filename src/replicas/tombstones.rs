@@ -9,7 +9,7 @@ use crate::replicas::group_health::name_of;
 use crate::tree::task;
 use duramen_api::topics::TopicsApi;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::compaction::CompactionApi;
+use duramen_frontends::storage::compaction::CompactionApi;
 use duramen_metadata::cluster::{Catalogue, Topic};
 use duramen_model::{NodeId, Offset, TopicName};
 use duramen_supervision::Supervisor;

@@ -14,8 +14,8 @@ use duramen_api::presence::Seen;
 use duramen_api::topics::{
     ClusterView, Elsewhere, Found, NodeAt, PartitionView, TopicError, TopicView, TopicsApi,
 };
-use duramen_frontends::links::NodeLinks;
-use duramen_frontends::peer_calls::OtherNode;
+use duramen_frontends::peers::OtherNode;
+use duramen_frontends::peers::links::NodeLinks;
 use duramen_metadata::cluster::{Catalogue, NodeState, Topic};
 use duramen_model::{Durability, GroupId, NodeId, Offset, ReplicaId, Term, TopicName};
 use futures_util::future::BoxFuture;

@@ -13,8 +13,8 @@ use duramen_api::transactions::{
     Answering, Described, Enlist, Filter, Granted, Marking, Participant, Requester, Scope,
     TransactionError, TransactionRequest, TransactionsApi,
 };
-use duramen_frontends::links::NodeLinks;
-use duramen_frontends::peer_calls::OtherNode;
+use duramen_frontends::peers::OtherNode;
+use duramen_frontends::peers::links::NodeLinks;
 use duramen_model::{Chance, Clock, GroupId, NodeId, TRANSACTIONS_SINCE, TopicId, TopicName};
 use duramen_services::host::{NotServed, ServiceHandle};
 use duramen_services::transactions::{Answer, Request, Transactions};

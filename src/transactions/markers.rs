@@ -4,7 +4,7 @@ use super::coordinator::NodeTransactions;
 use crate::log::batch::Marker;
 use duramen_api::partition::PartitionApi;
 use duramen_api::transactions::{Participant, PositionsRequest};
-use duramen_frontends::peer_calls::CALL_MAX;
+use duramen_frontends::peers::CALL_MAX;
 use duramen_guards::RetryPolicy;
 use duramen_model::{GroupId, NodeId, TRANSACTIONS_SINCE};
 use duramen_services::host::ServiceHandle;

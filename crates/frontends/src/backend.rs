@@ -1,9 +1,7 @@
 //! The node as its front ends see it: what each protocol is served from.
 
-use super::forward::Forwarder;
 use super::kafka::KafkaFaults;
 use super::keys::Keys;
-use super::links::NodeLinks;
 use super::queue::QueueRoute;
 use super::route::Route;
 use crate::net::authenticator::Authenticator;
@@ -11,6 +9,8 @@ use crate::net::drain::Drain;
 use crate::net::handshake::Secured;
 use crate::net::listener::{ConnectionCounters, Listener};
 use crate::net::quota::Quotas;
+use crate::peers::forward::Forwarder;
+use crate::peers::links::NodeLinks;
 use duramen_api::observe::ObserveApi;
 use duramen_api::queue::QueueApi;
 use duramen_api::readiness::{NodeInfo, Readiness};

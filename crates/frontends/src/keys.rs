@@ -1,8 +1,8 @@
 //! Reads and writes by key, for gRPC and HTTP. A read asks a replica of each partition that can have the key, here or
 //! on another node. A write goes to the leader of the key's partition.
 
-use crate::links::{CallError, NodeLinks, with_topic_id};
 use crate::net::authenticator::AuthContext;
+use crate::peers::links::{CallError, NodeLinks, with_topic_id};
 use crate::refusal::Refusal;
 use crate::route::Route;
 use bytes::Bytes;

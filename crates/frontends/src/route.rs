@@ -1,8 +1,8 @@
 //! Routes a request to the partition on this node or to its leader on another node, or rejects it with the reason.
 
-use super::forward::Forwarder;
 use crate::net::authenticator::AuthContext;
 use crate::net::quota::{OverQuota, Quotas};
+use crate::peers::forward::Forwarder;
 use crate::refusal::Refusal;
 use bytes::Bytes;
 use duramen_api::current_topic::{CurrentTopic, partition_by_id};

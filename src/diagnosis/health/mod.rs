@@ -13,7 +13,7 @@ use crate::replicas::group_health::GroupHealth;
 use duramen_api::partition::PartitionState;
 use duramen_client::wire::notes::CONTROLLER_REPLICA;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::health::HealthApi;
+use duramen_frontends::cluster::health::HealthApi;
 use duramen_metadata::cluster::NodeState;
 use duramen_model::{GroupId, NodeId, RaftIndex};
 use duramen_supervision::{State, TreeHandle, TreeStatus};

@@ -19,7 +19,7 @@ use duramen_api::groups::{
 use duramen_api::partition::{LeaderHint, PartitionApi};
 use duramen_api::topics::TopicsApi;
 use duramen_api::transactions::PositionsRequest;
-use duramen_frontends::links::NodeLinks;
+use duramen_frontends::peers::links::NodeLinks;
 use duramen_metadata::access::{Action, Named};
 use duramen_metadata::cluster::{Catalogue, INTERNAL_SINCE, Topic};
 use duramen_model::{

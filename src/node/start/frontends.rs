@@ -17,12 +17,12 @@ use crate::tree::supervisor;
 use duramen_api::ends::EndsApi;
 use duramen_api::readiness::NodeInfo;
 use duramen_api::topics::Topics;
-use duramen_frontends::compaction::CompactionApi;
-use duramen_frontends::forward::Forwarder;
 use duramen_frontends::grpc::{AdminService, PeerParts, PeerService};
-use duramen_frontends::integrity::IntegrityApi;
 use duramen_frontends::net::quota::Quotas;
+use duramen_frontends::peers::forward::Forwarder;
 use duramen_frontends::route::Route;
+use duramen_frontends::storage::compaction::CompactionApi;
+use duramen_frontends::storage::integrity::IntegrityApi;
 use duramen_supervision::{Exhausted, Order, Strategy, SupervisorSpec};
 use std::sync::Arc;
 

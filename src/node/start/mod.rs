@@ -49,7 +49,7 @@ use duramen_api::leadership::Leadership;
 use duramen_api::observe::{LogLevelControl, ObserveApi};
 use duramen_frontends::dns::DnsFaults;
 use duramen_frontends::kafka::KafkaFaults;
-use duramen_frontends::links::NodeLinks;
+use duramen_frontends::peers::links::NodeLinks;
 use duramen_guards::tls::{ExpectedServer, Tls};
 use duramen_guards::{OpenFiles, chance_of_machine};
 use duramen_model::Clock;

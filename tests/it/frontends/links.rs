@@ -2,7 +2,7 @@
 
 use super::server::Server;
 use crate::harness::{PATIENCE, one_record};
-use duramen::frontends::links::{CallError, NodeLinks, OWN};
+use duramen::frontends::peers::links::{CallError, NodeLinks, OWN};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen::wire::peer::PeerProof;
 use pb::log_client::LogClient;

@@ -1,8 +1,8 @@
 //! Services of users; a part of `duramen.v1.Admin`.
 
 use super::deadline;
-use crate::links::{FORWARDED, on_behalf_of};
 use crate::net::authenticator::AuthContext;
+use crate::peers::links::{FORWARDED, on_behalf_of};
 use crate::refusal::Refusal;
 use duramen_api::directory::DIRECTORY_TOPIC;
 use duramen_metadata::access::Action;

@@ -2,8 +2,8 @@
 
 use super::{Answer, deadline};
 use crate::keys::{Asker, Keys};
-use crate::links::{FORWARDED, forwarded_topic_id};
 use crate::net::authenticator::AuthContext;
+use crate::peers::links::{FORWARDED, forwarded_topic_id};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use std::time::Duration;
 use tonic::metadata::MetadataMap;

@@ -6,11 +6,10 @@ use super::fetch::{Fetch, FetchContext, FetchLimits};
 use super::message_limit::MessageLimit;
 use super::{AdminService, Answer, Answers, deadline};
 use crate::calls::Calls;
-use crate::cluster::{CATALOGUE_BEHIND, wait_until};
-use crate::health;
-use crate::links::is_forwarded;
+use crate::cluster::{CATALOGUE_BEHIND, health, wait_until};
 use crate::net::authenticator::{AuthContext, StreamPass};
 use crate::net::drain::Drain;
+use crate::peers::links::is_forwarded;
 use crate::refusal::{self, Refusal};
 use crate::route::{Route, ToAppend};
 use duramen_api::confirm::learn_of;
@@ -145,7 +144,7 @@ impl pb::log_server::Log for DuramenLog {
         let here = topics.here(&topic).map_err(Refusal::from)?;
         let partitions = here.into_iter().map(|(id, status)| {
             let leader = topics.leader(&topic, id).map(refusal::to_pb);
-            let compaction = topics.compaction(&topic, id).map(crate::compaction::to_pb);
+            let compaction = topics.compaction(&topic, id).map(crate::storage::compaction::to_pb);
             let described = pb::Partition { compaction, ..partition(id, status, leader) };
             match topics.partition(&topic, id) {
                 Ok(duramen_api::topics::Found::Here(here)) => {

@@ -45,6 +45,6 @@ pub use serve::{GrpcFrontend, RpcLimits};
 pub(super) use web::GrpcWeb;
 
 /// What a method answers.
-type Answer<T> = Result<Response<T>, Status>;
+pub(crate) type Answer<T> = Result<Response<T>, Status>;
 /// What a method answers that has a stream of responses.
 type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;

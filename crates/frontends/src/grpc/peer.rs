@@ -5,11 +5,12 @@
 
 use super::dispatch::Client;
 use super::{Answer, Answers};
-use crate::compaction::CompactionApi;
-use crate::integrity::IntegrityApi;
 use crate::net::authenticator::{AuthContext, Needed, StreamPass};
 use crate::net::drain::Drain;
 use crate::refusal::Refusal;
+use crate::storage::compaction::CompactionApi;
+use crate::storage::integrity::IntegrityApi;
+use crate::transactions::peer_service;
 use duramen_api::addresses::{AddressChanges, Addresses, LocalIdentity, MemberState};
 use duramen_api::conditions::NodeCondition;
 use duramen_api::control::{Answered, ControlApi, ControlError, Joined, NodeJoinRequest};
@@ -464,15 +465,15 @@ impl Peer for Serving {
         }
         let groups =
             parts.groups.as_deref().ok_or_else(|| Status::unimplemented("no groups here"))?;
-        crate::peer_calls::shares::answer(groups, asked).await.map(Response::new)
+        crate::groups::shares::answer(groups, asked).await.map(Response::new)
     }
 
     async fn enlist(&self, request: Request<pb::EnlistRequest>) -> Answer<pb::EnlistResponse> {
-        super::transactions::enlist(&self.service.parts, request.into_inner()).await
+        peer_service::enlist(&self.service.parts, request.into_inner()).await
     }
 
     async fn mark(&self, request: Request<pb::MarkRequest>) -> Answer<pb::MarkResponse> {
-        super::transactions::mark(&self.service.parts, request.into_inner()).await
+        peer_service::mark(&self.service.parts, request.into_inner()).await
     }
 
     async fn ends(&self, request: Request<pb::EndsRequest>) -> Answer<pb::EndsResponse> {

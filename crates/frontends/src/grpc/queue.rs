@@ -1,8 +1,8 @@
 //! `duramen.v1.Queue`.
 
 use super::{Answer, deadline};
-use crate::links::{forwarded_topic_id, is_forwarded, on_behalf_of};
 use crate::net::authenticator::AuthContext;
+use crate::peers::links::{forwarded_topic_id, is_forwarded, on_behalf_of};
 use crate::queue::{QueueClient, QueueRoute, shard_asked};
 use crate::refusal::Refusal;
 use duramen_api::queue::Sweep;

@@ -1,8 +1,8 @@
 //! Passes a call on to the node that it names. A web page, or a command behind a port-forward, reaches only one node,
 //! but each node knows only the groups that it coordinates and the replicas that it has.
 
-use crate::links::{CONNECT_MAX, NodeLinks, ON_BEHALF_OF, on_behalf_of};
 use crate::net::authenticator::AuthContext;
+use crate::peers::links::{CONNECT_MAX, NodeLinks, ON_BEHALF_OF, on_behalf_of};
 use crate::refusal::Refusal;
 use bytes::Bytes;
 use duramen_api::control::ControlApi;

@@ -1,8 +1,8 @@
 //! `duramen.v1.Schemas`: the schema registry, for clients that know only this port, and for other nodes.
 
 use super::{AdminService, Answer, deadline};
-use crate::links::FORWARDED;
 use crate::net::authenticator::AuthContext;
+use crate::peers::links::FORWARDED;
 use crate::schemas::{self, SchemaRegistry};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use std::sync::Arc;

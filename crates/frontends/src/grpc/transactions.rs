@@ -1,21 +1,17 @@
-//! `duramen.v1.Transactions` for operators, and the calls of `duramen.v1.Peer` that carry transactions between nodes.
+//! `duramen.v1.Transactions` for operators: lists and aborts transactions.
 
 use super::observe::from_this_machine;
-use super::{AdminService, Answer, PeerParts, deadline};
+use super::{AdminService, Answer, deadline};
 use crate::net::authenticator::{AuthContext, Needed};
 use crate::refusal::Refusal;
-use crate::transactions::{described_to_pb, enlisted_to_pb, participant_from_pb, phase_named};
+use crate::transactions::{described_to_pb, phase_named};
 use duramen_api::control::ControlApi;
-use duramen_api::transactions::{
-    Enlist, Filter, Producer, Requester, Scope, TransactionError, TransactionRequest,
-    TransactionsApi,
-};
+use duramen_api::transactions::{Filter, Scope, TransactionError, TransactionsApi};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::{ANYONE, Action};
-use duramen_model::batch::Marker;
 use std::sync::Arc;
 use std::time::Duration;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 
 /// Ids in one answer.
 const LISTED_MAX: usize = 10_000;
@@ -104,43 +100,4 @@ impl pb::transactions_server::Transactions for TransactionsService {
         aborted?;
         Ok(Response::new(pb::AbortTransactionResponse {}))
     }
-}
-
-fn of_cluster<'p>(parts: &'p PeerParts, cluster: &str) -> Result<&'p dyn TransactionsApi, Status> {
-    if parts.me.get().is_none_or(|me| me.cluster_id != cluster) {
-        return Err(Status::permission_denied("this node is no member of that cluster"));
-    }
-    parts.transactions.as_deref().ok_or_else(|| Status::unimplemented("no transactions here"))
-}
-
-fn epoch(sent: i32) -> Result<i16, Status> {
-    sent.try_into().map_err(|_| Status::invalid_argument("an epoch has 16 bits"))
-}
-
-/// `Peer.Enlist`.
-pub async fn enlist(parts: &PeerParts, asked: pb::EnlistRequest) -> Answer<pb::EnlistResponse> {
-    let transactions = of_cluster(parts, &asked.cluster_id)?;
-    let enlist = Enlist {
-        producer: Producer { id: asked.producer_id, epoch: epoch(asked.epoch)? },
-        participants: asked.participants.into_iter().map(participant_from_pb).collect(),
-        adds: asked.adds,
-    };
-    let by =
-        Requester { subject: asked.subject, is_granted: asked.granted, ..Requester::default() };
-    let granted = transactions.ask(&asked.id, TransactionRequest::Enlist(enlist), by).await;
-    Ok(Response::new(enlisted_to_pb(granted.map(|granted| granted.number))))
-}
-
-/// `Peer.Mark`.
-pub async fn mark(parts: &PeerParts, asked: pb::MarkRequest) -> Answer<pb::MarkResponse> {
-    let transactions = of_cluster(parts, &asked.cluster_id)?;
-    let pb::MarkRequest { producer_id, number, commit: is_commit, .. } = asked;
-    if producer_id < 0 || !(1..=i32::MAX as u32).contains(&number) {
-        return Err(Status::invalid_argument("a marker has a producer id, and a number from 1 on"));
-    }
-    let marker = Marker { producer_id, epoch: epoch(asked.epoch)?, number, is_commit };
-    let participants = asked.participants.into_iter().map(participant_from_pb).collect();
-    let errors = transactions.mark_here(marker, participants).await;
-    let errors = errors.into_iter().map(Option::unwrap_or_default).collect();
-    Ok(Response::new(pb::MarkResponse { errors }))
 }

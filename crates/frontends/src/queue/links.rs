@@ -1,6 +1,6 @@
 //! Asks the node that leads a shard, for requests that came to another node.
 
-use crate::links::{NodeLinks, with_topic_id};
+use crate::peers::links::{NodeLinks, with_topic_id};
 use crate::refusal::Refusal;
 use duramen_api::partition::LeaderHint;
 use duramen_api::queue::QueueApi;

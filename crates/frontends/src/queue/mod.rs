@@ -15,12 +15,12 @@ mod stream;
 pub use links::shard_asked;
 pub use merge::Merging;
 
-use super::links::NodeLinks;
 use super::refusal::Refusal;
 use crate::net::authenticator::{AuthContext, StreamPass};
 use crate::net::drain::Drain;
 use crate::net::per_thread::PerThread;
 use crate::net::quota::Quotas;
+use crate::peers::links::NodeLinks;
 use bytes::Bytes;
 use convert::{checked, shard_count, size, time, too_many, verdict, warnings, wire_namespace};
 use duramen_api::current_topic::ResolveError;

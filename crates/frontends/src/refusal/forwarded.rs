@@ -1,7 +1,7 @@
 //! Reads the errors of a leader that a request was forwarded to, so that the client gets what the leader said.
 
 use super::{DENIED, NOT_LEADER, Refusal, outcome_of};
-use crate::forward::RETRY_AFTER;
+use crate::peers::forward::RETRY_AFTER;
 use duramen_api::partition::{LeaderHint, ProduceError, SequenceFault};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{NodeId, Term};

@@ -21,8 +21,8 @@ mod tests;
 pub(crate) use error::error_body;
 pub(crate) use request::serves;
 
-use crate::links::{CallError, NodeLinks};
 use crate::net::authenticator::AuthContext;
+use crate::peers::links::{CallError, NodeLinks};
 use crate::refusal::Refusal;
 use duramen_api::schemas::{Registry, SchemasApi, SchemasError};
 use duramen_client::wire::pb::duramen::v1 as pb;

@@ -17,13 +17,13 @@ pub(super) use restores::RestoresService;
 
 use super::observe::{checked, from_this_machine};
 use super::{Answer, Answers, deadline, directory};
+use crate::cluster::health::{self, HealthApi};
 use crate::cluster::{self, ClusterView, named};
-use crate::compaction::CompactionApi;
 use crate::directory as services;
-use crate::health::{self, HealthApi};
-use crate::integrity::IntegrityApi;
 use crate::net::authenticator::AuthContext;
 use crate::refusal::Refusal;
+use crate::storage::compaction::CompactionApi;
+use crate::storage::integrity::IntegrityApi;
 use arguments::{
     Requester, check_internal_change, check_not_locked_out, new_policy, not_internal, parts,
     policy, settings, test_named, topic_name,

@@ -1,7 +1,7 @@
 //! Calls for the compaction of another node's replicas, and for their cold files.
 
-use super::OtherNode;
-use crate::links::OWN;
+use crate::peers::OtherNode;
+use crate::peers::links::OWN;
 use bytes::Bytes;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{GroupId, TopicId, TopicName};

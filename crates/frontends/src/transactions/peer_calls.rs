@@ -1,7 +1,7 @@
 //! Calls to the coordinators of transactions, and to their participants, on another node.
 
-use super::{CALL_MAX, OtherNode};
-use crate::links::{CallError, OWN};
+use crate::peers::links::{CallError, OWN};
+use crate::peers::{CALL_MAX, OtherNode};
 use crate::transactions::{described_from_pb, enlisted_from_pb, participant_to_pb};
 use duramen_api::transactions::{
     Described, Enlist, Filter, Participant, Requester, TransactionError,

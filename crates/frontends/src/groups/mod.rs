@@ -1,5 +1,7 @@
 //! The permissions of a client, as the coordinator of a consumer group asks for them. For gRPC and the Kafka port.
 
+pub(crate) mod shares;
+
 use crate::net::authenticator::AuthContext;
 use duramen_api::groups::assigned::{
     ConsumerAnswer, ConsumerError, ConsumerGroup, ConsumerRequest, GroupType,

@@ -2,8 +2,8 @@
 //! and is not forwarded again. One stream to each node carries the requests of one thread's clients, in order.
 
 use super::links::{CONNECT_MAX, NodeLinks};
-use super::refusal::produce_error;
 use crate::net::per_thread::PerThread;
+use crate::refusal::produce_error;
 use duramen_api::partition::{Ack, AckSender, LeaderHint, PendingAck, ProduceError};
 use duramen_client::wire::convert::durability_from_wire;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -30,7 +30,7 @@ const IDLE_MAX: Duration = Duration::from_secs(30);
 /// So is one whose node answers pings, but none of the waiting requests. They hold room that other leaders' need.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
 /// When to retry after an error of forwarding.
-pub(super) const RETRY_AFTER: Duration = Duration::from_millis(100);
+pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The largest answer: they hold numbers and a sentence.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 

@@ -1,7 +1,7 @@
 //! `Peer.Share`: a request to the coordinator of a share group on another node, at both ends.
 
-use super::{CALL_MAX, OtherNode};
-use crate::links::OWN;
+use crate::peers::links::OWN;
+use crate::peers::{CALL_MAX, OtherNode};
 use duramen_api::groups::GroupsApi;
 use duramen_api::groups::share::{RelayError, Relayed, RelayedAnswer};
 use duramen_client::wire::pb::duramen::v1 as pb;

@@ -1,10 +1,10 @@
-//! Calls of one node's services to those of another. They arrive in `grpc/peer`.
+//! Calls to other nodes. They arrive in `grpc/peer.rs`. The folders `groups/`, `storage/` and `transactions/` add the
+//! calls of their features to [`OtherNode`].
 
-mod cold_files;
-pub(crate) mod shares;
-mod transactions;
+pub mod forward;
+pub mod links;
 
-use crate::links::NodeLinks;
+use crate::peers::links::NodeLinks;
 use std::time::Duration;
 
 /// How long the node may take to answer.

@@ -21,9 +21,9 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
 /// The metadata key that marks a call whose requests were forwarded.
-pub(super) const FORWARDED: &str = "duramen-forwarded";
+pub(crate) const FORWARDED: &str = "duramen-forwarded";
 /// The key of the name of the client that a node asks for.
-pub(super) const ON_BEHALF_OF: &str = "duramen-on-behalf-of-bin";
+pub(crate) const ON_BEHALF_OF: &str = "duramen-on-behalf-of-bin";
 /// The key of the id that the forwarding node knows the request's topic by.
 const TOPIC_ID: &str = "duramen-topic-id";
 
@@ -31,7 +31,7 @@ const TOPIC_ID: &str = "duramen-topic-id";
 pub const OWN: &str = "";
 
 /// How long connecting to a node may take; after that, its requests fail and clients can retry.
-pub(super) const CONNECT_MAX: Duration = Duration::from_secs(2);
+pub(crate) const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// Calls fail when their node has answered no ping for this long. It is longer than for Raft's messages, which are sent
 /// again without harm: here a false alarm leaves clients with appends whose outcome is unknown.
 const SILENCE_MAX: Duration = Duration::from_secs(4);
@@ -157,7 +157,7 @@ impl NodeLinks {
     }
 
     /// Opens a connection outside the pool, for a stream whose bulk would delay calls. The error is the reason.
-    pub(super) async fn connect(&self, address: &str) -> Result<Channel, String> {
+    pub(crate) async fn connect(&self, address: &str) -> Result<Channel, String> {
         let channel = dial::to_node(address, self.0.tls.as_ref(), CONNECT_MAX, SILENCE_MAX).await;
         channel.map_err(|error| match error {
             ClientError::Unavailable { source, .. } => with_causes(&*source),
@@ -166,7 +166,7 @@ impl NodeLinks {
     }
 
     /// A request with this node's proof, marked so that it is not forwarded again.
-    pub(super) fn forwarded<Q>(&self, message: Q) -> Request<Q> {
+    pub(crate) fn forwarded<Q>(&self, message: Q) -> Request<Q> {
         let mut request = Request::new(message);
         request.metadata_mut().insert(FORWARDED, MetadataValue::from_static("1"));
         self.0.proof.show(&mut request);
@@ -192,24 +192,24 @@ fn no_answer(time: Duration) -> String {
 }
 
 /// Whether another node forwarded the requests of the call with these headers to this one.
-pub(super) fn is_forwarded(headers: &http::HeaderMap) -> bool {
+pub(crate) fn is_forwarded(headers: &http::HeaderMap) -> bool {
     headers.contains_key(FORWARDED)
 }
 
 /// The client on whose behalf another node asks; empty for requests of clients.
-pub(super) fn on_behalf_of(headers: &tonic::metadata::MetadataMap) -> String {
+pub(crate) fn on_behalf_of(headers: &tonic::metadata::MetadataMap) -> String {
     let name = headers.get_bin(ON_BEHALF_OF).and_then(|name| name.to_bytes().ok());
     name.and_then(|name| String::from_utf8(name.into()).ok()).unwrap_or_default()
 }
 
 /// Adds the topic's id to a call that names a partition. The name alone can mean another topic at the receiver.
-pub(super) fn with_topic_id<Q>(mut request: Request<Q>, id: u32) -> Request<Q> {
+pub(crate) fn with_topic_id<Q>(mut request: Request<Q>, id: u32) -> Request<Q> {
     request.metadata_mut().insert(TOPIC_ID, MetadataValue::from(id));
     request
 }
 
 /// The topic id of a forwarded call. Clients and nodes of version 0.3 send none.
-pub(super) fn forwarded_topic_id(headers: &tonic::metadata::MetadataMap) -> Option<u32> {
+pub(crate) fn forwarded_topic_id(headers: &tonic::metadata::MetadataMap) -> Option<u32> {
     if !headers.contains_key(FORWARDED) {
         return None;
     }

@@ -1,4 +1,8 @@
-//! Transactions as protobuf messages, for both ends of the calls between nodes.
+//! Transactions as protobuf messages, for both ends of the calls between nodes: `peer_calls.rs` makes these calls,
+//! and `peer_service.rs` receives them. The requests of Kafka's clients are in `kafka/transactions/`.
+
+mod peer_calls;
+pub(crate) mod peer_service;
 
 use crate::net::authenticator::AuthContext;
 use crate::refusal::Refusal;

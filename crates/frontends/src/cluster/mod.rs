@@ -1,5 +1,8 @@
 //! Describes the cluster (topics, nodes and problems), and changes its catalogue on behalf of a client.
 
+pub mod health;
+mod troubles;
+
 use crate::net::authenticator::AuthContext;
 use duramen_api::confirm::is_confirmed;
 use duramen_api::control::{ControlApi, ControlError, until_complete};
