@@ -7,8 +7,8 @@ use crate::tiering::{Object, Retention};
 use arc_swap::ArcSwap;
 use duramen_api::partition::ReadError;
 use duramen_api::tiering::TieringStatus;
-use duramen_client::Refusal;
 use duramen_metadata::cluster::TopicSettings;
+use duramen_model::released_texts::IN_OBJECT_STORE;
 use duramen_model::{GroupId, Offset, TopicName};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -79,7 +79,7 @@ impl Tier {
 
     /// The error for old records that clients retry.
     pub fn not_now(why: &str) -> ReadError {
-        let message = format!("{}, and {why}", Refusal::IN_STORE);
+        let message = format!("{IN_OBJECT_STORE}, and {why}");
         ReadError::Unavailable { message, retry_after: RETRY_AFTER }
     }
 }

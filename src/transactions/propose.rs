@@ -5,6 +5,7 @@ use crate::log::batch::validate_transactional;
 use crate::partition::handle::check::{check_request, invalid};
 use crate::partition::handle::{PartitionHandle, RETRY_AFTER};
 use bytes::Bytes;
+use duramen_api::append::AppendError;
 use duramen_api::partition::{PartitionApi, PendingAck, ProduceError, ReadError};
 use duramen_api::producers::{Marker, OpenTransaction, ProducerState};
 use tokio::sync::oneshot;
@@ -14,14 +15,14 @@ impl PartitionHandle {
         &self,
         raw: Bytes,
         claim: Claim,
-    ) -> Result<PendingAck, ProduceError> {
+    ) -> Result<PendingAck, AppendError> {
         let bytes = raw.len();
         check_request(&self.inner.limits, bytes)?;
         let batch = validate_transactional(raw, &self.inner.limits).map_err(invalid)?;
         if batch.batch_count() > 1 {
             let message =
                 "a transactional batch goes alone in its request: send one request for each";
-            return Err(ProduceError::Invalid { message: message.into() });
+            return Err(ProduceError::Invalid { message: message.into() }.into());
         }
         self.propose(Body::Transactional(batch, claim), bytes)
     }
@@ -35,7 +36,7 @@ impl PartitionHandle {
                 ),
             })?;
         let bytes = batch.len_bytes();
-        self.propose(Body::Marker(batch), bytes)
+        Ok(self.propose(Body::Marker(batch), bytes)?)
     }
 
     pub(crate) fn is_open(&self, producer_id: i64, epoch: i16) -> bool {

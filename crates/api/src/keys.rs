@@ -1,7 +1,9 @@
 //! Reads and writes by key: what front ends ask of a partition, and the versions that clients see.
 
+use super::append::AppendError;
 use super::partition::{Ack, ProduceError, ReadError};
 use duramen_model::{Offset, Record};
+use std::time::Duration;
 
 /// The most that the records in one answer hold, unless it has only one (unit: bytes).
 pub const ANSWER_BYTES_MAX: usize = 32 << 20;
@@ -94,6 +96,12 @@ pub enum KeyError {
     /// The write was not acknowledged.
     #[error(transparent)]
     Produce(#[from] ProduceError),
+    /// A read has waited in vain for the transaction that has written its key. Every replica would wait for it.
+    #[error("{IN_TRANSACTION}: ask again")]
+    InTransaction {
+        /// When to try again.
+        retry_after: Duration,
+    },
     /// Conditions cannot be judged until an operator acts; nothing was stored.
     #[error("{0}")]
     NoConditions(String),
@@ -106,12 +114,13 @@ pub enum KeyError {
 pub const IN_TRANSACTION: &str = "a transaction has written the key, and it or an older one is still open \
                                   (`duramen transaction list` shows them)";
 
-impl KeyError {
-    /// Whether a read has waited for a transaction in vain.
-    pub fn is_in_transaction(&self) -> bool {
-        matches!(self, Self::Read(ReadError::Unavailable { message, .. }) if message.starts_with(IN_TRANSACTION))
+impl From<AppendError> for KeyError {
+    fn from(error: AppendError) -> Self {
+        Self::Produce(error.into())
     }
+}
 
+impl KeyError {
     pub(super) fn unsupported() -> Self {
         ProduceError::Invalid { message: "this partition has no requests by key".into() }.into()
     }

@@ -5,6 +5,8 @@
 //! Internal to duramen: only the types that its released modules name are stable.
 
 pub mod addresses;
+#[doc(hidden)]
+pub mod append;
 pub mod changes;
 pub mod compaction;
 #[doc(hidden)]

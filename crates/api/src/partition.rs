@@ -2,6 +2,7 @@
 //!
 //! Front ends call [`PartitionApi`] on a [`Partition`], and know neither actors, mailboxes nor files.
 
+use super::append::{AppendError, AppendRequest};
 use super::current_topic::{CurrentTopic, TopicToRead};
 use super::keys::{KeyError, KeyWrite, Written};
 pub use super::partition_errors::{ProduceError, ReadError, SequenceFault};
@@ -60,6 +61,23 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
         _may_resume: bool,
     ) -> Result<PendingAck, ProduceError> {
         Err(unsupported())
+    }
+
+    /// Appends as the four methods above do, with an error that tells more cases apart. Front ends use this one.
+    ///
+    /// # Errors
+    /// As above.
+    #[doc(hidden)]
+    fn propose_append(&self, request: AppendRequest) -> Result<PendingAck, AppendError> {
+        let proposed = match request {
+            AppendRequest::Records(records) => self.propose_records(records),
+            AppendRequest::Batches(raw) => self.propose_batches(raw),
+            AppendRequest::Resumed(raw) => self.propose_resumed(raw),
+            AppendRequest::Transactional { raw, number, may_resume } => {
+                self.propose_transactional(raw, number, may_resume)
+            }
+        };
+        proposed.map_err(AppendError::from)
     }
 
     /// Ends a transaction. The answer comes once the marker is committed and synced. A marker whose number is not
@@ -267,25 +285,35 @@ pub struct Ack {
 /// An acknowledgement, or an error with the records that are at fault.
 pub type AckOrFaults = Result<Ack, (ProduceError, Vec<RecordFault>)>;
 
+/// As [`AckOrFaults`], with the error that a node uses internally.
+#[doc(hidden)]
+pub type AppendOutcome = Result<Ack, (AppendError, Vec<RecordFault>)>;
+
 /// The sending half of a [`PendingAck`]. If it is dropped unused, the caller gets "outcome unknown".
 #[derive(Debug)]
-pub struct AckSender(oneshot::Sender<AckOrFaults>);
+pub struct AckSender(oneshot::Sender<AppendOutcome>);
 
 impl AckSender {
     /// Answers the producer. A producer that has gone is no error.
     pub fn send(self, outcome: Result<Ack, ProduceError>) {
-        let _ = self.0.send(outcome.map_err(|error| (error, Vec::new())));
+        let _ = self.0.send(outcome.map_err(|error| (error.into(), Vec::new())));
     }
 
     /// Answers that the request is rejected for these records.
     pub fn reject(self, error: ProduceError, faults: Vec<RecordFault>) {
+        self.fail(error.into(), faults);
+    }
+
+    /// As [`AckSender::reject`], with the error that a node uses internally.
+    #[doc(hidden)]
+    pub fn fail(self, error: AppendError, faults: Vec<RecordFault>) {
         let _ = self.0.send(Err((error, faults)));
     }
 }
 
 /// A pending acknowledgement: a future without a task, a timer or a lock of its own.
 #[derive(Debug)]
-pub struct PendingAck(oneshot::Receiver<AckOrFaults>);
+pub struct PendingAck(oneshot::Receiver<AppendOutcome>);
 
 impl PendingAck {
     /// A pending acknowledgement and the half that answers it.
@@ -297,11 +325,23 @@ impl PendingAck {
 
     /// Polls as the future does, and keeps the records that are at fault.
     pub fn poll_with_faults(&mut self, cx: &mut Context<'_>) -> Poll<AckOrFaults> {
+        self.poll_outcome(cx).map_err(|(error, faults)| (error.into(), faults))
+    }
+
+    /// Waits as the future does, but returns the error that a node uses internally.
+    #[doc(hidden)]
+    pub async fn outcome(mut self) -> Result<Ack, AppendError> {
+        std::future::poll_fn(|cx| self.poll_outcome(cx)).await.map_err(|(error, _)| error)
+    }
+
+    /// As [`PendingAck::poll_with_faults`], with the error that a node uses internally.
+    #[doc(hidden)]
+    pub fn poll_outcome(&mut self, cx: &mut Context<'_>) -> Poll<AppendOutcome> {
         Pin::new(&mut self.0).poll(cx).map(|received| {
             received.unwrap_or_else(|_| {
                 let message = "the partition went down before it answered; the records may or may \
                                not be stored: read the log's end before sending them again";
-                Err((ProduceError::Unknown { message: message.into() }, Vec::new()))
+                Err((ProduceError::Unknown { message: message.into() }.into(), Vec::new()))
             })
         })
     }

@@ -1,7 +1,8 @@
 //! Why a partition did not append or read.
 
 use super::partition::LeaderHint;
-use duramen_model::{Disposition, Offset};
+use duramen_model::released_texts::{INVALID_TIMESTAMP, has_released_text};
+use duramen_model::{DetailedReason, Disposition, Offset};
 use std::time::Duration;
 
 /// When to retry while a group may be electing its leader.
@@ -106,9 +107,6 @@ pub enum SequenceFault {
     Forgotten,
 }
 
-/// How the message for a rejected timestamp begins. A variant of its own would break programs that match all of them.
-const INVALID_TIMESTAMP: &str = "a record's timestamp is out of range: ";
-
 impl ProduceError {
     /// A record's timestamp is outside the limits of its topic.
     pub fn invalid_timestamp(why: &str) -> Self {
@@ -117,7 +115,7 @@ impl ProduceError {
 
     /// Whether this is such an error.
     pub fn is_invalid_timestamp(&self) -> bool {
-        matches!(self, Self::Invalid { message } if message.starts_with(INVALID_TIMESTAMP))
+        matches!(self, Self::Invalid { message } if has_released_text(message, DetailedReason::InvalidTimestamp))
     }
 
     /// True when nothing of the request was or will be stored.

@@ -1,5 +1,6 @@
 //! [`Partition`]: any [`PartitionApi`] behind one concrete type.
 
+use super::append::{AppendError, AppendRequest};
 use super::current_topic::{CurrentTopic, TopicToRead};
 use super::keys::{KeyError, KeyWrite, Written};
 use super::partition::{
@@ -102,6 +103,7 @@ forward_methods! {
         fn propose_transactional(
             &self, raw: Bytes, number: Option<u32>, may_resume: bool
         ) -> Result<PendingAck, ProduceError>;
+        fn propose_append(&self, request: AppendRequest) -> Result<PendingAck, AppendError>;
         fn propose_marker(&self, marker: Marker) -> Result<PendingAck, ProduceError>;
         fn has_open_transaction(&self, producer_id: i64, epoch: i16) -> bool;
         fn open_transactions(&self) -> Vec<OpenTransaction>;

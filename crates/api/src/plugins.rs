@@ -1,5 +1,6 @@
 //! The plugins of a node, as operators list and call them.
 
+use duramen_model::released_texts::THE_PLUGIN;
 use futures_util::future::BoxFuture;
 use std::fmt;
 
@@ -48,7 +49,7 @@ pub enum PluginError {
     #[error("this node has no plugin {0:?}: declare it in plugins.programs or plugins.servers")]
     Unknown(String),
     /// It does not run, is too slow, or answered with an error.
-    #[error("the plugin {name} failed: {reason}")]
+    #[error("{THE_PLUGIN}{name} failed: {reason}")]
     Failed {
         /// The plugin.
         name: String,

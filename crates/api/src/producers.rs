@@ -2,7 +2,7 @@
 
 use super::partition::ProduceError;
 pub use duramen_model::batch::{Marker, OpenTransaction};
-use duramen_model::{Offset, Timestamp};
+use duramen_model::{DetailedReason, Offset, Timestamp, released_texts};
 
 /// A producer that a partition remembers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,12 +31,20 @@ pub enum TransactionFault {
 }
 
 impl TransactionFault {
-    /// How the error's message begins. A variant of its own would break programs that match all of them.
-    const fn prefix(self) -> &'static str {
+    /// Returns the released beginning of the error's message.
+    pub(crate) const fn prefix(self) -> &'static str {
         match self {
-            Self::NotEnlisted => "the partition is not part of the transaction yet: ",
-            Self::Ended => "the transaction has ended: ",
-            Self::Conflict => "the batch conflicts with a transaction: ",
+            Self::NotEnlisted => released_texts::NOT_ENLISTED,
+            Self::Ended => released_texts::TRANSACTION_ENDED,
+            Self::Conflict => released_texts::TRANSACTION_CONFLICT,
+        }
+    }
+
+    const fn detailed_reason(self) -> DetailedReason {
+        match self {
+            Self::NotEnlisted => DetailedReason::NotEnlisted,
+            Self::Ended => DetailedReason::TransactionEnded,
+            Self::Conflict => DetailedReason::TransactionConflict,
         }
     }
 
@@ -51,7 +59,9 @@ impl ProduceError {
     pub fn transaction_fault(&self) -> Option<TransactionFault> {
         use TransactionFault::{Conflict, Ended, NotEnlisted};
         let Self::Invalid { message } = self else { return None };
-        [NotEnlisted, Ended, Conflict].into_iter().find(|fault| message.starts_with(fault.prefix()))
+        [NotEnlisted, Ended, Conflict]
+            .into_iter()
+            .find(|fault| released_texts::has_released_text(message, fault.detailed_reason()))
     }
 }
 

@@ -5,6 +5,7 @@ use super::compaction::CompactionStatus;
 use super::conditions::NodeCondition;
 use super::keys::KeyedTopic;
 use super::partition::{LeaderHint, Partition, PartitionStatus};
+use duramen_model::released_texts::NO_TOPIC;
 use duramen_model::{NodeId, Term};
 use std::sync::Arc;
 use std::time::Duration;
@@ -253,7 +254,7 @@ pub enum TopicError {
     #[error(transparent)]
     Name(#[from] duramen_model::TopicNameError),
     /// There is no such topic.
-    #[error("there is no topic {topic:?}{}", known_topics(known))]
+    #[error("{NO_TOPIC} {topic:?}{}", known_topics(known))]
     UnknownTopic {
         /// The requested name; it has passed the allow-list.
         topic: String,

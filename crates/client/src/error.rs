@@ -4,7 +4,7 @@ use crate::wire::convert::leader_keys;
 use crate::wire::pb::duramen::v1 as pb;
 use crate::wire::tls_rejection::TlsRejection;
 use duramen_guards::{Classify, ErrorClass};
-use duramen_model::Disposition;
+use duramen_model::{DetailedReason, Disposition, released_texts};
 use std::error::Error;
 use std::fmt;
 use std::time::Duration;
@@ -97,7 +97,13 @@ impl LeaderHint {
 impl Refusal {
     /// What a node's message says when records wait for the object store.
     #[doc(hidden)]
-    pub const IN_STORE: &str = "the partition's old records are in the object store";
+    pub const IN_STORE: &str = released_texts::IN_OBJECT_STORE;
+
+    /// Whether the node gave this reason, as a code or, if it is an older node, by its message.
+    #[doc(hidden)]
+    pub fn has_reason(&self, reason: DetailedReason) -> bool {
+        released_texts::indicates(&self.message, reason)
+    }
 
     /// Whether the node itself does not know if the request took effect.
     #[doc(hidden)]
@@ -155,7 +161,13 @@ impl ClientError {
             ),
             |said| said == "true",
         );
-        let message = status.message().to_owned();
+        // The released `Refusal` has no field for the detailed reason, so its message has to keep it.
+        let reason =
+            word(DetailedReason::METADATA_KEY).and_then(|code| DetailedReason::from_code(code));
+        let message = match reason {
+            Some(reason) => released_texts::mark(status.message(), reason),
+            None => status.message().to_owned(),
+        };
         Self::Refused(Refusal { code: status.code(), message, retry_after, definite, leader })
     }
 
@@ -190,7 +202,13 @@ impl ClientError {
     /// Whether a node has answered, but cannot get the records from its object store now.
     #[doc(hidden)]
     pub fn waits_for_store(&self) -> bool {
-        matches!(self, Self::Refused(refusal) if refusal.message.contains(Refusal::IN_STORE))
+        self.has_reason(DetailedReason::InObjectStore)
+    }
+
+    /// Whether a node refused the request for this reason.
+    #[doc(hidden)]
+    pub fn has_reason(&self, reason: DetailedReason) -> bool {
+        matches!(self, Self::Refused(refusal) if refusal.has_reason(reason))
     }
 
     /// Whether the requested offset does not exist.
@@ -241,5 +259,42 @@ impl Classify for Refusal {
 
     fn retry_after(&self) -> Option<Duration> {
         self.retry_after
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::HashMap;
+    use tonic_types::ErrorDetails;
+
+    const RELEASED_MESSAGE: &str =
+        "the partition's old records are in the object store, and it does not answer";
+
+    fn unavailable(message: &str, detailed_reason: Option<&str>) -> ClientError {
+        let metadata: HashMap<String, String> =
+            detailed_reason.iter().map(|code| ("detailed_reason".into(), (*code).into())).collect();
+        let details = ErrorDetails::with_error_info("UNAVAILABLE", "duramen", metadata);
+        ClientError::of(Status::with_error_details(Code::Unavailable, message, details), "n1:8400")
+    }
+
+    #[test]
+    fn an_older_nodes_status_is_recognised_by_its_text() {
+        assert!(unavailable(RELEASED_MESSAGE, None).waits_for_store());
+        assert!(!unavailable("the partition is being recovered", None).waits_for_store());
+    }
+
+    #[test]
+    fn a_status_with_a_code_is_recognised_whatever_its_text() {
+        assert!(unavailable("other words", Some("IN_OBJECT_STORE")).waits_for_store());
+        assert!(!unavailable("other words", Some("UNKNOWN_TOPIC")).waits_for_store());
+    }
+
+    #[test]
+    fn neither_a_known_nor_an_unknown_code_changes_a_released_message() {
+        let expected = unavailable(RELEASED_MESSAGE, None).to_string();
+        for code in ["IN_OBJECT_STORE", "OF_A_LATER_RELEASE"] {
+            assert_eq!(unavailable(RELEASED_MESSAGE, Some(code)).to_string(), expected);
+        }
     }
 }

@@ -8,7 +8,7 @@ use duramen_client::wire::pb::duramen::v1::{
     AccessState, ChangeAccessRequest, GetAccessRequest, TestAccessRequest, TestAccessResponse,
 };
 use duramen_metadata::access::{Effect, Membership, OPEN_TO_ALL, Policy, ROLE_PREFIX, Rule};
-use duramen_metadata::cluster::NOT_HELD;
+use duramen_model::DetailedReason;
 use duramen_model::escape::one_line;
 use futures_util::future::join_all;
 use std::fmt::Write;
@@ -134,7 +134,7 @@ fn change(about: &About, change: Change) -> Result<(), Failure> {
     let request = ChangeAccessRequest { change: Some(change) };
     let asked = about.ask(async |admin| admin.change_access(request).await);
     let state = asked.map_err(|failure| match failure.class {
-        _ if failure.cause.as_deref().is_some_and(|cause| cause.contains(NOT_HELD)) => {
+        _ if failure.has_reason(DetailedReason::UnknownAcl) => {
             failure.advice("`duramen acl list` shows what it holds")
         }
         // A rejected policy already says what to do.

@@ -5,6 +5,7 @@ use crate::support::admin::About;
 use crate::support::table::{align, dash};
 use clap::{ArgGroup, Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::DetailedReason;
 use duramen_model::escape::one_line;
 use duramen_ops::settings::ByteSize;
 
@@ -97,12 +98,10 @@ pub fn run(args: QuotaArgs) -> Result<(), Failure> {
 }
 
 fn with_advice(failure: Failure) -> Failure {
-    match &failure.cause {
-        Some(cause) if cause.contains("there is no") => {
-            failure.advice("`duramen quota list` shows all quotas")
-        }
-        _ => failure,
+    if failure.has_reason(DetailedReason::UnknownQuota) {
+        return failure.advice("`duramen quota list` shows all quotas");
     }
+    failure
 }
 
 fn title(user: &str, is_default: bool) -> String {

@@ -6,6 +6,7 @@ use crate::support::password;
 use crate::support::table::align;
 use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::DetailedReason;
 use duramen_model::escape::one_line;
 
 /// Arguments of `duramen user`.
@@ -61,12 +62,10 @@ pub fn run(args: UserArgs) -> Result<(), Failure> {
 }
 
 fn with_advice(failure: Failure) -> Failure {
-    match &failure.cause {
-        Some(cause) if cause.contains("there is no user") => {
-            failure.advice("`duramen user list` shows all users")
-        }
-        _ => failure,
+    if failure.has_reason(DetailedReason::UnknownUser) {
+        return failure.advice("`duramen user list` shows all users");
     }
+    failure
 }
 
 fn table(listed: &pb::ListUsersResponse) -> String {

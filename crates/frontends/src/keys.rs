@@ -139,8 +139,6 @@ impl Keys {
                 Ok(records) => {
                     return Ok(records.into_iter().map(|it| state(topic, partition, it)).collect());
                 }
-                // Every replica would wait for it.
-                Err(error) if error.is_in_transaction() => return Err(error.into()),
                 Err(KeyError::Read(error)) if here.leads().is_none() => (error.into(), Vec::new()),
                 Err(error) => return Err(error.into()),
             },

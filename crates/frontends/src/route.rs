@@ -5,6 +5,7 @@ use crate::net::quota::{OverQuota, Quotas};
 use crate::peers::forward::Forwarder;
 use crate::refusal::Refusal;
 use bytes::Bytes;
+use duramen_api::append::{AppendError, AppendRequest};
 use duramen_api::current_topic::{CurrentTopic, partition_by_id};
 use duramen_api::partition::{
     LeaderHint, Partition, PartitionApi, PendingAck, ProduceError, ReadError, until_stable,
@@ -58,7 +59,13 @@ pub enum NotTaken {
     Topic(#[from] TopicError),
     /// The partition rejects the request.
     #[error(transparent)]
-    Produce(#[from] ProduceError),
+    Produce(#[from] AppendError),
+}
+
+impl From<ProduceError> for NotTaken {
+    fn from(error: ProduceError) -> Self {
+        Self::Produce(error.into())
+    }
 }
 
 /// Why nothing can be read.
@@ -109,10 +116,11 @@ impl Route {
         self.admit_flood(topic, partition, client, || what.len_bytes())?;
         let leader = match self.topics.partition(topic, partition)? {
             Found::Here(here) if !here.is_follower() => {
-                return Ok(match what {
-                    ToAppend::Records(records) => here.propose_records(records)?,
-                    ToAppend::Batches(batches) => here.propose_batches(batches)?,
-                });
+                let request = match what {
+                    ToAppend::Records(records) => AppendRequest::Records(records),
+                    ToAppend::Batches(batches) => AppendRequest::Batches(batches),
+                };
+                return Ok(here.propose_append(request)?);
             }
             Found::Here(_) => self.topics.leader(topic, partition),
             Found::Elsewhere(there) => there.leader,

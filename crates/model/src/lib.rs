@@ -8,12 +8,15 @@ pub mod batch;
 mod caller;
 mod chance;
 mod clock;
+mod detailed_reason;
 pub mod escape;
 mod identity;
 mod key;
 mod membership;
 mod peer;
 mod record;
+#[doc(hidden)]
+pub mod released_texts;
 #[doc(hidden)]
 pub mod schema;
 mod text;
@@ -24,6 +27,8 @@ mod unsyncable;
 pub use caller::{Caller, Proof};
 pub use chance::Chance;
 pub use clock::{Clock, ManualClock, SystemClock, Timestamp};
+#[doc(hidden)]
+pub use detailed_reason::DetailedReason;
 pub use identity::{GroupId, NodeId, NodeNames, NodeNotFound, ReplicaId, TopicId, find_node};
 pub use key::partition_of_key;
 pub use membership::Membership;

@@ -7,6 +7,7 @@ use crate::partition::handle::invalid;
 use duramen_api::partition::ProduceError;
 use duramen_api::plugins::PluginError;
 use duramen_client::wire::plugin::{PluginConnection, Verdict};
+use duramen_model::released_texts::THE_PLUGIN;
 use duramen_model::{Record, TopicName};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
@@ -103,7 +104,7 @@ impl Chain {
                 Ok(Verdict::Accepted) => {}
                 Ok(Verdict::Changed(changed)) => (*records, is_changed) = (changed, true),
                 Ok(Verdict::Rejected(reason)) => {
-                    let message = format!("the plugin {name} rejects the records: {reason}");
+                    let message = format!("{THE_PLUGIN}{name} rejects the records: {reason}");
                     return Err(ProduceError::Invalid { message });
                 }
                 Err(_) if self.skips => {}

@@ -45,7 +45,7 @@ impl RaftActor {
             return;
         }
         if self.is_alone() {
-            return rejected.into_iter().for_each(|(answer, error)| answer.send(Err(error)));
+            return rejected.into_iter().for_each(|(answer, error)| answer.fail(error, Vec::new()));
         }
         let term = self.plan.published.leads();
         let (answer, confirmed) = oneshot::channel();
@@ -56,7 +56,7 @@ impl RaftActor {
             for (answer, error) in rejected {
                 let message = "no majority has confirmed this leader; nothing was stored".into();
                 let unconfirmed = ProduceError::NotLeader { message, leader: None };
-                answer.send(Err(if is_confirmed { error } else { unconfirmed }));
+                answer.fail(if is_confirmed { error } else { unconfirmed.into() }, Vec::new());
             }
         }));
     }

@@ -111,7 +111,7 @@ fn of_store(mut error: StoreError) -> Failure {
 pub fn because(what: String, error: BackupError) -> Failure {
     let failure = of_backup(error);
     let cause = failure.cause.iter().fold(failure.error, |all, cause| format!("{all}: {cause}"));
-    Failure { class: failure.class, error: what, cause: Some(cause), advice: failure.advice }
+    Failure { error: what, cause: Some(cause), ..failure }
 }
 
 pub(super) fn not_created(error: BackupError) -> Failure {

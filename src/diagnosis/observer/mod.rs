@@ -204,7 +204,7 @@ impl ObserveApi for Observer {
                 Action::Quarantine => tree.quarantine(&at, reason).await,
                 Action::Release => tree.release(&at).await,
             }
-            .map_err(|error| refused(error, action))?;
+            .map_err(|error| refused(error, action, tree.state(&at)))?;
             let affected = affected(&tree.status(), &at, &tree.fault_domain(&at));
             let next = what_next(action, &path, &affected);
             Ok(Acted { path, affected, next })
@@ -240,7 +240,8 @@ fn check_len(text: &str) -> Result<(), ObserveError> {
     Err(ObserveError::Invalid { message })
 }
 
-fn refused(error: TreeError, action: Action) -> ObserveError {
+/// Converts the error of an action on a part that is now in `current_state`.
+fn refused(error: TreeError, action: Action, current_state: Option<State>) -> ObserveError {
     match error {
         TreeError::Unknown { path } => {
             ObserveError::UnknownPlace { path: path.to_string(), nearest: None }
@@ -249,7 +250,8 @@ fn refused(error: TreeError, action: Action) -> ObserveError {
         TreeError::Exists { .. } => ObserveError::NotNow { message: error.to_string() },
         TreeError::NotNow { path, state, .. } => {
             let mut message = format!("cannot {} {path}: it is {state}", action.name());
-            if action == Action::Restart && state.starts_with("quarantined") {
+            let is_quarantined = matches!(current_state, Some(State::Quarantined { .. }));
+            if action == Action::Restart && is_quarantined {
                 message.push_str(&format!("; `duramen actor release {path}` brings it back"));
             }
             ObserveError::NotNow { message }
@@ -343,7 +345,9 @@ mod tests {
     fn the_advice_for_a_quarantined_actor_is_release_and_not_restart() {
         let (path, state) = ("node/p".into(), "quarantined since 7: fsync failed".into());
         let error = TreeError::NotNow { path, verb: "restart", state };
-        let text = refused(error, Action::Restart).to_string();
+        let since = duramen_model::Timestamp(7);
+        let quarantined = State::Quarantined { reason: "fsync failed".into(), since };
+        let text = refused(error, Action::Restart, Some(quarantined)).to_string();
         assert!(text.contains("fsync failed; `duramen actor release node/p`"), "{text}");
     }
 }

@@ -6,6 +6,7 @@
 use super::failures::{ResultFailures, Series};
 use crate::hosting::hosts::Hosts;
 use crate::log::batch::BatchBuilder;
+use duramen_api::append::AppendError;
 use duramen_api::control::ControlApi;
 use duramen_api::partition::{PendingAck, ProduceError, SequenceFault};
 use duramen_api::queue::Xid;
@@ -77,17 +78,19 @@ enum NotAppended {
 
 impl NotAppended {
     fn is_invalid_timestamp(&self) -> bool {
-        matches!(self, Self::NotTaken(NotTaken::Produce(error)) if error.is_invalid_timestamp())
+        matches!(self, Self::NotTaken(NotTaken::Produce(AppendError::InvalidTimestamp { .. })))
     }
 
     /// `None`: the same result may be accepted later.
     fn cause(&self) -> Option<Cause> {
         use ProduceError::{Denied, Invalid, Sequence, TooLarge};
         match self {
-            _ if self.is_invalid_timestamp() => None,
             Self::Deleted => Some(Cause::Deleted),
             Self::TooLarge => Some(Cause::Rejected),
-            Self::NotTaken(NotTaken::Produce(error)) => match error {
+            Self::NotTaken(NotTaken::Produce(AppendError::Transaction { .. })) => {
+                Some(Cause::Rejected)
+            }
+            Self::NotTaken(NotTaken::Produce(AppendError::Other(error))) => match error {
                 Denied { .. } | Invalid { .. } | TooLarge { .. } => Some(Cause::Rejected),
                 Sequence { fault: SequenceFault::Fenced, .. } => Some(Cause::Fenced),
                 Sequence { .. } => Some(Cause::OutOfSequence),
@@ -223,14 +226,14 @@ impl Appender {
         let mut pending = Vec::new();
         for outgoing in next {
             match self.begin(&topic, outgoing) {
-                Ok(ack) => pending.push(timeout(ANSWER_MAX, ack)),
+                Ok(ack) => pending.push(timeout(ANSWER_MAX, ack.outcome())),
                 Err(error) if pending.is_empty() => return Err(error),
                 Err(_) => break,
             }
         }
         let mut stored = 0;
         for answer in join_all(pending).await {
-            match answer.unwrap_or(Err(ProduceError::Deadline)) {
+            match answer.unwrap_or(Err(AppendError::Other(ProduceError::Deadline))) {
                 Ok(_) => stored += 1,
                 Err(error) if stored == 0 => return Err(NotTaken::from(error).into()),
                 Err(_) => break,

@@ -4,6 +4,7 @@ use crate::log::batch::{self, BatchError, BatchLimits, HEADERS_MAX, ValidBatches
 use bytes::Bytes;
 use duramen_api::partition::ProduceError;
 use duramen_model::Record;
+use duramen_model::released_texts::RECORD_LIMIT;
 
 /// Returns the most bytes that the records can take in a batch.
 pub(super) fn check_records(
@@ -60,7 +61,7 @@ pub(crate) fn check_request(limits: &BatchLimits, batch_bytes: usize) -> Result<
 pub(crate) fn invalid(error: BatchError) -> ProduceError {
     let message = match &error {
         BatchError::RecordTooLarge { .. } => {
-            format!("{error} (log.record_bytes_max); send smaller ones")
+            format!("{error} {RECORD_LIMIT}; send smaller ones")
         }
         BatchError::BatchTooLarge { .. } | BatchError::DecompressedTooLarge { .. } => {
             format!("{error} (log.batch_bytes_max)")

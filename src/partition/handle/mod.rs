@@ -23,6 +23,7 @@ use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use check::{check_batches, check_records, check_request};
 use decode::decode;
+use duramen_api::append::{AppendError, AppendRequest};
 use duramen_api::current_topic::{CurrentTopic, TopicToRead};
 use duramen_api::keys::{KeyError, KeyWrite, Written};
 use duramen_api::partition::{
@@ -136,7 +137,7 @@ impl PartitionHandle {
         let bytes = raw.len();
         check_request(&self.inner.limits, bytes)?;
         let whole = batch::receive(raw, &self.inner.limits).map_err(invalid)?;
-        self.propose(Body::Copied(whole), bytes)
+        Ok(self.propose(Body::Copied(whole), bytes)?)
     }
 
     /// As [`PartitionApi::propose_records`], for one large record, which is compressed.
@@ -149,7 +150,7 @@ impl PartitionHandle {
         builder.push(record).map_err(invalid)?;
         let batch = builder.finish().expect("it holds a record");
         let bytes = batch.len_bytes();
-        self.propose(Body::Batches(batch), bytes)
+        Ok(self.propose(Body::Batches(batch), bytes)?)
     }
 
     /// From now on appends wait in this queue first. A partition gets at most one.
@@ -180,25 +181,35 @@ impl PartitionHandle {
         &self.inner.published
     }
 
+    fn propose_decoded(&self, mut records: Vec<Record>) -> Result<PendingAck, AppendError> {
+        let mut now = None;
+        for record in records.iter_mut().filter(|record| record.timestamp == Timestamp(0)) {
+            record.timestamp = *now.get_or_insert_with(|| self.inner.clock.wall());
+        }
+        let bytes = check_records(&self.inner.limits, &records)?;
+        self.propose(Body::Records(records), bytes)
+    }
+
     fn propose_raw(
         &self,
         raw: Bytes,
         as_body: fn(ValidBatches) -> Body,
-    ) -> Result<PendingAck, ProduceError> {
+    ) -> Result<PendingAck, AppendError> {
         let bytes = raw.len();
         self.propose(as_body(check_batches(&self.inner.limits, raw)?), bytes)
     }
 
-    pub(crate) fn propose(&self, body: Body, bytes: usize) -> Result<PendingAck, ProduceError> {
+    pub(crate) fn propose(&self, body: Body, bytes: usize) -> Result<PendingAck, AppendError> {
         let inner = &*self.inner;
         self.check_writable()?;
         if let Some(plugins) = inner.plugins.get().filter(|_| !matches!(body, Body::Marker(_))) {
-            return plugins.push(body, bytes).unwrap_or_else(|| {
+            let pushed = plugins.push(body, bytes).unwrap_or_else(|| {
                 // The actors of a partition stop together, and the raft actor's refusal says why.
                 drop(self.admit(bytes)?);
                 let message = "the partition is starting; nothing was stored".into();
                 Err(ProduceError::Restarting { message, retry_after: RETRY_AFTER })
             });
+            return Ok(pushed?);
         }
         let body = self.by_rules(body)?;
         let permit = self.admit(bytes)?;
@@ -224,13 +235,15 @@ impl PartitionHandle {
                 (check_request(&self.inner.limits, bytes).map(|()| bytes), all.bytes().clone())
             }
         };
+        let bytes = bytes.map_err(AppendError::from);
         match bytes.and_then(|bytes| Ok((self.by_rules(body)?, bytes, self.admit(bytes)?))) {
             Ok((body, bytes, permit)) => self.tell(Propose { body, bytes, answer, permit }),
             Err(error) => {
-                let is_invalid = matches!(error, ProduceError::Invalid { .. });
+                let released = ProduceError::from(error.clone());
+                let is_invalid = matches!(released, ProduceError::Invalid { .. });
                 let faults = if is_invalid { self.faults(&raw, true) } else { Vec::new() };
-                answer.reject(error.clone(), faults);
-                Err(error)
+                answer.fail(error, faults);
+                Err(released)
             }
         }
     }
@@ -291,21 +304,27 @@ impl PartitionHandle {
 
 #[deny(clippy::missing_trait_methods)]
 impl PartitionApi for PartitionHandle {
-    fn propose_records(&self, mut records: Vec<Record>) -> Result<PendingAck, ProduceError> {
-        let mut now = None;
-        for record in records.iter_mut().filter(|record| record.timestamp == Timestamp(0)) {
-            record.timestamp = *now.get_or_insert_with(|| self.inner.clock.wall());
+    fn propose_append(&self, request: AppendRequest) -> Result<PendingAck, AppendError> {
+        match request {
+            AppendRequest::Records(records) => self.propose_decoded(records),
+            AppendRequest::Batches(raw) => self.propose_raw(raw, Body::Batches),
+            AppendRequest::Resumed(raw) => self.propose_raw(raw, Body::Resumed),
+            AppendRequest::Transactional { raw, number, may_resume } => {
+                self.propose_claimed(raw, Claim { number, may_resume })
+            }
         }
-        let bytes = check_records(&self.inner.limits, &records)?;
-        self.propose(Body::Records(records), bytes)
+    }
+
+    fn propose_records(&self, records: Vec<Record>) -> Result<PendingAck, ProduceError> {
+        Ok(self.propose_append(AppendRequest::Records(records))?)
     }
 
     fn propose_batches(&self, raw: Bytes) -> Result<PendingAck, ProduceError> {
-        self.propose_raw(raw, Body::Batches)
+        Ok(self.propose_append(AppendRequest::Batches(raw))?)
     }
 
     fn propose_resumed(&self, raw: Bytes) -> Result<PendingAck, ProduceError> {
-        self.propose_raw(raw, Body::Resumed)
+        Ok(self.propose_append(AppendRequest::Resumed(raw))?)
     }
 
     fn propose_transactional(
@@ -314,7 +333,7 @@ impl PartitionApi for PartitionHandle {
         number: Option<u32>,
         may_resume: bool,
     ) -> Result<PendingAck, ProduceError> {
-        self.propose_claimed(raw, Claim { number, may_resume })
+        Ok(self.propose_append(AppendRequest::Transactional { raw, number, may_resume })?)
     }
 
     fn propose_marker(&self, marker: Marker) -> Result<PendingAck, ProduceError> {

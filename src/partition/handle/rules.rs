@@ -8,6 +8,7 @@ use crate::log::batch::{
 };
 use crate::partition::table::Placement;
 use bytes::Bytes;
+use duramen_api::append::AppendError;
 use duramen_api::partition::{FaultKind, ProduceError, RECORD_FAULTS_MAX, RecordFault};
 use duramen_metadata::cluster::RecordRules;
 use duramen_model::{Offset, Record, Timestamp};
@@ -32,7 +33,7 @@ impl PartitionHandle {
         self.inner.rules.load().as_deref().copied()
     }
 
-    pub(super) fn by_rules(&self, body: Body) -> Result<Body, ProduceError> {
+    pub(super) fn by_rules(&self, body: Body) -> Result<Body, AppendError> {
         let Some(rules) = self.rules() else { return Ok(body) };
         if let Some(placement) = self.placement() {
             check_placement(placement, &body)?;
@@ -96,12 +97,12 @@ fn apply(
     body: Body,
     limits: BatchLimits,
     now: Timestamp,
-) -> Result<Body, ProduceError> {
+) -> Result<Body, AppendError> {
     match body {
         Body::Records(records) => {
             check_size(rules, records.iter().map(encoded_bytes_max))?;
             if let Some(shape) = records.iter().map(RecordShape::of).find(|it| !fits(rules, *it)) {
-                return Err(misshapen(rules, shape));
+                return Err(misshapen(rules, shape).into());
             }
             if rules.is_append_time {
                 let batches = into_batches(records, limits, now).map_err(invalid)?;
@@ -114,7 +115,7 @@ fn apply(
         Body::Resumed(batches) => to_batches(rules, batches, limits, now).map(Body::Resumed),
         Body::Transactional(..) if rules.value_bytes.is_some() => {
             let message = "a topic with record_bytes has no transactions: produce without one";
-            Err(ProduceError::Invalid { message: message.into() })
+            Err(ProduceError::Invalid { message: message.into() }.into())
         }
         Body::Transactional(batch, claim) => {
             to_batches(rules, batch, limits, now).map(|batch| Body::Transactional(batch, claim))
@@ -128,13 +129,13 @@ fn to_batches(
     batches: ValidBatches,
     limits: BatchLimits,
     now: Timestamp,
-) -> Result<ValidBatches, ProduceError> {
+) -> Result<ValidBatches, AppendError> {
     check_size(rules, batches.batches().map(|(header, _)| header.length_bytes))?;
     if (rules.needs_key || rules.value_bytes.is_some())
         && let Some(shape) =
             batches.find_misshapen(&limits, &|shape| fits(rules, shape)).map_err(invalid)?
     {
-        return Err(misshapen(rules, shape));
+        return Err(misshapen(rules, shape).into());
     }
     if rules.is_append_time {
         return Ok(batches.with_append_time(now));
@@ -253,12 +254,13 @@ fn exceeded_limit(
     max.filter(|max| time != NO_TIMESTAMP && time.0.abs_diff(now.0) > *max).map(|max| (side, max))
 }
 
-fn check_time(rules: &RecordRules, time: Timestamp, now: Timestamp) -> Result<(), ProduceError> {
+fn check_time(rules: &RecordRules, time: Timestamp, now: Timestamp) -> Result<(), AppendError> {
     let Some((side, max)) = exceeded_limit(rules, time, now) else { return Ok(()) };
-    Err(ProduceError::invalid_timestamp(&format!(
+    let why = format!(
         "{time} is more than {max} ms {side} the node's time {now} (the topic's \
          message.timestamp.{side}.max.ms); give milliseconds since 1970, and check the clocks"
-    )))
+    );
+    Err(AppendError::InvalidTimestamp { why })
 }
 
 fn into_batches(

@@ -10,6 +10,7 @@ mod rules;
 use crate::log::batch::{BatchFacts, BatchKind, ProducerBatch, sequence_after};
 use crate::log::producers::{ProducerTable, TransactionState, TransactionView, Verdict};
 use crate::log::{EntryPayload, Placed};
+use duramen_api::append::AppendError;
 use duramen_api::partition::{ProduceError, SequenceFault};
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{Offset, RaftIndex, Timestamp};
@@ -59,7 +60,7 @@ pub(crate) enum Judged {
     UnderWay,
     /// A marker whose transaction has ended here. It is acknowledged and not stored, so it cannot end the next one.
     Superseded,
-    Refused(ProduceError),
+    Refused(AppendError),
 }
 
 #[derive(Debug, Default)]
@@ -358,7 +359,7 @@ fn refusal(batch: &BatchFacts, verdict: Verdict) -> Judged {
             ),
         ),
     };
-    Judged::Refused(ProduceError::Sequence { message, fault })
+    Judged::Refused(ProduceError::Sequence { message, fault }.into())
 }
 
 #[cfg(test)]

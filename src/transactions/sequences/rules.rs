@@ -2,6 +2,7 @@
 
 use crate::log::batch::{BatchFacts, BatchKind, ProducerBatch};
 use crate::log::producers::TransactionState;
+use duramen_api::append::AppendError;
 use duramen_api::partition::ProduceError;
 use duramen_api::producers::TransactionFault;
 use duramen_metadata::injected::{InjectedBug, is_injected};
@@ -21,7 +22,7 @@ pub(super) fn admit(
     number: Option<u32>,
     state: TransactionState,
     (open, aborted): (usize, usize),
-) -> Result<(), ProduceError> {
+) -> Result<(), AppendError> {
     let BatchFacts { producer_id: id, epoch, .. } = batch.facts;
     if batch.kind == BatchKind::Plain {
         // Only the coordinator raises such a producer's epoch. Otherwise any client could fence it.
@@ -29,7 +30,7 @@ pub(super) fn admit(
             let why = format!(
                 "producer {id} uses transactions, and the batch is in none; send it inside one"
             );
-            return Err(TransactionFault::Conflict.error(&why));
+            return Err(AppendError::Transaction { fault: TransactionFault::Conflict, why });
         }
         return Ok(());
     }
@@ -41,24 +42,27 @@ pub(super) fn admit(
             let why = format!(
                 "the batch of producer {id} came after the marker; send it in a new transaction"
             );
-            Err(TransactionFault::Ended.error(&why))
+            Err(AppendError::Transaction { fault: TransactionFault::Ended, why })
         }
         (_, Some(open_epoch)) if open_epoch == epoch => Ok(()),
         (None, _) => {
             let why = format!(
                 "producer {id} has nothing open here in epoch {epoch}; send the batch again"
             );
-            Err(TransactionFault::NotEnlisted.error(&why))
+            Err(AppendError::Transaction { fault: TransactionFault::NotEnlisted, why })
         }
-        (Some(_), Some(other)) => Err(TransactionFault::Conflict.error(&format!(
-            "one of producer {id} from epoch {other} is still open; see `duramen transaction list`"
-        ))),
+        (Some(_), Some(other)) => {
+            let why = format!(
+                "one of producer {id} from epoch {other} is still open; see `duramen transaction list`"
+            );
+            Err(AppendError::Transaction { fault: TransactionFault::Conflict, why })
+        }
         (Some(_), None) if open >= OPEN_MAX || aborted >= ABORTED_MAX => {
             let message = format!(
                 "the partition has {open} open transactions (at most {OPEN_MAX}) and {aborted} aborted ones \
                  (at most {ABORTED_MAX}); nothing was stored: end the oldest, which `duramen transaction list` shows"
             );
-            Err(ProduceError::Overloaded { message, retry_after: RETRY_AFTER })
+            Err(ProduceError::Overloaded { message, retry_after: RETRY_AFTER }.into())
         }
         (Some(_), None) => Ok(()),
     }

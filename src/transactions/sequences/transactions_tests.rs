@@ -43,7 +43,7 @@ impl Leader {
 
     fn fault(&mut self, batch: ValidBatches, number: Option<u32>) -> Option<TransactionFault> {
         match self.propose(batch, number) {
-            Judged::Refused(error) => error.transaction_fault(),
+            Judged::Refused(AppendError::Transaction { fault, .. }) => Some(fault),
             _ => None,
         }
     }
@@ -101,7 +101,8 @@ fn a_marker_fences_earlier_epochs_and_is_never_fenced() {
         leader.propose(marker(7, 4, 1, false), None);
         leader.commit_if(commits);
         let fenced = leader.propose(records(7, 3, 1), Some(2));
-        let Judged::Refused(ProduceError::Sequence { fault, .. }) = fenced else {
+        let Judged::Refused(AppendError::Other(ProduceError::Sequence { fault, .. })) = fenced
+        else {
             panic!("{fenced:?}")
         };
         assert_eq!(fault, SequenceFault::Fenced);
@@ -141,7 +142,10 @@ fn at_the_limits_no_transaction_opens_but_open_ones_go_on() {
     let (batch, idle) = (facts(&records(7, 0, 0)), TransactionState::default());
     for counts in [(rules::OPEN_MAX, 0), (0, rules::ABORTED_MAX)] {
         let refused = rules::admit(&batch, Some(1), idle, counts);
-        assert!(matches!(refused, Err(ProduceError::Overloaded { .. })), "{refused:?}");
+        assert!(
+            matches!(refused, Err(AppendError::Other(ProduceError::Overloaded { .. }))),
+            "{refused:?}"
+        );
         assert_eq!(rules::admit(&batch, Some(1), idle.after(&batch), counts), Ok(()));
     }
 }

@@ -12,6 +12,7 @@ pub mod share;
 use super::transactions::PositionsRequest;
 use assigned::{ConsumerAnswering, ConsumerRequest, GroupType};
 use duramen_metadata::access::{Action, Named};
+use duramen_model::released_texts::{GROUP_HAS_MEMBERS, NO_GROUP};
 use duramen_model::{NodeId, Payload, Timestamp, TopicId, TopicName};
 use share::{RelayError, Relayed, Relaying, ShareAnswering, ShareRequest};
 use std::collections::BTreeSet;
@@ -527,10 +528,10 @@ pub enum GroupError {
     )]
     TooManyGroups,
     /// The group has members.
-    #[error("the group has members: stop them first")]
+    #[error("{GROUP_HAS_MEMBERS}: stop them first")]
     NonEmptyGroup,
     /// There is no such group.
-    #[error("there is no such group")]
+    #[error("{NO_GROUP}")]
     UnknownGroup,
     /// Another node coordinates the group.
     #[error("this node does not coordinate the group: ask for the coordinator, and try there")]

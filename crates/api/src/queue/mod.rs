@@ -10,6 +10,7 @@ pub use id::{InvalidId, MessageId, SHARDS_MAX, Xid};
 
 use super::partition::LeaderHint;
 use duramen_metadata::cluster::{OnBehalf, Shards};
+use duramen_model::released_texts::{MESSAGE, NAME_TAKEN, NO_MESSAGE, NO_NAMESPACE};
 use duramen_model::{Payload, Timestamp, TopicName};
 use std::fmt;
 use std::pin::Pin;
@@ -386,16 +387,16 @@ pub struct QueueStatus {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum QueueError {
     /// There is no such namespace.
-    #[error("there is no such namespace: `duramen queue namespace create NAME` makes one")]
+    #[error("{NO_NAMESPACE}: `duramen queue namespace create NAME` makes one")]
     UnknownNamespace,
     /// There is no such message.
-    #[error("there is no message {0}: it is done, has expired or was deleted")]
+    #[error("{NO_MESSAGE}{0}: it is done, has expired or was deleted")]
     UnknownMessage(MessageId),
     /// The message is not in the queue that the request names.
-    #[error("message {id} is in the queue {queue:?}, not in the one that was named")]
+    #[error("{MESSAGE}{id} is in the queue {queue:?}, not in the one that was named")]
     InOtherQueue { id: MessageId, queue: String },
     /// A topic has the name.
-    #[error("there is a topic of this name, and a namespace needs one of its own")]
+    #[error("{NAME_TAKEN}, and a namespace needs one of its own")]
     NameTaken,
     /// The shard holds as many messages as it may.
     #[error(

@@ -10,6 +10,7 @@ use crate::{
     Target,
 };
 use duramen_guards::{Classify, ErrorClass, chance_of_machine};
+use duramen_model::released_texts::WAS_DELETED;
 use duramen_model::{Chance, Offset, batch};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -448,7 +449,7 @@ impl ClusterChunks {
     fn with_deletion(&self, error: ClientError) -> ClientError {
         match error {
             ClientError::Refused(refusal) if self.has_begun && refusal.code == Code::NotFound => {
-                let message = format!("{} was deleted while it was read", self.target.topic);
+                let message = format!("{}{WAS_DELETED} while it was read", self.target.topic);
                 ClientError::Refused(Refusal { message, ..refusal })
             }
             error => error,

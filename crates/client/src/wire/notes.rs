@@ -2,13 +2,10 @@
 //! command line can add them to that of an older node.
 
 use super::pb::duramen::v1 as pb;
+use duramen_model::released_texts::health::{
+    MIXED_VERSIONS, partition_problem, split_partition_problem,
+};
 use std::collections::BTreeMap;
-
-/// How the note on versions begins. Nodes up to protocol 11 report it as a trouble.
-const MIXED_VERSIONS: &str = "the nodes run different versions: ";
-
-/// What follows a member's name in the trouble that it cannot be reached.
-pub const NOT_THERE: &str = " is not there: ";
 
 /// The name of the controller's replica in a list of partitions.
 pub const CONTROLLER_REPLICA: &str = "controller";
@@ -38,7 +35,7 @@ fn merge_partitions(troubles: Vec<String>) -> Vec<String> {
     let mut merged = Vec::new();
     let mut partitions: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for trouble in troubles {
-        match trouble.strip_prefix("partition ").and_then(|rest| rest.split_once(" has ")) {
+        match split_partition_problem(&trouble) {
             Some((name, what)) => partitions.entry(what.into()).or_default().push(name.into()),
             None => merged.push(trouble),
         }
@@ -46,7 +43,7 @@ fn merge_partitions(troubles: Vec<String>) -> Vec<String> {
     for (what, mut names) in partitions {
         // Users know their own topics better than the internal ones.
         names.sort_by_key(|name| name.starts_with('_'));
-        let mut line = format!("partition {} has {what}", names.remove(0));
+        let mut line = partition_problem(&names.remove(0), &what);
         if !names.is_empty() {
             let count = names.len();
             if count > PARTITIONS_NAMED_MAX {

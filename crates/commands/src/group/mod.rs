@@ -17,7 +17,7 @@ use duramen_client::wire::pb::duramen::v1::{
 };
 use duramen_client::{ClientError, ClusterClient, GroupList, Position, Target};
 use duramen_model::escape::one_line;
-use duramen_model::{Offset, SystemClock};
+use duramen_model::{DetailedReason, Offset, SystemClock};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -231,11 +231,10 @@ async fn described(cluster: &ClusterClient, name: &str) -> Result<GroupDescripti
 
 /// Advice for requests about a group.
 fn unknown(failure: Failure, name: &str) -> Failure {
-    let cause = failure.cause.clone().unwrap_or_default();
-    if cause.contains("no such group") {
+    if failure.has_reason(DetailedReason::UnknownGroup) {
         return failure.advice("`duramen group list` shows all groups");
     }
-    if cause.contains("has members") {
+    if failure.has_reason(DetailedReason::GroupNotEmpty) {
         return failure.advice(format!("`duramen group describe {name}` shows them"));
     }
     failure

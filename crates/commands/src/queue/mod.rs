@@ -12,6 +12,7 @@ use crate::{Failure, block_on};
 use clap::Args;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{ClientError, ClusterClient, Queue};
+use duramen_model::DetailedReason;
 use serde::Serialize;
 use std::time::Duration;
 
@@ -117,11 +118,9 @@ async fn with_queue_advice<T>(
     response: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
     in_time(response).await.map_err(|failure| {
-        let cause = failure.cause.as_deref().unwrap_or_default();
-        let is_unknown = cause.contains("no such namespace");
-        if is_unknown {
+        if failure.has_reason(DetailedReason::UnknownNamespace) {
             failure.advice("`duramen queue namespace list` shows all")
-        } else if cause.trim() == "(UNIMPLEMENTED)" {
+        } else if failure.is_unknown_method() {
             failure.cause("it runs an earlier release that cannot do this; nothing was changed")
         } else {
             failure

@@ -3,7 +3,7 @@
 use super::misdirected;
 use duramen_client::{ClientError, Refusal, TlsRejection};
 use duramen_guards::tls::TlsError;
-use duramen_model::escape;
+use duramen_model::{DetailedReason, escape};
 use duramen_ops::data_dir::DataDirError;
 use duramen_ops::settings::{Fault, SettingsError};
 use duramen_ops::signals::StopSignal;
@@ -69,12 +69,25 @@ pub struct Failure {
     pub cause: Option<String>,
     /// What the user can do, if anything.
     pub advice: Option<String>,
+    /// The node's refusal that caused it, for commands that add advice of their own.
+    pub refusal: Option<Box<Refusal>>,
 }
 
 impl Failure {
     /// A failure without cause and advice.
     pub fn new(class: Class, error: impl Into<String>) -> Self {
-        Self { class, error: error.into(), cause: None, advice: None }
+        Self { class, error: error.into(), cause: None, advice: None, refusal: None }
+    }
+
+    /// Whether a node refused the request for this reason.
+    pub fn has_reason(&self, reason: DetailedReason) -> bool {
+        self.refusal.as_ref().is_some_and(|refusal| refusal.has_reason(reason))
+    }
+
+    /// Whether the node runs an earlier release that does not have the requested method.
+    pub fn is_unknown_method(&self) -> bool {
+        let refusal = self.refusal.as_ref();
+        refusal.is_some_and(|it| it.code == Code::Unimplemented && it.message.is_empty())
     }
 
     /// Adds the cause.
@@ -248,7 +261,10 @@ fn refused(refusal: &Refusal) -> Failure {
         _ if refusal.may_be_interrupted() => "the request failed",
         _ => "the node refused",
     };
-    let failure = Failure::new(class, what).cause(cause);
+    let failure = Failure {
+        refusal: Some(Box::new(refusal.clone())),
+        ..Failure::new(class, what).cause(cause)
+    };
     match &refusal.leader {
         Some(leader) => {
             failure.advice(format!("repeat the command with --addr {}, the leader", leader.address))
@@ -260,42 +276,32 @@ fn refused(refusal: &Refusal) -> Failure {
 /// What to try after a refusal; `None` if its message says that already.
 fn way_on(refusal: &Refusal, class: Class) -> Option<&'static str> {
     Some(match refusal.code {
-        Code::Unauthenticated if is_of_a_token(&refusal.message) => {
+        Code::Unauthenticated if refusal.has_reason(DetailedReason::Token) => {
             "create another one with `duramen token new`; its key, issuer and audience must match the \
              nodes' settings"
         }
-        Code::Unauthenticated if refusal.message.contains("the password") => {
+        Code::Unauthenticated if refusal.has_reason(DetailedReason::Password) => {
             "check --user and the password; `duramen user add NAME` sets a new one"
         }
         Code::Unauthenticated => {
             "authenticate with --user NAME or --token-file FILE; `duramen user add` creates a user, \
              `duramen token new` a token"
         }
-        Code::PermissionDenied if is_for_want_of_a_rule(&refusal.message) => {
+        Code::PermissionDenied if refusal.has_reason(DetailedReason::MissingPermission) => {
             "`duramen acl explain` shows why; `duramen acl add` adds a permission"
         }
         Code::PermissionDenied => return None,
-        Code::NotFound if refusal.message.starts_with("there is no topic") => {
+        Code::NotFound if refusal.has_reason(DetailedReason::UnknownTopic) => {
             "`duramen topic list` shows all topics, `duramen topic create NAME` creates one"
         }
         Code::NotFound => "`duramen topic describe NAME` shows all partitions",
         Code::OutOfRange => "`duramen describe` shows the first and last offsets",
-        Code::InvalidArgument if refusal.message.starts_with("the plugin ") => {
+        Code::InvalidArgument if refusal.has_reason(DetailedReason::Plugin) => {
             "correct the records; `duramen plugin doc NAME` says what the plugin expects"
         }
         _ if class == Class::Temporary => "retry a little later",
         _ => "`duramen describe` shows the state of the topic",
     })
-}
-
-/// Whether only a missing rule was the reason. The refusal names any other reason after a colon.
-fn is_for_want_of_a_rule(refusal: &str) -> bool {
-    refusal.split_once(" not permitted to ").is_some_and(|(_, asked)| !asked.contains(": "))
-}
-
-/// Whether the node rejected a token. Such a user needs no advice to send one.
-fn is_of_a_token(refusal: &str) -> bool {
-    refusal.starts_with("the token")
 }
 
 /// A code as the gRPC documents write it.

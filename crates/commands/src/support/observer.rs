@@ -7,6 +7,7 @@ use super::shape::Shape;
 use crate::{Class, Failure, NodeAddress};
 use clap::Args;
 use duramen_client::{ClientError, Observer};
+use duramen_model::DetailedReason;
 use std::time::Duration;
 use tonic::Code;
 
@@ -37,7 +38,8 @@ pub async fn explained(node: &NodeAddress, error: ClientError) -> Failure {
 
 /// Whether the policy denied the request, rather than the place that it came from.
 fn is_by_policy(failure: &Failure) -> bool {
-    failure.cause.as_ref().is_some_and(|cause| cause.contains(" not permitted to "))
+    failure.has_reason(DetailedReason::MissingPermission)
+        || failure.has_reason(DetailedReason::Forbidden)
 }
 
 /// Waits for a limited time: the thread that serves gRPC may hang.

@@ -6,7 +6,7 @@ use duramen_client::{
     ClientError, ClusterClient, Consistency, FetchOptions, Position, Selection, Target,
 };
 use duramen_commands::{Class, ClusterAddress, Failure};
-use duramen_model::{Offset, Timestamp};
+use duramen_model::{DetailedReason, Offset, Timestamp};
 use futures_util::stream::{self, FuturesUnordered};
 use futures_util::{StreamExt, TryStreamExt};
 use std::cell::{Cell, RefCell};
@@ -273,7 +273,7 @@ impl<'a> Reading<'a> {
 
     fn failed(&self, partition: u32, error: ClientError) -> Failure {
         let is_deleted =
-            error.code() == Some(Code::NotFound) && error.to_string().contains("deleted");
+            error.code() == Some(Code::NotFound) && error.has_reason(DetailedReason::TopicDeleted);
         let mut failure = Failure::from(error);
         if is_deleted {
             failure.error = format!("{} was deleted while it was read", self.topic);

@@ -5,6 +5,7 @@ use super::ledger::{Failed, Ledger, Sent};
 use duramen_client::{ClientError, ClusterProducer, Delivered, Partitioning};
 use duramen_commands::support::progress::Progress;
 use duramen_commands::{Class, Failure};
+use duramen_model::DetailedReason;
 use duramen_ops::signals::StopSignal;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
@@ -117,6 +118,5 @@ impl Sending {
 
 /// Whether the node has a lower limit for records than the one checked here.
 fn is_too_large(error: &ClientError) -> bool {
-    matches!(error, ClientError::Refused(refusal)
-        if refusal.code == Code::InvalidArgument && refusal.message.contains("log.record_bytes_max"))
+    error.code() == Some(Code::InvalidArgument) && error.has_reason(DetailedReason::RecordTooLarge)
 }

@@ -8,6 +8,7 @@ use duramen_commands::queue::{QueuePath, ask, change, counted, queue_path};
 use duramen_commands::support::admin::About;
 use duramen_commands::support::consent::Consent;
 use duramen_commands::{Class, Failure};
+use duramen_model::DetailedReason;
 use duramen_model::escape::one_line;
 use std::collections::HashSet;
 
@@ -136,8 +137,7 @@ fn get(about: &About, id: MessageId) -> Result<pb::DeliveredMessage, Failure> {
 
 /// The usual advice after a refusal is about topics and nodes, which does not help with a message.
 fn advised(failure: Failure) -> Failure {
-    let cause = failure.cause.as_deref().unwrap_or_default();
-    if !cause.contains("message ") {
+    if !failure.has_reason(DetailedReason::QueueMessage) {
         return failure;
     }
     failure.advice("`duramen queue peek NAMESPACE/QUEUE.dead` lists dead letters, `duramen queue show ID` shows a message")

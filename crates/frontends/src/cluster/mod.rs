@@ -17,6 +17,7 @@ use duramen_metadata::cluster::{
     Catalogue, Command, Node, NodeState, Outcome, RejectionKind, Replica, ReplicaState, Topic,
     being_restored, controller_group, is_hidden_setting, renamed,
 };
+use duramen_model::released_texts::health::HAS_QUARANTINED_REPLICAS;
 use duramen_model::{GroupId, NodeId, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -255,7 +256,7 @@ impl ClusterView {
         if !quarantined.is_empty() {
             status.healthy = false;
             status.troubles.push(format!(
-                "{} has quarantined replicas ({}): `duramen explain node` at that node says why",
+                "{}{HAS_QUARANTINED_REPLICAS}({}): `duramen explain node` at that node says why",
                 self.control.catalogue().node_name(NodeId(status.node)),
                 named(&quarantined)
             ));

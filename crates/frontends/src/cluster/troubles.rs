@@ -2,8 +2,8 @@
 
 use crate::cluster::{ClusterView, seen_name};
 use duramen_api::presence::Seen;
-use duramen_client::wire::notes::NOT_THERE;
 use duramen_metadata::cluster::{Catalogue, Node, NodeState, Placement, Replica, ReplicaState};
+use duramen_model::released_texts::health::{NOT_THERE, THIS_NODE, partition_problem};
 use duramen_model::{GroupId, NodeId};
 use duramen_observe::alerts::kinds::{
     Kind, NO_LEADER, NO_MAJORITY, NODE_LOST, NOT_READY, TOO_FEW_REPLICAS,
@@ -11,9 +11,10 @@ use duramen_observe::alerts::kinds::{
 use duramen_observe::alerts::{Part, Symptom};
 use std::collections::BTreeSet;
 
-fn not_ready(sentence: &str) -> Symptom {
+/// Returns the symptom of a node that is not ready. `problem` completes a sentence about "this node".
+fn not_ready(problem: &str) -> Symptom {
     let (part, advice) = (Part::Other("node".into()), "duramen explain node".into());
-    Symptom { kind: &NOT_READY, part, sentence: sentence.into(), advice }
+    Symptom { kind: &NOT_READY, part, sentence: format!("{THIS_NODE}{problem}"), advice }
 }
 
 fn of_partition(kind: &'static Kind, name: String, sentence: String) -> Symptom {
@@ -26,27 +27,27 @@ impl ClusterView {
     pub fn troubles(&self, catalogue: &Catalogue) -> Vec<Symptom> {
         if !catalogue.is_founded() {
             return vec![not_ready(
-                "this node is not a member of a cluster yet: `duramen explain node` or its log \
+                "is not a member of a cluster yet: `duramen explain node` or its log \
                  shows what it waits for",
             )];
         }
         let me = self.control.node().and_then(|me| catalogue.nodes.get(&me));
         if me.is_some_and(|me| me.state == NodeState::Removed) {
             return vec![not_ready(
-                "this node was removed from its cluster, and what it shows is old: ask another \
+                "was removed from its cluster, and what it shows is old: ask another \
                  one; stop this one, or start it with an empty --data-dir to join as a new one",
             )];
         }
         let mut troubles = Vec::new();
         if !self.control.is_current() {
             troubles.push(not_ready(
-                "this node has not read all of its cluster's catalogue since it started: what it \
+                "has not read all of its cluster's catalogue since it started: what it \
                  shows may be old",
             ));
         }
         if let Some(reason) = self.gate.waits_for() {
-            let sentence = format!("this node does not know the access policy yet: {reason}");
-            troubles.push(not_ready(&sentence));
+            let problem = format!("does not know the access policy yet: {reason}");
+            troubles.push(not_ready(&problem));
         }
         self.troubles_of_nodes(catalogue, &mut troubles);
         self.troubles_of_groups(catalogue, &mut troubles);
@@ -94,7 +95,7 @@ impl ClusterView {
             let mut add = |kind, what: String| {
                 let number = group.partition().map_or(0, |(_, number)| number);
                 let name = format!("{topic_name}/{number}");
-                let sentence = format!("partition {name} has {what}");
+                let sentence = partition_problem(&name, &what);
                 troubles.push(of_partition(kind, name, sentence));
             };
             let replicas = placement.replicas.iter();

@@ -11,6 +11,7 @@ use duramen_api::groups::{
 };
 use duramen_metadata::access::{Action, Denied, Named};
 use duramen_model::TopicName;
+use duramen_model::released_texts::NOT_PERMITTED;
 use std::sync::Arc;
 
 /// What goes to the coordinator with each request of this client.
@@ -84,7 +85,7 @@ fn group_error(denied: Denied) -> GroupError {
         Denied::NotKnownYet { .. } => GroupError::PolicyUnknown(denied.to_string()),
         // The topic is not named: the client may not know of it. The audit log has it.
         Denied::Forbidden { subject, reason: None, .. } => GroupError::Denied(format!(
-            "{subject} not permitted to consume a topic that this request to the group concerns; \
+            "{subject}{NOT_PERMITTED}consume a topic that this request to the group concerns; \
              `duramen audit tail` names it"
         )),
         denied => GroupError::Denied(denied.to_string()),

@@ -8,7 +8,8 @@ use duramen_api::partition::{Isolation, Partition, PartitionApi, until_stable};
 use duramen_api::readers::{Gone, Reader, ReaderWait};
 use duramen_metadata::access::{Action, Denied};
 use duramen_metadata::cluster::Flow;
-use duramen_model::Offset;
+use duramen_model::released_texts::WAS_DELETED;
+use duramen_model::{DetailedReason, Offset};
 use std::net::SocketAddr;
 use tokio::sync::watch;
 
@@ -76,7 +77,8 @@ impl Cursor {
         match self.reader.as_ref().and_then(Reader::gone) {
             None => Ok(()),
             Some(Gone::Deleted) => {
-                Err(Refusal::not_found(format!("the topic {:?} was deleted", self.topic)))
+                let message = format!("the topic {:?}{WAS_DELETED}", self.topic);
+                Err(Refusal::not_found(message).because(DetailedReason::TopicDeleted))
             }
             Some(Gone::Replaced) => Err(Refusal::gone()),
         }

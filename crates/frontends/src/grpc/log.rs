@@ -23,7 +23,8 @@ use duramen_api::topics::ClusterView;
 use duramen_client::wire::convert::{AUDIT_KEY, record_from_duramen};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::{Action, Denied};
-use duramen_model::Clock;
+use duramen_model::released_texts::WAS_DELETED;
+use duramen_model::{Clock, DetailedReason};
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response, Status, Streaming};
@@ -67,10 +68,11 @@ impl DuramenLog {
         let topic_id = route.topics.topic_id(&request.topic, request.partition);
         let is_same = request.topic_id == topic_id || request.topic_id == 0 || topic_id == 0;
         if !is_same {
-            return Err(Refusal::not_found(format!(
-                "the topic {:?} that was read before was deleted, and another one has its name now",
+            let message = format!(
+                "the topic {:?} that was read before{WAS_DELETED}, and another one has its name now",
                 request.topic
-            )));
+            );
+            return Err(Refusal::not_found(message).because(DetailedReason::TopicDeleted));
         }
         let drain = self.drain.clone();
         let quotas = route.quotas.clone();

@@ -59,7 +59,7 @@ fn propose(
     let forward_for = (!is_forwarded).then_some(&*auth);
     let appended = route.append(FIRST_TOPIC, 0, what, forward_for, pass.client());
     appended.map_err(|error| match error {
-        NotTaken::Produce(error) => refused(error),
+        NotTaken::Produce(error) => refused(error.into()),
         other => other.into(),
     })
 }

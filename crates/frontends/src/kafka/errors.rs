@@ -1,6 +1,7 @@
 //! Our typed errors as Kafka's codes. What a client does depends on the code alone: whether it asks for the leader
 //! again, sends the same batch again, or gives up. `docs/kafka.md` has the table.
 
+use duramen_api::append::AppendError;
 use duramen_api::control::ControlError;
 use duramen_api::partition::{ProduceError, ReadError, SequenceFault};
 use duramen_api::producers::TransactionFault;
@@ -41,15 +42,21 @@ pub fn of_topic(error: &TopicError) -> Code {
 }
 
 /// Why records were not acknowledged. Clients send them again, unless that could not help.
-pub fn of_produce(error: &ProduceError) -> Code {
+pub fn of_append(error: &AppendError) -> Code {
     match error {
-        ProduceError::Invalid { .. } if error.is_invalid_timestamp() => Code::InvalidTimestamp,
-        ProduceError::Invalid { .. } => match error.transaction_fault() {
+        AppendError::InvalidTimestamp { .. } => Code::InvalidTimestamp,
+        AppendError::Transaction { fault, .. } => match fault {
             // Sent again, and enlisted then.
-            Some(TransactionFault::NotEnlisted) => Code::NotEnoughReplicas,
-            Some(TransactionFault::Ended | TransactionFault::Conflict) => Code::InvalidTxnState,
-            None => Code::InvalidRecord,
+            TransactionFault::NotEnlisted => Code::NotEnoughReplicas,
+            TransactionFault::Ended | TransactionFault::Conflict => Code::InvalidTxnState,
         },
+        AppendError::Other(error) => of_produce(error),
+    }
+}
+
+fn of_produce(error: &ProduceError) -> Code {
+    match error {
+        ProduceError::Invalid { .. } => Code::InvalidRecord,
         // Clients split the batch.
         ProduceError::TooLarge { .. } => Code::MessageTooLarge,
         // There was no room until the request's timeout. Sent again, without asking for the leader.

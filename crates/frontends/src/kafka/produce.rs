@@ -19,6 +19,7 @@ use super::table::{Answering, Api, Beginning};
 use super::topics::Topic;
 use super::transactions::transactional_producer;
 use bytes::Bytes;
+use duramen_api::append::{AppendError, AppendRequest};
 use duramen_api::partition::{Ack, PartitionApi, PendingAck, ProduceError};
 use duramen_api::topics::Found;
 use duramen_api::transactions::{Enlist, TransactionError};
@@ -322,15 +323,17 @@ impl Session {
             Found::Here(here) => {
                 *start = here.start_offset().0 as i64;
                 *sets_timestamps = here.sets_timestamps();
-                let proposed = match kind {
-                    Kind::Plain if may_resume => here.propose_resumed(batches.clone()),
-                    Kind::Plain => here.propose_batches(batches.clone()),
+                let raw = batches.clone();
+                let append = match kind {
+                    Kind::Plain if may_resume => AppendRequest::Resumed(raw),
+                    Kind::Plain => AppendRequest::Batches(raw),
                     Kind::Transactional(number) => {
-                        here.propose_transactional(batches.clone(), number, may_resume)
+                        AppendRequest::Transactional { raw, number, may_resume }
                     }
                 };
-                let proposed =
-                    proposed.map_err(|error| NotStored::of_batches(error, &here, batches));
+                let proposed = here
+                    .propose_append(append)
+                    .map_err(|error| NotStored::of_batches(error, &here, batches));
                 proposed.inspect_err(|refusal| self.report_misplaced(name, refusal))
             }
             Found::Elsewhere(there) => {
@@ -359,10 +362,10 @@ async fn stored(
     let stored = match proposed {
         Ok(mut pending) => tokio::select! {
             biased;
-            stored = poll_fn(|cx| pending.poll_with_faults(cx)) => {
+            stored = poll_fn(|cx| pending.poll_outcome(cx)) => {
                 stored.map_err(|(error, faults)| NotStored::from(error).with_faults(faults))
             }
-            () = deadline => Err(ProduceError::Deadline.into()),
+            () = deadline => Err(AppendError::Other(ProduceError::Deadline).into()),
         },
         Err(refusal) => Err(refusal),
     };

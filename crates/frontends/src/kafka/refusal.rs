@@ -1,7 +1,8 @@
 //! Why the batches for a partition were not stored, and which of their records are at fault (KIP-467).
 
-use super::errors::{Code, of_produce, outcome_of};
+use super::errors::{Code, of_append, outcome_of};
 use bytes::Bytes;
+use duramen_api::append::AppendError;
 use duramen_api::partition::{FaultKind, Partition, PartitionApi, ProduceError, RecordFault};
 use duramen_model::batch::{self, BatchError};
 use duramen_observe::metrics::Outcome;
@@ -34,7 +35,7 @@ impl NotStored {
     }
 
     /// For batches that a partition has rejected when they were proposed.
-    pub fn of_batches(error: ProduceError, partition: &Partition, raw: &Bytes) -> Self {
+    pub fn of_batches(error: AppendError, partition: &Partition, raw: &Bytes) -> Self {
         let refusal = Self::from(error);
         match refusal.code {
             // Damaged on the way: clients send it again.
@@ -68,11 +69,13 @@ impl NotStored {
     }
 }
 
-impl From<ProduceError> for NotStored {
-    fn from(error: ProduceError) -> Self {
-        let is_overload = matches!(error, ProduceError::Overloaded { .. });
-        let room_after = error.retry_after().filter(|_| is_overload);
-        Self { room_after, ..Self::of_permitted(of_produce(&error), error.to_string()) }
+impl From<AppendError> for NotStored {
+    fn from(error: AppendError) -> Self {
+        let room_after = match error {
+            AppendError::Other(ProduceError::Overloaded { retry_after, .. }) => Some(retry_after),
+            _ => None,
+        };
+        Self { room_after, ..Self::of_permitted(of_append(&error), error.to_string()) }
     }
 }
 

@@ -11,7 +11,7 @@ use super::session::Session;
 use crate::cluster::wait_until;
 use crate::net::authenticator::{AuthContext, PendingScram};
 use duramen_metadata::access::scram::{Scram, ScramError};
-use duramen_metadata::access::{Denied, is_token};
+use duramen_metadata::access::{Denied, TokenError, is_token};
 use duramen_model::Proof;
 use kafka_protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
@@ -199,7 +199,7 @@ pub async fn until_invalid(auth: &AuthContext) -> Denied {
     while let Some(left) = auth.token_lifetime() {
         // Without access control an expired token does no harm.
         if left.is_zero() && auth.is_judged() {
-            return Denied::Unauthenticated("the token has expired: get a new one".into());
+            return Denied::Unauthenticated(TokenError::Expired.to_string());
         }
         let pause = if left.is_zero() { EXPIRY_CHECK_INTERVAL } else { left };
         tokio::time::sleep(pause.min(EXPIRY_CHECK_INTERVAL)).await;

@@ -31,7 +31,8 @@ use duramen_client::partition_of_key;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::Action;
 use duramen_metadata::injected::{InjectedBug, is_injected};
-use duramen_model::{Clock, Payload, TopicName};
+use duramen_model::released_texts::NO_TOPIC;
+use duramen_model::{Clock, DetailedReason, Payload, TopicName};
 use duramen_observe::{TraceContext, Tracer};
 use futures_util::future::join_all;
 use shard::Scope;
@@ -311,7 +312,8 @@ impl QueueRoute {
         let name = client.pass.check_for(&client.on_behalf_of, Action::Produce, topic)?;
         let target = self.confirmed(|| self.queue.target(topic)).await?;
         let (number, partitions) = target.ok_or_else(|| {
-            Refusal::not_found(format!("there is no topic {topic:?} to append a result to"))
+            Refusal::not_found(format!("{NO_TOPIC} {topic:?} to append a result to"))
+                .because(DetailedReason::UnknownTopic)
         })?;
         let by_key = || key.as_ref().map_or(0, |key| partition_of_key(key, partitions));
         let partition = partition.unwrap_or_else(by_key);

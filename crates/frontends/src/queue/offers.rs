@@ -8,6 +8,8 @@ use super::shard::Scope;
 use crate::refusal::Refusal;
 use duramen_api::queue::QueueError;
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::DetailedReason;
+use duramen_model::released_texts::NO_OTHER_SHARD_READY;
 use futures_util::future::{BoxFuture, join, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::sync::Arc;
@@ -79,9 +81,10 @@ impl QueueRoute {
             }
         }
         let away = silent.first().map(|shard| {
-            Refusal::unavailable(format!(
-                "shard {shard} does not answer, and the others have no message ready: ask again in a moment"
-            ))
+            let message = format!(
+                "shard {shard} does not answer, and {NO_OTHER_SHARD_READY}: ask again in a moment"
+            );
+            Refusal::unavailable(message).because(DetailedReason::ShardUnavailable)
         });
         answered.map(|()| (Order::of(&offers, merging.draw(offers.len()), limit(asked)), away))
     }

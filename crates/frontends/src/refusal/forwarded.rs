@@ -4,7 +4,7 @@ use super::{DENIED, NOT_LEADER, Refusal, outcome_of};
 use crate::peers::forward::RETRY_AFTER;
 use duramen_api::partition::{LeaderHint, ProduceError, SequenceFault};
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_model::{NodeId, Term};
+use duramen_model::{DetailedReason, NodeId, Term};
 use duramen_observe::metrics::Outcome;
 use std::time::Duration;
 use tonic::{Code, Status};
@@ -29,6 +29,8 @@ impl Refusal {
             && !OF_THAT_NODE.contains(&info.reason.as_str())
         {
             refusal.reason = info.reason.clone().into();
+            let code = info.metadata.get(DetailedReason::METADATA_KEY);
+            refusal.detailed_reason = code.and_then(|code| DetailedReason::from_code(code));
             refusal.definite = info.metadata.get("definite").is_some_and(|said| said == "true");
         }
         refusal

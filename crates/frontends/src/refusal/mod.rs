@@ -2,6 +2,8 @@
 //! within a stream; HTTP has a status for each code.
 
 mod forwarded;
+#[cfg(test)]
+mod released_tests;
 
 pub(super) use forwarded::produce_error;
 
@@ -21,6 +23,7 @@ use duramen_client::wire::convert::leader_keys;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::Denied;
 use duramen_metadata::cluster::RejectionKind;
+use duramen_model::{DetailedReason, released_texts};
 use duramen_observe::metrics::Outcome;
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -52,6 +55,8 @@ pub struct Refusal {
     pub(super) reason: Cow<'static, str>,
     pub(super) message: String,
     pub(super) retry_after: Option<Duration>,
+    /// The case within `reason`, where programs tell several apart.
+    detailed_reason: Option<DetailedReason>,
     definite: bool,
     /// The leader that accepts the request.
     pub leader: Option<LeaderHint>,
@@ -62,7 +67,27 @@ pub struct Refusal {
 impl Refusal {
     fn new(code: Code, reason: &'static str, message: impl Into<String>) -> Self {
         let (reason, message) = (reason.into(), message.into());
-        Self { code, reason, message, retry_after: None, definite: true, leader: None, fault: None }
+        Self {
+            code,
+            reason,
+            message,
+            retry_after: None,
+            detailed_reason: None,
+            definite: true,
+            leader: None,
+            fault: None,
+        }
+    }
+
+    /// Adds the case of the error. The message must have that reason's released text, for released clients.
+    #[must_use]
+    pub fn because(self, reason: DetailedReason) -> Self {
+        Self { detailed_reason: Some(reason), ..self }
+    }
+
+    /// Adds the case of an error whose released type keeps it only in the message.
+    fn recognised_among(self, candidates: &[DetailedReason]) -> Self {
+        Self { detailed_reason: released_texts::recognise(&self.message, candidates), ..self }
     }
 
     /// The request is invalid.
@@ -243,6 +268,9 @@ impl From<Refusal> for Status {
             facts.insert(leader_keys::RPC_ADDR.into(), rpc_addr.clone());
             facts.insert(leader_keys::TERM.into(), term.0.to_string());
         }
+        if let Some(reason) = refusal.detailed_reason {
+            facts.insert(DetailedReason::METADATA_KEY.into(), reason.code().into());
+        }
         let mut details = ErrorDetails::with_error_info(refusal.reason, "duramen", facts);
         if let Some(after) = refusal.retry_after {
             details.set_retry_info(Some(after));
@@ -276,7 +304,17 @@ impl From<ProduceError> for Refusal {
             ProduceError::Sequence { fault, .. } => (None, Some(fault)),
             _ => (None, None),
         };
-        Self { retry_after, definite, leader, fault, ..Self::new(code, reason, message) }
+        let refusal = Self::new(code, reason, message).recognised_among(&[
+            DetailedReason::InvalidTimestamp,
+            DetailedReason::NotEnlisted,
+            DetailedReason::TransactionEnded,
+            DetailedReason::TransactionConflict,
+            DetailedReason::Plugin,
+            DetailedReason::RecordTooLarge,
+            DetailedReason::MissingPermission,
+            DetailedReason::Forbidden,
+        ]);
+        Self { retry_after, definite, leader, fault, ..refusal }
     }
 }
 
@@ -291,7 +329,8 @@ impl From<ReadError> for Refusal {
             ReadError::Elsewhere { .. } => (Code::FailedPrecondition, "ELSEWHERE", None),
             ReadError::Io { .. } => (Code::Internal, "IO", None),
         };
-        Self { retry_after, ..Self::new(code, reason, error.to_string()) }
+        let refusal = Self { retry_after, ..Self::new(code, reason, error.to_string()) };
+        refusal.recognised_among(&[DetailedReason::InObjectStore])
     }
 }
 
@@ -300,6 +339,9 @@ impl From<KeyError> for Refusal {
         match error {
             KeyError::Read(error) => error.into(),
             KeyError::Produce(error) => error.into(),
+            KeyError::InTransaction { retry_after } => {
+                ReadError::Unavailable { message: error.to_string(), retry_after }.into()
+            }
             KeyError::NoConditions(why) => Self::not_now(why),
             KeyError::TooLarge => Self::new(Code::InvalidArgument, "TOO_LARGE", error.to_string()),
         }
@@ -335,7 +377,17 @@ impl From<Denied> for Refusal {
                 (Code::Unavailable, "POLICY_NOT_KNOWN_YET", Some(CATALOGUE_RETRY_AFTER))
             }
         };
-        Self { retry_after, ..Self::new(code, reason, denied.to_string()) }
+        let refusal = Self { retry_after, ..Self::new(code, reason, denied.to_string()) };
+        match denied {
+            Denied::Unauthenticated(_) => {
+                refusal.recognised_among(&[DetailedReason::Token, DetailedReason::Password])
+            }
+            Denied::Forbidden { reason: None, .. } => {
+                refusal.because(DetailedReason::MissingPermission)
+            }
+            Denied::Forbidden { .. } => refusal.because(DetailedReason::Forbidden),
+            _ => refusal,
+        }
     }
 }
 
@@ -377,7 +429,7 @@ impl From<NotTaken> for Refusal {
         match error {
             NotTaken::Quota(error) => error.into(),
             NotTaken::Topic(error) => error.into(),
-            NotTaken::Produce(error) => error.into(),
+            NotTaken::Produce(error) => ProduceError::from(error).into(),
         }
     }
 }
@@ -408,7 +460,14 @@ impl From<ControlError> for Refusal {
             ControlError::Unknown { .. } => (Code::Unknown, "OUTCOME_UNKNOWN"),
             ControlError::Invalid { .. } => (Code::InvalidArgument, "INVALID"),
         };
-        let mut refusal = Self::new(code, reason, message);
+        let mut refusal = Self::new(code, reason, message).recognised_among(&[
+            DetailedReason::UnknownTopic,
+            DetailedReason::UnknownUser,
+            DetailedReason::UnknownQuota,
+            DetailedReason::UnknownAcl,
+            DetailedReason::MissingPermission,
+            DetailedReason::Forbidden,
+        ]);
         refusal.definite = !matches!(error, ControlError::Unknown { .. });
         if let ControlError::Unavailable { retry_after, .. } = error {
             refusal.retry_after = Some(retry_after);
@@ -445,7 +504,17 @@ impl From<GroupError> for Refusal {
             | GroupError::NoGroups { .. }
             | GroupError::Newer => (Code::FailedPrecondition, "NOT_NOW", None),
         };
-        Self { retry_after, ..Self::new(code, reason, error.to_string()) }
+        let refusal = Self { retry_after, ..Self::new(code, reason, error.to_string()) };
+        match error {
+            GroupError::UnknownGroup => refusal.because(DetailedReason::UnknownGroup),
+            GroupError::NonEmptyGroup => refusal.because(DetailedReason::GroupNotEmpty),
+            GroupError::Denied(_) => refusal.recognised_among(&[
+                DetailedReason::SubscriptionDenied,
+                DetailedReason::MissingPermission,
+                DetailedReason::Forbidden,
+            ]),
+            _ => refusal,
+        }
     }
 }
 
@@ -465,7 +534,15 @@ impl From<QueueError> for Refusal {
                 return Self::unavailable(error.to_string());
             }
         };
-        Self::new(code, reason, error.to_string())
+        let refusal = Self::new(code, reason, error.to_string());
+        match error {
+            QueueError::UnknownNamespace => refusal.because(DetailedReason::UnknownNamespace),
+            QueueError::UnknownMessage(_) | QueueError::InOtherQueue { .. } => {
+                refusal.because(DetailedReason::QueueMessage)
+            }
+            QueueError::NotNow(_) => refusal.recognised_among(&[DetailedReason::QueueMessage]),
+            _ => refusal,
+        }
     }
 }
 
@@ -493,7 +570,11 @@ impl From<TopicError> for Refusal {
             TopicError::UnknownTopic { .. } => (Code::NotFound, "UNKNOWN_TOPIC", None),
             TopicError::UnknownPartition { .. } => (Code::NotFound, "UNKNOWN_PARTITION", None),
         };
-        Self { retry_after, ..Self::new(code, reason, error.to_string()) }
+        let refusal = Self { retry_after, ..Self::new(code, reason, error.to_string()) };
+        match error {
+            TopicError::UnknownTopic { .. } => refusal.because(DetailedReason::UnknownTopic),
+            _ => refusal,
+        }
     }
 }
 

@@ -8,6 +8,7 @@ use super::evaluator::Evaluator;
 use super::policy::{ANYONE, SUBJECT_BYTES_MAX, TOPIC_BYTES_MAX, is_subject};
 use arc_swap::ArcSwap;
 use duramen_model::Caller;
+use duramen_model::released_texts::NOT_PERMITTED;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -53,7 +54,7 @@ pub enum Denied {
     Unauthenticated(String),
     /// The caller is known, but lacks the permission.
     #[error(
-        "{subject} not permitted to {action} to {object}{}",
+        "{subject}{NOT_PERMITTED}{action} to {object}{}",
         reason.as_ref().map_or_else(String::new, |reason| format!(": {reason}"))
     )]
     Forbidden {

@@ -3,10 +3,8 @@
 use super::command::{Command, Rejection, RejectionKind};
 use crate::access::{ANYONE, Action, Actions, Denied, Effect, Policy, PolicyError, Rule};
 use duramen_model::Caller;
+use duramen_model::released_texts::NO_ACL;
 use serde::{Deserialize, Serialize};
-
-/// The start of the message when rules to remove are not there.
-pub const NOT_HELD: &str = "the policy does not hold that";
 
 /// Access control of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -106,7 +104,7 @@ impl Access {
                 if !is_known {
                     return Err(Rejection::new(
                         RejectionKind::NotFound,
-                        format!("{NOT_HELD}; nothing was removed"),
+                        format!("{NO_ACL}; nothing was removed"),
                     ));
                 }
                 next.policy.rules.retain(|rule| !less.rules.contains(rule));

@@ -22,7 +22,7 @@ mod tiering;
 mod topic_settings;
 mod users;
 
-pub use access::{Access, AccessChange, NOT_HELD, OnBehalf};
+pub use access::{Access, AccessChange, OnBehalf};
 pub use balance::{BALANCE_AFTER, Balance, Balancer, Scope, Usage};
 pub use catalogue::{
     Catalogue, GroupMembers, Hosted, INTERNAL, INTERNAL_SINCE, Node, NodeState, Placement, Replica,

@@ -7,6 +7,7 @@ use super::catalogue::Catalogue;
 use super::command::{Rejection, RejectionKind};
 use crate::access::is_subject;
 use duramen_model::QUOTAS_SINCE;
+use duramen_model::released_texts::{NO_DEFAULT_QUOTA, NO_QUOTA};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -164,8 +165,8 @@ impl UserQuotas {
         let after = match change {
             QuotaChange::Delete { .. } if before.is_empty() => {
                 let message = match user {
-                    Some(user) => format!("there is no quota of {user}"),
-                    None => "there is no default quota".into(),
+                    Some(user) => format!("{NO_QUOTA} of {user}"),
+                    None => NO_DEFAULT_QUOTA.into(),
                 };
                 return Err(Rejection::new(RejectionKind::NotFound, message));
             }

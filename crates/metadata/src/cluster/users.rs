@@ -7,6 +7,7 @@ use super::quotas::{QuotaChange, UserQuotas};
 use crate::access::is_subject;
 use crate::access::scram::{SaltedKeys, Scram, SecretBytes};
 use duramen_model::USERS_SINCE;
+use duramen_model::released_texts::NO_USER;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -135,7 +136,7 @@ impl Users {
         let before = self.by_name.get(name).map_or(&[][..], |user| &user.keys);
         let keys = match change {
             UserChange::Delete { .. } if before.is_empty() => {
-                let message = format!("there is no user {name}");
+                let message = format!("{NO_USER} {name}");
                 return Err(Rejection::new(RejectionKind::NotFound, message));
             }
             UserChange::Delete { .. } => Vec::new(),

@@ -5,6 +5,7 @@ use super::stored::{Event, StoredState as State};
 use super::{Answer, QueueShard, STEP_MESSAGES_MAX};
 use crate::fold::Step;
 use duramen_api::queue::{DEAD_SUFFIX, MessageRef, QueueError, Sweep};
+use duramen_model::released_texts::{HAS_LEASED_MESSAGE, MESSAGE};
 
 /// Places that a step looks at: the messages of all queues lie among each other.
 const STEP_PLACES_MAX: usize = 200_000;
@@ -68,12 +69,12 @@ impl QueueShard {
             (Sweep::Purge, _) => step.changes.push(removal(self.messages.remove(at))),
             (Sweep::Redrive, None) => {
                 return Err(QueueError::NotNow(format!(
-                    "message {id} is no dead letter: it is in the queue {queue:?}"
+                    "{MESSAGE}{id} is no dead letter: it is in the queue {queue:?}"
                 )));
             }
             (Sweep::Redrive, Some(_)) if self.messages.get(at).state == State::Leased => {
                 return Err(QueueError::NotNow(format!(
-                    "a worker of {queue:?} has leased message {id}: wait until the lease ends, or end it with \
+                    "a worker of {queue:?}{HAS_LEASED_MESSAGE}{id}: wait until the lease ends, or end it with \
                      `duramen queue nack {id}`"
                 )));
             }

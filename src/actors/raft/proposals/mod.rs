@@ -10,6 +10,7 @@ use crate::log::{EntryPayload, Placed};
 use crate::partition::gather::{Gather, Verdict};
 use crate::raft::Handle;
 use crate::transactions::sequences::{Claim, Judged, Sequences, stands_for};
+use duramen_api::append::AppendError;
 use duramen_api::partition::{Ack, AckSender, ProduceError};
 use duramen_model::{Durability, Offset, RaftIndex, Record, Timestamp};
 use duramen_observe::metrics::LogMetrics;
@@ -109,7 +110,7 @@ pub(crate) struct Proposals {
     pending_bytes: usize,
     in_flight: VecDeque<InFlight>,
     /// Idempotent batches that are rejected, but not answered yet.
-    out_of_sequence: Vec<(AckSender, ProduceError)>,
+    out_of_sequence: Vec<(AckSender, AppendError)>,
     metrics: Arc<LogMetrics>,
     pub tracing: Tracing,
 }
@@ -307,7 +308,7 @@ impl Proposals {
     }
 
     /// The rejections that [`Proposals::gather`] has left to be sent.
-    pub fn take_out_of_sequence(&mut self) -> Vec<(AckSender, ProduceError)> {
+    pub fn take_out_of_sequence(&mut self) -> Vec<(AckSender, AppendError)> {
         std::mem::take(&mut self.out_of_sequence)
     }
 

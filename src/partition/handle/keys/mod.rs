@@ -58,7 +58,7 @@ impl PartitionHandle {
         &self,
         keys: &[Bytes],
         wanted: Offset,
-    ) -> Result<Vec<Option<Offset>>, ReadError> {
+    ) -> Result<Vec<Option<Offset>>, KeyError> {
         if let Some(table) = self.inner.published.table()
             && let Some(offsets) = self.in_index(table, keys, wanted).await?
         {
@@ -73,21 +73,27 @@ impl PartitionHandle {
         table: &Table,
         keys: &[Bytes],
         wanted: Offset,
-    ) -> Result<Option<Vec<Option<Offset>>>, ReadError> {
+    ) -> Result<Option<Vec<Option<Offset>>>, KeyError> {
         let (mut changes, mut until) = (table.changes(), None);
         let mut offsets = Vec::with_capacity(keys.len());
         for key in keys.iter().map(|key| KeyHash::of(key)) {
             loop {
                 changes.mark_unchanged();
-                let why = match table.look_up(key, wanted, self.inner.published.deleted_before()) {
-                    None => return Ok(None),
-                    Some(Lookup::Known(offset)) => break offsets.push(offset),
-                    Some(Lookup::InTransaction) => IN_TRANSACTION,
-                    Some(Lookup::Behind) => "the index of keys is behind the partition",
-                };
+                let is_in_transaction =
+                    match table.look_up(key, wanted, self.inner.published.deleted_before()) {
+                        None => return Ok(None),
+                        Some(Lookup::Known(offset)) => break offsets.push(offset),
+                        Some(Lookup::InTransaction) => true,
+                        Some(Lookup::Behind) => false,
+                    };
                 let until = *until.get_or_insert_with(|| tokio::time::Instant::now() + WAIT_MAX);
-                let changed = tokio::time::timeout_at(until, changes.changed()).await;
-                changed.map(drop).map_err(|_| try_again(why))?;
+                if tokio::time::timeout_at(until, changes.changed()).await.is_ok() {
+                    continue;
+                }
+                if is_in_transaction {
+                    return Err(KeyError::InTransaction { retry_after: RETRY_AFTER });
+                }
+                return Err(try_again("the index of keys is behind the partition").into());
             }
         }
         Ok(Some(offsets))

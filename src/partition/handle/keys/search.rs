@@ -1,6 +1,6 @@
 //! Finds keys without an index, by reading the partition from its end in ranges that double.
 
-use super::{IN_TRANSACTION, PartitionHandle, WAIT_MAX, try_again};
+use super::{KeyError, PartitionHandle, RETRY_AFTER, WAIT_MAX};
 use crate::log::batch::{self, BatchError, Unpacked};
 use bytes::Bytes;
 use duramen_api::partition::{Isolation, PartitionApi, ReadError, until_stable};
@@ -34,7 +34,7 @@ impl PartitionHandle {
         &self,
         keys: &[Bytes],
         wanted: Offset,
-    ) -> Result<Vec<Option<Offset>>, ReadError> {
+    ) -> Result<Vec<Option<Offset>>, KeyError> {
         let mut places = Places::new();
         for key in keys {
             let next = places.len();
@@ -53,7 +53,7 @@ impl PartitionHandle {
 impl Search<'_> {
     /// Searches from the stable offset, which it returns, to `wanted`. It waits for transactions only if one of them
     /// has written the newest record of a key.
-    async fn unstable(&mut self, wanted: Offset) -> Result<Offset, ReadError> {
+    async fn unstable(&mut self, wanted: Offset) -> Result<Offset, KeyError> {
         let until = tokio::time::Instant::now() + WAIT_MAX;
         loop {
             let stable = self.partition.stable_offset();
@@ -64,7 +64,7 @@ impl Search<'_> {
             let mut moves = self.partition.watch();
             let decided = until_stable(self.partition, &mut moves, |stable| stable > last);
             if !matches!(tokio::time::timeout_at(until, decided).await, Ok(Ok(()))) {
-                return Err(try_again(IN_TRANSACTION));
+                return Err(KeyError::InTransaction { retry_after: RETRY_AFTER });
             }
         }
     }

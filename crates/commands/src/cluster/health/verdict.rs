@@ -3,9 +3,9 @@
 use super::tolerance::{Outages, Tolerance};
 use crate::Failure;
 use crate::support::members::{Member, MemberReply};
-use duramen_client::wire::notes::NOT_THERE;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::escape::one_line;
+use duramen_model::released_texts::health::{HAS_QUARANTINED_REPLICAS, NOT_THERE, THIS_NODE};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -34,7 +34,7 @@ fn misses(status: &pb::ClusterStatus, member: &Member) -> bool {
 
 /// Whether a trouble is about the node that reports it, and not about the cluster as that node sees it.
 fn is_about_reporter(trouble: &str) -> bool {
-    trouble.starts_with("this node ") || trouble.contains(" has quarantined replicas ")
+    trouble.starts_with(THIS_NODE) || trouble.contains(HAS_QUARANTINED_REPLICAS)
 }
 
 /// Returns the members whose reports can add to `status`: all others that its node reaches.

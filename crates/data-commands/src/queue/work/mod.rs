@@ -10,7 +10,7 @@ use duramen_client::{ClusterClient, Job, NotBegun};
 use duramen_commands::queue::{QueuePath, ask_cluster, queue_path};
 use duramen_commands::support::duration::duration;
 use duramen_commands::{Class, ClusterAddress, Failure, block_on};
-use duramen_model::escape;
+use duramen_model::{DetailedReason, escape};
 use duramen_ops::signals::StopSignal;
 use guard::Guard;
 use process::{Failed, Program, is_output_closed, write_stderr};
@@ -151,7 +151,7 @@ async fn check_access(cluster: &ClusterClient, path: &QueuePath) -> Result<(), F
     let peek = pb::PeekQueueRequest { namespace, queue, limit: 1 };
     ask_cluster(cluster, async |queue| match queue.peek_queue(peek.clone()).await {
         // A shard does not answer. The others do, and the worker can wait for their messages.
-        Err(error) if error.to_string().contains("the others have no message ready") => Ok(()),
+        Err(error) if error.has_reason(DetailedReason::ShardUnavailable) => Ok(()),
         peeked => peeked.map(drop),
     })
     .await

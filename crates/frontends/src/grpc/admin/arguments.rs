@@ -7,7 +7,8 @@ use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::{ANYONE, Action, Denied, Evaluator, Named, Policy, PolicyError};
 use duramen_metadata::cluster::{Catalogue, INTERNAL, Topic, TopicSettings, is_hidden_setting};
-use duramen_model::TopicName;
+use duramen_model::released_texts::NO_TOPIC;
+use duramen_model::{DetailedReason, TopicName};
 use tonic::Request;
 use tonic::metadata::MetadataMap;
 
@@ -76,7 +77,8 @@ pub(super) fn find_topic<'c>(
     name: &TopicName,
 ) -> Result<&'c Topic, Refusal> {
     catalogue.topics.get(name).ok_or_else(|| {
-        Refusal::not_found(format!("there is no topic {name}: `duramen topic list` shows all"))
+        Refusal::not_found(format!("{NO_TOPIC} {name}: `duramen topic list` shows all"))
+            .because(DetailedReason::UnknownTopic)
     })
 }
 

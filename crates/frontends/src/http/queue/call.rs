@@ -13,6 +13,7 @@ use axum::extract::{FromRequest, Request};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use duramen_api::queue::MESSAGES_MAX;
+use duramen_model::released_texts::HTTP_NO_NAMESPACE;
 use duramen_observe::Call;
 use http::StatusCode;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -64,7 +65,7 @@ impl<E: Into<HttpError>> From<E> for QueueFailure {
 impl IntoResponse for QueueFailure {
     fn into_response(self) -> Response {
         let is_namespace = self.0.code == "unknown_namespace";
-        let message = if is_namespace { "invalid namespace" } else { self.0.message.as_str() };
+        let message = if is_namespace { HTTP_NO_NAMESPACE } else { self.0.message.as_str() };
         let body = Json(json!({ "error": message }));
         let after = self.0.retry_after_seconds();
         let mut response = (self.0.status, body).into_response();

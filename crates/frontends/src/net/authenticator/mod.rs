@@ -21,9 +21,11 @@ use super::sources::Sources;
 use arc_swap::ArcSwapOption;
 use duramen_client::wire::peer::PeerProof;
 use duramen_metadata::access::{
-    Action, AuditCounts, AuditSink, Denied, Gate, KeyFingerprint, Policies, TokenKeys, nameable,
+    Action, AuditCounts, AuditSink, Denied, Gate, KeyFingerprint, Policies, TokenError, TokenKeys,
+    nameable,
 };
 use duramen_metadata::cluster::{OnBehalf, Users};
+use duramen_model::released_texts::THE_TOKEN;
 use duramen_model::{Caller, Clock, Proof, Timestamp};
 use duramen_observe::metrics::catalogue as of;
 use duramen_observe::metrics::{Protocol, Snapshot};
@@ -444,15 +446,13 @@ impl AuthContext {
         let is_over = authenticator.clock.wall() >= *until;
         let is_trusted = || authenticator.tokens.load().as_ref().is_some_and(|keys| keys.hold(key));
         let reason = match () {
-            () if is_over => "the token has expired: get a new one",
-            () if !is_trusted() => "the token's key is not trusted any more: get a new token",
+            () if is_over => TokenError::Expired.to_string(),
+            () if !is_trusted() => {
+                format!("{THE_TOKEN}'s key is not trusted any more: get a new token")
+            }
             () => return Ok(()),
         };
-        if authenticator.gate.is_open() {
-            Ok(())
-        } else {
-            Err(Denied::Unauthenticated(reason.into()))
-        }
+        if authenticator.gate.is_open() { Ok(()) } else { Err(Denied::Unauthenticated(reason)) }
     }
 
     /// Checks that the caller has a permission.

@@ -9,6 +9,7 @@ use duramen_metadata::access::scram::{
     ClientFirst, Exchange, SALT_BYTES, SaltedKeys, Scram, ScramError, SecretBytes,
 };
 use duramen_metadata::cluster::{SEED_BYTES, UserChange};
+use duramen_model::released_texts::THE_PASSWORD;
 
 /// The random bytes of the server's nonce.
 const NONCE_BYTES: usize = 24;
@@ -115,9 +116,9 @@ impl AuthContext {
         };
         match &*authenticator.passwords.users.load() {
             Some(users) if users.is_unchanged(self.name(), generation) => Ok(()),
-            Some(_) => Err(Denied::Unauthenticated(
-                "the password has changed, or the user was deleted".into(),
-            )),
+            Some(_) => Err(Denied::Unauthenticated(format!(
+                "{THE_PASSWORD} has changed, or the user was deleted"
+            ))),
             None => Err(users_not_known()),
         }
     }

@@ -3,6 +3,7 @@
 use super::SaltedKeys;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use duramen_model::released_texts::THE_PASSWORD;
 use std::fmt;
 
 /// Longer messages are rejected.
@@ -19,7 +20,7 @@ pub enum ScramError {
     OtherIdentity,
     #[error("the SCRAM message belongs to another exchange")]
     OtherExchange,
-    #[error("the name or the password is wrong")]
+    #[error("the name or {THE_PASSWORD} is wrong")]
     Wrong,
 }
 

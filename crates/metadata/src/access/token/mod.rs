@@ -10,6 +10,7 @@ use super::policy::is_subject;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use duramen_model::Timestamp;
+use duramen_model::released_texts::THE_TOKEN;
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, crypto};
 use jwk::{Jwk, JwkSet, KEYS_MAX, KID_CHARS_MAX, algorithm, bytes, read_set};
 use ring::digest::{SHA256, digest};
@@ -79,37 +80,37 @@ impl fmt::Debug for KeyFingerprint {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// The text is not a token.
-    #[error("the token cannot be read")]
+    #[error("{THE_TOKEN} cannot be read")]
     Unreadable,
     /// The token is longer than a node accepts.
     #[error(
-        "the token is too long: at most {TOKEN_BYTES_MAX} bytes are accepted; have its issuer leave \
+        "{THE_TOKEN} is too long: at most {TOKEN_BYTES_MAX} bytes are accepted; have its issuer leave \
          out claims such as groups, which nodes do not read"
     )]
     TooLong,
     /// The token's key is not in the set, or the token names none.
-    #[error("the token's key (kid) is not one that this node trusts")]
+    #[error("{THE_TOKEN}'s key (kid) is not one that this node trusts")]
     UnknownKey,
     /// The token requires an extension, and this node supports none.
-    #[error("the token demands an extension (crit) that this node does not have")]
+    #[error("{THE_TOKEN} demands an extension (crit) that this node does not have")]
     Critical,
     /// The algorithm is not that of the key.
-    #[error("the token's algorithm is not that of its key")]
+    #[error("{THE_TOKEN}'s algorithm is not that of its key")]
     Algorithm,
     /// The signature is not that of the key.
-    #[error("the token's signature does not match")]
+    #[error("{THE_TOKEN}'s signature does not match")]
     Signature,
     /// The token is of another issuer, or for another audience.
-    #[error("the token is of another issuer, or for another audience")]
+    #[error("{THE_TOKEN} is of another issuer, or for another audience")]
     Foreign,
     /// The token has expired.
-    #[error("the token has expired: get a new one")]
+    #[error("{THE_TOKEN} has expired: get a new one")]
     Expired,
     /// The token is not valid yet.
-    #[error("the token is not valid yet")]
+    #[error("{THE_TOKEN} is not valid yet")]
     TooEarly,
     /// The subject is not a valid name.
-    #[error("the token's subject cannot be anybody's name")]
+    #[error("{THE_TOKEN}'s subject cannot be anybody's name")]
     Subject,
 }
 

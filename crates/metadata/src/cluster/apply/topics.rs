@@ -7,6 +7,7 @@ use crate::cluster::catalogue::{
 use crate::cluster::check::{self, PARTITIONS_MAX};
 use crate::cluster::command::{Outcome, Rejection};
 use crate::cluster::placement::Loads;
+use duramen_model::released_texts::NO_TOPIC;
 use duramen_model::{FIRST_TOPIC, NodeId, Offset, ReplicaId, TopicId, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -186,7 +187,7 @@ impl Catalogue {
 
 pub(super) fn unknown_topic(name: &TopicName) -> Rejection {
     not_found(format!(
-        "there is no topic {name}: `duramen topic list` shows all, `duramen topic create {name}` \
+        "{NO_TOPIC} {name}: `duramen topic list` shows all, `duramen topic create {name}` \
          makes it"
     ))
 }

@@ -1,0 +1,83 @@
+//! The cases of an error that programs treat differently, although they share a status code.
+
+/// Declares [`DetailedReason`] with the code of each variant.
+macro_rules! detailed_reasons {
+    ($($(#[$doc:meta])* $variant:ident = $code:literal,)+) => {
+        /// Which case of an error it is. gRPC sends its code in the metadata of `google.rpc.ErrorInfo`, beside the
+        /// released and often coarser `reason`.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        #[non_exhaustive]
+        pub enum DetailedReason {
+            $($(#[$doc])* $variant,)+
+        }
+
+        impl DetailedReason {
+            /// All reasons.
+            pub const ALL: &[Self] = &[$(Self::$variant),+];
+
+            /// Returns the reason's name on the wire, which never changes.
+            pub const fn code(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $code,)+
+                }
+            }
+        }
+    };
+}
+
+detailed_reasons! {
+    /// A record's timestamp is outside the limits of its topic.
+    InvalidTimestamp = "INVALID_TIMESTAMP",
+    /// The partition is not part of the producer's transaction yet.
+    NotEnlisted = "NOT_ENLISTED",
+    /// The batch arrived after its transaction had ended.
+    TransactionEnded = "TRANSACTION_ENDED",
+    /// The batch conflicts with another transaction of its producer.
+    TransactionConflict = "TRANSACTION_CONFLICT",
+    /// A single record exceeds the node's limit.
+    RecordTooLarge = "RECORD_TOO_LARGE",
+    /// A plugin rejected the records, or failed.
+    Plugin = "PLUGIN",
+    /// The records are in the object store, and cannot be read from it now.
+    InObjectStore = "IN_OBJECT_STORE",
+    /// The topic does not exist.
+    UnknownTopic = "UNKNOWN_TOPIC",
+    /// The topic was deleted while it was being read.
+    TopicDeleted = "TOPIC_DELETED",
+    /// The client's token was rejected.
+    Token = "TOKEN",
+    /// The client's password was rejected.
+    Password = "PASSWORD",
+    /// The client lacks a permission that an ACL can grant.
+    MissingPermission = "MISSING_PERMISSION",
+    /// The policy denies the request, and adding an ACL would not change that.
+    Forbidden = "FORBIDDEN",
+    /// The client may consume none of the topics that it subscribes to.
+    SubscriptionDenied = "SUBSCRIPTION_DENIED",
+    /// The ACLs that should be removed are not in the policy.
+    UnknownAcl = "UNKNOWN_ACL",
+    /// The user does not exist.
+    UnknownUser = "UNKNOWN_USER",
+    /// The quota does not exist.
+    UnknownQuota = "UNKNOWN_QUOTA",
+    /// The group does not exist.
+    UnknownGroup = "UNKNOWN_GROUP",
+    /// The request needs an empty group, but the group has members.
+    GroupNotEmpty = "GROUP_NOT_EMPTY",
+    /// The work queue has no such namespace.
+    UnknownNamespace = "UNKNOWN_NAMESPACE",
+    /// A message of the work queue does not exist, is in another queue, or is leased.
+    QueueMessage = "QUEUE_MESSAGE",
+    /// A shard of the work queue does not respond, and the other shards have no message ready.
+    ShardUnavailable = "SHARD_UNAVAILABLE",
+}
+
+impl DetailedReason {
+    /// The key of the code in the metadata of `google.rpc.ErrorInfo`.
+    pub const METADATA_KEY: &str = "detailed_reason";
+
+    /// Returns `None` for a code that only a newer node knows.
+    pub fn from_code(code: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|reason| reason.code() == code)
+    }
+}

@@ -1,0 +1,223 @@
+//! The parts of messages that released clients and nodes match on. **None of them may change.** All other words of an
+//! error are for people, and can be reworded freely.
+//!
+//! Messages are built from these constants, and only this file looks for them in errors. It must do so in two cases:
+//!
+//! - The error has no [`DetailedReason`] code, because it comes from an older node or within a stream's response.
+//! - The error has passed through a released type that has no field for the reason, such as `ProduceError`,
+//!   `ReadError`, `GroupError` or the client's `Refusal`.
+
+use crate::DetailedReason;
+
+/// Begins the error for a timestamp outside its topic's limits.
+pub const INVALID_TIMESTAMP: &str = "a record's timestamp is out of range: ";
+/// Begins the error for a batch whose partition is not enlisted in its transaction.
+pub const NOT_ENLISTED: &str = "the partition is not part of the transaction yet: ";
+/// Begins the error for a batch that arrives after its transaction's marker.
+pub const TRANSACTION_ENDED: &str = "the transaction has ended: ";
+/// Begins the error for a batch that conflicts with another transaction.
+pub const TRANSACTION_CONFLICT: &str = "the batch conflicts with a transaction: ";
+/// Names the limit in the error for a record that is too large.
+pub const RECORD_LIMIT: &str = "(log.record_bytes_max)";
+/// Begins the errors of a plugin, before its name.
+pub const THE_PLUGIN: &str = "the plugin ";
+/// Is part of the error for records that cannot be read from the object store now.
+pub const IN_OBJECT_STORE: &str = "the partition's old records are in the object store";
+/// Begins the error for an unknown topic.
+pub const NO_TOPIC: &str = "there is no topic";
+/// Follows the topic in the error that ends a read of a deleted topic.
+pub const WAS_DELETED: &str = " was deleted";
+
+/// Begins the errors for a rejected token.
+pub const THE_TOKEN: &str = "the token";
+/// Is part of the errors for a rejected password.
+pub const THE_PASSWORD: &str = "the password";
+/// Follows the client's name in a denial by the policy. A later `": "` means that no ACL would help.
+pub const NOT_PERMITTED: &str = " not permitted to ";
+/// Begins the denial of all topics that a member of a group subscribes to.
+pub const SUBSCRIPTION_DENIED: &str = "the subscription is denied: ";
+/// Is part of the error for removing ACLs that the policy does not have.
+pub const NO_ACL: &str = "the policy does not hold that";
+/// Is part of the error for an unknown user.
+pub const NO_USER: &str = "there is no user";
+/// Is part of the error for a user without a quota.
+pub const NO_QUOTA: &str = "there is no quota";
+/// Is the error for a missing default quota.
+pub const NO_DEFAULT_QUOTA: &str = "there is no default quota";
+
+/// Is the error for an unknown group.
+pub const NO_GROUP: &str = "there is no such group";
+/// Begins the error for a group that is not empty.
+pub const GROUP_HAS_MEMBERS: &str = "the group has members";
+
+/// Begins the error for an unknown namespace of the work queue.
+pub const NO_NAMESPACE: &str = "there is no such namespace";
+/// Is the same error over HTTP. The Python package compares it.
+pub const HTTP_NO_NAMESPACE: &str = "invalid namespace";
+/// Begins the error for a namespace whose name a topic has. The Python package looks for it.
+pub const NAME_TAKEN: &str = "there is a topic of this name";
+/// Begins the error for an unknown message of the work queue, before its id.
+pub const NO_MESSAGE: &str = "there is no message ";
+/// Begins the errors for a message in the wrong queue, before its id.
+pub const MESSAGE: &str = "message ";
+/// Is part of the error for a leased message, before its id.
+pub const HAS_LEASED_MESSAGE: &str = " has leased message ";
+/// Is part of the error for a shard that does not respond.
+pub const NO_OTHER_SHARD_READY: &str = "the others have no message ready";
+
+/// The parts of the problems that a cluster's status lists. The list has only sentences, so `duramen cluster health`
+/// sorts and merges them by these words.
+pub mod health {
+    /// Begins the note on mixed versions. Nodes up to protocol 11 report it as a problem.
+    pub const MIXED_VERSIONS: &str = "the nodes run different versions: ";
+    /// Follows the name of a member that cannot be reached.
+    pub const NOT_THERE: &str = " is not there: ";
+    /// Begins a problem of the node that reports it.
+    pub const THIS_NODE: &str = "this node ";
+    /// Follows the name of a node that reports its own quarantined replicas.
+    pub const HAS_QUARANTINED_REPLICAS: &str = " has quarantined replicas ";
+
+    /// Returns the sentence for a problem of a partition.
+    pub fn partition_problem(partition: &str, problem: &str) -> String {
+        format!("partition {partition} has {problem}")
+    }
+
+    /// Returns the partition and the problem in a sentence of [`partition_problem`].
+    pub fn split_partition_problem(sentence: &str) -> Option<(&str, &str)> {
+        sentence.strip_prefix("partition ")?.split_once(" has ")
+    }
+}
+
+/// Whether a message has the released text of this reason, or was marked with it by [`mark`].
+pub fn indicates(message: &str, reason: DetailedReason) -> bool {
+    let marked_code = message.strip_suffix(']').and_then(|rest| rest.rsplit_once(" ["));
+    has_released_text(message, reason) || marked_code.is_some_and(|(_, code)| code == reason.code())
+}
+
+/// Returns the first of the candidates whose released text the message has.
+pub fn recognise(message: &str, candidates: &[DetailedReason]) -> Option<DetailedReason> {
+    candidates.iter().copied().find(|reason| has_released_text(message, *reason))
+}
+
+/// Keeps a reason in a message, for a released type that has no field for it. A message that has the reason's released
+/// text stays as it is; any other gets the code as a suffix.
+pub fn mark(message: &str, reason: DetailedReason) -> String {
+    if indicates(message, reason) {
+        message.to_owned()
+    } else {
+        format!("{message} [{}]", reason.code())
+    }
+}
+
+/// Whether a message has the released text of this reason. Nodes use this and not [`indicates`], because a message may
+/// end with words of a client or a plugin that look like a mark.
+pub fn has_released_text(message: &str, reason: DetailedReason) -> bool {
+    let denied_request = || message.split_once(NOT_PERMITTED).map(|(_, request)| request);
+    match reason {
+        DetailedReason::InvalidTimestamp => message.starts_with(INVALID_TIMESTAMP),
+        DetailedReason::NotEnlisted => message.starts_with(NOT_ENLISTED),
+        DetailedReason::TransactionEnded => message.starts_with(TRANSACTION_ENDED),
+        DetailedReason::TransactionConflict => message.starts_with(TRANSACTION_CONFLICT),
+        DetailedReason::RecordTooLarge => message.contains(RECORD_LIMIT),
+        DetailedReason::Plugin => message.starts_with(THE_PLUGIN),
+        DetailedReason::InObjectStore => message.contains(IN_OBJECT_STORE),
+        DetailedReason::UnknownTopic => message.starts_with(NO_TOPIC),
+        DetailedReason::TopicDeleted => message.contains(WAS_DELETED),
+        DetailedReason::Token => message.starts_with(THE_TOKEN),
+        DetailedReason::Password => message.contains(THE_PASSWORD),
+        DetailedReason::MissingPermission => denied_request().is_some_and(|it| !it.contains(": ")),
+        DetailedReason::Forbidden => denied_request().is_some_and(|it| it.contains(": ")),
+        DetailedReason::SubscriptionDenied => message.starts_with(SUBSCRIPTION_DENIED),
+        DetailedReason::UnknownAcl => message.contains(NO_ACL),
+        DetailedReason::UnknownUser => message.contains(NO_USER),
+        DetailedReason::UnknownQuota => {
+            message.contains(NO_QUOTA) || message.contains(NO_DEFAULT_QUOTA)
+        }
+        DetailedReason::UnknownGroup => message.contains(NO_GROUP),
+        DetailedReason::GroupNotEmpty => message.contains(GROUP_HAS_MEMBERS),
+        DetailedReason::UnknownNamespace => message.contains(NO_NAMESPACE),
+        DetailedReason::QueueMessage => {
+            message.starts_with(NO_MESSAGE)
+                || message.starts_with(MESSAGE)
+                || message.contains(HAS_LEASED_MESSAGE)
+        }
+        DetailedReason::ShardUnavailable => message.contains(NO_OTHER_SHARD_READY),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use DetailedReason as Reason;
+
+    /// Messages as released nodes send them. They are literals, so that a changed constant fails the test.
+    const RELEASED_MESSAGES: &[(Reason, &str)] = &[
+        (Reason::InvalidTimestamp, "a record's timestamp is out of range: 1 is more than 5 ms"),
+        (Reason::NotEnlisted, "the partition is not part of the transaction yet: producer 7"),
+        (Reason::TransactionEnded, "the transaction has ended: the batch of producer 7"),
+        (Reason::TransactionConflict, "the batch conflicts with a transaction: producer 7"),
+        (Reason::RecordTooLarge, "a record is too large (log.record_bytes_max); send smaller ones"),
+        (Reason::Plugin, "the plugin schema rejects the records: no id"),
+        (
+            Reason::InObjectStore,
+            "the partition's old records are in the object store, and it hangs",
+        ),
+        (Reason::UnknownTopic, "there is no topic \"deleted\"; there are \"log\""),
+        (Reason::TopicDeleted, "the topic \"log\" was deleted"),
+        (Reason::TopicDeleted, "the topic \"log\" that was read before was deleted, and another"),
+        (Reason::Token, "the token has expired: get a new one"),
+        (Reason::Token, "the token's signature does not match"),
+        (Reason::Password, "the name or the password is wrong"),
+        (Reason::MissingPermission, "ada not permitted to produce to log"),
+        (Reason::Forbidden, "ada not permitted to produce to audit: nodes write it"),
+        (Reason::SubscriptionDenied, "the subscription is denied: the certificate is a node's"),
+        (Reason::UnknownAcl, "the policy does not hold that; nothing was removed"),
+        (Reason::UnknownUser, "there is no user ada"),
+        (Reason::UnknownQuota, "there is no quota of ada"),
+        (Reason::UnknownQuota, "there is no default quota"),
+        (Reason::UnknownGroup, "there is no such group"),
+        (Reason::GroupNotEmpty, "the group has members: stop them first"),
+        (Reason::UnknownNamespace, "there is no such namespace: `duramen queue namespace create"),
+        (Reason::QueueMessage, "there is no message 0-1: it is done"),
+        (Reason::QueueMessage, "message 0-1 is no dead letter: it is in the queue \"q\""),
+        (Reason::QueueMessage, "a worker of \"q\" has leased message 0-1: wait"),
+        (Reason::ShardUnavailable, "shard 1 does not answer, and the others have no message ready"),
+    ];
+
+    fn indicated(message: &str) -> Vec<Reason> {
+        Reason::ALL.iter().copied().filter(|reason| indicates(message, *reason)).collect()
+    }
+
+    #[test]
+    fn each_message_of_a_released_node_indicates_its_reason_and_no_other() {
+        for (reason, message) in RELEASED_MESSAGES {
+            assert_eq!(indicated(message), [*reason], "{message}");
+            assert_eq!(mark(message, *reason), *message);
+        }
+        for reason in Reason::ALL {
+            assert!(RELEASED_MESSAGES.iter().any(|(tested, _)| tested == reason), "{reason:?}");
+        }
+    }
+
+    #[test]
+    fn a_code_identifies_a_reworded_message() {
+        assert_eq!(indicated("other words"), []);
+        for reason in Reason::ALL.iter().copied() {
+            assert_eq!(Reason::from_code(reason.code()), Some(reason));
+            assert_eq!(indicated(&mark("other words", reason)), [reason]);
+        }
+    }
+
+    #[test]
+    fn the_texts_without_a_reason_code_are_unchanged() {
+        assert_eq!(HTTP_NO_NAMESPACE, "invalid namespace");
+        assert_eq!(NAME_TAKEN, "there is a topic of this name");
+        assert_eq!(health::MIXED_VERSIONS, "the nodes run different versions: ");
+        assert_eq!(health::NOT_THERE, " is not there: ");
+        assert_eq!(health::THIS_NODE, "this node ");
+        assert_eq!(health::HAS_QUARANTINED_REPLICAS, " has quarantined replicas ");
+        let sentence = health::partition_problem("log/0", "2 of 3 replicas");
+        assert_eq!(sentence, "partition log/0 has 2 of 3 replicas");
+        assert_eq!(health::split_partition_problem(&sentence), Some(("log/0", "2 of 3 replicas")));
+    }
+}
