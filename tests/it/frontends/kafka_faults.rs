@@ -10,8 +10,13 @@ use duramen::model::batch::BatchBuilder;
 use duramen::model::{Record, Timestamp};
 use duramen::testing::{Cluster, TestNode, block_on, until};
 use kafka_protocol::error::ResponseError as Code;
+use kafka_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, HeartbeatRequest, ProduceRequest};
+use kafka_protocol::messages::{
+    ConsumerGroupHeartbeatRequest, HeartbeatRequest, OffsetCommitRequest, ProduceRequest,
+};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -155,6 +160,36 @@ fn commits_and_heartbeats_of_both_protocols_get_their_errors() {
     let newer = ConsumerGroupHeartbeatRequest::default().with_group_id(group("h"));
     assert_eq!(block_on(client.ask(0, &newer)).error_code, error);
     assert_eq!(block_on(client.ask(3, &classic)).error_code, 0);
+}
+
+#[test]
+fn an_error_for_one_topic_of_a_commit_spares_the_other() {
+    let cluster = start();
+    let node = cluster.node(1);
+    let client = &mut connect(node);
+    // Joining waits until the group has a coordinator.
+    let joined = member(client, "g", "log");
+    add(
+        node,
+        &json!({"request": "offset-commit", "error": "ILLEGAL_GENERATION", "topic": "other"}),
+    );
+    let topics = ["other", "log"].map(|name| {
+        let partitions = vec![OffsetCommitRequestPartition::default()];
+        OffsetCommitRequestTopic::default().with_name(topic(name)).with_partitions(partitions)
+    });
+    let request = OffsetCommitRequest::default()
+        .with_group_id(group("g"))
+        .with_generation_id_or_member_epoch(joined.generation_id)
+        .with_member_id(joined.member_id)
+        .with_topics(topics.into());
+    let response = block_on(client.ask(7, &request));
+    let codes: Vec<_> = response
+        .topics
+        .iter()
+        .map(|one| (one.name.as_str(), one.partitions[0].error_code))
+        .collect();
+    assert_eq!(codes, [("log", 0), ("other", Code::IllegalGeneration.code())]);
+    assert_eq!(position(client, "g", "log"), Ok(0));
 }
 
 #[test]
