@@ -1,6 +1,6 @@
 //! Deletes the objects of deleted topics, a week after the controller's leader has first found them.
 
-use super::task::{LONG_REQUEST_MAX, REQUEST_MAX, Tiering, request};
+use super::context::{LONG_REQUEST_MAX, REQUEST_MAX, Tiering, request};
 use crate::actors::task::Step;
 use bytes::Bytes;
 use duramen_metadata::cluster::Catalogue;

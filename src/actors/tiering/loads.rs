@@ -1,6 +1,6 @@
 //! Fetches the parts of objects that readers wait for.
 
-use super::task::{REQUEST_MAX, Tiering, request};
+use super::context::{REQUEST_MAX, Tiering, request};
 use crate::actors::task::Step;
 use crate::history::Event;
 use crate::log::LogError;

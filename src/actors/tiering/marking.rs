@@ -2,7 +2,7 @@
 //!
 //! The marker is stored before the catalogue learns its id. So a store that lacks it is never the right one.
 
-use super::task::{LONG_REQUEST_MAX, REQUEST_MAX, Tiering, request};
+use super::context::{LONG_REQUEST_MAX, REQUEST_MAX, Tiering, request};
 use crate::tiering::{Listing, Marker, TierState, list_objects};
 use bytes::Bytes;
 use duramen_api::control::until_catalogue;

@@ -1,11 +1,11 @@
 //! Makes all requests of a node to its object store. [`crate::tiering`] decides which requests a replica needs.
 
 mod access;
+mod context;
 mod deleted;
 mod loads;
 mod marking;
 mod requests;
-mod task;
 
 pub(crate) use access::{Order, StoreAccess};
-pub(crate) use task::Tiering;
+pub(crate) use context::Tiering;

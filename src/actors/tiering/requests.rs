@@ -1,7 +1,7 @@
 //! Makes the requests that the replicas have ordered, and answers them.
 
 use super::Order;
-use super::task::{LONG_REQUEST_MAX, REQUEST_MAX, Tiering, request};
+use super::context::{LONG_REQUEST_MAX, REQUEST_MAX, Tiering, request};
 use crate::actors::task::{Step, blocking};
 use crate::partition::published::Published;
 use crate::tiering::{
