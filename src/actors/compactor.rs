@@ -1,73 +1,263 @@
-//! The thread on which all passes of a node run, one after another. It exists only while there are any.
+//! The compactor actor. It queues the compaction passes of all replicas of a node, and runs one at a time, each on a
+//! thread that ends with the pass.
+//!
+//! Every [`QueuePass`] ends exactly once for its replica: with the outcome of the pass, or with a dropped reply if the
+//! actor ends before the pass has begun. The replica's state machine then decides when to try again.
 
+use crate::history::PassOutcome;
 use crate::history::runner::pass::PassTask;
+use actix::prelude::*;
+use duramen_observe::{Mail, MailLoad, Recorder, Stamp};
+use duramen_supervision::{
+    ActorEnv, ActorRef, ActorThread, Admission, ChildSpec, ExitReason, InstanceAddr, Reply,
+    Supervisor, contain, mail, receives,
+};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::{fmt, io};
+use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::sync_channel;
+use std::sync::{Arc, OnceLock};
+use tokio::sync::OwnedMutexGuard;
 
-/// How much lower the thread's priority is than that of the threads that serve clients.
+/// The limit for passes that are queued or running. Each replica has at most one.
+const PASSES_MAX: usize = 1 << 16;
+/// Leaves room for one [`CancelPass`] for each pass.
+const MAILBOX_LEN_MAX: usize = 2 * PASSES_MAX;
+/// How much lower the priority of a pass is than that of the threads that serve clients.
 const NICENESS: i32 = 5;
 
-/// One for each node.
-#[derive(Default)]
-pub(crate) struct Compactor {
-    queue: Mutex<Queue>,
+/// Restart policy: always. Replicas request their passes again.
+fn spec() -> ChildSpec {
+    ChildSpec {
+        admission: Admission { messages_max: PASSES_MAX, bytes_max: usize::MAX },
+        mailbox_len_max: MAILBOX_LEN_MAX,
+        ..ChildSpec::new("compactor")
+    }
 }
 
-#[derive(Default)]
-struct Queue {
-    /// Each generation of a log has one at most, which bounds the queue.
-    tasks: VecDeque<PassTask>,
-    has_thread: bool,
+/// A handle to the node's compactor. It stays valid when the actor restarts.
+#[derive(Debug)]
+pub(crate) struct Compactor {
+    pub actor: ActorRef<CompactorActor>,
+    shared: Arc<SharedState>,
 }
 
 impl Compactor {
-    /// Queues a pass.
-    ///
-    /// # Errors
-    /// The thread cannot be started. The pass is dropped.
-    pub(crate) fn submit(self: &Arc<Self>, task: PassTask) -> io::Result<()> {
-        let mut queue = self.queue.lock();
-        if !queue.has_thread {
-            let compactor = Arc::clone(self);
-            std::thread::Builder::new()
-                .name("duramen-compact".into())
-                .spawn(move || compactor.work())?;
-            queue.has_thread = true;
+    /// Adds the actor below `root`. Call this before the partitions are added, so that it starts before them and stops
+    /// after them.
+    pub fn spawn(root: &Supervisor) -> Self {
+        let shared = Arc::<SharedState>::default();
+        let actor_state = Arc::clone(&shared);
+        let actor = root.child(spec(), ActorThread::Control, move |_, env| {
+            CompactorActor::new(env, Arc::clone(&actor_state))
+        });
+        Self { actor, shared }
+    }
+
+    /// Describes the running pass for `duramen ps`.
+    pub fn activity(&self) -> Option<String> {
+        let partition = self.shared.running_partition.lock().clone()?;
+        Some(format!("compacts {partition}"))
+    }
+}
+
+/// State that outlives a generation of the actor, because a running pass does too.
+#[derive(Debug, Default)]
+struct SharedState {
+    /// The thread of a pass holds this lock until it has stopped writing. A new generation waits for the same lock, so
+    /// its passes never run beside one of an earlier generation.
+    fence: Arc<tokio::sync::Mutex<()>>,
+    running_partition: Mutex<Option<String>>,
+    /// Records the passes as the worker `compactor/passes`.
+    recorder: OnceLock<Arc<Recorder>>,
+    /// Whether a panic in a pass has crashed the actor before. See [`PassPanicked`].
+    has_reported_panic: AtomicBool,
+}
+
+/// Requests a pass. The reply is sent when the pass can no longer write.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct QueuePass {
+    pub task: PassTask,
+    pub reply: Reply<PassOutcome>,
+}
+
+/// Ends a queued pass without waiting for its turn. A running pass checks its flag itself.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub(crate) struct CancelPass {
+    /// The [`PassTask::cancel`] flag of the pass, which the sender has set.
+    pub cancel: Arc<AtomicBool>,
+}
+
+/// A pass has panicked, and its replica has been told that it failed.
+///
+/// Only the first such panic on a node crashes the actor, so that a crash report is written. If all did, a few replicas
+/// with bad data would use up the restart limit, and no other replica would be compacted any more.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+struct PassPanicked {
+    exit: ExitReason,
+}
+
+pub(crate) struct CompactorActor {
+    env: ActorEnv<Self>,
+    shared: Arc<SharedState>,
+    recorder: Arc<Recorder>,
+    /// Each entry holds a permit, so [`PASSES_MAX`] limits the length.
+    queue: VecDeque<QueuePass>,
+    is_waiting_for_fence: bool,
+    /// The cancel flag of the pass that this generation started last.
+    last_cancel: Option<Arc<AtomicBool>>,
+}
+
+impl CompactorActor {
+    fn new(env: ActorEnv<Self>, shared: Arc<SharedState>) -> Self {
+        let recorder = Arc::clone(shared.recorder.get_or_init(|| env.recorder().below("passes")));
+        Self {
+            env,
+            shared,
+            recorder,
+            queue: VecDeque::new(),
+            is_waiting_for_fence: false,
+            last_cancel: None,
         }
-        queue.tasks.push_back(task);
-        Ok(())
     }
 
-    /// Drops the pass that this flag ends, unless it has begun. Returns whether it did.
-    pub(crate) fn withdraw(&self, cancel: &Arc<AtomicBool>) -> bool {
-        let mut queue = self.queue.lock();
-        let place = queue.tasks.iter().position(|task| Arc::ptr_eq(&task.cancel, cancel));
-        place.and_then(|place| queue.tasks.remove(place)).is_some()
+    /// Starts the next queued pass as soon as no pass is running.
+    fn schedule_next(&mut self, context: &mut Context<Self>) {
+        if self.is_waiting_for_fence || self.queue.is_empty() {
+            return;
+        }
+        self.is_waiting_for_fence = true;
+        let locked = Arc::clone(&self.shared.fence).lock_owned().into_actor(self);
+        context.spawn(locked.map(|fence, actor, context| {
+            actor.is_waiting_for_fence = false;
+            actor.start_next(fence, context);
+            actor.schedule_next(context);
+        }));
     }
 
-    fn work(&self) {
+    fn start_next(&mut self, fence: OwnedMutexGuard<()>, context: &Context<Self>) {
+        // Skips the requests of log actors that have ended.
+        let mut requests = std::iter::from_fn(|| self.queue.pop_front());
+        let Some(request) = requests.find(|request| request.reply.is_awaited()) else { return };
+        // The thread gets the request only once it exists, so that the reply is still here if it cannot be started.
+        let (sender, receiver) = sync_channel::<PassThread>(1);
+        let started = std::thread::Builder::new().name("duramen-compact".into()).spawn(move || {
+            if let Ok(pass) = receiver.recv() {
+                pass.run();
+            }
+        });
+        if let Err(error) = started {
+            request.reply.send(request.task.not_started(error));
+            return;
+        }
+        self.last_cancel = Some(Arc::clone(&request.task.cancel));
+        let pass = PassThread {
+            request,
+            fence,
+            actor: self.env.addr(context),
+            shared: Arc::clone(&self.shared),
+            recorder: Arc::clone(&self.recorder),
+        };
+        // This does not block, because the channel has room, and it cannot fail, because the thread waits for it.
+        let _ = sender.send(pass);
+    }
+}
+
+impl Actor for CompactorActor {
+    type Context = Context<Self>;
+}
+
+impl Drop for CompactorActor {
+    /// Cancels the running pass. Its thread still sends the reply.
+    fn drop(&mut self) {
+        if let Some(cancel) = &self.last_cancel {
+            cancel.store(true, Ordering::SeqCst);
+        }
+    }
+}
+
+receives!(CompactorActor: QueuePass, CancelPass, PassPanicked);
+mail!(QueuePass, CancelPass, PassPanicked);
+
+impl fmt::Debug for QueuePass {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}({:?})", Self::NAME, self.task)
+    }
+}
+
+impl Handler<QueuePass> for CompactorActor {
+    type Result = ();
+
+    fn handle(&mut self, request: QueuePass, context: &mut Self::Context) {
+        // Its `CancelPass` may have arrived first.
+        if request.task.cancel.load(Ordering::SeqCst) {
+            request.reply.send(PassOutcome::Abandoned { has_changed: false });
+            return;
+        }
+        self.queue.push_back(request);
+        self.schedule_next(context);
+    }
+}
+
+impl Handler<CancelPass> for CompactorActor {
+    type Result = ();
+
+    fn handle(&mut self, CancelPass { cancel }: CancelPass, _: &mut Self::Context) {
+        let index = self.queue.iter().position(|queued| Arc::ptr_eq(&queued.task.cancel, &cancel));
+        if let Some(request) = index.and_then(|index| self.queue.remove(index)) {
+            request.reply.send(PassOutcome::Abandoned { has_changed: false });
+        }
+    }
+}
+
+impl Handler<PassPanicked> for CompactorActor {
+    type Result = ();
+
+    fn handle(&mut self, PassPanicked { exit }: PassPanicked, context: &mut Self::Context) {
+        if !self.shared.has_reported_panic.swap(true, Ordering::Relaxed) {
+            self.env.worker_died("pass", exit);
+            context.stop();
+        }
+    }
+}
+
+/// Everything that the thread of a pass owns.
+struct PassThread {
+    request: QueuePass,
+    fence: OwnedMutexGuard<()>,
+    actor: InstanceAddr<CompactorActor>,
+    shared: Arc<SharedState>,
+    recorder: Arc<Recorder>,
+}
+
+impl PassThread {
+    /// Runs the pass and sends its outcome. Blocks.
+    fn run(self) {
+        let Self { request: QueuePass { task, reply }, fence, actor, shared, recorder } = self;
         // Only on Linux does this leave the other threads as they are. A pass works at any priority.
         if cfg!(target_os = "linux") {
             let _ = rustix::process::nice(NICENESS);
         }
-        while let Some(task) = self.next() {
-            task.run();
+        *shared.running_partition.lock() = Some(task.partition.clone());
+        let result = contain(|| {
+            let stamp = Stamp::now(&**recorder.clock());
+            let show = || format!("RunPass({task:?})");
+            let _handled = recorder.begin_work(&stamp, "RunPass", MailLoad::default(), show);
+            task.run()
+        });
+        *shared.running_partition.lock() = None;
+        match result {
+            Ok(outcome) => reply.send(outcome),
+            Err(exit) => {
+                reply.send(task.panicked(&exit));
+                actor.complete(PassPanicked { exit });
+            }
         }
-    }
-
-    fn next(&self) -> Option<PassTask> {
-        let mut queue = self.queue.lock();
-        let task = queue.tasks.pop_front();
-        queue.has_thread = task.is_some();
-        task
-    }
-}
-
-impl fmt::Debug for Compactor {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Compactor({} passes wait)", self.queue.lock().tasks.len())
+        drop(task);
+        drop(fence);
     }
 }

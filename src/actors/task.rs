@@ -78,7 +78,7 @@ impl Actor for TaskActor {
 
     fn started(&mut self, context: &mut Self::Context) {
         let serving = (self.serve.serve)(self.drain.subscribe());
-        let serving = RECORDER.scope(Arc::clone(self.env.recorder()), serving).into_actor(self);
+        let serving = with_recorder(Arc::clone(self.env.recorder()), serving).into_actor(self);
         context.spawn(serving.map(|outcome, actor, context: &mut Context<Self>| {
             actor.finished = true;
             if let Err(reason) = outcome {
@@ -100,6 +100,14 @@ impl Actor for TaskActor {
 
 tokio::task_local! {
     static RECORDER: Arc<Recorder>;
+}
+
+/// Runs a future whose [`Step`]s are recorded by `recorder`.
+pub fn with_recorder<F: Future>(
+    recorder: Arc<Recorder>,
+    work: F,
+) -> impl Future<Output = F::Output> {
+    RECORDER.scope(recorder, work)
 }
 
 /// The recorder of the task that calls this.
@@ -129,6 +137,11 @@ impl Step {
 
     pub fn named(name: &'static str) -> Self {
         Self::begin(name, || name.to_owned())
+    }
+
+    /// Continues the message whose handler is running, for a request that is answered after its handler has returned.
+    pub fn of_current_message(recorder: &Arc<Recorder>) -> Self {
+        Self(Some((Arc::clone(recorder), Receipt::of_current())))
     }
 
     /// A step that has failed may have had its effect.

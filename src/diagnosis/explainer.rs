@@ -2,12 +2,14 @@
 //! levels, and explanations of why something waits.
 
 use crate::actors::log::{Excess, IoPool};
+use crate::actors::tiering::StoreAccess;
 use crate::backup::node::LastBackup;
 use crate::clustering::advertise::is_loopback;
 use crate::diagnosis::explain::{
     ClusterFacts, ElsewhereFacts, Explanation, Facts, Outlook, PartitionFacts, PortFacts,
     SlowedFacts, Subject, explain, symptoms,
 };
+use crate::history::runner::HistoryContext;
 use crate::hosting::groups::metrics::GroupMetrics;
 use crate::hosting::queues::failures::ResultFailures;
 use crate::integrity::Checker;
@@ -64,6 +66,9 @@ pub(crate) struct NodeExplainer {
     pub checker: Arc<Checker>,
     pub groups: GroupHealth,
     pub consumer_groups: Arc<GroupMetrics>,
+    pub history: Arc<HistoryContext>,
+    /// `None` on a node without a store.
+    pub store: Option<Arc<StoreAccess>>,
     pub results: Arc<ResultFailures>,
     pub transactions: Arc<TransactionMetrics>,
     pub invalid_requests: Arc<InvalidRequestLog>,
@@ -252,6 +257,12 @@ impl Explainer for NodeExplainer {
     }
 
     fn content(&self, path: &str) -> Option<String> {
-        path.ends_with("/coordinator").then(|| self.consumer_groups.content()).flatten()
+        let (_root, below_root) = path.split_once('/')?;
+        match below_root {
+            "coordinator" => self.consumer_groups.content(),
+            "compactor" => self.history.compactor.as_ref()?.activity(),
+            "tiering" => self.store.as_ref()?.activities.summary(),
+            _ => None,
+        }
     }
 }

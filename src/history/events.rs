@@ -181,6 +181,11 @@ pub struct Trouble {
 }
 
 impl Trouble {
+    /// A failure whose cause is neither the disk nor a damaged file.
+    pub(crate) fn failed(reason: String) -> Self {
+        Self { state: CompactionState::Failed, reason }
+    }
+
     /// `what` has failed: "the pass".
     pub fn of(what: &str, error: &LogError) -> Self {
         let cause = with_causes(error);

@@ -92,7 +92,7 @@ struct Content {
 #[derive(Debug, Default)]
 pub(crate) struct Cache {
     content: Mutex<Content>,
-    /// Wakes the task that fetches.
+    /// Wakes the tiering actor.
     pub asked: Notify,
     /// Wakes all readers that wait, when a load has ended.
     pub loaded: Notify,
@@ -181,7 +181,7 @@ impl Cache {
         !self.content.lock().waiting.is_empty()
     }
 
-    /// Forgets the loads of a task that has ended.
+    /// Forgets the loads of an earlier generation of the tiering actor.
     pub fn restart(&self) {
         self.content.lock().running.clear();
     }

@@ -1,11 +1,27 @@
 //! Explains why the old records of a tiered partition cannot be read, or do not leave the disk.
 
 use crate::diagnosis::explain::wording::blank;
-use crate::diagnosis::explain::{Explanation, PartitionFacts, Reason};
+use crate::diagnosis::explain::{Explanation, Facts, PartitionFacts, Reason};
 use duramen_api::tiering::TieringState as State;
+use duramen_supervision::State as ActorState;
 
 const MEANWHILE: &str = "appends and reads of local records go on, and no local record is removed; \
                          readers of older ones are told to try again";
+
+/// Explains a tiered partition while the node's tiering actor is quarantined. Readers of old records wait for that
+/// actor, even if the replica has no request of its own.
+pub(crate) fn quarantined(known: &PartitionFacts, facts: &Facts) -> Option<Explanation> {
+    known.tiering.as_ref()?;
+    let path = facts.tree.path.child("tiering");
+    let actor = facts.tree.children.iter().find(|child| child.path == path)?;
+    let ActorState::Quarantined { reason, .. } = &actor.state else { return None };
+    Some(Explanation {
+        sentence: format!("tiering: {path} is quarantined: {reason}"),
+        next: MEANWHILE.into(),
+        advice: format!("fix the cause, then run `duramen actor release {path}`"),
+        ..blank(known.path(), Reason::ServiceFailing)
+    })
+}
 
 /// The reason is a good one unless an operator must act.
 pub(crate) fn tiering(known: &PartitionFacts) -> Option<Explanation> {

@@ -8,6 +8,7 @@ use crate::tiering::{Cache, Load, Object, Piece, Tier};
 use bytes::Bytes;
 use duramen_api::partition::{Chunk, PartitionApi, ReadError};
 use duramen_model::{Offset, Timestamp, with_causes};
+use duramen_supervision::{ActorRef, State};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -145,7 +146,17 @@ async fn piece(tier: &Tier, wanted: Load) -> Result<(Arc<Piece>, Offset), ReadEr
             return Ok(found);
         }
         if timeout_at(until, loaded).await.is_err() {
-            return Err(Tier::not_now("the store has not sent them yet"));
+            return Err(Tier::not_now(why_not_loaded(tier)));
         }
+    }
+}
+
+fn why_not_loaded(tier: &Tier) -> &'static str {
+    let actor = tier.access.as_ref().and_then(|access| access.actor());
+    match actor.map(ActorRef::state) {
+        Some(State::Quarantined { .. }) => {
+            "this node's tiering is quarantined; `duramen explain node` says why"
+        }
+        _ => "the store has not sent them yet",
     }
 }

@@ -1,4 +1,4 @@
-//! A tiered replica as its readers and the task `tiering` see it.
+//! A tiered replica as its readers and the tiering actor see it.
 
 use crate::actors::tiering::StoreAccess;
 use crate::history::{Event, LocalRecords};

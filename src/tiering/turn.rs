@@ -54,7 +54,7 @@ pub enum StoreAnswer {
     Searched(Offset),
     /// The end of a sentence for people.
     Failed(String),
-    /// It says nothing about the store: the task has ended, or a backup has begun.
+    /// It says nothing about the store: the tiering actor has ended, or a backup has begun.
     Unanswered,
 }
 

@@ -33,7 +33,8 @@ const GOSSIP: &str = "node/membership/gossip";
 const MEMBERS: &str = "node/members";
 const TOMBSTONES: &str = "node/tombstones";
 const CONDITION: &str = "node/condition";
-const ACTORS: [&str; 25] = [
+const COMPACTOR: &str = "node/compactor";
+const ACTORS: [&str; 26] = [
     LOG,
     RAFT,
     GRPC,
@@ -59,6 +60,7 @@ const ACTORS: [&str; 25] = [
     GOSSIP,
     MEMBERS,
     TOMBSTONES,
+    COMPACTOR,
 ];
 
 /// The actors that restart together: those of a partition. All others restart alone.

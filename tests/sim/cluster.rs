@@ -42,6 +42,8 @@ pub struct Cluster {
     pub wake: watch::Sender<()>,
     pub backups: (Store, Faults),
     pub restored: RefCell<Vec<Restored>>,
+    /// The paths of the actors that do the workloads' background work. Panics and hangs hit them more often.
+    pub busy_actors: RefCell<Vec<&'static str>>,
     /// The store of tiered topics.
     tier: Faults,
     filter: LogFilter,
@@ -64,6 +66,7 @@ impl Cluster {
             backups: Store::in_memory(),
             tier: Store::in_memory().1,
             restored,
+            busy_actors: RefCell::default(),
             filter,
             members,
             excuses,

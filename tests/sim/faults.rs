@@ -203,7 +203,7 @@ impl Fault {
                 self.trouble_disk(cluster, node, DiskTrouble::Failing { one_in }).await;
             }
             FaultKind::Decay => decay::decay_and_repair(cluster, node, *lasts, chance).await,
-            FaultKind::Panic | FaultKind::Hang => self.hit_actor(cluster, node).await,
+            FaultKind::Panic | FaultKind::Hang => self.hit_actor(cluster, node, chance).await,
             FaultKind::StoresAway => {
                 let set = |is_away| move || cluster.set_stores_away(is_away);
                 self.during(cluster, set(true), set(false)).await;
@@ -241,7 +241,7 @@ impl Fault {
         self.during(cluster, set(Some(trouble)), set(None)).await;
     }
 
-    async fn hit_actor(&self, cluster: &Cluster, node: usize) {
+    async fn hit_actor(&self, cluster: &Cluster, node: usize, chance: &mut Chance) {
         let Some(process) = cluster.process(node) else { return };
         let (fault, lasts) = match self.kind {
             FaultKind::Hang => {
@@ -251,7 +251,10 @@ impl Fault {
         };
         let _excused = cluster.excuse(node, Excuse::Crashes);
         process.state().has_hung |= self.kind == FaultKind::Hang;
-        process.state().fault = Some((fault, "", self.seed));
+        let busy_actors = cluster.busy_actors.borrow().clone();
+        let path =
+            if !busy_actors.is_empty() && chance.coin() { pick(chance, &busy_actors) } else { "" };
+        process.state().fault = Some((fault, path, self.seed));
         until(AIM_MAX, || process.state().fault.is_none()).await;
         process.state().fault = None;
         until(lasts, || cluster.process(node).is_none()).await;

@@ -13,6 +13,10 @@ use std::time::Duration;
 /// A node looks this often for requests. Waking it would touch its runtime, which may have been killed.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
+/// How long a fault waits for its actor to have a request, and how often it checks.
+const REQUEST_WAIT_MAX: Duration = Duration::from_millis(500);
+const REQUEST_POLL_INTERVAL: Duration = Duration::from_millis(2);
+
 #[derive(Debug, Clone, Copy)]
 pub enum Port {
     Rpc = 8400,
@@ -137,7 +141,24 @@ async fn inject(
         paths.retain(|path| !path.to_string().contains("partitions/"));
     }
     let path = crate::plan::pick(chance, &Vec::from_iter(&paths));
+    // The compactor and tiering are idle most of the time, and their crashes matter most during a request.
+    if ["node/compactor", "node/tiering"].contains(&path.as_str()) {
+        wait_for_request(node, path).await;
+    }
     story::say(format!("n{number}: {fault:?} in {path}"));
     // The actor may be between two instances.
     let _ = node.tree().inject(path, fault).await;
+}
+
+/// Waits until the actor has a request in progress, but not for long.
+async fn wait_for_request(node: &Node, path: &ActorPath) {
+    let is_busy = || node.tree().status().find(path).is_some_and(|actor| actor.in_flight > 0);
+    let busy = async {
+        while !is_busy() {
+            tokio::time::sleep(REQUEST_POLL_INTERVAL).await;
+        }
+    };
+    if tokio::time::timeout(REQUEST_WAIT_MAX, busy).await.is_ok() {
+        story::count("faults that hit the compactor or tiering during a request", 1);
+    }
 }

@@ -1,46 +1,47 @@
-//! How the replicas of a node reach the task `tiering`: by its cache, and by a queue of requests.
+//! What the replicas of a node share for tiering: the reference to the actor, their turns, and the cache.
 
-use crate::actors::log::LogActor;
-use crate::history::Event;
-use crate::history::runner::HistoryEvent;
-use crate::partition::published::Published;
-use crate::tiering::{Cache, StoreAnswer, StoreRequest};
-use duramen_supervision::InstanceAddr;
-use parking_lot::Mutex;
-use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use super::activities::Activities;
+use super::{TieringActor, UPLOADS_MAX};
+use crate::tiering::Cache;
+use duramen_supervision::ActorRef;
+use std::sync::{Arc, OnceLock};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Uploads at a time.
-const UPLOADS_MAX: usize = 2;
-/// Partitions whose objects are listed or deleted at a time, beside those.
+/// The limit for replicas that list or delete objects at a time, beside those that upload.
 const UPKEEP_MAX: usize = 8;
 
-/// One for each node with a store.
+/// One for each node with a store. It outlives restarts of the tiering actor.
 #[derive(Debug)]
 pub(crate) struct StoreAccess {
     pub cache: Cache,
+    pub activities: Activities,
+    /// Set after the partitions are built, because the actor needs their registry, and before any actor runs.
+    actor: OnceLock<ActorRef<TieringActor>>,
     upkeep: Arc<Semaphore>,
     uploads: Arc<Semaphore>,
-    /// Each has room in one of the two, which bounds this.
-    orders: Mutex<VecDeque<(StoreRequest, Order)>>,
-    ordered: Notify,
 }
 
 impl Default for StoreAccess {
     fn default() -> Self {
         Self {
             cache: Cache::default(),
+            activities: Activities::default(),
+            actor: OnceLock::new(),
             upkeep: Arc::new(Semaphore::new(UPKEEP_MAX)),
             uploads: Arc::new(Semaphore::new(UPLOADS_MAX)),
-            orders: Mutex::default(),
-            ordered: Notify::new(),
         }
     }
 }
 
 impl StoreAccess {
+    pub fn connect(&self, actor: ActorRef<TieringActor>) {
+        self.actor.get_or_init(|| actor);
+    }
+
+    pub fn actor(&self) -> Option<&ActorRef<TieringActor>> {
+        self.actor.get()
+    }
+
     /// Waits for room for a replica's turn. Replicas get it in the order in which they ask.
     pub fn room(
         &self,
@@ -48,58 +49,5 @@ impl StoreAccess {
     ) -> impl Future<Output = Option<OwnedSemaphorePermit>> + use<> {
         let room = Arc::clone(if may_upload { &self.uploads } else { &self.upkeep });
         async { room.acquire_owned().await.ok() }
-    }
-
-    pub fn order(&self, request: StoreRequest, order: Order) {
-        self.orders.lock().push_back((request, order));
-        self.ordered.notify_one();
-    }
-
-    pub(super) async fn next_order(&self) -> (StoreRequest, Order) {
-        loop {
-            if let Some(next) = self.orders.lock().pop_front() {
-                return next;
-            }
-            self.ordered.notified().await;
-        }
-    }
-}
-
-/// Who waits for the answer to a request. If it is dropped, as when the task restarts, it answers by itself.
-#[derive(Debug)]
-pub(crate) struct Order {
-    /// Weak, because the replica holds the queue.
-    published: Weak<Published>,
-    to: InstanceAddr<LogActor>,
-    is_over: Arc<AtomicBool>,
-    answer: StoreAnswer,
-    _room: Vec<Arc<OwnedSemaphorePermit>>,
-}
-
-impl Order {
-    pub fn new(
-        published: &Arc<Published>,
-        to: InstanceAddr<LogActor>,
-        is_over: Arc<AtomicBool>,
-        room: Vec<Arc<OwnedSemaphorePermit>>,
-    ) -> Self {
-        let (published, answer) = (Arc::downgrade(published), StoreAnswer::Unanswered);
-        Self { published, to, is_over, answer, _room: room }
-    }
-
-    /// The replica, unless the actor that asked has ended.
-    pub(super) fn replica(&self) -> Option<Arc<Published>> {
-        self.published.upgrade().filter(|_| !self.is_over.load(Ordering::SeqCst))
-    }
-
-    pub(super) fn answer(mut self, answer: StoreAnswer) {
-        self.answer = answer;
-    }
-}
-
-impl Drop for Order {
-    fn drop(&mut self) {
-        let answer = std::mem::replace(&mut self.answer, StoreAnswer::Unanswered);
-        self.to.complete(HistoryEvent(Event::Store(answer)));
     }
 }

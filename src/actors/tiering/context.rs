@@ -1,5 +1,4 @@
-//! The task `tiering`, which makes all requests of a node to its object store. It has a thread of its own, and exists
-//! only on a node with a store.
+//! What the tiering actor needs from the node, and the work that it does without a request.
 
 use super::StoreAccess;
 use super::marking::Candidate;
@@ -33,16 +32,20 @@ pub(crate) struct Tiering {
 }
 
 impl Tiering {
-    pub async fn run(self) {
+    /// Waits until requests to the store may be made, and returns the cluster's id. Returns `None` if the node stops.
+    pub(super) async fn wait_for_cluster(&self) -> Option<String> {
         let mut catalogues = self.control.watch();
         let founded = catalogues.wait_for(|catalogue| catalogue.is_founded()).await;
-        let Ok(cluster) = founded.map(|catalogue| catalogue.cluster_id.clone()) else { return };
+        let cluster = founded.map(|catalogue| catalogue.cluster_id.clone()).ok()?;
         self.until_marker_is_known().await;
+        Some(cluster)
+    }
+
+    pub(super) async fn run_background_work(&self, cluster: &str) {
         tokio::join!(
-            self.try_store(&cluster),
-            self.serve_orders(&cluster),
-            self.serve_loads(&cluster),
-            self.remove_deleted_topics(&cluster),
+            self.try_store(cluster),
+            self.serve_loads(cluster),
+            self.remove_deleted_topics(cluster),
         );
     }
 }

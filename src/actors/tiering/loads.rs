@@ -56,8 +56,11 @@ impl Tiering {
 
     async fn load(&self, cluster: &str, load: Load, index: Option<Arc<ColdIndex>>) {
         let key = format!("{}/{}", partition_prefix(cluster, load.group), load.object.name());
-        let step = Step::begin("LoadObject", || format!("LoadObject({key}, from {})", load.from));
+        let description = format!("LoadObject({key}, from {})", load.from);
+        let step = Step::begin("LoadObject", || description.clone());
+        let activity = self.access.activities.begin(description);
         let outcome = self.fetch(&key, &load, index).await;
+        drop(activity);
         step.end(outcome.is_ok());
         if let Some(published) = load.published.upgrade() {
             report(&published, &load, &outcome);

@@ -1,11 +1,159 @@
-//! Makes all requests of a node to its object store. [`crate::tiering`] decides which requests a replica needs.
+//! The tiering actor. It makes all requests of a node to its object store, on a thread of its own, and exists only on a
+//! node with a store. [`crate::tiering`] decides which requests a replica needs.
+//!
+//! Every `CallStore` ends exactly once for its replica: with a response, or with an error if the actor crashes or its
+//! thread is abandoned. The replica's state machine then decides when to try again.
 
 mod access;
+mod activities;
 mod context;
 mod deleted;
 mod loads;
 mod marking;
 mod requests;
 
-pub(crate) use access::{Order, StoreAccess};
+pub(crate) use access::StoreAccess;
 pub(crate) use context::Tiering;
+
+use super::task::{self, Step, with_recorder};
+use crate::partition::published::Published;
+use crate::tiering::{StoreAnswer, StoreRequest};
+use actix::prelude::*;
+use duramen_observe::Mail;
+use duramen_supervision::{ActorEnv, Admission, ChildSpec, Reply, receives};
+use std::fmt;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+use tokio::sync::{OnceCell, Semaphore};
+
+/// The limit for requests in progress. Each replica has at most one, and only during its turn.
+const REQUESTS_MAX: usize = 1 << 16;
+/// The limit for concurrent uploads, each of which holds its object in memory.
+const UPLOADS_MAX: usize = 2;
+
+/// Restart policy: always. Replicas repeat their requests.
+pub(crate) fn spec(shutdown_grace: Duration) -> ChildSpec {
+    ChildSpec {
+        admission: Admission { messages_max: REQUESTS_MAX, bytes_max: usize::MAX },
+        mailbox_len_max: REQUESTS_MAX,
+        ..task::spec("tiering", shutdown_grace)
+    }
+}
+
+/// A replica's request to the store. Taps and metrics know it by the name of the request, such as `Upload`.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct CallStore {
+    pub request: StoreRequest,
+    pub replica: Arc<Published>,
+    pub reply: Reply<StoreAnswer>,
+}
+
+impl Mail for CallStore {
+    const NAME: &'static str = "CallStore";
+
+    fn name(&self) -> &'static str {
+        self.request.name()
+    }
+}
+
+impl fmt::Debug for CallStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let partition = self.replica.tier().map_or("", |tier| &tier.name);
+        write!(f, "{:?} for {partition}", self.request)
+    }
+}
+
+pub(crate) struct TieringActor {
+    env: ActorEnv<Self>,
+    state: Rc<GenerationState>,
+}
+
+/// The state that the futures of one generation share.
+struct GenerationState {
+    tiering: Tiering,
+    /// Set once requests may be made. `None` inside means that the node is stopping.
+    cluster_id: OnceCell<Option<String>>,
+    /// The replicas' turns limit uploads too, but a log actor that ends gives up its turn while its upload goes on.
+    uploads: Semaphore,
+}
+
+impl TieringActor {
+    pub fn new(env: ActorEnv<Self>, tiering: Tiering) -> Self {
+        // An abandoned thread still holds the entries of its requests.
+        tiering.access.activities.clear();
+        let state = GenerationState {
+            tiering,
+            cluster_id: OnceCell::new(),
+            uploads: Semaphore::new(UPLOADS_MAX),
+        };
+        Self { env, state: Rc::new(state) }
+    }
+}
+
+impl GenerationState {
+    async fn cluster_id(&self) -> Option<&str> {
+        self.cluster_id.get_or_init(|| self.tiering.wait_for_cluster()).await.as_deref()
+    }
+
+    async fn run_background_work(&self) {
+        if let Some(cluster_id) = self.cluster_id().await {
+            self.tiering.run_background_work(cluster_id).await;
+        }
+    }
+
+    async fn execute(&self, request: StoreRequest, replica: &Arc<Published>) -> StoreAnswer {
+        let Some(cluster_id) = self.cluster_id().await else { return StoreAnswer::Unanswered };
+        let _upload_permit = match &request {
+            StoreRequest::Upload(_) => self.uploads.acquire().await.ok(),
+            _ => None,
+        };
+        self.tiering.execute(cluster_id, request, replica).await
+    }
+}
+
+impl Actor for TieringActor {
+    type Context = Context<Self>;
+
+    fn started(&mut self, context: &mut Self::Context) {
+        let state = Rc::clone(&self.state);
+        let work = async move { state.run_background_work().await };
+        let work = with_recorder(Arc::clone(self.env.recorder()), work).into_actor(self);
+        context.spawn(work.map(|(), _, context: &mut Context<Self>| context.stop()));
+    }
+}
+
+receives!(TieringActor: CallStore);
+
+impl Handler<CallStore> for TieringActor {
+    type Result = ();
+
+    fn handle(&mut self, message: CallStore, context: &mut Self::Context) {
+        let description = format!("{message:?}");
+        let CallStore { request, replica, reply } = message;
+        let step = Step::of_current_message(self.env.recorder());
+        let state = Rc::clone(&self.state);
+        let work = async move {
+            let activity = state.tiering.access.activities.begin(description);
+            let mut execution = pin!(state.execute(request, &replica));
+            // This is the fence. A replica stops waiting before it sends its next request, so a request that it has
+            // given up makes no further call to the store, even if an abandoned thread wakes up again.
+            let response = poll_fn(|task_context| {
+                if reply.is_awaited() {
+                    execution.as_mut().poll(task_context)
+                } else {
+                    Poll::Ready(StoreAnswer::Unanswered)
+                }
+            })
+            .await;
+            drop(activity);
+            step.end(!matches!(response, StoreAnswer::Failed(_)));
+            reply.send(response);
+        };
+        context.spawn(work.into_actor(self));
+    }
+}

@@ -1,8 +1,7 @@
-//! Makes the requests that the replicas have ordered, and answers them.
+//! Carries out the replicas' requests to the store.
 
-use super::Order;
 use super::context::{LONG_REQUEST_MAX, REQUEST_MAX, Tiering, request};
-use crate::actors::task::{Step, blocking};
+use crate::actors::task::blocking;
 use crate::partition::published::Published;
 use crate::tiering::{
     Listing, Object, StoreAnswer, StoreRequest, Tier, conflict_name, list_again, partition_prefix,
@@ -11,8 +10,6 @@ use crate::tiering::{
 use bytes::Bytes;
 use duramen_api::partition::PartitionApi;
 use duramen_model::{Offset, with_causes};
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,25 +20,15 @@ use tokio::time::timeout;
 const CONFIRM_MAX: Duration = Duration::from_secs(2);
 
 impl Tiering {
-    pub(super) async fn serve_orders(&self, cluster: &str) {
-        let mut running = FuturesUnordered::new();
-        loop {
-            tokio::select! {
-                Some(()) = running.next() => {}
-                (asked, order) = self.access.next_order() => {
-                    running.push(self.serve(cluster, asked, order));
-                }
-            }
-        }
-    }
-
-    async fn serve(&self, cluster: &str, asked: StoreRequest, order: Order) {
-        let Some(published) = order.replica() else { return };
-        let Some(tier) = published.tier() else { return };
-        let step = Step::begin(asked.name(), || format!("{asked:?} for {}", tier.name));
-        let answer = Work { node: self, cluster, published: &published, tier }.make(asked).await;
-        step.end(answer.is_ok());
-        order.answer(answer.unwrap_or_else(StoreAnswer::Failed));
+    pub(super) async fn execute(
+        &self,
+        cluster: &str,
+        request: StoreRequest,
+        published: &Arc<Published>,
+    ) -> StoreAnswer {
+        let Some(tier) = published.tier() else { return StoreAnswer::Unanswered };
+        let work = Work { node: self, cluster, published, tier };
+        work.make(request).await.unwrap_or_else(StoreAnswer::Failed)
     }
 }
 

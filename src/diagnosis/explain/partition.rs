@@ -70,7 +70,8 @@ pub(super) fn partition_at(
     found.extend(super::retention::held_back(known));
     found.extend(super::journal::kept_for(known.name(), facts));
     let too_large = super::retention::too_large(known, facts);
-    let mut tiering = crate::tiering::explain::tiering(known);
+    let mut tiering = crate::tiering::explain::quarantined(known, facts)
+        .or_else(|| crate::tiering::explain::tiering(known));
     found.extend(tiering.take_if(|finding| !finding.reason.is_well()));
     let mut index = super::table::index(known);
     found.extend(index.take_if(|finding| !finding.reason.is_well()));

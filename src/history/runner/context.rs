@@ -31,7 +31,8 @@ pub(crate) trait ColdPeers: Send + Sync {
 /// One for each node.
 #[derive(Default)]
 pub(crate) struct HistoryContext {
-    pub(super) compactor: Arc<Compactor>,
+    /// `None` for a log outside a node. Such a log has no cluster either, and so never requests a pass.
+    pub compactor: Option<Compactor>,
     pub holds: Holds,
     pub names: Names,
     /// Weak, because the cluster's parts hold the replicas, which hold this.
@@ -45,8 +46,13 @@ pub(crate) struct HistoryContext {
 }
 
 impl HistoryContext {
-    pub fn new(names: Names) -> Self {
-        Self { names, awaits_settings: AtomicBool::new(true), ..Self::default() }
+    pub fn new(names: Names, compactor: Compactor) -> Self {
+        Self {
+            compactor: Some(compactor),
+            names,
+            awaits_settings: AtomicBool::new(true),
+            ..Self::default()
+        }
     }
 
     pub fn connect(&self, peers: Weak<dyn ColdPeers>) {

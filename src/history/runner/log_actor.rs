@@ -1,15 +1,15 @@
 //! Runs the state machine in the log actor: gathers the facts for each event, publishes the state, and starts the work.
 
 use super::pass::PassTask;
-use super::{CopyTask, Session, WrittenFile};
+use super::{CopyTask, Session, WrittenFile, calls};
+use crate::actors::compactor::{CancelPass, CompactorActor};
 use crate::actors::log::jobs::Job;
 use crate::actors::log::{LogActor, LogConfig, LogPlan};
-use crate::actors::tiering::{Order, StoreAccess};
+use crate::actors::tiering::StoreAccess;
 use crate::history::{
     ColdSource, Command, CopyOutcome, Event, Facts, Followers, History, Housekeeping, LocalRecords,
     PassOutcome,
 };
-use crate::log::LogError;
 use crate::log::cold::ColdList;
 use crate::log::compact::Progress;
 use crate::partition::published::Phase;
@@ -71,7 +71,7 @@ pub(crate) struct Runner {
     /// Ends the pass or the copy; there is one of them at most.
     cancel: Option<Arc<AtomicBool>>,
     /// The room for requests to the store that the current turn has got.
-    room: Vec<Arc<OwnedSemaphorePermit>>,
+    room: Vec<OwnedSemaphorePermit>,
     /// The timer for [`Event::Look`], and the time that it was set to.
     look: Option<(SpawnHandle, Duration)>,
 }
@@ -178,10 +178,10 @@ impl LogActor {
                 Command::AskReplicas => self.plan.shared.history.expiry_asked.notify_one(),
                 Command::Pass { until, kept_from } => self.queue_pass(until, kept_from, context),
                 Command::Copy(source) => self.queue_copy(source, context),
-                Command::Cancel => self.cancel(context),
+                Command::Cancel => self.cancel(),
                 Command::LookIn(time) => self.look_in(time, context),
                 Command::AwaitTurn { may_upload } => self.await_turn(may_upload, context),
-                Command::Store(request) => self.order(request),
+                Command::Store(request) => self.call_store(request, context),
                 Command::EndTurn => self.history.room.clear(),
                 Command::WakeReaders => self.plan.published.readers().changed(),
                 Command::Note(note) => self.note(note),
@@ -197,6 +197,7 @@ impl LogActor {
     }
 
     fn queue_pass(&mut self, until: Offset, kept_from: Offset, context: &mut Context<Self>) {
+        let Some(compactor) = self.compactor().cloned() else { return self.end_pass(context) };
         let Some(((session, cancel), log)) = self.begin_work().zip(self.plan.published.view())
         else {
             return self.end_pass(context);
@@ -206,21 +207,32 @@ impl LogActor {
         // An index may have begun since the pass was decided.
         let kept_from = kept_from.min(self.plan.published.compactable());
         let rules = self.config.rules.clone();
-        let task = PassTask {
-            session: Arc::clone(&session),
-            cancel,
-            log,
-            rules,
-            until,
-            kept_from,
-            aborted,
-        };
-        if let Err(source) = session.node().compactor.submit(task) {
-            let file = self.plan.directory.display().to_string();
-            let error = LogError::WriteFailed { action: "start of a thread", file, source };
-            let outcome = PassOutcome::Failed(session.trouble("the pass", &error));
-            session.report(Event::PassEnded(outcome));
-        }
+        let partition = self.partition_name().to_owned();
+        let task = PassTask { partition, session, cancel, log, rules, until, kept_from, aborted };
+        self.report_when_done(calls::run_pass(compactor, task), Event::PassEnded, context);
+    }
+
+    fn compactor(&self) -> Option<&ActorRef<CompactorActor>> {
+        self.plan.shared.history.compactor.as_ref().map(|compactor| &compactor.actor)
+    }
+
+    /// Returns `users/0` for the actor `node/partitions/users/0/log`.
+    fn partition_name(&self) -> &str {
+        let path = self.env.path().as_str();
+        let path = path.strip_suffix("/log").unwrap_or(path);
+        path.split_once("/partitions/").map_or(path, |(_, name)| name)
+    }
+
+    /// Delivers the outcome of a request through the mailbox, so after all that the work itself has reported.
+    fn report_when_done<T: 'static>(
+        &self,
+        request: impl Future<Output = T> + 'static,
+        event: fn(T) -> Event,
+        context: &mut Context<Self>,
+    ) {
+        let address = self.env.addr(context);
+        let report = async move { address.complete(HistoryEvent(event(request.await))) };
+        context.spawn(report.into_actor(self));
     }
 
     fn end_pass(&self, context: &mut Context<Self>) {
@@ -242,12 +254,15 @@ impl LogActor {
         }
     }
 
-    fn cancel(&mut self, context: &mut Context<Self>) {
+    fn cancel(&self) {
         let Some(cancel) = &self.history.cancel else { return };
         cancel.store(true, Ordering::SeqCst);
         // A copy must not wait for the passes of other partitions.
-        if self.plan.shared.history.compactor.withdraw(cancel) {
-            self.end_pass(context);
+        if !self.history.state.is_copying()
+            && let Some(compactor) = self.compactor()
+        {
+            // A compactor that rejects this has dropped its queue, or ends the pass when its turn comes.
+            let _ = compactor.tell(CancelPass { cancel: Arc::clone(cancel) });
         }
     }
 
@@ -271,18 +286,15 @@ impl LogActor {
     fn await_turn(&mut self, may_upload: bool, context: &mut Context<Self>) {
         let Some(room) = self.store_access().map(|access| access.room(may_upload)) else { return };
         context.spawn(room.into_actor(self).map(move |room, actor, context| {
-            actor.history.room.extend(room.map(Arc::new));
+            actor.history.room.extend(room);
             actor.step(Event::StoreTurn { may_upload }, context);
         }));
     }
 
-    fn order(&self, request: StoreRequest) {
-        let Some((access, session)) = self.store_access().zip(self.history.session.as_ref()) else {
-            return;
-        };
-        let (reports, published) = (&session.worker.reports, &self.plan.published);
-        let (to, is_over) = (reports.log.clone(), Arc::clone(&reports.is_over));
-        access.order(request, Order::new(published, to, is_over, self.history.room.clone()));
+    fn call_store(&self, request: StoreRequest, context: &mut Context<Self>) {
+        let Some(tiering) = self.store_access().and_then(|access| access.actor()) else { return };
+        let call = calls::call_store(tiering.clone(), request, Arc::clone(&self.plan.published));
+        self.report_when_done(call, Event::Store, context);
     }
 
     fn note(&self, note: Note) {

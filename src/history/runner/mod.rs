@@ -4,6 +4,7 @@
 //! copies ([`copy`]) only write files that are not listed. The list changes in jobs of the log alone ([`list`]), so in
 //! one order with the log's own changes. [`crate::actors::tiering`] makes the requests to the store.
 
+mod calls;
 mod context;
 mod copy;
 mod list;

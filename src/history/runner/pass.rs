@@ -1,21 +1,22 @@
-//! Runs one pass of a replica on the compactor's thread.
+//! Runs one pass of a replica, on a thread that the compactor starts.
 
 use super::Session;
 use crate::actors::log::Work;
 use crate::actors::log::jobs::Report;
-use crate::actors::log::worker::Stop;
-use crate::history::{Event, PassOutcome};
+use crate::history::{Event, PassOutcome, Trouble};
 use crate::log::cold::Change;
 use crate::log::compact::{Pass, Rules, Step};
 use crate::log::producers::Aborted;
 use crate::log::{LogError, LogView};
 use duramen_model::Offset;
+use duramen_supervision::ExitReason;
 use parking_lot::Mutex;
-use slog::info;
+use slog::{error, info};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
+use std::{fmt, io};
 
 /// How often a pass that waits for its job checks whether the log has ended. A thread that hangs keeps the job.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
@@ -31,6 +32,8 @@ pub(crate) struct WrittenFile {
 
 /// A pass that waits for the compactor.
 pub(crate) struct PassTask {
+    /// As `TOPIC/N`.
+    pub partition: String,
     pub session: Arc<Session>,
     pub cancel: Arc<AtomicBool>,
     pub log: Arc<LogView>,
@@ -43,15 +46,35 @@ pub(crate) struct PassTask {
     pub aborted: Aborted,
 }
 
+impl fmt::Debug for PassTask {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} until {}", self.partition, self.until)
+    }
+}
+
 impl PassTask {
-    /// Blocks. A panic restarts the partition.
-    pub fn run(self) {
-        self.session.worker.run(|| -> Result<(), Stop> {
-            if let Some(_inside) = self.session.enter() {
-                self.session.report(Event::PassEnded(self.run_inside()));
-            }
-            Ok(())
-        });
+    /// Runs the pass inside the replica's fence. Blocks. A pass writes only files that are not listed, so a panic in it
+    /// leaves the replica intact.
+    pub fn run(&self) -> PassOutcome {
+        match self.session.enter() {
+            Some(_inside) => self.run_inside(),
+            None => PassOutcome::Abandoned { has_changed: false },
+        }
+    }
+
+    /// Logs that the thread of the pass could not be started, and returns the outcome for the replica.
+    pub fn not_started(&self, source: io::Error) -> PassOutcome {
+        let file = self.session.worker.plan.directory.display().to_string();
+        let error = LogError::WriteFailed { action: "start of a thread", file, source };
+        PassOutcome::Failed(self.session.trouble("the pass", &error))
+    }
+
+    /// Logs a panic of the pass, and returns the outcome for the replica.
+    pub fn panicked(&self, exit: &ExitReason) -> PassOutcome {
+        error!(self.session.worker.plan.logger, "the pass panicked"; "error" => %exit);
+        PassOutcome::Failed(Trouble::failed(format!(
+            "the pass failed, and is tried again: it {exit}"
+        )))
     }
 
     fn run_inside(&self) -> PassOutcome {

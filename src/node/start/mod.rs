@@ -9,6 +9,7 @@ mod services;
 mod tests;
 
 use super::{ClusterView, MirrorPlan, Node, Surroundings, housekeeping};
+use crate::actors::compactor::Compactor;
 use crate::actors::log::IoPool;
 use crate::actors::replicator::Peers;
 use crate::backup::restore::uploads::Uploads;
@@ -226,6 +227,7 @@ impl Base {
         let root = Supervisor::new(spec, environment(&clock, seed, &logger, &hub, &crashes));
         let (shards, peers) = (Shards::new(&root, &settings), Arc::<Peers>::default());
         let leadership = Arc::new(Leadership::new(Arc::clone(&clock)));
+        let compactor = Compactor::spawn(&root);
         let partition_context = PartitionContext {
             settings: Arc::clone(&settings),
             uploads: Arc::new(Uploads::new(Arc::clone(&disk), Arc::clone(&space), &settings)),
@@ -237,7 +239,7 @@ impl Base {
             shard: shards.thread(0),
             shards,
             io_pool: Arc::new(IoPool::new(files, journal)),
-            history: Arc::new(HistoryContext::new(leadership.names().clone())),
+            history: Arc::new(HistoryContext::new(leadership.names().clone(), compactor)),
             index_memory: Arc::new(IndexMemory::new(settings.tables.index_bytes_max.len())),
             store: settings.store.url.as_ref().map(|_| Arc::default()),
             suspects: Arc::default(),
@@ -499,6 +501,8 @@ impl Base {
             partitions: metrics.partitions.clone(),
             groups,
             consumer_groups: Arc::clone(&metrics.groups),
+            history: Arc::clone(&self.partition_context.history),
+            store: self.partition_context.store.clone(),
             checker: Arc::clone(&metrics.checker),
             results: Arc::clone(&metrics.queue.failures),
             transactions: Arc::clone(&metrics.transactions),

@@ -1,7 +1,7 @@
 //! Starts the replicated services. A new service is a function here.
 
 use super::Base;
-use crate::actors::tiering::Tiering;
+use crate::actors::tiering::{self, Tiering, TieringActor};
 use crate::backup::node::{NodeBackups, NodeRestores};
 use crate::hosting::directory::NodeDirectory;
 use crate::hosting::groups::NodeGroups;
@@ -15,7 +15,7 @@ use crate::replicas::Registry;
 use crate::replicas::partition::PartitionContext;
 use crate::replicas::topics::NodeTopics;
 use crate::transactions::coordinator::NodeTransactions;
-use crate::tree::{supervisor, task};
+use crate::tree::{CLOSE_GRACE, supervisor};
 use duramen_api::control::ControlApi;
 use duramen_api::directory::DirectoryApi;
 use duramen_api::ends::EndsApi;
@@ -37,7 +37,7 @@ pub(super) fn open_store(settings: &Settings) -> Result<Option<Store>, LogError>
 }
 
 impl Base {
-    /// Starts the task that moves old records to the store, if there is one.
+    /// Starts the actor that moves old records to the store, if there is one.
     pub(super) fn spawn_tiering(
         &self,
         store: Option<Store>,
@@ -51,11 +51,11 @@ impl Base {
             let all = partitions.all().into_iter();
             all.filter_map(|(_, _, local)| Some(local.started()?.handle.clone())).collect()
         };
-        let tiering = Tiering {
+        let context = Tiering {
             store,
             is_directory: self.settings.store.url.as_ref().is_some_and(Location::is_directory),
             candidate: Arc::default(),
-            access,
+            access: Arc::clone(&access),
             replicas: Arc::new(replicas),
             control: Arc::clone(control),
             holds: history.holds.clone(),
@@ -63,7 +63,10 @@ impl Base {
             logger: self.named("node/tiering"),
         };
         let thread = ActorThread::Shard(Shard::new("duramen-tiering"));
-        task::spawn_on(&self.root, "tiering", thread, move || tiering.clone().run());
+        let actor = self.root.child(tiering::spec(CLOSE_GRACE), thread, move |_, env| {
+            TieringActor::new(env, context.clone())
+        });
+        access.connect(actor);
     }
 
     /// Where the hosts of a service run. The first call adds their supervisor.

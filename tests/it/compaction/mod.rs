@@ -1,5 +1,6 @@
 //! Compacted and fixed-length topics: the newest record of each key stays, on every replica and across restarts.
 
+mod actor;
 mod alone;
 mod replicas;
 

@@ -6,6 +6,7 @@
 pub mod binary;
 pub mod bucket;
 pub mod cluster;
+pub mod inspect;
 pub mod kill;
 #[path = "../../harness/process.rs"]
 pub mod process;

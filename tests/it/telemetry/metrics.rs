@@ -146,6 +146,8 @@ fn labels_are_those_of_the_catalogue_and_name_kinds_of_actors_only() {
             "planter",
             "members",
             "tombstones",
+            "compactor",
+            "passes",
             "check",
             "access",
             "alerts",

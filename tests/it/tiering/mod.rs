@@ -1,6 +1,7 @@
 //! Tiered topics: old records leave the disk only when the store has them, and no reader takes a store that is away
 //! or damaged for records that are gone.
 
+mod actor;
 mod alone;
 mod limits;
 mod marker;

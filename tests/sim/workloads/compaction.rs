@@ -23,6 +23,7 @@ pub const KIND: Kind = Kind {
     needs_fixed_members: false,
     counters: &[REMOVED],
     create: |cluster, mut chance| {
+        cluster.busy_actors.borrow_mut().push("node/compactor");
         let (writes, served_at) = Default::default();
         Box::new(Compaction { cluster, seed: chance.next_u64(), writes, served_at })
     },

@@ -38,7 +38,10 @@ pub const KIND: Kind = Kind {
 pub const TIERED: Kind = Kind {
     name: "tiering",
     fits: |shape| shape.has_store,
-    create: |cluster, chance| Records::create(cluster, ("tiered", TIERING), 16_000, chance),
+    create: |cluster, chance| {
+        cluster.busy_actors.borrow_mut().push("node/tiering");
+        Records::create(cluster, ("tiered", TIERING), 16_000, chance)
+    },
     ..KIND
 };
 

@@ -1,0 +1,53 @@
+//! The requests to the store that are in progress, for `duramen ps`.
+
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// How many requests a summary names.
+const SHOWN_MAX: usize = 4;
+
+/// Descriptions of the requests in progress, the oldest first.
+#[derive(Debug, Default)]
+pub(crate) struct Activities {
+    next_id: AtomicU64,
+    descriptions: Mutex<BTreeMap<u64, String>>,
+}
+
+/// Keeps a request listed until it is dropped.
+#[derive(Debug)]
+pub(crate) struct ActivityGuard<'a> {
+    activities: &'a Activities,
+    id: u64,
+}
+
+impl Activities {
+    pub fn begin(&self, description: String) -> ActivityGuard<'_> {
+        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
+        self.descriptions.lock().insert(id, description);
+        ActivityGuard { activities: self, id }
+    }
+
+    pub fn clear(&self) {
+        self.descriptions.lock().clear();
+    }
+
+    /// Names the oldest requests in one line. Returns `None` if there are none.
+    pub fn summary(&self) -> Option<String> {
+        let descriptions = self.descriptions.lock();
+        if descriptions.is_empty() {
+            return None;
+        }
+        let mut parts: Vec<String> = descriptions.values().take(SHOWN_MAX).cloned().collect();
+        if descriptions.len() > SHOWN_MAX {
+            parts.push(format!("and {} more", descriptions.len() - SHOWN_MAX));
+        }
+        Some(parts.join("; "))
+    }
+}
+
+impl Drop for ActivityGuard<'_> {
+    fn drop(&mut self) {
+        self.activities.descriptions.lock().remove(&self.id);
+    }
+}

@@ -1,0 +1,63 @@
+//! The log actor's requests to the compactor and to the tiering actor. Each ends with exactly one outcome, also if the
+//! other actor crashes or is quarantined.
+
+use super::pass::PassTask;
+use crate::actors::compactor::{CompactorActor, QueuePass};
+use crate::actors::tiering::{CallStore, TieringActor};
+use crate::history::{PassOutcome, Trouble};
+use crate::partition::published::Published;
+use crate::tiering::{StoreAnswer, StoreRequest};
+use duramen_observe::Mail;
+use duramen_supervision::{ActorRef, AskError, Receives, Refused, Reply};
+use std::sync::Arc;
+
+/// Has the compactor run a pass.
+pub(super) async fn run_pass(compactor: ActorRef<CompactorActor>, task: PassTask) -> PassOutcome {
+    match call(compactor, |reply| QueuePass { task, reply }).await {
+        Ok(outcome) => outcome,
+        // The pass fails instead of waiting, because retention waits while a pass is queued.
+        Err(AskError::Refused(refused)) if refused.retry_after().is_none() => {
+            PassOutcome::Failed(Trouble::failed(format!("no pass can run: {refused}")))
+        }
+        // The pass has not begun: one that has always gets a reply from its thread.
+        Err(_) => PassOutcome::Abandoned { has_changed: false },
+    }
+}
+
+/// Has the tiering actor make a request to the store.
+pub(super) async fn call_store(
+    tiering: ActorRef<TieringActor>,
+    request: StoreRequest,
+    replica: Arc<Published>,
+) -> StoreAnswer {
+    match call(tiering, |reply| CallStore { request, replica, reply }).await {
+        Ok(response) => response,
+        Err(AskError::Refused(refused @ Refused::Quarantined { .. })) => {
+            StoreAnswer::Failed(format!("no request reaches the store: {refused}"))
+        }
+        Err(_) => StoreAnswer::Unanswered,
+    }
+}
+
+/// Sends a request once the actor has started and has room for it, and waits for the response. There is no deadline: a
+/// replica must not start new work while its earlier work may still be running.
+async fn call<A, M, R>(
+    actor: ActorRef<A>,
+    make_message: impl FnOnce(Reply<R>) -> M,
+) -> Result<R, AskError>
+where
+    A: Receives<M>,
+    M: Mail,
+{
+    let (reply, pending) = loop {
+        match actor.open(0) {
+            Ok(channel) => break channel,
+            Err(refused) => match refused.retry_after() {
+                Some(pause) => tokio::time::sleep(pause).await,
+                None => return Err(refused.into()),
+            },
+        }
+    };
+    actor.tell(make_message(reply))?;
+    pending.await
+}
