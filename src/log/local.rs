@@ -1,11 +1,14 @@
-//! The records on a replica's own disk: the log, and the cold files before it. Only here does work that may block
-//! choose between the two.
+//! The records on a replica's own disk: the log, and the cold files before it. Only this file chooses between the two.
+//!
+//! Background work reads a fixed list of cold files, with `LocalReader`. Clients read with `LiveReader`, which follows
+//! changes of the list and of the log's start.
 
 use super::batch::{self, BatchHeader};
-use super::cold::ColdView;
+use super::cold::{ColdStore, ColdView};
 use super::{LogError, LogView, ReadMode, ReadOutcome};
+use arc_swap::ArcSwapOption;
 use bytes::Bytes;
-use duramen_model::Offset;
+use duramen_model::{Offset, Timestamp};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -75,6 +78,93 @@ impl LocalReader<'_> {
         };
         let ReadOutcome::Chunk(chunk) = outcome? else { return Ok(None) };
         Ok(Some(Batches { offsets: chunk.base..chunk.next, bytes: chunk.batches }))
+    }
+
+    /// About how many bytes the log has in `range`.
+    pub fn log_bytes(self, range: Range<Offset>) -> u64 {
+        let segments = self.log.segments.load();
+        let within = segments.iter().map(|segment| {
+            let extent = segment.extent();
+            let after = |offset| bytes_from(offset, segment.base..extent.next, extent.bytes);
+            after(range.start).saturating_sub(after(range.end))
+        });
+        within.sum()
+    }
+
+    /// The end of the segment that holds `offset`.
+    pub fn segment_end(self, offset: Offset) -> Offset {
+        let segments = self.log.segments.load();
+        segments.iter().map(|one| one.extent().next).find(|end| *end > offset).unwrap_or(offset)
+    }
+}
+
+/// Reads from the log, and from the current cold files before its start. A read in the log does not touch `cold`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct LiveReader<'l> {
+    pub log: &'l LogView,
+    /// Empty until the log has been recovered once.
+    pub cold: &'l ArcSwapOption<ColdStore>,
+}
+
+/// Why a [`LiveReader`] has returned no records.
+#[derive(Debug)]
+pub(crate) enum LiveReadError {
+    /// The log's start has passed the offset during the read. The records may be elsewhere now, so read again.
+    Moved,
+    /// The cold files end before the log starts, as during a reset. The records between are not known to be gone.
+    Gap,
+    /// Reading the cold files failed.
+    Cold(LogError),
+    /// Reading the log failed.
+    Log(LogError),
+}
+
+impl LiveReader<'_> {
+    /// Reads the batches from the one that holds `from`, up to `until`. Only a single batch exceeds `max_bytes`. At a
+    /// hole the chunk has no batches.
+    pub fn read(
+        self,
+        from: Offset,
+        until: Offset,
+        max_bytes: usize,
+        mode: ReadMode,
+    ) -> Result<ReadOutcome, LiveReadError> {
+        let log_start = self.log.start();
+        if from >= log_start {
+            return self.log.read_within(from, until, max_bytes, mode).map_err(
+                |error| match error {
+                    LogError::OffsetOutOfRange { .. } if from < self.log.start() => {
+                        LiveReadError::Moved
+                    }
+                    error => LiveReadError::Log(error),
+                },
+            );
+        }
+        let store = self.cold.load_full().ok_or(LiveReadError::Gap)?;
+        let until = until.min(log_start);
+        match store.read(from, until, max_bytes, mode).map_err(LiveReadError::Cold)? {
+            ReadOutcome::AtEnd if from < until => Err(LiveReadError::Gap),
+            outcome => Ok(outcome),
+        }
+    }
+
+    /// Finds the first record below `range.end` whose timestamp is `at` or later, and returns `range.end` if there is
+    /// none. The result is never below `range.start`. Blocks.
+    pub fn find_time(self, at: Timestamp, range: Range<Offset>) -> Result<Offset, LogError> {
+        loop {
+            let log_start = self.log.start();
+            if range.start < log_start
+                && let Some(store) = self.cold.load_full()
+                && let Some(found) = store.find_time(at, range.end.min(log_start))?
+            {
+                return Ok(found.max(range.start));
+            }
+            let found = self.log.find_time(at, range.end)?;
+            // If the start has moved, records have become cold between the two searches.
+            if self.log.start() == log_start {
+                return Ok(found.max(range.start));
+            }
+        }
     }
 }
 

@@ -87,7 +87,7 @@ pub use entry::{
 };
 pub use error::LogError;
 pub use local::Local;
-pub(crate) use local::LocalReader;
+pub(crate) use local::{LiveReadError, LiveReader, LocalReader};
 pub use options::LogOptions;
 pub(crate) use space::RESUME_BYTES;
 #[doc(hidden)]

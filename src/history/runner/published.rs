@@ -3,9 +3,9 @@
 use super::HistoryEvent;
 use crate::actors::log::{LogActor, LogConfig};
 use crate::history::{Event, History};
-use crate::log::Local;
 use crate::log::cold::{ColdStore, ColdView};
 use crate::log::compact::Progress;
+use crate::log::{LiveReader, Local, LogView};
 use crate::partition::published::Published;
 use arc_swap::ArcSwapOption;
 use duramen_api::compaction::{CompactionState, CompactionStatus};
@@ -52,6 +52,11 @@ impl PublishedHistory {
     /// The cold files; `None` until the log was recovered once.
     pub fn store(&self) -> Option<Arc<ColdStore>> {
         self.store.load_full()
+    }
+
+    /// Returns a reader of this log and of the cold files before it.
+    pub fn reader<'a>(&'a self, log: &'a LogView) -> LiveReader<'a> {
+        LiveReader { log, cold: &self.store }
     }
 
     /// The listed files; `None` if they cover no offset.

@@ -160,7 +160,7 @@ impl Round {
         };
         let is_joined = count == rest.len()
             && !new.is_empty()
-            && bytes + source.log_bytes(new.clone()) <= rules.file_bytes_max;
+            && bytes + source.records.log_bytes(new.clone()) <= rules.file_bytes_max;
         Some((files, first.base.max(list.start)..if is_joined { new.end } else { last.end }))
     }
 

@@ -21,7 +21,7 @@ pub(super) fn convert(
 ) -> Result<Rewritten, Stop> {
     let is_aborted = source.is_aborted;
     let (mut read_bytes, mut read_records) = (0, 0);
-    let end = source.segment_end(range.start).min(range.end);
+    let end = source.records.segment_end(range.start).min(range.end);
     let end = source.scan(range.start..end, &mut |header, batch| {
         if read_bytes > 0 && writer.bytes() >= rules.file_bytes_max {
             return Ok(false);

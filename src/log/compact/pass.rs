@@ -6,7 +6,7 @@ use super::source::{Source, Stop};
 use super::{Mode, Rules};
 use crate::log::batch::BatchHeader;
 use crate::log::cold::{Change, ColdList, ColdStore, Finished, is_older};
-use crate::log::{LogError, LogView};
+use crate::log::{LocalReader, LogError, LogView};
 use duramen_model::{Offset, Timestamp};
 use std::fmt;
 use std::ops::Range;
@@ -122,7 +122,8 @@ impl Pass {
             list.remove_before(log_start);
         }
         let progress = self.progress;
-        let mut source = Source { log: &log, cold: &view, is_aborted, go_on, progress };
+        let records = LocalReader { log: &log, cold: &view };
+        let mut source = Source { records, is_aborted, go_on, progress };
         let next = match self.rules.mode {
             Mode::ByKey => self.next_by_key(&mut source, list, now),
             Mode::Rows { .. } | Mode::DropAborted => self.next_converted(&mut source, list, now),
@@ -152,7 +153,8 @@ impl Pass {
         if range.is_empty() {
             return Ok(None);
         }
-        source.progress.total_bytes = source.progress.done_bytes + source.log_bytes(range.clone());
+        source.progress.total_bytes =
+            source.progress.done_bytes + source.records.log_bytes(range.clone());
         let writer = self.cold.writer(range.start, self.rules.shape());
         let rewritten = convert(source, writer, &self.rules, range, now)?;
         Ok((!rewritten.offsets.is_empty()).then(|| rewritten.apply(list)))
@@ -182,7 +184,8 @@ impl Pass {
                 Some(round) => round,
                 None if self.rounds > 0 && list.compacted >= self.until => return Ok(None),
                 None => {
-                    let to_read = list.size_bytes() + 2 * source.log_bytes(list.end..self.until);
+                    let to_read =
+                        list.size_bytes() + 2 * source.records.log_bytes(list.end..self.until);
                     source.progress.total_bytes = source.progress.done_bytes + to_read;
                     let bounds = (self.until, self.kept_from);
                     let round = Round::begin(source, &list, &self.rules, bounds, now)?;

@@ -1,10 +1,8 @@
-//! The batches that a step reads: from the cold files below their end, and from the log after it.
+//! Scans the batches that a step reads, and reports its progress.
 
 use super::Progress;
 use crate::log::batch::{BatchError, BatchHeader};
-use crate::log::cold::ColdView;
-use crate::log::local::bytes_from;
-use crate::log::{LocalReader, LogError, LogView};
+use crate::log::{LocalReader, LogError};
 use bytes::Bytes;
 use duramen_model::Offset;
 use std::ops::Range;
@@ -28,8 +26,7 @@ impl From<LogError> for Stop {
 pub(super) type Take<'t> = &'t mut dyn FnMut(&BatchHeader, &Bytes) -> Result<bool, LogError>;
 
 pub(super) struct Source<'s> {
-    pub log: &'s LogView,
-    pub cold: &'s ColdView,
+    pub records: LocalReader<'s>,
     pub is_aborted: &'s dyn Fn(&BatchHeader) -> bool,
     pub go_on: &'s mut dyn FnMut(Progress) -> bool,
     pub progress: Progress,
@@ -45,8 +42,7 @@ impl Source<'_> {
             if !(self.go_on)(self.progress) {
                 return Err(Stop::Cancelled);
             }
-            let reader = LocalReader { log: self.log, cold: self.cold };
-            let Some(batches) = reader.read(from, STEP_BYTES)? else { return Ok(from) };
+            let Some(batches) = self.records.read(from, STEP_BYTES)? else { return Ok(from) };
             for one in batches.each() {
                 let (header, batch) = one?;
                 if header.next_offset() > range.end || !take(&header, &batch)? {
@@ -58,23 +54,6 @@ impl Source<'_> {
             from = batches.offsets.end;
         }
         Ok(from.min(range.end))
-    }
-
-    /// About how many bytes the log has in `range`.
-    pub fn log_bytes(&self, range: Range<Offset>) -> u64 {
-        let segments = self.log.segments.load();
-        let within = segments.iter().map(|segment| {
-            let extent = segment.extent();
-            let after = |offset| bytes_from(offset, segment.base..extent.next, extent.bytes);
-            after(range.start).saturating_sub(after(range.end))
-        });
-        within.sum()
-    }
-
-    /// The end of the segment that holds `offset`.
-    pub fn segment_end(&self, offset: Offset) -> Offset {
-        let segments = self.log.segments.load();
-        segments.iter().map(|one| one.extent().next).find(|end| *end > offset).unwrap_or(offset)
     }
 }
 

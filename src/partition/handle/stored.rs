@@ -1,8 +1,8 @@
-//! Reads stored batches from the log, or from the cold files before its start.
+//! Reads stored batches for clients: from the replica's disk, or from the object store if they have left it.
 
 use super::{PartitionHandle, RETRY_AFTER};
 use crate::history::Event;
-use crate::log::{LogView, ReadMode, ReadOutcome};
+use crate::log::{LiveReadError, LogError, LogView, ReadMode, ReadOutcome};
 use bytes::Bytes;
 use duramen_api::compaction::CompactionStatus;
 use duramen_api::partition::{Chunk, PartitionApi, ReadError};
@@ -30,31 +30,31 @@ impl PartitionHandle {
             if let Some(tier) = self.tier_for(at).filter(|_| at < until) {
                 return Box::pin(self.read_tiered(tier, at, until, max_bytes)).await;
             }
-            let log_start = view.start();
-            let outcome = match at < log_start {
-                true => match self.read_cold(at, until.min(log_start), max_bytes).await {
-                    Err(ReadError::OutOfRange { .. }) if self.inner.published.tier().is_some() => {
-                        if at < until && self.tier_for(at).is_some() {
-                            continue;
-                        }
-                        Err(being_replaced())
+            let outcome = match self.read_local(&view, at, until, max_bytes).await? {
+                Ok(outcome) => outcome,
+                Err(LiveReadError::Moved) => continue,
+                Err(LiveReadError::Gap) => return Err(being_replaced()),
+                // The records have left the disk since the check above.
+                Err(LiveReadError::Cold(LogError::OffsetOutOfRange { .. }))
+                    if self.inner.published.tier().is_some() =>
+                {
+                    if at < until && self.tier_for(at).is_some() {
+                        continue;
                     }
-                    outcome => outcome,
-                },
-                false => match self.read_log(&view, at, until, max_bytes).await {
-                    Err(ReadError::OutOfRange { .. }) if at < view.start() => continue,
-                    outcome => outcome,
-                },
+                    return Err(being_replaced());
+                }
+                Err(LiveReadError::Cold(error)) => {
+                    return self.noting_damage(Err(self.explain(error)));
+                }
+                Err(LiveReadError::Log(error)) => return Err(self.explain(error)),
             };
-            match outcome? {
+            match outcome {
                 ReadOutcome::Chunk(chunk) if chunk.batches.is_empty() && chunk.next > at => {
                     at = chunk.next;
                 }
                 ReadOutcome::Chunk(crate::log::Chunk { batches, base, next, records }) => {
                     return Ok(Chunk { batches, base, next, records });
                 }
-                // The cold files end before the log starts, so the records between are not known to be gone.
-                _ if at < until.min(log_start) => return Err(being_replaced()),
                 _ => return Ok(Chunk { batches: Bytes::new(), base: at, next: at, records: 0 }),
             }
         }
@@ -79,59 +79,34 @@ impl PartitionHandle {
     }
 
     async fn find_local(&self, at: Timestamp) -> Result<Offset, ReadError> {
-        let (view, store) = (self.view()?, self.inner.published.history().store());
-        let (start, until) = (self.start_in(&view), self.high_watermark());
-        let found = self.read_blocking(move || {
-            loop {
-                let log_start = view.start();
-                if let Some(store) = store.as_ref().filter(|_| start < log_start)
-                    && let Some(found) = store.find_time(at, until.min(log_start))?
-                {
-                    return Ok(found);
-                }
-                let found = view.find_time(at, until)?;
-                // Else records have become cold between the two searches.
-                if view.start() == log_start {
-                    return Ok(found);
-                }
-            }
-        });
-        self.noting_damage(found.await).map(|found| found.max(start))
+        let view = self.view()?;
+        let published = Arc::clone(&self.inner.published);
+        let range = self.start_in(&view)..self.high_watermark();
+        let found =
+            self.read_blocking(move || published.history().reader(&view).find_time(at, range));
+        self.noting_damage(found.await)
     }
 
-    async fn read_log(
+    /// Reads on the calling thread if the batches are in memory, and otherwise on the blocking pool. The outer error
+    /// is a failure of that pool.
+    async fn read_local(
         &self,
         view: &Arc<LogView>,
         from: Offset,
         until: Offset,
         max_bytes: usize,
-    ) -> Result<ReadOutcome, ReadError> {
-        match view.read_within(from, until, max_bytes, ReadMode::Cached) {
-            Ok(ReadOutcome::NeedsBlocking) => {
-                let view = Arc::clone(view);
-                self.read_blocking(move || {
-                    view.read_within(from, until, max_bytes, ReadMode::Blocking)
-                })
-                .await
-            }
-            outcome => outcome.map_err(|error| self.explain(error)),
+    ) -> Result<Result<ReadOutcome, LiveReadError>, ReadError> {
+        let published = &self.inner.published;
+        match published.history().reader(view).read(from, until, max_bytes, ReadMode::Cached) {
+            Ok(ReadOutcome::NeedsBlocking) => {}
+            outcome => return Ok(outcome),
         }
-    }
-
-    async fn read_cold(
-        &self,
-        from: Offset,
-        until: Offset,
-        max_bytes: usize,
-    ) -> Result<ReadOutcome, ReadError> {
-        let store = self.inner.published.history().store().ok_or_else(being_replaced)?;
-        self.noting_damage(match store.read(from, until, max_bytes, ReadMode::Cached) {
-            Ok(ReadOutcome::NeedsBlocking) => {
-                self.read_blocking(move || store.read(from, until, max_bytes, ReadMode::Blocking))
-                    .await
-            }
-            outcome => outcome.map_err(|error| self.explain(error)),
+        let published = Arc::clone(published);
+        let view = Arc::clone(view);
+        self.read_blocking(move || {
+            Ok(published.history().reader(&view).read(from, until, max_bytes, ReadMode::Blocking))
         })
+        .await
     }
 
     fn noting_damage<T>(&self, outcome: Result<T, ReadError>) -> Result<T, ReadError> {
