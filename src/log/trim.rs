@@ -140,12 +140,20 @@ impl Log {
         }
     }
 
-    /// Records without a timestamp count as expired here: their age begins only when their segment is closed.
+    /// Whether all records of the active segment are older than retention allows.
+    ///
+    /// A segment in which no record has a timestamp counts as expired. Retention starts to count its age only after it
+    /// is closed, so on a full disk it could otherwise never be removed. [`Log::is_expired`] would start that count,
+    /// which must not happen while records can still be added.
     fn is_active_expired(&self) -> bool {
-        let Some(age_max) = self.options.retention_age_max else { return false };
         let newest = self.active.segment.times().and_then(|times| times.newest());
-        let now = i128::from(self.clock.wall().0);
-        newest.is_some_and(|newest| now - i128::from(newest.0) > age_max.as_millis() as i128)
+        newest.is_some_and(|newest| self.exceeds_retention_age(newest, self.clock.wall()))
+    }
+
+    /// Whether a record with this timestamp is older than retention allows.
+    fn exceeds_retention_age(&self, timestamp: Timestamp, now: Timestamp) -> bool {
+        let age_ms = i128::from(now.0) - i128::from(timestamp.0);
+        self.options.retention_age_max.is_some_and(|age_max| age_ms > age_max.as_millis() as i128)
     }
 
     /// As [`Log::roll_if_room`]. `is_unneeded`: nobody needs any record of the active segment.
@@ -199,11 +207,11 @@ impl Log {
     /// Whether all of a segment's records are older than retention allows; `None` where their age cannot
     /// be read.
     fn is_expired(&self, segment: &Segment) -> Option<bool> {
-        let Some(age_max) = self.options.retention_age_max else { return Some(false) };
+        if self.options.retention_age_max.is_none() {
+            return Some(false);
+        }
         let now = self.clock.wall();
-        let is_old = |newest: Timestamp| {
-            i128::from(now.0) - i128::from(newest.0) > age_max.as_millis() as i128
-        };
+        let is_old = |newest| self.exceeds_retention_age(newest, now);
         let earliest = former_newest(self.disk.as_ref(), segment, &self.directory);
         if earliest.is_some_and(|newest| !is_old(newest)) {
             return Some(false);
