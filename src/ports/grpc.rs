@@ -1,8 +1,10 @@
 //! The gRPC port, for clients and other nodes.
 
 use super::{FrontendContext, NodeBackend, NodeError, Port, Socket, port_limits};
-use duramen_frontends::grpc::{GrpcFrontend, PROTOCOL, RpcLimits};
+use duramen_admin::grpc::GrpcServices;
+use duramen_frontends::grpc::{ClusterParts, GrpcFrontend, PROTOCOL, RpcLimits};
 use duramen_ops::settings::Settings;
+use std::sync::Arc;
 
 pub(super) static PORT: Port = Port {
     section: "rpc",
@@ -24,9 +26,22 @@ pub(super) fn frontend(context: &FrontendContext, backend: NodeBackend) -> GrpcF
         request_budget: context.limits.request_budget.clone(),
         ..port_limits::rpc(&context.settings)
     };
-    let (peer, admin) = (Some(context.peer.clone()), Some(context.admin.clone()));
-    let groups = Some(context.groups.clone());
-    let queue = context.queue.clone();
-    let dns_faults = context.settings.dns.addr.map(|_| context.faults.dns.clone());
-    GrpcFrontend { backend, limits, peer, admin, groups, queue, dns_faults }
+    let cluster = ClusterParts {
+        view: context.admin.view.clone(),
+        health: Arc::clone(&context.admin.health),
+    };
+    let admin = GrpcServices {
+        admin: context.admin.clone(),
+        groups: Arc::clone(&context.groups.groups),
+        dns_faults: context.settings.dns.addr.map(|_| context.faults.dns.clone()),
+    };
+    GrpcFrontend {
+        backend,
+        limits,
+        peer: Some(context.peer.clone()),
+        cluster: Some(cluster),
+        admin: Some(Arc::new(admin)),
+        groups: Some(context.groups.clone()),
+        queue: context.queue.clone(),
+    }
 }

@@ -2,6 +2,7 @@
 
 use super::reports::NodeReports;
 use super::{FrontendContext, NodeBackend, NodeError, Port, Socket, grpc, port_limits};
+use duramen_admin::http::HttpRoutes;
 use duramen_frontends::http::{HostNames, HttpFrontend, HttpLimits, PROTOCOL};
 use duramen_observe::metrics::Measure;
 use duramen_ops::settings::Settings;
@@ -37,7 +38,8 @@ fn frontend(context: &FrontendContext, backend: NodeBackend) -> HttpFrontend {
         directory: directory.clone(),
     }) as _);
     let schemas = context.admin.schemas.clone();
-    HttpFrontend { backend, limits, measure, queue, directory, schemas, grpc, reports }
+    let admin = Arc::new(HttpRoutes { directory, schemas, reports });
+    HttpFrontend { backend, limits, measure, queue, grpc, admin }
 }
 
 /// Every name for this node that its settings have. The nodes to join often share one.

@@ -61,5 +61,6 @@ fn frontend(
     let groups = Arc::clone(&context.groups.groups);
     let transactions = context.admin.transactions.clone();
     let ends = Some(Arc::clone(&context.groups.ends));
-    KafkaFrontend { backend, control, groups, ends, transactions, limits, listeners }
+    let admin = duramen_admin::kafka::serve;
+    KafkaFrontend { backend, admin, control, groups, ends, transactions, limits, listeners }
 }

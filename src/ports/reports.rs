@@ -1,8 +1,8 @@
 //! The node's settings, crash reports and registered services as JSON, for the HTTP port.
 
 use arc_swap::ArcSwapOption;
+use duramen_admin::http::{Report, Reports};
 use duramen_api::directory::{DirectoryApi, Registration};
-use duramen_frontends::http::{Report, Reports};
 use duramen_model::with_causes;
 use duramen_ops::crash::{self, CrashFileError};
 use duramen_ops::settings::fields::FIELDS;

@@ -101,10 +101,14 @@ fn of(topic: &str, more: Value) -> Value {
 
 /// The paths in the source, because a router cannot list its routes.
 fn served_paths() -> BTreeSet<&'static str> {
-    let routes = include_str!("../../crates/frontends/src/http/serve.rs").split(" .route(").skip(1);
+    let routers = [
+        include_str!("../../crates/frontends/src/http/serve.rs"),
+        include_str!("../../crates/admin/src/http/mod.rs"),
+    ];
+    let routes = routers.into_iter().flat_map(|source| source.split(" .route(").skip(1));
     let mut paths: BTreeSet<_> = routes.map(|rest| rest.split('"').nth(1).unwrap()).collect();
     assert!(paths.remove("/observe/{*report}"));
-    let reports = include_str!("../../crates/frontends/src/http/reports.rs").split('"');
+    let reports = include_str!("../../crates/admin/src/http/reports.rs").split('"');
     paths.extend(reports.filter(|text| text.starts_with("/observe/") && !text.ends_with('/')));
     assert!(paths.remove("/v1/topics/{topic}/keys/{*key}"));
     paths.extend(["/observe/crashes/{name}", "/console/{file}", "/v1/topics/{topic}/keys/{key}"]);

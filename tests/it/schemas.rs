@@ -1,4 +1,4 @@
-// The schema registry and its commands, on whole nodes. `crates/frontends/src/schemas/tests/` has the API.
+// The schema registry and its commands, on whole nodes. `crates/admin/src/schemas/tests/` has the API.
 
 use crate::harness::binary::{http, http_with, run};
 use duramen::testing::{Cluster, TestNode, block_on, until};

@@ -3,13 +3,14 @@
 //!
 //! Front ends hold no state of the log. They check requests, pass them on through
 //! [`duramen_api::topics::Topics`] and [`duramen_api::partition::Partition`], and translate the answers.
+//!
+//! Administrative requests are in `duramen-admin`, which is not optimised. The `admin.rs` of each protocol is the
+//! interface between the two crates.
 
 pub mod backend;
-pub mod backup;
 mod cache;
 mod calls;
 pub mod cluster;
-mod directory;
 pub mod dns;
 pub mod edge;
 mod groups;
@@ -18,12 +19,9 @@ pub mod http;
 pub mod kafka;
 mod keys;
 pub mod net;
-mod observe;
 pub mod peers;
 mod queue;
-mod refusal;
+pub mod refusal;
 pub mod route;
-pub mod schemas;
 pub mod storage;
 pub mod transactions;
-mod users;

@@ -12,7 +12,7 @@ use crate::backup::writer::Writer;
 use crate::backup::{BackupError, Manifest, Partition};
 use crate::log::batch::BatchBuilder;
 use bytes::Bytes;
-use duramen_frontends::kafka::imported_settings;
+use duramen_admin::kafka::imported_settings;
 use duramen_metadata::cluster::{
     Catalogue, CatalogueRecord, Command, INTERNAL, NodeReport, PROTOCOL, PROTOCOL_MIN,
     REPLICATION_MAX, TopicSettings, Users,

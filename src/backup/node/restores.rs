@@ -2,9 +2,10 @@
 
 use crate::backup::restore::uploads::{PartitionUploads, UploadError, Uploads};
 use crate::tree::task::blocking;
+use duramen_admin::backup::RestoreApi;
 use duramen_api::control::ControlApi;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::backup::{Refusal, RestoreApi};
+use duramen_frontends::refusal::Refusal;
 use duramen_model::{GroupId, Offset, Term, TopicId, TopicName, with_causes};
 use futures_util::future::BoxFuture;
 use std::sync::Arc;

@@ -42,7 +42,14 @@ pub(super) fn run(bytes: &[u8]) {
     let limits = port_limits::kafka(&Settings::default());
     // An error is the end of a connection, which most inputs lead to.
     let _ = RUNTIME.with(|runtime| {
-        runtime.block_on(converse(Topics::new(Empty), control, groups, limits, stream))
+        runtime.block_on(converse(
+            Topics::new(Empty),
+            duramen_admin::kafka::serve,
+            control,
+            groups,
+            limits,
+            stream,
+        ))
     });
     let asked = numbers(bytes, PREFIX_BYTES);
     let mut asked = asked.into_iter();

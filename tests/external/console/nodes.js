@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { test as base, expect } from "@playwright/test";
 
 const BINARY = process.env.BINARY ?? "duramen";
-const SOURCES = "../../../crates/frontends/src/http";
+const SOURCES = "../../../crates/admin/src";
 export const GOSSIP_KEY = "5a".repeat(32);
 
 export class Nodes {

@@ -526,10 +526,15 @@ fn on_the_http_port_it_achieves_nothing() {
     let before = scene.state();
     let token = format!("authorization: Bearer {}\r\n", scene.issuer.token("nobody"));
     // A router cannot list its routes.
-    let routes =
-        include_str!("../../../crates/frontends/src/http/serve.rs").split(" .route(").skip(1);
+    let routers = [
+        include_str!("../../../crates/frontends/src/http/serve.rs"),
+        include_str!("../../../crates/admin/src/http/mod.rs"),
+    ];
+    let routes = routers.into_iter().flat_map(|source| source.split(" .route(").skip(1));
     let routes: Vec<_> = routes.map(|rest| rest.split('"').nth(1).unwrap()).collect();
-    assert!(routes.contains(&"/message/ack"), "the routes are declared elsewhere: {routes:?}");
+    for known in ["/message/ack", "/v1/faults"] {
+        assert!(routes.contains(&known), "the routes are declared elsewhere: {routes:?}");
+    }
     let address = scene.node.http_addr().to_string();
     let ask =
         |method, path: &str, body: &str| binary::http_with(&address, method, path, &token, body);

@@ -11,6 +11,7 @@ use duramen::net::drain::{Drain, DrainSwitch};
 use duramen::net::listener::ConnectionCounters;
 use duramen::net::quota::Quotas;
 use duramen::observe::metrics::{Metrics, Outcome, ProtocolMetrics};
+use duramen_admin::http::HttpRoutes;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -96,10 +97,8 @@ impl HttpServer {
             limits,
             measure,
             queue: None,
-            directory: None,
-            schemas: None,
             grpc: None,
-            reports: None,
+            admin: Arc::new(HttpRoutes::default()),
         };
         let serving = tokio::spawn(frontend.serve(socket, drain));
         let drain = drain_switch;

@@ -82,6 +82,7 @@ impl Server {
         let invalid_requests = Arc::clone(&backend.invalid_requests);
         let frontend = KafkaFrontend {
             backend: Backend { quotas, ..backend },
+            admin: duramen_admin::kafka::serve,
             control: Arc::new(Controller::of_nodes(&[N1])),
             groups: Arc::new(NoGroups::default()),
             ends: None,

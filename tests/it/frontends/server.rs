@@ -72,8 +72,15 @@ impl Server {
         let reported = Arc::clone(&readiness) as Arc<dyn Readiness>;
         let backend = Backend { readiness: reported, quotas, ..backend };
         let (drain_switch, drain) = Drain::channel();
-        let (admin, groups, queue, dns_faults) = (None, None, None, None);
-        let frontend = GrpcFrontend { backend, limits, peer, admin, groups, queue, dns_faults };
+        let frontend = GrpcFrontend {
+            backend,
+            limits,
+            peer,
+            cluster: None,
+            admin: None,
+            groups: None,
+            queue: None,
+        };
         let serving = tokio::spawn(frontend.serve(socket, drain));
         let drain = drain_switch;
         Self { partition, topics, address, readiness, counters, metrics, drain, serving }

@@ -16,7 +16,7 @@ pub trait HealthApi: Send + Sync + fmt::Debug {
 }
 
 /// Returns the status of the cluster, which is healthy only if no node has a problem.
-pub(crate) fn status(view: &ClusterView, health: &dyn HealthApi) -> pb::ClusterStatus {
+pub fn status(view: &ClusterView, health: &dyn HealthApi) -> pb::ClusterStatus {
     let mut status = view.status();
     status.node_problems = health.problems();
     status.reports_node_problems = true;

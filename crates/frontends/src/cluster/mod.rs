@@ -32,11 +32,11 @@ const CATALOGUE_POLL_INTERVAL: Duration = Duration::from_millis(2);
 const NAMED_MAX: usize = 5;
 
 /// Why a node does not answer a request that needs the whole catalogue.
-pub(crate) const CATALOGUE_BEHIND: &str = "this node does not know all topics and nodes of its cluster yet: ask \
+pub const CATALOGUE_BEHIND: &str = "this node does not know all topics and nodes of its cluster yet: ask \
     again in a moment, or ask another node; `duramen explain node` shows more";
 
 /// Gives a node that has just started a moment to read its catalogue. Returns whether it has.
-pub(crate) async fn wait_for_catalogue(control: &dyn ControlApi) -> bool {
+pub async fn wait_for_catalogue(control: &dyn ControlApi) -> bool {
     if control.is_current() && control.catalogue().is_founded() {
         return true;
     }
@@ -44,7 +44,7 @@ pub(crate) async fn wait_for_catalogue(control: &dyn ControlApi) -> bool {
 }
 
 /// Waits as long for a condition whose parts signal no change. Returns whether it holds.
-pub(crate) async fn wait_until(is_known: impl Fn() -> bool) -> bool {
+pub async fn wait_until(is_known: impl Fn() -> bool) -> bool {
     let known = async {
         while !is_known() {
             tokio::time::sleep(CATALOGUE_POLL_INTERVAL).await;
@@ -55,7 +55,7 @@ pub(crate) async fn wait_until(is_known: impl Fn() -> bool) -> bool {
 
 /// Changes the catalogue on a client's behalf, and notes the outcome in the audit log. Fails with `late` after `time`;
 /// the change may still be made then.
-pub(crate) async fn change<E: From<ControlError> + Display>(
+pub async fn change<E: From<ControlError> + Display>(
     control: &dyn ControlApi,
     auth: &AuthContext,
     command: Command,
@@ -67,7 +67,7 @@ pub(crate) async fn change<E: From<ControlError> + Display>(
 }
 
 /// Waits for a change as [`change`] does. `what` describes it in the audit log.
-pub(crate) async fn audited<E: From<ControlError> + Display>(
+pub async fn audited<E: From<ControlError> + Display>(
     auth: &AuthContext,
     what: String,
     answer: duramen_api::control::Answering<Outcome>,

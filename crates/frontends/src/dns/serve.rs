@@ -17,6 +17,7 @@ use arc_swap::ArcSwap;
 use duramen_api::control::ControlApi;
 use duramen_api::directory::DirectoryApi;
 use duramen_observe::metrics::ProtocolMetrics;
+use futures_util::future::LocalBoxFuture;
 use parking_lot::Mutex;
 use slog::{Logger, debug};
 use std::io;
@@ -75,7 +76,18 @@ impl DnsFrontend {
     ///
     /// # Errors
     /// When a socket cannot be used with the runtime.
-    pub async fn serve(
+    #[inline(never)]
+    pub fn serve(
+        self,
+        tcp: std::net::TcpListener,
+        udp: std::net::UdpSocket,
+        drain: Drain,
+    ) -> LocalBoxFuture<'static, io::Result<()>> {
+        // An unboxed future would be compiled in the crate that polls it, together with all that it calls.
+        Box::pin(self.run(tcp, udp, drain))
+    }
+
+    async fn run(
         self,
         tcp: std::net::TcpListener,
         udp: std::net::UdpSocket,

@@ -1,6 +1,9 @@
 //! Finds the service that a call's path names. The two log services are reached without a box
 //! or a routing table; the others are not on a hot path.
 
+use super::admin::BoxedService;
+use super::log::DuramenLog;
+use super::log_v1::LogV1;
 use super::methods::{self, PROTOCOL};
 use super::reauthorize::ReauthorizeAtEnd;
 use super::relay::{self, Relay};
@@ -89,9 +92,10 @@ impl PortLimits {
 }
 
 /// All services of the port, as one service of a connection.
-pub struct Dispatch<B: log_v1::Log, D: duramen::Log> {
-    log_v1: log_v1::LogServer<B>,
-    duramen: duramen::LogServer<D>,
+#[derive(Clone)]
+pub struct Dispatch {
+    log_v1: log_v1::LogServer<LogV1>,
+    duramen: duramen::LogServer<DuramenLog>,
     others: Arc<NamedServices>,
     calls: Arc<Calls>,
     authenticator: Arc<Authenticator>,
@@ -130,28 +134,11 @@ impl Client {
     }
 }
 
-impl<B: log_v1::Log, D: duramen::Log> Clone for Dispatch<B, D> {
-    fn clone(&self) -> Self {
-        Self {
-            log_v1: self.log_v1.clone(),
-            duramen: self.duramen.clone(),
-            others: Arc::clone(&self.others),
-            client: self.client.clone(),
-            calls: Arc::clone(&self.calls),
-            authenticator: Arc::clone(&self.authenticator),
-            limits: self.limits.clone(),
-            call_limits: self.call_limits.clone(),
-            reserved: self.reserved.clone(),
-            relay: self.relay.clone(),
-        }
-    }
-}
-
-impl<B: log_v1::Log, D: duramen::Log> Dispatch<B, D> {
+impl Dispatch {
     /// The two log services.
     pub fn new(
-        log_v1: log_v1::LogServer<B>,
-        duramen: duramen::LogServer<D>,
+        log_v1: log_v1::LogServer<LogV1>,
+        duramen: duramen::LogServer<DuramenLog>,
         calls: Arc<Calls>,
         authenticator: Arc<Authenticator>,
         limits: PortLimits,
@@ -191,7 +178,7 @@ impl<B: log_v1::Log, D: duramen::Log> Dispatch<B, D> {
 
     /// The names of all services.
     pub fn services(&self) -> Vec<&'static str> {
-        let logs = [log_v1::LogServer::<B>::NAME, duramen::LogServer::<D>::NAME];
+        let logs = [log_v1::LogServer::<LogV1>::NAME, duramen::LogServer::<DuramenLog>::NAME];
         self.others.iter().map(|(name, _)| *name).chain(logs).collect()
     }
 
@@ -207,11 +194,19 @@ impl<B: log_v1::Log, D: duramen::Log> Dispatch<B, D> {
         Arc::make_mut(&mut self.others).extend(service);
         self
     }
+
+    /// Adds services that another crate has compiled.
+    #[must_use]
+    pub fn with_boxed(mut self, services: Vec<BoxedService>) -> Self {
+        for BoxedService { name, service } in services {
+            let service = service.map_request(|call: Call| call.map(tonic::body::Body::new));
+            Arc::make_mut(&mut self.others).push((name, BoxCloneSyncService::new(service)));
+        }
+        self
+    }
 }
 
-impl<B: log_v1::Log, D: duramen::Log> hyper::service::Service<http::Request<Incoming>>
-    for Dispatch<B, D>
-{
+impl hyper::service::Service<http::Request<Incoming>> for Dispatch {
     type Response = http::Response<ReplyBody>;
     type Error = Infallible;
     type Future = Either<Replying, BoxFuture<Self::Response, Infallible>>;
@@ -242,7 +237,7 @@ impl<B: log_v1::Log, D: duramen::Log> hyper::service::Service<http::Request<Inco
     }
 }
 
-impl<B: log_v1::Log, D: duramen::Log> Dispatch<B, D> {
+impl Dispatch {
     fn answer(
         &self,
         call: http::Request<Incoming>,
@@ -296,10 +291,10 @@ impl<B: log_v1::Log, D: duramen::Log> Dispatch<B, D> {
             return replying;
         }
         match name {
-            Some(<duramen::LogServer<D> as NamedService>::NAME) => {
+            Some(<duramen::LogServer<DuramenLog> as NamedService>::NAME) => {
                 replying.reply = self.duramen.clone().call(call);
             }
-            Some(<log_v1::LogServer<B> as NamedService>::NAME) => {
+            Some(<log_v1::LogServer<LogV1> as NamedService>::NAME) => {
                 replying.reply = self.log_v1.clone().call(call);
             }
             Some(name) => {

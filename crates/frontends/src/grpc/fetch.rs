@@ -1,12 +1,11 @@
 //! A fetch: where it begins, how much one response holds, when it ends or waits.
 
-use super::Answers;
 use super::cursor::{Cursor, end_for};
 use super::deleted::without_deleted;
-use super::dispatch::Client;
 use super::holes::{before_end, before_hole};
 use super::key_filter::KeyFilter;
 use super::message_limit::MessageLimit;
+use super::{Answers, Client};
 use crate::net::authenticator::StreamPass;
 use crate::net::drain::Drain;
 use crate::net::quota::Quotas;

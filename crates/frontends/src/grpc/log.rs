@@ -1,10 +1,9 @@
 //! `duramen.v1`: batches, keys, headers, streams with flow control.
 
 use super::acks::{AckStream, Dialect, Preparing};
-use super::dispatch::Client;
 use super::fetch::{Fetch, FetchContext, FetchLimits};
 use super::message_limit::MessageLimit;
-use super::{AdminService, Answer, Answers, deadline};
+use super::{Answer, Answers, Client, ClusterParts, deadline};
 use crate::calls::Calls;
 use crate::cluster::{CATALOGUE_BEHIND, health, wait_until};
 use crate::net::authenticator::{AuthContext, StreamPass};
@@ -34,7 +33,7 @@ pub struct DuramenLog {
     pub proposer: Proposer,
     pub node: Arc<NodeInfo>,
     /// Knows the node's place in its cluster; `None` if it has none.
-    pub admin: Option<AdminService>,
+    pub cluster: Option<ClusterParts>,
     pub outstanding_max: usize,
     pub fetch_limits: FetchLimits,
     /// The longest that one unary call may wait for its answer.
@@ -187,11 +186,11 @@ impl pb::log_server::Log for DuramenLog {
             return Err(Refusal::unavailable(CATALOGUE_BEHIND).into());
         }
         let mut fitness = None;
-        if probe && let Some(admin) = &self.admin {
-            fitness = Some(health::fitness(&admin.view, &*admin.health).await);
+        if probe && let Some(cluster) = &self.cluster {
+            fitness = Some(health::fitness(&cluster.view, &*cluster.health).await);
             view.topics.clear();
         }
-        let node = self.admin.as_ref().and_then(|admin| admin.view.control.node());
+        let node = self.cluster.as_ref().and_then(|cluster| cluster.view.control.node());
         Ok(Response::new(pb::MetadataResponse {
             incomplete: !is_current,
             node: node.map_or(0, |node| node.0),

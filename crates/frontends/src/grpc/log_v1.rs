@@ -3,9 +3,8 @@
 
 use super::acks::{AckStream, Dialect};
 use super::cursor::Cursor;
-use super::dispatch::Client;
 use super::message_limit::MessageLimit;
-use super::{Answer, Answers, deadline, reply};
+use super::{Answer, Answers, Client, deadline, reply};
 use crate::calls::Calls;
 use crate::cluster::{CATALOGUE_BEHIND, wait_until};
 use crate::net::authenticator::{AuthContext, StreamPass};

@@ -1,11 +1,11 @@
 //! gRPC: `log.v1` of *Distributed Services with Go*, duramen's own `duramen.v1`, health and reflection.
+//! The administrative services are in `duramen-admin`, and are added through [`AdminServices`].
 
 mod acks;
 mod admin;
 mod cursor;
-mod deadline;
+pub mod deadline;
 mod deleted;
-mod directory;
 mod dispatch;
 mod fetch;
 mod groups;
@@ -18,7 +18,6 @@ mod log;
 mod log_v1;
 mod message_limit;
 mod methods;
-mod observe;
 mod pauses;
 mod peer;
 mod peer_cold;
@@ -27,24 +26,22 @@ mod queue;
 mod reauthorize;
 mod relay;
 mod reply;
-mod schemas;
 mod serve;
-mod transactions;
 mod web;
 
 use std::pin::Pin;
 use tokio_stream::Stream;
 use tonic::{Response, Status};
 
-pub use admin::{AdminService, Backups};
-pub(super) use dispatch::Client;
+pub use admin::{AdminServices, BoxedService};
+pub use dispatch::Client;
 pub use groups::GroupParts;
 pub use methods::PROTOCOL;
 pub use peer::{PeerParts, PeerService};
-pub use serve::{GrpcFrontend, RpcLimits};
+pub use serve::{ClusterParts, GrpcFrontend, RpcLimits};
 pub(super) use web::GrpcWeb;
 
 /// What a method answers.
-pub(crate) type Answer<T> = Result<Response<T>, Status>;
+pub type Answer<T> = Result<Response<T>, Status>;
 /// What a method answers that has a stream of responses.
-type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+pub type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;

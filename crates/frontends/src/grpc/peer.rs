@@ -3,8 +3,7 @@
 //!
 //! A peer's frames are handled one at a time: until one is delivered, no more of its stream is read.
 
-use super::dispatch::Client;
-use super::{Answer, Answers};
+use super::{Answer, Answers, Client};
 use crate::net::authenticator::{AuthContext, Needed, StreamPass};
 use crate::net::drain::Drain;
 use crate::refusal::Refusal;

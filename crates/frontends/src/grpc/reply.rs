@@ -4,7 +4,7 @@
 //! it with metadata that never leaves the process. `grpc-status` is replaced here,
 //! in the trailers behind the messages or in the headers of a reply without any.
 
-use super::dispatch::Client;
+use super::Client;
 use crate::net::call_limit::CallPermit;
 use crate::net::connections::ConnectionCall;
 use crate::refusal;

@@ -1,8 +1,8 @@
 //! Serves the gRPC port on the current thread's runtime, until its last connection is closed.
 
-use super::admin::AdminService;
-use super::admin::RestoresService;
-use super::dispatch::{Client, Dispatch, MESSAGE_BYTES_MAX, PortLimits, ReservedForPeers};
+use super::Client;
+use super::admin::AdminServices;
+use super::dispatch::{Dispatch, MESSAGE_BYTES_MAX, PortLimits, ReservedForPeers};
 use super::fetch::FetchLimits;
 use super::groups::{GroupParts, GroupsService};
 use super::health::HealthSwitch;
@@ -11,16 +11,14 @@ use super::keys::KeysService;
 use super::log::{DuramenLog, Proposer};
 use super::log_v1::LogV1;
 use super::methods::PROTOCOL;
-use super::observe::ObserveService;
 use super::peer::PeerService;
 use super::queue::QueueService;
 use super::relay::Relay;
-use super::schemas::SchemasService;
-use super::transactions::TransactionsService;
 use super::web::GrpcWeb;
 use crate::backend::Backend;
 use crate::calls::Calls;
-use crate::dns::DnsFaults;
+use crate::cluster::ClusterView;
+use crate::cluster::health::HealthApi;
 use crate::net::call_limit::CallLimit;
 use crate::net::counted::counted;
 use crate::net::drain::Drain;
@@ -29,16 +27,12 @@ use crate::net::request_body::{MessageMax, RequestBudget};
 use crate::net::stream::Stream;
 use duramen_api::queue::QueueApi;
 use duramen_client::wire::pb;
-use duramen_client::wire::pb::duramen::v1::admin_server::AdminServer;
 use duramen_client::wire::pb::duramen::v1::groups_server::GroupsServer;
 use duramen_client::wire::pb::duramen::v1::keys_server::KeysServer;
-use duramen_client::wire::pb::duramen::v1::observe_server::ObserveServer;
 use duramen_client::wire::pb::duramen::v1::queue_server::QueueServer;
-use duramen_client::wire::pb::duramen::v1::restores_server::RestoresServer;
-use duramen_client::wire::pb::duramen::v1::schemas_server::SchemasServer;
-use duramen_client::wire::pb::duramen::v1::transactions_server::TransactionsServer;
 use duramen_client::wire::peer::FRAME_BYTES_MAX;
 use duramen_observe::metrics::ProtocolMetrics;
+use futures_util::future::BoxFuture;
 use hyper::server::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use rustix::net::sockopt;
@@ -137,6 +131,15 @@ impl RpcLimits {
     }
 }
 
+/// What the port needs to know of the cluster, for metadata, probes and relayed calls.
+#[derive(Debug, Clone)]
+pub struct ClusterParts {
+    /// The catalogue, the leaders and the nodes that are alive.
+    pub view: ClusterView,
+    /// Finds sick nodes and replicas.
+    pub health: Arc<dyn HealthApi>,
+}
+
 /// The gRPC front end of a node.
 #[derive(Clone)]
 pub struct GrpcFrontend {
@@ -146,14 +149,14 @@ pub struct GrpcFrontend {
     pub limits: RpcLimits,
     /// Takes messages from other nodes; `None`: the node has no peers.
     pub peer: Option<PeerService>,
-    /// Administers the cluster; `None`: the node belongs to none.
-    pub admin: Option<AdminService>,
+    /// The node's cluster; `None`: the node belongs to none.
+    pub cluster: Option<ClusterParts>,
+    /// The administrative services; `None`: the port has none.
+    pub admin: Option<Arc<dyn AdminServices>>,
     /// The consumer groups; `None`: the node has none.
     pub groups: Option<GroupParts>,
     /// The work queue; `None`: the node has none.
     pub queue: Option<Arc<dyn QueueApi>>,
-    /// The rules for answers of the DNS port; `None`: the node has no such port.
-    pub dns_faults: Option<DnsFaults>,
 }
 
 impl GrpcFrontend {
@@ -163,7 +166,17 @@ impl GrpcFrontend {
     ///
     /// # Errors
     /// When the socket cannot be used with the runtime.
-    pub async fn serve(self, socket: std::net::TcpListener, drain: Drain) -> io::Result<()> {
+    #[inline(never)]
+    pub fn serve(
+        self,
+        socket: std::net::TcpListener,
+        drain: Drain,
+    ) -> BoxFuture<'static, io::Result<()>> {
+        // An unboxed future would be compiled in the crate that polls it, together with all that it calls.
+        Box::pin(self.run(socket, drain))
+    }
+
+    async fn run(self, socket: std::net::TcpListener, drain: Drain) -> io::Result<()> {
         let health = HealthSwitch::default();
         let dispatch = self.dispatch(&health, &drain);
         let services = dispatch.services();
@@ -199,10 +212,10 @@ impl GrpcFrontend {
 
     /// The services for clients, as the HTTP port offers them.
     pub(crate) fn web(self, drain: Drain) -> GrpcWeb {
-        GrpcWeb::new(move || self.for_clients(&drain).with(self.transactions()))
+        GrpcWeb::new(move || self.for_clients(&drain))
     }
 
-    fn dispatch(&self, health: &HealthSwitch, drain: &Drain) -> Dispatch<LogV1, DuramenLog> {
+    fn dispatch(&self, health: &HealthSwitch, drain: &Drain) -> Dispatch {
         let reflection = || {
             tonic_reflection::server::Builder::configure()
                 .register_encoded_file_descriptor_set(pb::DESCRIPTORS)
@@ -211,24 +224,12 @@ impl GrpcFrontend {
         let proven = "the descriptors are built into the program, and a test decodes them";
         self.for_clients(drain)
             .with(Some(health.service()))
-            .with(self.transactions())
-            .with(self.restores())
-            .with(self.admin.as_ref().map(SchemasService::of).map(SchemasServer::new))
             .with(Some(reflection().build_v1().expect(proven)))
             .with(Some(reflection().build_v1alpha().expect(proven)))
             .with(self.peer.clone().map(|peer| peer.serve(drain.clone())))
     }
 
-    fn restores(&self) -> Option<RestoresServer<RestoresService>> {
-        let (admin, groups) = (self.admin.clone()?, Arc::clone(&self.groups.as_ref()?.groups));
-        Some(RestoresServer::new(RestoresService { admin, groups }))
-    }
-
-    fn transactions(&self) -> Option<TransactionsServer<TransactionsService>> {
-        self.admin.as_ref().and_then(TransactionsService::of).map(TransactionsServer::new)
-    }
-
-    fn for_clients(&self, drain: &Drain) -> Dispatch<LogV1, DuramenLog> {
+    fn for_clients(&self, drain: &Drain) -> Dispatch {
         let (backend, limits) = (&self.backend, &self.limits);
         let calls = Arc::new(Calls::new(backend.instruments.clone(), &PROTOCOL));
         let route = backend.route(limits.forward, limits.message_bytes_max);
@@ -254,7 +255,7 @@ impl GrpcFrontend {
                 pass: None,
             },
             node: Arc::clone(&backend.node),
-            admin: self.admin.clone(),
+            cluster: self.cluster.clone(),
             outstanding_max: limits.outstanding_batches_max,
             fetch_limits: FETCH_LIMITS,
             wait_max: limits.request_deadline,
@@ -266,15 +267,6 @@ impl GrpcFrontend {
         let duramen = pb::duramen::v1::log_server::LogServer::new(duramen)
             .max_decoding_message_size(limits.message_bytes_max);
         let authenticator = Arc::clone(&backend.authenticator);
-        let observe = backend.observer.as_ref().map(|observer| ObserveService {
-            observer: Arc::clone(observer),
-            node: Arc::clone(&backend.node),
-            clock: Arc::clone(&backend.clock),
-            wait_max: limits.request_deadline,
-            drain: drain.clone(),
-            dns_faults: self.dns_faults.clone(),
-            kafka_faults: backend.kafka_faults.clone(),
-        });
         let groups = self.groups.as_ref().map(|parts| GroupsService {
             parts: parts.clone(),
             topics: backend.topics.clone(),
@@ -286,17 +278,17 @@ impl GrpcFrontend {
             QueueServer::new(QueueService(queue))
                 .max_decoding_message_size(limits.message_bytes_max)
         });
-        let relay = self.admin.as_ref().map(|admin| Relay {
-            control: Arc::clone(&admin.view.control),
+        let relay = self.cluster.as_ref().map(|cluster| Relay {
+            control: Arc::clone(&cluster.view.control),
             links: backend.links.clone(),
         });
+        let admin = self.admin.as_ref().map(|admin| admin.services(backend, limits, drain));
         Dispatch::new(log_v1, duramen, calls, authenticator, limits.port_limits())
             .relaying(relay)
-            .with(self.admin.clone().map(|admin| AdminServer::new(admin.draining(drain))))
             .with(Some(KeysServer::new(keys).max_decoding_message_size(limits.message_bytes_max)))
             .with(groups.map(GroupsServer::new))
             .with(queue)
-            .with(observe.map(ObserveServer::new))
+            .with_boxed(admin.unwrap_or_default())
     }
 }
 

@@ -1,9 +1,8 @@
 //! gRPC-Web: gRPC over HTTP/1.1, with the trailers at the end of the body. The HTTP port serves it for browsers.
 //! Calls pass the same [`Dispatch`] as those of the gRPC port, with its limits and its checks of permissions.
 
-use super::dispatch::{Client, Dispatch};
-use super::log::DuramenLog;
-use super::log_v1::LogV1;
+use super::Client;
+use super::dispatch::Dispatch;
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method, Request, Response};
@@ -61,15 +60,14 @@ const OFFERED: &[&str] = &[
     "Observe/ListDnsFaults",
 ];
 
-type Services = Dispatch<LogV1, DuramenLog>;
 type Lazy<S> = LazyLock<S, Box<dyn FnOnce() -> S + Send>>;
 
 /// Clones share the services, which the first call builds: most nodes never get one.
 #[derive(Clone)]
-pub struct GrpcWeb(Arc<Lazy<Services>>);
+pub struct GrpcWeb(Arc<Lazy<Dispatch>>);
 
 impl GrpcWeb {
-    pub(super) fn new(services: impl FnOnce() -> Services + Send + 'static) -> Self {
+    pub(super) fn new(services: impl FnOnce() -> Dispatch + Send + 'static) -> Self {
         Self(Arc::new(LazyLock::new(Box::new(services))))
     }
 

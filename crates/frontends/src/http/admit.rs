@@ -1,6 +1,6 @@
 //! Authenticates and authorizes each request of the HTTP port. Permissions on topics are checked by the handlers.
 
-use super::console;
+use super::admin::AdminRoutes;
 use super::error::HttpError;
 use super::measured::PROTOCOL;
 use crate::calls::{basic, credentials};
@@ -13,6 +13,13 @@ use duramen_metadata::access::Action;
 use std::sync::Arc;
 
 const METRICS: &str = "/metrics";
+
+/// The state of the [`admit`] middleware.
+#[derive(Clone)]
+pub struct Admission {
+    pub authenticator: Arc<Authenticator>,
+    pub admin: Arc<dyn AdminRoutes>,
+}
 
 /// What a request to this path needs.
 pub(super) fn needed(path: &str) -> Needed {
@@ -28,15 +35,16 @@ pub(super) fn needed(path: &str) -> Needed {
 
 /// Passes an authorized request on, with its `AuthContext`; answers any other with the error.
 pub async fn admit(
-    State(authenticator): State<Arc<Authenticator>>,
+    State(Admission { authenticator, admin }): State<Admission>,
     mut request: Request,
     next: Next,
 ) -> Response {
-    if let Some(file) = console::file(&request) {
-        return file;
-    }
     let path = request.uri().path().to_owned();
     let path = path.as_str();
+    let may_be_console = path == "/" || path.starts_with("/console/");
+    if may_be_console && let Some(file) = admin.console_file(&request) {
+        return file;
+    }
     let needed = needed(path);
     if needed == Needed::Nothing {
         return next.run(request).await;
@@ -66,7 +74,7 @@ pub async fn admit(
             let _open = slot.call().authorized();
             next.run(request).await
         }
-        Err(denied) if crate::schemas::serves(path) => super::schemas::rejection(&denied.into()),
+        Err(denied) if super::schemas::serves(path) => super::schemas::rejection(&denied.into()),
         Err(denied) => HttpError::from(denied).into_response(),
     }
 }

@@ -58,7 +58,7 @@ fn method_of(verb: &Method, path: &str) -> &'static str {
         "/message/ack" => "settle",
         "/message/extend" => "extend",
         path if super::queue::serves(path) => "queue",
-        path if crate::schemas::serves(path) => "schemas",
+        path if super::schemas::serves(path) => "schemas",
         "/livez" | "/readyz" | "/metrics" => "probe",
         path if super::keys::in_path(path).is_some() => match *verb {
             Method::PUT => "put_key",

@@ -1,14 +1,12 @@
-//! HTTP: the JSON form of `log.v1` on `/`, records as JSON on `/v1`, the work queue, health, metrics and the web console.
-//! `openapi/` describes all of it.
+//! HTTP: the JSON form of `log.v1` on `/`, records as JSON on `/v1`, the work queue, health and metrics.
+//! `duramen-admin` adds its routes and the web console through [`AdminRoutes`]. `openapi/` describes the whole port.
 
+mod admin;
 mod admit;
-mod body;
-mod console;
+pub mod body;
 mod crowding;
-mod directory;
-mod error;
-mod faults;
-mod fields;
+pub mod error;
+pub mod fields;
 #[cfg(any(debug_assertions, fuzzing))]
 pub mod fuzz;
 mod health;
@@ -17,18 +15,16 @@ mod keys;
 mod log_v1;
 mod measured;
 mod metrics_only;
-mod observe;
-mod openapi;
+pub mod openapi;
 mod origin;
 mod queue;
 mod records;
-mod reports;
-mod schemas;
+pub mod schemas;
 mod serve;
 mod spread;
 
+pub use admin::AdminRoutes;
 pub use measured::PROTOCOL;
 pub use metrics_only::serve_metrics;
 pub use origin::HostNames;
-pub use reports::{Report, Reports};
 pub use serve::{HEADER_READ_MAX, HttpFrontend, HttpLimits};

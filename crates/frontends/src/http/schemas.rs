@@ -1,41 +1,36 @@
-//! The paths of the schema registry. Its errors have the form of Confluent's.
+//! The paths of the schema registry. Its errors have the form of Confluent's, also those of the port itself.
+//! `duramen-admin` serves the requests.
 
-use super::error::{HttpError, no_such_path};
-use super::serve::App;
-use crate::net::authenticator::AuthContext;
-use crate::schemas::{self, Client};
-use axum::extract::{Request, State};
+use super::error::HttpError;
+use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use duramen_client::wire::pb::duramen::v1 as pb;
 use http::{Method, StatusCode, header};
 use http_body::Body;
-use std::sync::Arc;
+use serde_json::json;
 
 const CONTENT_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 const MEDIA_TYPE_PREFIX: &str = "application/vnd.schemaregistry";
+/// The first parts of Confluent's paths, also of those that are not supported.
+const ROOTS: [&str; 10] = [
+    "subjects",
+    "schemas",
+    "compatibility",
+    "config",
+    "mode",
+    "contexts",
+    "associations",
+    "exporters",
+    "dek-registry",
+    "v1/schemas",
+];
 
-/// Answers all paths that have no route.
-pub async fn serve_or_reject(State(app): State<Arc<App>>, request: Request) -> Response {
-    let (head, body) = request.into_parts();
-    let Some(target) = head.uri.path_and_query().filter(|it| schemas::serves(it.path())) else {
-        return no_such_path(&head.uri);
+/// Whether a path is the registry's.
+pub fn serves(path: &str) -> bool {
+    let is_below = |root: &&str| {
+        path.get(1..)?.strip_prefix(*root).map(|rest| rest.is_empty() || rest.starts_with('/'))
     };
-    let answered = async {
-        let body = super::body::read(body, &app.limits).await?;
-        let request =
-            pb::SchemaRequest { method: head.method.to_string(), target: target.to_string(), body };
-        let auth = AuthContext::of(&head.extensions);
-        let client = Client { auth, time: app.limits.request_deadline, is_forwarded: false };
-        Ok(schemas::serve(app.schemas.as_deref(), &client, request).await?)
-    };
-    match answered.await {
-        Ok(answer) => {
-            let status = u16::try_from(answer.status).ok().and_then(|it| it.try_into().ok());
-            response(status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR), answer.body)
-        }
-        Err(error) => rejection(&error),
-    }
+    ROOTS.iter().any(|root| is_below(root) == Some(true))
 }
 
 /// Responds to `GET /` from a registry client, which checks with it that the registry is up. The path belongs to
@@ -60,7 +55,7 @@ pub fn rejection(error: &HttpError) -> Response {
         504 => 50002,
         other => other.into(),
     };
-    let mut response = response(error.status, schemas::error_body(code, &error.message));
+    let mut response = response(error.status, error_body(code, &error.message));
     response.headers_mut().extend(error.retry_after_seconds().map(|it| (header::RETRY_AFTER, it)));
     if error.status == StatusCode::UNAUTHORIZED {
         response
@@ -70,8 +65,14 @@ pub fn rejection(error: &HttpError) -> Response {
     response
 }
 
-fn response(status: StatusCode, body: Bytes) -> Response {
+/// A response with the registry's media type.
+pub fn response(status: StatusCode, body: Bytes) -> Response {
     let headers =
         [(header::CONTENT_TYPE, CONTENT_TYPE), (header::X_CONTENT_TYPE_OPTIONS, "nosniff")];
     (status, headers, body).into_response()
+}
+
+/// The body of an error response.
+pub fn error_body(code: u32, message: &str) -> Bytes {
+    json!({"error_code": code, "message": message}).to_string().into()
 }

@@ -1,15 +1,12 @@
 //! Serves the HTTP port on the current thread's runtime, until its last connection is closed.
 
+use super::admin::AdminRoutes;
 use super::crowding::{Crowding, PROBE_CONNECTIONS, closing};
 use super::error::Mistake;
 use super::measured::PROTOCOL;
 use super::origin::HostNames;
 use super::queue::{enqueue, inspect, namespaces, work};
-use super::reports::{self, Reports};
-use super::{
-    admit, directory, error, faults, health, keys, log_v1, measured, observe, openapi, origin,
-    records, schemas,
-};
+use super::{admit, error, health, keys, log_v1, measured, openapi, origin, records};
 use crate::backend::Backend;
 use crate::calls::Calls;
 use crate::grpc::{Client, GrpcFrontend, GrpcWeb};
@@ -25,13 +22,12 @@ use crate::net::stream::Stream;
 use crate::net::unread::DrainOnDrop;
 use crate::queue::QueueRoute;
 use crate::route::Route;
-use crate::schemas::SchemaRegistry;
 use axum::Router;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, post};
-use duramen_api::directory::DirectoryApi;
 use duramen_api::queue::QueueApi;
 use duramen_observe::metrics::{Measure, ProtocolMetrics};
+use futures_util::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -90,14 +86,10 @@ pub struct HttpFrontend {
     pub measure: Arc<dyn Measure>,
     /// The work queue; `None`: the node has none.
     pub queue: Option<Arc<dyn QueueApi>>,
-    /// The services of users; `None`: the node has none.
-    pub directory: Option<Arc<dyn DirectoryApi>>,
-    /// The schema registry; `None`: the node has none.
-    pub schemas: Option<Arc<SchemaRegistry>>,
     /// The services that are offered as gRPC-Web; `None`: there are none.
     pub grpc: Option<GrpcFrontend>,
-    /// Settings, crash reports and registered services; `None`: the port does not show them.
-    pub reports: Option<Arc<dyn Reports>>,
+    /// The administrative routes and the console.
+    pub admin: Arc<dyn AdminRoutes>,
 }
 
 /// What the handlers share.
@@ -110,9 +102,6 @@ pub struct App {
     pub calls: Arc<Calls>,
     pub measure: Arc<dyn Measure>,
     pub queue: Option<QueueRoute>,
-    pub directory: Option<Arc<dyn DirectoryApi>>,
-    pub schemas: Option<Arc<SchemaRegistry>>,
-    pub reports: Option<Arc<dyn Reports>>,
     /// Counts requests, so that records without a key use the partitions in turn.
     pub turn: AtomicU32,
 }
@@ -123,8 +112,18 @@ impl HttpFrontend {
     ///
     /// # Errors
     /// When the socket cannot be used with the runtime.
-    pub async fn serve(self, socket: std::net::TcpListener, drain: Drain) -> io::Result<()> {
-        let Self { backend, limits, measure, queue, directory, schemas, grpc, reports } = self;
+    #[inline(never)]
+    pub fn serve(
+        self,
+        socket: std::net::TcpListener,
+        drain: Drain,
+    ) -> BoxFuture<'static, io::Result<()>> {
+        // An unboxed future would be compiled in the crate that polls it, together with all that it calls.
+        Box::pin(self.run(socket, drain))
+    }
+
+    async fn run(self, socket: std::net::TcpListener, drain: Drain) -> io::Result<()> {
+        let Self { backend, limits, measure, queue, grpc, admin } = self;
         let secured = backend.secured("http/1.1", HANDSHAKE_MAX, limits.rotation_grace);
         let listener = Listener {
             kept: PROBE_CONNECTIONS,
@@ -138,25 +137,15 @@ impl HttpFrontend {
         let route = backend.route(limits.forward, 2 * limits.body_bytes_max);
         let wait_max = limits.request_deadline;
         let queue = queue.map(|queue| backend.queue(queue, limits.forward, wait_max, &drain));
+        let keys = backend.keys(route.clone());
+        let turn = AtomicU32::new(0);
+        let app = App { backend, route, keys, limits, drain, calls, measure, queue, turn };
         let port = Arc::new(Port {
-            authenticator: Arc::clone(&backend.authenticator),
-            host_names: backend.tls.is_none().then(|| limits.host_names.clone()),
-            crowding: Crowding::new(&limits, Arc::clone(&backend.counters)),
-            web: grpc.map(|grpc| grpc.web(drain.clone())),
-            router: router(App {
-                keys: backend.keys(route.clone()),
-                backend,
-                route,
-                limits,
-                drain,
-                calls,
-                measure,
-                queue,
-                directory,
-                schemas,
-                reports,
-                turn: AtomicU32::new(0),
-            }),
+            authenticator: Arc::clone(&app.backend.authenticator),
+            host_names: app.backend.tls.is_none().then(|| app.limits.host_names.clone()),
+            crowding: Crowding::new(&app.limits, Arc::clone(&app.backend.counters)),
+            web: grpc.map(|grpc| grpc.web(app.drain.clone())),
+            router: router(app, admin),
         });
         listener
             .run(|Admitted { stream, peer, caller, drain, slot, is_kept }| {
@@ -191,9 +180,11 @@ struct Accepted {
     slot: ConnectionSlot,
 }
 
-fn router(app: App) -> Router {
+fn router(app: App, admin: Arc<dyn AdminRoutes>) -> Router {
+    let admin_routes = admin.router(&app.backend, &app.limits);
     let authenticator = Arc::clone(&app.backend.authenticator);
-    let admit = axum::middleware::from_fn_with_state(authenticator, admit::admit);
+    let admission = admit::Admission { authenticator, admin };
+    let admit = axum::middleware::from_fn_with_state(admission, admit::admit);
     let note = axum::middleware::from_fn_with_state(Arc::clone(&app.calls), measured::note);
     Router::new()
         .route("/", any(log_v1::handle))
@@ -201,8 +192,6 @@ fn router(app: App) -> Router {
         .route("/livez", get(health::livez))
         .route("/readyz", get(health::readyz))
         .route("/openapi.json", get(openapi::serve))
-        .route("/v1/services", post(directory::register).delete(directory::deregister))
-        .route("/v1/faults", get(faults::list).post(faults::add).delete(faults::clear))
         .route("/ns", get(namespaces::list).post(namespaces::create))
         .route("/ns/resize", post(namespaces::resize))
         .route("/ns/delete", post(namespaces::delete))
@@ -218,10 +207,6 @@ fn router(app: App) -> Router {
         .route("/queue/list", post(inspect::list))
         .route("/queue/redrive", post(inspect::redrive))
         .route("/queue/purge", post(inspect::purge))
-        .route("/observe/tree", get(observe::tree))
-        .route("/observe/explain", get(observe::explain))
-        .route("/observe/alerts", get(observe::alerts))
-        .route("/observe/{*report}", get(reports::serve))
         .route(
             "/v1/topics/{topic}/records",
             get(records::read).post(records::append).fallback(error::method_not_allowed),
@@ -230,10 +215,10 @@ fn router(app: App) -> Router {
             "/v1/topics/{topic}/keys/{*key}",
             get(keys::get).put(keys::write).delete(keys::write).fallback(keys::method_not_allowed),
         )
-        .fallback(schemas::serve_or_reject)
+        .with_state(Arc::new(app))
+        .merge(admin_routes)
         .layer(admit)
         .layer(note)
-        .with_state(Arc::new(app))
 }
 
 /// What answers the requests of all connections.

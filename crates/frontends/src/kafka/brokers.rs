@@ -119,7 +119,7 @@ impl ClientRoute {
         brokers.collect()
     }
 
-    pub(super) fn own_address(&self) -> String {
+    pub fn own_address(&self) -> String {
         let advertised = match &self.listener {
             Some(listener) => listener.advertised.clone(),
             None => self.app.limits.advertised.load().as_deref().cloned(),

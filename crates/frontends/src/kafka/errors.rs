@@ -10,6 +10,7 @@ use duramen_metadata::access::Denied;
 use duramen_metadata::cluster::RejectionKind;
 use duramen_observe::metrics::Outcome;
 pub use kafka_protocol::error::ResponseError as Code;
+use kafka_protocol::protocol::StrBytes;
 
 /// The code of success.
 pub const OK: i16 = 0;
@@ -108,5 +109,16 @@ pub fn of_denied(denied: &Denied) -> Code {
     match denied {
         Denied::NotKnownYet { .. } => Code::NotLeaderOrFollower,
         _ => Code::TopicAuthorizationFailed,
+    }
+}
+
+/// Kafka's error code and a human-readable message.
+pub type KafkaError = (Code, String);
+
+/// The code and the text of an outcome.
+pub fn code_and_text<T>(outcome: &Result<T, KafkaError>) -> (i16, Option<StrBytes>) {
+    match outcome {
+        Ok(_) => (OK, None),
+        Err((code, message)) => (code.code(), Some(message.clone().into())),
     }
 }

@@ -1,13 +1,8 @@
 //! Kafka's feature flags, which `ApiVersions` lists. They follow from the cluster's protocol, and no request sets them.
 
-use super::admin::code_and_text;
-use super::errors::Code;
-use super::session::Session;
 use duramen_model::{PROTOCOL_MIN, SHARE_GROUPS_SINCE, TRANSACTIONS_SINCE, USERS_SINCE};
+use kafka_protocol::messages::ApiVersionsResponse;
 use kafka_protocol::messages::api_versions_response::{FinalizedFeatureKey, SupportedFeatureKey};
-use kafka_protocol::messages::{
-    ApiVersionsResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
-};
 
 /// Each feature with its levels, and the first protocol that has each. Level 0 is left out: older clients fail on it.
 const FEATURES: [(&str, &[(i16, u32)]); 4] = [
@@ -36,15 +31,6 @@ pub fn announce(response: &mut ApiVersionsResponse, protocol: Option<u32>) {
             response.finalized_features.push(used);
         }
     }
-}
-
-/// Rejects every change.
-pub async fn update(session: &mut Session, _: UpdateFeaturesRequest) -> UpdateFeaturesResponse {
-    let message = "features follow from the cluster's protocol, which `duramen cluster \
-        finish-upgrade` raises; they cannot be set or lowered";
-    let refusal = Err::<(), _>((Code::InvalidUpdateVersion, message.into()));
-    let (code, message) = code_and_text(&session.may_administer().and(refusal));
-    UpdateFeaturesResponse::default().with_error_code(code).with_error_message(message)
 }
 
 #[cfg(test)]

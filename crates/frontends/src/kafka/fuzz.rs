@@ -1,5 +1,6 @@
 //! A conversation as the fuzz target `kafka` has it: over any stream, without a listener.
 
+use super::admin::AdminHandler;
 use super::fetch::FetchCache;
 use super::frame::{FrameError, Frames};
 use super::memory::RequestMemory;
@@ -25,6 +26,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 /// Answers all requests on the stream. No request waits for records, or creates a topic on first use.
 pub async fn converse(
     topics: Topics,
+    admin: AdminHandler,
     control: Arc<dyn ControlApi>,
     groups: Arc<dyn GroupsApi>,
     limits: KafkaLimits,
@@ -42,6 +44,7 @@ pub async fn converse(
         invalid_requests: None,
         topics,
         control,
+        admin,
         groups,
         ends: None,
         shares: Default::default(),

@@ -114,7 +114,7 @@ fn lacks_leader(topic: &MetadataResponseTopic) -> bool {
 impl Session {
     /// The topics that the client may know of, without the namespaces of the work queue: a pattern would match them, and
     /// its consumer would get the queue's own records.
-    pub(super) fn all_topics(&self) -> Result<Vec<TopicView>, Denied> {
+    pub fn all_topics(&self) -> Result<Vec<TopicView>, Denied> {
         let mut all = self.app.topics.cluster().topics;
         let catalogue = self.app.control.catalogue();
         all.retain(|topic| {

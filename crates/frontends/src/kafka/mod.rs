@@ -7,18 +7,14 @@
 //! ├─ faults/      errors, delays and lost answers that tests have requested
 //! ├─ table.rs     one row for each request that is answered
 //! ├─ shape/       the fields of each request, which are checked before it is decoded
-//! └─ produce.rs, fetch/, metadata.rs, …   one module for each of them
+//! ├─ admin.rs     passes administrative requests on to `duramen-admin`
+//! └─ produce.rs, fetch/, metadata.rs, …   one module for each other request
 //! ```
 //!
 //! Stored batches are Kafka's record batches: they pass in and out as they are.
 
-mod acls;
-mod admin;
+pub mod admin;
 mod brokers;
-mod configs;
-mod create;
-mod delete_records;
-mod describe;
 mod errors;
 mod faults;
 mod features;
@@ -35,7 +31,6 @@ mod memory;
 mod metadata;
 mod offsets;
 mod operations;
-mod operators;
 mod pipelines;
 mod produce;
 mod producer_id;
@@ -49,17 +44,18 @@ mod session;
 mod shape;
 mod share;
 mod table;
+mod topic_defaults;
+mod topic_partitions;
 mod topic_uuid;
 mod topics;
 mod transactions;
-mod users;
 mod versions;
 
 pub use brokers::{
     KAFKA_ADVERTISED_LABEL, KAFKA_LABEL, NamedListener, is_loopback, listener_label,
 };
-pub use configs::{TopicDefaults, imported_settings};
 pub use faults::KafkaFaults;
 pub use serve::KafkaFrontend;
 pub use session::KafkaLimits;
 pub use table::PROTOCOL;
+pub use topic_defaults::TopicDefaults;

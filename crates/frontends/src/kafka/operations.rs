@@ -1,8 +1,9 @@
-//! What a client may do with a topic, a group or the cluster, as a set of Kafka's operations (KIP-430). A missing
-//! permission is not audited here: the client has tried nothing.
+//! What a client may do with a topic, a group or the cluster, as a set of Kafka's operations (KIP-430), and the
+//! checks of permissions on the cluster. Only a failed check is audited: listing operations attempts none of them.
 
+use super::errors::{Code, KafkaError};
 use super::session::Session;
-use duramen_metadata::access::{ANYONE, Action, Named, Operation};
+use duramen_metadata::access::{ANYONE, Action, Denied, Named, Operation};
 use duramen_model::Proof;
 
 /// The bit of an operation that Kafka's brokers need among each other. No rule can name it.
@@ -16,9 +17,34 @@ fn bits<const N: usize>(operations: [(Operation, bool); N]) -> i32 {
 
 impl Session {
     /// Whether the client may change nothing, because access control is off and it is on another machine.
-    pub(super) fn is_stranger(&self) -> bool {
+    pub fn is_stranger(&self) -> bool {
         let is_unknown = self.auth.caller().proof == Proof::None && !self.route.is_here;
         is_unknown && !self.auth.is_judged() && !self.app.limits.anyone_may_act
+    }
+
+    fn check_cluster(&self, action: Action) -> Result<(), KafkaError> {
+        self.auth.check(action, ANYONE).map_err(|denied| match denied {
+            Denied::NotKnownYet { .. } => (Code::NotController, denied.to_string()),
+            denied => (Code::ClusterAuthorizationFailed, denied.to_string()),
+        })
+    }
+
+    /// Checks that the client may see the state of the cluster. As in Kafka, one that may change it may.
+    pub fn may_describe_cluster(&self) -> Result<(), KafkaError> {
+        if self.auth.may(Action::Admin, ANYONE) {
+            return Ok(());
+        }
+        self.check_cluster(Action::Describe)
+    }
+
+    /// Checks that the client may change the cluster. Without access control the same clients may as change topics.
+    pub fn may_administer(&self) -> Result<(), KafkaError> {
+        if self.is_stranger() {
+            let message =
+                "the cluster can be changed from the node's own machine, or with a certificate";
+            return Err((Code::ClusterAuthorizationFailed, message.into()));
+        }
+        self.check_cluster(Action::Admin)
     }
 
     pub(super) fn topic_operations(&self, topic: &str) -> i32 {
@@ -51,7 +77,7 @@ impl Session {
         ])
     }
 
-    pub(super) fn cluster_operations(&self) -> i32 {
+    pub fn cluster_operations(&self) -> i32 {
         let is_admin = self.auth.may(Action::Admin, ANYONE);
         let describes = self.auth.may(Action::Describe, ANYONE);
         let administers = is_admin && !self.is_stranger();

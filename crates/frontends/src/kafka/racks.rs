@@ -52,7 +52,7 @@ fn keeps_up(progress: &ReplicaProgress) -> bool {
 
 impl Session {
     /// The rack of this node.
-    pub(super) fn own_rack(&self) -> Option<String> {
+    pub fn own_rack(&self) -> Option<String> {
         let control = &self.app.control;
         control.catalogue().nodes.get(&control.node()?)?.labels.get(RACK_LABEL).cloned()
     }

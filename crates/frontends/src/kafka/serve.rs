@@ -1,5 +1,6 @@
 //! Serves the Kafka port. The answers on a connection leave in the order of its requests.
 
+use super::admin::AdminHandler;
 use super::brokers::NamedListener;
 use super::fetch::FetchCache;
 use super::fields::Unanswerable;
@@ -25,6 +26,7 @@ use duramen_api::transactions::TransactionsApi;
 use duramen_metadata::access::Denied;
 use duramen_observe::metrics::{Outcome, ProtocolMetrics};
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use kafka_protocol::messages::ApiKey;
 use slog::debug;
 use std::collections::VecDeque;
@@ -48,6 +50,8 @@ const UNPROVEN: &str = "access control is on, and the client has not proved its 
 pub struct KafkaFrontend {
     /// The node.
     pub backend: Backend,
+    /// Serves the administrative requests.
+    pub admin: AdminHandler,
     /// The catalogue, and the way to change it.
     pub control: Arc<dyn ControlApi>,
     /// Consumer groups.
@@ -68,8 +72,18 @@ impl KafkaFrontend {
     ///
     /// # Errors
     /// When the socket cannot be used with the runtime.
-    pub async fn serve(self, socket: std::net::TcpListener, drain: Drain) -> io::Result<()> {
-        let Self { backend, control, groups, ends, transactions, limits, listeners } = self;
+    #[inline(never)]
+    pub fn serve(
+        self,
+        socket: std::net::TcpListener,
+        drain: Drain,
+    ) -> BoxFuture<'static, io::Result<()>> {
+        // An unboxed future would be compiled in the crate that polls it, together with all that it calls.
+        Box::pin(self.run(socket, drain))
+    }
+
+    async fn run(self, socket: std::net::TcpListener, drain: Drain) -> io::Result<()> {
+        let Self { backend, admin, control, groups, ends, transactions, limits, listeners } = self;
         let secured = backend.secured("", HANDSHAKE_MAX, limits.rotation_grace);
         let mut listener =
             backend.listener(socket, secured, limits.connections_max, &drain, limits.grace);
@@ -95,6 +109,7 @@ impl KafkaFrontend {
             invalid_requests: Some(Arc::clone(&invalid_requests)),
             topics,
             control,
+            admin,
             groups,
             ends,
             shares: Default::default(),

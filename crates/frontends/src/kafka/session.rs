@@ -1,7 +1,7 @@
 //! A connection's client, and what the requests on all connections share.
 
+use super::admin::AdminHandler;
 use super::brokers::{ClientRoute, NamedListener, broker_id};
-use super::configs::TopicDefaults;
 use super::errors::Code;
 use super::faults::KafkaFaults;
 use super::fetch::{FetchCache, KeptFetch};
@@ -12,6 +12,7 @@ use super::pipelines::Pipelines;
 use super::racks::RackChecks;
 use super::sasl::Sasl;
 use super::share::{OpenedSessions, ShareSessions};
+use super::topic_defaults::TopicDefaults;
 use super::topics::TopicIds;
 use super::transactions::{Greeting, KnownProducers, LateEnds};
 use crate::calls::Calls;
@@ -86,6 +87,8 @@ pub struct App {
     pub topics: Topics,
     /// The catalogue, and the way to change it.
     pub control: Arc<dyn ControlApi>,
+    /// Serves the administrative requests.
+    pub admin: AdminHandler,
     /// Consumer groups.
     pub groups: Arc<dyn GroupsApi>,
     /// Where partitions end, for the lag of share groups.

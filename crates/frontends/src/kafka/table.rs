@@ -1,13 +1,13 @@
 //! The requests that the node serves. A new one needs a handler, a row here, and its fields in `shape/requests.rs`.
-//! `ApiVersions` lists the rows.
+//! `ApiVersions` lists the rows. The handlers of the rows with `admin::pass_on` are in `duramen-admin`.
 
 use super::fields::Unanswerable;
 use super::frame::{Answer, Request};
 use super::session::Session;
 use super::shape::{self, Shape};
 use super::{
-    acls, admin, create, delete_records, describe, faults, features, fetch, groups, metadata,
-    offsets, operators, produce, producer_id, sasl, share, transactions, users, versions,
+    admin, faults, fetch, groups, metadata, offsets, produce, producer_id, sasl, share,
+    topic_partitions, transactions, versions,
 };
 use crate::net::authenticator::Needed;
 use bytes::BytesMut;
@@ -33,7 +33,7 @@ pub struct Api {
     pub key: ApiKey,
     /// The oldest and the newest version.
     pub versions: (i16, i16),
-    /// The first flexible version; see [`super::fields`].
+    /// The first flexible version; see `fields.rs`.
     pub flexible_from: i16,
     /// What the caller needs, asked before anything is done.
     pub needed: Needed,
@@ -126,9 +126,9 @@ apis! {
     SaslHandshake "sasl_handshake" (0, 1), 2, Nothing => typed!(sasl::handshake);
     SaslAuthenticate "sasl_authenticate" (0, 2), 2, Nothing => typed!(try, sasl::authenticate);
     DescribeUserScramCredentials "describe_user_scram_credentials" (0, 0), 0, Known
-        => typed!(informed, users::describe);
+        => InTurn(admin::pass_on);
     AlterUserScramCredentials "alter_user_scram_credentials" (0, 0), 0, Known
-        => typed!(informed, users::alter);
+        => InTurn(admin::pass_on);
     InitProducerId "init_producer_id" (0, 5), 2, Known => typed!(producer_id::answer);
     FindCoordinator "find_coordinator" (0, 4), 3, Known => typed!(transactions::find_coordinator);
     // Later versions are for brokers only.
@@ -159,45 +159,45 @@ apis! {
     DeleteGroups "delete_groups" (0, 2), 2, Known => typed!(groups::delete_groups);
     OffsetDelete "offset_delete" (0, 0), 1, Known => typed!(groups::delete_positions);
     CreateTopics "create_topics" (2, 7), 5, Topic(Action::Create)
-        => typed!(informed, create::create_topics);
+        => InTurn(admin::pass_on);
     DeleteTopics "delete_topics" (1, 6), 4, Topic(Action::Delete)
-        => typed!(informed, admin::delete_topics);
+        => InTurn(admin::pass_on);
     DeleteRecords "delete_records" (0, 2), 2, Topic(Action::Delete)
-        => typed!(informed, delete_records::answer);
+        => InTurn(admin::pass_on);
     CreatePartitions "create_partitions" (0, 3), 2, Topic(Action::Alter)
-        => typed!(informed, create::create_partitions);
+        => InTurn(admin::pass_on);
     DescribeConfigs "describe_configs" (1, 4), 4, Known
-        => typed!(informed, describe::describe_configs);
+        => InTurn(admin::pass_on);
     AlterConfigs "alter_configs" (0, 2), 2, Topic(Action::Alter)
-        => typed!(informed, describe::alter_configs);
+        => InTurn(admin::pass_on);
     IncrementalAlterConfigs "incremental_alter_configs" (0, 1), 1, Topic(Action::Alter)
-        => typed!(informed, describe::incremental_alter_configs);
+        => InTurn(admin::pass_on);
     DescribeProducers "describe_producers" (0, 0), 0, Topic(Action::Consume)
         => typed!(super::producers::describe);
     DescribeCluster "describe_cluster" (0, 2), 0, Known
-        => typed!(informed, describe::describe_cluster);
+        => InTurn(admin::pass_on);
     DescribeTopicPartitions "describe_topic_partitions" (0, 0), 0, Known
-        => typed!(try, operators::describe_topic_partitions);
+        => typed!(try, topic_partitions::describe_topic_partitions);
     // These check `describe` or `admin` on the cluster themselves, so that a denial is answered with its code.
-    DescribeAcls "describe_acls" (1, 3), 2, Known => typed!(informed, acls::describe);
-    CreateAcls "create_acls" (1, 3), 2, Known => typed!(informed, acls::create);
-    DeleteAcls "delete_acls" (1, 3), 2, Known => typed!(informed, acls::delete);
+    DescribeAcls "describe_acls" (1, 3), 2, Known => InTurn(admin::pass_on);
+    CreateAcls "create_acls" (1, 3), 2, Known => InTurn(admin::pass_on);
+    DeleteAcls "delete_acls" (1, 3), 2, Known => InTurn(admin::pass_on);
     DescribeLogDirs "describe_log_dirs" (1, 4), 2, Known
-        => typed!(informed, operators::describe_log_dirs);
-    ElectLeaders "elect_leaders" (0, 2), 2, Known => typed!(informed, operators::elect_leaders);
+        => InTurn(admin::pass_on);
+    ElectLeaders "elect_leaders" (0, 2), 2, Known => InTurn(admin::pass_on);
     ListPartitionReassignments "list_partition_reassignments" (0, 0), 0, Known
-        => typed!(informed, operators::list_reassignments);
+        => InTurn(admin::pass_on);
     AlterPartitionReassignments "alter_partition_reassignments" (0, 1), 0, Known
-        => typed!(informed, operators::alter_reassignments);
+        => InTurn(admin::pass_on);
     DescribeQuorum "describe_quorum" (0, 2), 0, Known
-        => typed!(informed, operators::describe_quorum);
-    UpdateFeatures "update_features" (0, 2), 0, Known => typed!(informed, features::update);
+        => InTurn(admin::pass_on);
+    UpdateFeatures "update_features" (0, 2), 0, Known => InTurn(admin::pass_on);
     DescribeClientQuotas "describe_client_quotas" (0, 1), 1, Known
-        => typed!(informed, operators::describe_quotas);
+        => InTurn(admin::pass_on);
     AlterClientQuotas "alter_client_quotas" (0, 1), 1, Known
-        => typed!(informed, operators::alter_quotas);
+        => InTurn(admin::pass_on);
     ListConfigResources "list_config_resources" (0, 1), 0, Known
-        => typed!(informed, describe::list_config_resources);
+        => InTurn(admin::pass_on);
     ShareGroupHeartbeat "share_group_heartbeat" (1, 1), 0, Known => typed!(share::heartbeat);
     ShareGroupDescribe "share_group_describe" (1, 1), 0, Known => typed!(share::describe);
     ShareFetch "share_fetch" (1, 2), 0, Known
@@ -228,14 +228,16 @@ impl Api {
         version >= self.flexible_from
     }
 
-    fn decode<Q: Decodable + Shape>(&self, request: &Request) -> Result<Q, Unanswerable> {
+    /// Checks the lengths in a request, and decodes it.
+    pub fn decode<Q: Decodable + Shape>(&self, request: &Request) -> Result<Q, Unanswerable> {
         let message = request.message(self.is_flexible(request.version))?;
         shape::check(Q::FIELDS, request.version, &mut message.clone())?;
         let decoded = Q::decode(&mut message.rest().clone(), request.version);
         decoded.map_err(|error| Unanswerable::Invalid(format!("a {:?} request: {error}", self.key)))
     }
 
-    fn encode<A: Encodable>(
+    /// Encodes the response to a request.
+    pub fn encode<A: Encodable>(
         &self,
         request: &Request,
         answer: &A,

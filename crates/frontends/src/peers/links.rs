@@ -21,7 +21,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
 /// The metadata key that marks a call whose requests were forwarded.
-pub(crate) const FORWARDED: &str = "duramen-forwarded";
+pub const FORWARDED: &str = "duramen-forwarded";
 /// The key of the name of the client that a node asks for.
 pub(crate) const ON_BEHALF_OF: &str = "duramen-on-behalf-of-bin";
 /// The key of the id that the forwarding node knows the request's topic by.
@@ -197,7 +197,7 @@ pub(crate) fn is_forwarded(headers: &http::HeaderMap) -> bool {
 }
 
 /// The client on whose behalf another node asks; empty for requests of clients.
-pub(crate) fn on_behalf_of(headers: &tonic::metadata::MetadataMap) -> String {
+pub fn on_behalf_of(headers: &tonic::metadata::MetadataMap) -> String {
     let name = headers.get_bin(ON_BEHALF_OF).and_then(|name| name.to_bytes().ok());
     name.and_then(|name| String::from_utf8(name.into()).ok()).unwrap_or_default()
 }

@@ -154,7 +154,7 @@ impl Refusal {
     }
 
     /// A change was made, but its effect was not seen in time.
-    pub(crate) fn effect_not_seen(message: String) -> Self {
+    pub fn effect_not_seen(message: String) -> Self {
         Self { definite: false, ..Self::new(Code::DeadlineExceeded, "DEADLINE", message) }
     }
 

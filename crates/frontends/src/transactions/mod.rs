@@ -118,7 +118,7 @@ pub fn described_from_pb(sent: pb::Transaction) -> Option<Described> {
 }
 
 /// Notes an operator's abort in the audit log.
-pub(crate) fn audit_abort(auth: &AuthContext, id: &str, refusal: Option<&Refusal>) {
+pub fn audit_abort(auth: &AuthContext, id: &str, refusal: Option<&Refusal>) {
     let id = &id[..id.floor_char_boundary(ID_BYTES_MAX)];
     let outcome = refusal.map_or("done", Refusal::message).to_owned();
     auth.acted(format!("abort the transaction of {id:?}"), outcome);

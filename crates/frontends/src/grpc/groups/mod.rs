@@ -7,9 +7,7 @@ mod range;
 mod share;
 mod troubles;
 
-use super::deadline;
-use super::dispatch::Client;
-use super::{Answer, Answers};
+use super::{Answer, Answers, Client, deadline};
 use crate::groups::{asker, describe, visible};
 use crate::net::authenticator::AuthContext;
 use crate::net::drain::Drain;

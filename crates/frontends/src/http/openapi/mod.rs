@@ -14,12 +14,13 @@ const PARTS: [&str; 6] = [
     include_str!("faults.json"),
 ];
 
-pub async fn serve() -> impl IntoResponse {
+pub(super) async fn serve() -> impl IntoResponse {
     static TEXT: LazyLock<String> = LazyLock::new(|| description().to_string());
     ([(CONTENT_TYPE, "application/json")], TEXT.as_str())
 }
 
-fn description() -> Value {
+/// The whole description.
+pub fn description() -> Value {
     let mut whole = Value::Null;
     for part in PARTS {
         merge(&mut whole, serde_json::from_str(part).expect("the tests read these files"));
@@ -44,7 +45,7 @@ mod tests {
     use super::description;
     use crate::http::fields::fields_of;
     use crate::http::queue::{DELIVERY_FIELDS, enqueue, inspect, namespaces, work};
-    use crate::http::{directory, faults, json, keys, observe, records};
+    use crate::http::{json, keys, records};
     use std::collections::BTreeSet;
 
     fn set<'a>(names: &[&'a str]) -> BTreeSet<&'a str> {
@@ -58,9 +59,6 @@ mod tests {
             ("Append", fields_of::<records::Append>()),
             ("NewRecord", fields_of::<json::InRecord>()),
             ("Header", fields_of::<json::JsonHeader>()),
-            ("Registration", fields_of::<directory::Registration>()),
-            ("Deregistration", fields_of::<directory::Deregistration>()),
-            ("NewFault", fields_of::<faults::NewFault>()),
             ("NewNamespace", fields_of::<namespaces::NewNamespace>()),
             ("Resize", fields_of::<namespaces::Resize>()),
             ("WhichNamespace", fields_of::<namespaces::WhichNamespace>()),
@@ -88,8 +86,6 @@ mod tests {
             ("/v1/topics/{topic}/records", "post", fields_of::<records::AppendTo>()),
             ("/v1/topics/{topic}/records", "get", fields_of::<records::Read>()),
             ("/v1/topics/{topic}/keys/{key}", "get", fields_of::<keys::Get>()),
-            ("/observe/tree", "get", fields_of::<observe::TreeQuery>()),
-            ("/observe/explain", "get", fields_of::<observe::ExplainQuery>()),
         ] {
             let all = description["paths"][path][method]["parameters"].as_array().unwrap();
             let described = all.iter().filter(|one| one["in"] == "query");

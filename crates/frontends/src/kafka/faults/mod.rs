@@ -47,16 +47,12 @@ impl KafkaFaults {
     }
 
     /// All faults, in the order in which they were added.
-    pub(crate) fn list(&self) -> Result<pb::KafkaFaults, Refusal> {
+    pub fn list(&self) -> Result<pb::KafkaFaults, Refusal> {
         self.change(|_| Ok(()))
     }
 
     /// Adds a fault, and returns all.
-    pub(crate) fn add(
-        &self,
-        asked: pb::KafkaFault,
-        by: &AuthContext,
-    ) -> Result<pb::KafkaFaults, Refusal> {
+    pub fn add(&self, asked: pb::KafkaFault, by: &AuthContext) -> Result<pb::KafkaFaults, Refusal> {
         let all = self.change(|faults| {
             let fault = Fault::read(asked).map_err(Refusal::invalid)?;
             if faults.len() >= FAULTS_MAX {
@@ -74,7 +70,7 @@ impl KafkaFaults {
     }
 
     /// Removes all faults.
-    pub(crate) fn clear(&self, by: &AuthContext) -> Result<pb::KafkaFaults, Refusal> {
+    pub fn clear(&self, by: &AuthContext) -> Result<pb::KafkaFaults, Refusal> {
         let none = self.change(|faults| {
             faults.clear();
             Ok(())

@@ -1,7 +1,7 @@
 //! Joining a share group, and looking at its members.
 
 use super::{refusal, unexpected};
-use crate::kafka::admin::KafkaError;
+use crate::kafka::errors::KafkaError;
 use crate::kafka::groups::{Connection, client_host};
 use crate::kafka::session::Session;
 use duramen_api::groups::DescribedMember;

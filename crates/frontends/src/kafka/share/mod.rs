@@ -4,7 +4,6 @@
 //! ```text
 //! members.rs    ShareGroupHeartbeat, ShareGroupDescribe
 //! offsets.rs    describing, changing and deleting a group's offsets
-//! settings.rs   a group's settings
 //! request.rs    ShareFetch and ShareAcknowledge as they come …
 //! sessions.rs   … what a node keeps between them
 //! fetch.rs      … their exchanges with the coordinator
@@ -22,7 +21,6 @@ mod read;
 mod request;
 mod response;
 mod sessions;
-mod settings;
 mod stored;
 
 pub use fetch::answer;
@@ -30,8 +28,7 @@ pub use members::{describe, heartbeat};
 pub use offsets::{alter_offsets, delete_offsets, describe_offsets};
 pub use sessions::{OpenedSessions, ShareSessions};
 
-use super::admin::KafkaError;
-use super::errors::Code;
+use super::errors::{Code, KafkaError};
 use super::groups::{Connection, code};
 use super::session::Session;
 use duramen_api::groups::GroupError;
@@ -60,7 +57,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 impl Session {
     /// Asks a group's coordinator until it answers, or an election would be over. Also returns whether an earlier attempt
     /// may have had its effect.
-    async fn relay(
+    pub async fn relay(
         &self,
         group: &str,
         request: Relayed,
@@ -79,13 +76,14 @@ impl Session {
     }
 
     /// Checks the rules for a group.
-    fn check_group(&self, action: Action, group: &str) -> Result<(), KafkaError> {
+    pub fn check_group(&self, action: Action, group: &str) -> Result<(), KafkaError> {
         let checked = self.asker().map_or(Ok(()), |by| by.check_named(action, Named::Group, group));
         checked.map_err(|error| refusal(&error.into()))
     }
 }
 
-fn refusal(error: &ShareError) -> KafkaError {
+/// The code and the message for an error of a share group.
+pub fn refusal(error: &ShareError) -> KafkaError {
     let code = match error {
         ShareError::Group(error) => code(error),
         ShareError::OtherType => Code::GroupIdNotFound,
@@ -97,6 +95,6 @@ fn refusal(error: &ShareError) -> KafkaError {
 }
 
 /// For an answer of the wrong kind.
-fn unexpected() -> KafkaError {
+pub fn unexpected() -> KafkaError {
     (Code::UnknownServerError, "the coordinator gave another answer than was asked for".into())
 }

@@ -1,8 +1,7 @@
 //! A share group's start offsets: those before which all records are settled.
 
 use super::{refusal, unexpected};
-use crate::kafka::admin::{KafkaError, code_and_text};
-use crate::kafka::errors::Code;
+use crate::kafka::errors::{Code, KafkaError, code_and_text};
 use crate::kafka::fields::{Reader, Unanswerable, Writer};
 use crate::kafka::frame::{Answer, Request};
 use crate::kafka::groups::Connection;

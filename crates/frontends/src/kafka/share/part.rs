@@ -2,8 +2,7 @@
 
 use super::read::Found;
 use super::request::Place;
-use crate::kafka::admin::KafkaError;
-use crate::kafka::errors::{Code, of_read};
+use crate::kafka::errors::{Code, KafkaError, of_read};
 use crate::kafka::redirect::CurrentLeader;
 use bytes::Bytes;
 use duramen_api::groups::share::{Acquired, PartitionExchange, PartitionOutcome, RelayError};

@@ -2,8 +2,7 @@
 
 use super::part::Part;
 use super::request::RENEWS_SINCE;
-use crate::kafka::admin::{KafkaError, code_and_text};
-use crate::kafka::errors::{Code, outcome_of};
+use crate::kafka::errors::{Code, KafkaError, code_and_text, outcome_of};
 use crate::kafka::fields::Writer;
 use crate::kafka::frame::{Answer, Request};
 use crate::kafka::redirect::{CurrentLeader, Redirects};

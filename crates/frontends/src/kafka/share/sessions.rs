@@ -2,8 +2,7 @@
 //! the connection that opened it, though others may use it.
 
 use super::request::{Place, ShareRequest};
-use crate::kafka::admin::KafkaError;
-use crate::kafka::errors::Code;
+use crate::kafka::errors::{Code, KafkaError};
 use duramen_api::groups::share::{Exchange, Fetcher, PARTITIONS_MAX};
 use duramen_model::{Chance, NodeId, Timestamp};
 use parking_lot::Mutex;

@@ -1,0 +1,30 @@
+//! Lists the files of the web console, which are compiled into the program. `runbooks.md` is a link to the manual's
+//! page; `cargo package` copies the file.
+
+use std::error::Error;
+use std::path::PathBuf;
+
+const CONSOLE: &str = "src/console";
+
+#[allow(clippy::disallowed_methods, reason = "a build script writes where Cargo tells it")]
+fn main() -> Result<(), Box<dyn Error>> {
+    println!("cargo:rerun-if-changed={CONSOLE}");
+    let out = PathBuf::from(std::env::var("OUT_DIR")?);
+    Ok(std::fs::write(out.join("console.rs"), console_files()?)?)
+}
+
+/// A Rust expression: the name and the content of each file of the console that browsers need.
+fn console_files() -> std::io::Result<String> {
+    let mut files = Vec::new();
+    for folder in ["", "pages/"] {
+        for entry in std::fs::read_dir(format!("{CONSOLE}/{folder}"))? {
+            let name = format!("{folder}{}", entry?.file_name().display());
+            if [".html", ".css", ".js", ".svg", ".md"].iter().any(|ending| name.ends_with(ending)) {
+                let path = format!(r#"concat!(env!("CARGO_MANIFEST_DIR"), "/{CONSOLE}/{name}")"#);
+                files.push(format!("({name:?}, include_bytes!({path}))"));
+            }
+        }
+    }
+    files.sort();
+    Ok(format!("&[{}]", files.join(",\n")))
+}

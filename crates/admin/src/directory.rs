@@ -1,0 +1,95 @@
+//! Registers, lists and deregisters services of users, for gRPC and HTTP. The callers check permissions.
+
+use duramen_api::directory::{DirectoryApi, DirectoryError, DirectoryRequest, Registration};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_frontends::refusal::Refusal;
+use std::net::SocketAddr;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+/// How long an address can be registered for.
+const TTL: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(86_400);
+/// The longest name of a service, which is a limit of DNS.
+const NAME_BYTES_MAX: usize = 63;
+
+/// Checks a request, and registers its address.
+pub async fn register(
+    directory: Option<&dyn DirectoryApi>,
+    asked: pb::RegisterServiceRequest,
+) -> Result<pb::RegisterServiceResponse, Refusal> {
+    let pb::RegisterServiceRequest { name, address, ttl_ms } = asked;
+    let (name, address) = (name_in(&name)?, address_in(&address)?);
+    let ttl = Duration::from_millis(ttl_ms);
+    if !TTL.contains(&ttl) {
+        let (least, most) = (TTL.start(), TTL.end());
+        let message = format!("{ttl:?} is no time to live: give {least:?} to {most:?}");
+        return Err(Refusal::invalid(message));
+    }
+    ask(directory, DirectoryRequest::Register { service: name.clone(), address, ttl }).await?;
+    Ok(pb::RegisterServiceResponse { dns_name: format!("{name}.service.duramen.") })
+}
+
+/// Checks a request, and ends the registrations that it names.
+pub async fn deregister(
+    directory: Option<&dyn DirectoryApi>,
+    asked: pb::DeregisterServiceRequest,
+) -> Result<pb::ServiceRegistrations, Refusal> {
+    let service = name_in(&asked.name)?;
+    let address = asked.address.as_deref().map(address_in).transpose()?;
+    ask(directory, DirectoryRequest::Deregister { service, address }).await
+}
+
+/// The registrations of one service, or of all.
+pub async fn list(
+    directory: Option<&dyn DirectoryApi>,
+    asked: pb::ListServicesRequest,
+) -> Result<pb::ServiceRegistrations, Refusal> {
+    let service = (!asked.name.is_empty()).then(|| name_in(&asked.name)).transpose()?;
+    ask(directory, DirectoryRequest::List { service }).await
+}
+
+async fn ask(
+    directory: Option<&dyn DirectoryApi>,
+    request: DirectoryRequest,
+) -> Result<pb::ServiceRegistrations, Refusal> {
+    let none = || Refusal::not_now("this node is a mirror, which registers no services");
+    let found = directory.ok_or_else(none)?.ask(request).await.map_err(refusal)?;
+    let shown = |Registration { service, address, left }| pb::ServiceRegistration {
+        name: service,
+        address,
+        ends_in_ms: left.as_millis() as u64,
+    };
+    Ok(pb::ServiceRegistrations { services: found.into_iter().map(shown).collect() })
+}
+
+fn name_in(text: &str) -> Result<String, Refusal> {
+    let name = text.to_ascii_lowercase();
+    if !is_name(&name) {
+        let needed = "1 to 63 letters, digits and hyphens, with no hyphen at the ends";
+        return Err(Refusal::invalid(format!("{name:?} is no name of a service: use {needed}")));
+    }
+    Ok(name)
+}
+
+fn address_in(text: &str) -> Result<SocketAddr, Refusal> {
+    text.parse().map_err(|_| {
+        let needed = "an IP address and a port, as in 10.0.0.7:8080";
+        Refusal::invalid(format!("{text:?} is no address of a service: give {needed}"))
+    })
+}
+
+fn refusal(error: DirectoryError) -> Refusal {
+    match error {
+        DirectoryError::Elsewhere(ref leader, _) => {
+            Refusal::elsewhere(leader.clone(), error.to_string())
+        }
+        DirectoryError::Busy => Refusal::unavailable(error.to_string()),
+        DirectoryError::NotNow(_) | DirectoryError::Full => Refusal::not_now(error.to_string()),
+    }
+}
+
+fn is_name(text: &str) -> bool {
+    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
+    let is_short = (1..=NAME_BYTES_MAX).contains(&text.len());
+    is_short && text.bytes().all(allowed) && !text.starts_with('-') && !text.ends_with('-')
+}

@@ -1,0 +1,148 @@
+//! Reads and checks the arguments of `duramen.v1.Admin`: the client, topics, settings and policies.
+
+use super::SettingToStore;
+use crate::grpc::observe::checked;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_frontends::net::authenticator::AuthContext;
+use duramen_frontends::refusal::Refusal;
+use duramen_metadata::access::{ANYONE, Action, Denied, Evaluator, Named, Policy, PolicyError};
+use duramen_metadata::cluster::{Catalogue, INTERNAL, Topic, TopicSettings, is_hidden_setting};
+use duramen_model::released_texts::NO_TOPIC;
+use duramen_model::{DetailedReason, TopicName};
+use tonic::Request;
+use tonic::metadata::MetadataMap;
+
+/// Settings that one request may name.
+const SETTINGS_MAX: usize = 64;
+
+pub(super) fn topic_name(name: &str) -> Result<TopicName, Refusal> {
+    TopicName::new(name).map_err(|error| Refusal::invalid(error.to_string()))
+}
+
+pub(super) fn settings(
+    settings: Option<pb::TopicSettings>,
+    to_store: SettingToStore,
+) -> Result<TopicSettings, Refusal> {
+    let values = settings.unwrap_or_default().values;
+    if values.contains_key(INTERNAL) {
+        return Err(Refusal::invalid("only the node itself makes a topic internal"));
+    }
+    if let Some(key) = values.keys().find(|key| is_hidden_setting(key)) {
+        return Err(Refusal::invalid(format!("only the nodes themselves set {key}: leave it out")));
+    }
+    if values.len() > SETTINGS_MAX {
+        return Err(Refusal::invalid(format!("at most {SETTINGS_MAX} settings are accepted")));
+    }
+    let values = values.into_iter().map(|(key, value)| {
+        let (key, value) = (checked(key, "key")?, checked(value, "value")?);
+        let value = to_store(&key, &value).map_err(Refusal::invalid)?;
+        Ok((key, value))
+    });
+    values.collect::<Result<_, Refusal>>().map(TopicSettings)
+}
+
+/// Checks that users may delete a topic: an internal one belongs to a service of the nodes.
+pub(super) fn not_internal(catalogue: &Catalogue, name: &TopicName) -> Result<(), Refusal> {
+    match catalogue.topics.get(name).and_then(Topic::internal) {
+        Some(service) => Err(Refusal::invalid(format!(
+            "{name} is an internal topic, in which the nodes keep the state of their {service}"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Checks a change of a topic if that is internal: an administrator may choose its replication factor, and nothing else.
+pub(super) fn check_internal_change(
+    auth: &AuthContext,
+    catalogue: &Catalogue,
+    name: &TopicName,
+    request: &pb::AlterTopicRequest,
+) -> Result<(), Refusal> {
+    let Some(topic) = catalogue.topics.get(name) else { return Ok(()) };
+    let Some(service) = topic.internal() else { return Ok(()) };
+    let has_settings = request.settings.as_ref().is_some_and(|it| !it.values.is_empty());
+    if request.replication_factor == 0 || request.partitions != 0 || has_settings {
+        return Err(Refusal::invalid(format!(
+            "{name} is an internal topic, in which the nodes keep the state of their {service}: give only \
+             --replication-factor"
+        )));
+    }
+    auth.check(Action::Admin, ANYONE)?;
+    let checked = catalogue.check_internal_replication(name, topic, request.replication_factor);
+    checked.map_err(|rejection| Refusal::invalid(rejection.message))
+}
+
+pub(super) fn find_topic<'c>(
+    catalogue: &'c Catalogue,
+    name: &TopicName,
+) -> Result<&'c Topic, Refusal> {
+    catalogue.topics.get(name).ok_or_else(|| {
+        Refusal::not_found(format!("{NO_TOPIC} {name}: `duramen topic list` shows all"))
+            .because(DetailedReason::UnknownTopic)
+    })
+}
+
+/// The client of a request, and the metadata with its deadline.
+pub(super) struct Requester {
+    pub auth: AuthContext,
+    pub metadata: MetadataMap,
+}
+
+/// Splits a request into its client and its message.
+pub(super) fn parts<T>(request: Request<T>) -> (Requester, T) {
+    let (metadata, extensions, asked) = request.into_parts();
+    (Requester { auth: AuthContext::of(&extensions), metadata }, asked)
+}
+
+pub(super) fn policy(text: &str) -> Result<Policy, Refusal> {
+    text.parse().map_err(|error: PolicyError| Refusal::invalid(error.to_string()))
+}
+
+/// A policy from a client. A rule that could never apply is an error, as the client can still correct it.
+pub(super) fn new_policy(text: &str) -> Result<Policy, Refusal> {
+    let policy = policy(text)?;
+    policy.check_applies().map_err(|error| Refusal::invalid(error.to_string()))?;
+    Ok(policy)
+}
+
+/// Whether a subject may use a group or a transactional id. The rules of other subjects count too: they reserve it.
+pub(super) fn test_named(
+    auth: &AuthContext,
+    policy: &Policy,
+    subject: &str,
+    action: Action,
+    (named, name): (Named, &str),
+) -> Result<pb::TestAccessResponse, Refusal> {
+    let judged = match auth.would_named(subject, action, (named, name)) {
+        Err(denied @ Denied::NotKnownYet { .. }) => return Err(denied.into()),
+        judged => judged,
+    };
+    let permits = |rules: Evaluator| rules.permits_named(subject, action, named, name);
+    Ok(pb::TestAccessResponse {
+        permitted: Evaluator::of(policy).is_ok_and(permits),
+        passes: judged.is_ok(),
+        refusal: judged.err().map_or_else(String::new, |denied| denied.to_string()),
+        rules: policy.naming(named, name).into_iter().map(ToString::to_string).collect(),
+        why: if auth.is_judged() { String::new() } else { "access control is off".into() },
+    })
+}
+
+/// Refuses to turn on a policy that would lock out the client that asks
+/// for it. The catalogue itself refuses a policy that gives nobody admin.
+pub(super) fn check_not_locked_out(auth: &AuthContext, policy: &Policy) -> Result<(), Refusal> {
+    let Some(by) = auth.on_behalf().filter(|_| policy.has_admin()) else { return Ok(()) };
+    match by.subject.as_deref() {
+        Some(subject) if policy.permits(subject, Action::Admin, ANYONE) => Ok(()),
+        Some(_) => Err(Refusal::not_now(format!(
+            "{} would be locked out: the policy does not give that name admin; give it first, as \
+             in `duramen acl add NAME '*' admin`, or ask as a user who has it; a deny rule takes \
+             precedence",
+            auth.caller()
+        ))),
+        None => Err(Refusal::not_now(
+            "this would lock you out: your connection proves no name, and neither does a token \
+             that the node rejects; use the certificate (--tls-dir) or the token (--token-file) of \
+             a user with admin",
+        )),
+    }
+}

@@ -1,0 +1,130 @@
+//! Starts checks of the files of replicas, and gathers what their nodes have found.
+
+use super::AdminService;
+use super::arguments::{find_topic, topic_name};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_frontends::refusal::Refusal;
+use duramen_metadata::cluster::{Catalogue, ReplicaState};
+use duramen_model::{GroupId, NodeId, ReplicaId};
+use futures_util::future::join_all;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use tonic::Request;
+
+/// Names the controller's log, unless a topic has this name.
+const CONTROLLER: &str = "controller";
+
+impl AdminService {
+    pub(super) async fn check(
+        &self,
+        request: Request<pb::CheckReplicasRequest>,
+    ) -> Result<pb::ReplicaChecks, Refusal> {
+        let (by, asked) = self.acting(request)?;
+        let catalogue = match topic_name(&asked.topic) {
+            Ok(name) if asked.topic != CONTROLLER => self.view.catalogue_with(&name).await?,
+            _ => self.view.whole_catalogue().await?,
+        };
+        let groups = groups_of(&catalogue, &asked.topic, asked.partition)?;
+        let node = match asked.node {
+            none if none.is_empty() => None,
+            node => Some(self.member(node, None).await?.0),
+        };
+        let starts = |at: NodeId| asked.start && node.is_none_or(|node| node == at);
+        let replicas = self.checks_of(&catalogue, groups, &starts).await?;
+        if asked.start {
+            let topic = if asked.topic.is_empty() { "all topics" } else { &asked.topic };
+            by.auth.acted(format!("check the files of {topic}"), "requested".into());
+        }
+        Ok(pb::ReplicaChecks { replicas, node: node.map_or(0, |node| node.0) })
+    }
+
+    /// All replicas of these groups, by topic and partition. A check is requested on the nodes that `starts` accepts.
+    pub(super) async fn checks_of(
+        &self,
+        catalogue: &Catalogue,
+        groups: RangeInclusive<u64>,
+        starts: &(dyn Fn(NodeId) -> bool + Sync),
+    ) -> Result<Vec<pb::ReplicaCheck>, Refusal> {
+        let integrity = self.integrity.as_ref();
+        let integrity = integrity.ok_or_else(|| Refusal::not_now("this node checks no files"))?;
+        let mut all = listed(catalogue, &groups);
+        let nodes: BTreeSet<u32> = all.iter().map(|one| one.node).collect();
+        let ask = |node: &u32| integrity.at(NodeId(*node), groups.clone(), starts(NodeId(*node)));
+        let answers = join_all(nodes.iter().map(ask)).await;
+        let answers: BTreeMap<_, _> = nodes.into_iter().zip(answers).collect();
+        for one in &mut all {
+            let found = answers[&one.node].as_ref().map(|there| {
+                let at = there.binary_search_by_key(&one.group, |it| it.group).ok()?;
+                Some(&there[at]).filter(|it| it.incarnation == one.incarnation)
+            });
+            match found {
+                Ok(Some(found)) => {
+                    let pb::ReplicaCheck { name, state, replicas_wanted, .. } = std::mem::take(one);
+                    *one = pb::ReplicaCheck { name, state, replicas_wanted, ..found.clone() };
+                }
+                Ok(None) => one.error = "the node has not started this replica yet".into(),
+                Err(why) => one.error.clone_from(why),
+            }
+        }
+        Ok(all)
+    }
+}
+
+/// The raw numbers of the groups that a client names.
+fn groups_of(
+    catalogue: &Catalogue,
+    topic: &str,
+    partition: Option<u32>,
+) -> Result<RangeInclusive<u64>, Refusal> {
+    if topic.is_empty() && partition.is_none() {
+        return Ok(0..=u64::MAX);
+    }
+    if topic == CONTROLLER && partition.is_none() && !catalogue.topics.contains_key(topic) {
+        return Ok(GroupId::CONTROLLER.raw()..=GroupId::CONTROLLER.raw());
+    }
+    let name = topic_name(topic)?;
+    let topic = find_topic(catalogue, &name)?;
+    let raw = |partition| GroupId::partition_of(topic.id, partition).raw();
+    match partition {
+        None => Ok(raw(0)..=raw(u32::MAX)),
+        Some(one) if (one as usize) < topic.partitions.len() => Ok(raw(one)..=raw(one)),
+        Some(_) => Err(Refusal::not_found(format!(
+            "topic {name} has {} partitions",
+            topic.partitions.len()
+        ))),
+    }
+}
+
+/// What the catalogue says of the replicas of these groups.
+fn listed(catalogue: &Catalogue, groups: &RangeInclusive<u64>) -> Vec<pb::ReplicaCheck> {
+    let row = |group: GroupId, name: &str, id: ReplicaId, state: &str| pb::ReplicaCheck {
+        name: name.into(),
+        group: group.raw(),
+        node: id.node().0,
+        incarnation: id.incarnation(),
+        state: state.into(),
+        ..Default::default()
+    };
+    let mut all = Vec::new();
+    if groups.contains(&GroupId::CONTROLLER.raw()) {
+        let members = catalogue.controller.voters.iter().chain(&catalogue.controller.learners);
+        all.extend(members.map(|id| row(GroupId::CONTROLLER, CONTROLLER, *id, "member")));
+    }
+    let active = catalogue.active_nodes().count() as u32;
+    for (group, name, topic, placement) in catalogue.partitions() {
+        let Some((_, number)) = group.partition().filter(|_| groups.contains(&group.raw())) else {
+            continue;
+        };
+        let (name, replicas_wanted) =
+            (format!("{name}/{number}"), topic.replication_factor.min(active));
+        for replica in &placement.replicas {
+            let state = match replica.state {
+                ReplicaState::Joining => "joining",
+                ReplicaState::Member => "member",
+                ReplicaState::Leaving => "leaving",
+            };
+            all.push(pb::ReplicaCheck { replicas_wanted, ..row(group, &name, replica.id, state) });
+        }
+    }
+    all
+}

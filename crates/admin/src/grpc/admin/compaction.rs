@@ -1,0 +1,47 @@
+//! Starts passes on all replicas of a topic, and reports on them.
+
+use super::AdminService;
+use super::arguments::find_topic;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_frontends::refusal::Refusal;
+use duramen_metadata::cluster::Topic;
+use duramen_model::{COLD_FILES_SINCE, TopicName};
+
+impl AdminService {
+    /// The compaction of all replicas of a topic. With `start`, a pass is requested on each first.
+    pub(super) async fn compaction_of(
+        &self,
+        name: &TopicName,
+        start: bool,
+    ) -> Result<pb::TopicCompaction, Refusal> {
+        let catalogue = self.view.catalogue_with(name).await?;
+        let topic = find_topic(&catalogue, name)?;
+        if start {
+            check_has_passes(name, topic, catalogue.protocol)?;
+        }
+        let compaction = self.compaction.as_ref();
+        let compaction =
+            compaction.ok_or_else(|| Refusal::not_now("this node does not compact"))?;
+        Ok(pb::TopicCompaction { replicas: compaction.everywhere(name, topic, start).await })
+    }
+}
+
+fn check_has_passes(name: &TopicName, topic: &Topic, protocol: u32) -> Result<(), Refusal> {
+    if protocol < COLD_FILES_SINCE {
+        return Err(Refusal::not_now(
+            "no topic is compacted before the upgrade is finished: upgrade all nodes, then type \
+             `duramen cluster finish-upgrade`",
+        ));
+    }
+    if topic.settings.asks_compaction() || topic.settings.record_bytes().is_some() {
+        return Ok(());
+    }
+    let cleanup = match topic.settings.only_reports_compact() {
+        true => topic.settings.compacting_cleanup(),
+        false => "compact",
+    };
+    Err(Refusal::not_now(format!(
+        "the topic {name} is not compacted; to keep only the newest record of each key: duramen \
+         topic alter {name} --set cleanup={cleanup}"
+    )))
+}

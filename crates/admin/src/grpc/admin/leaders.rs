@@ -1,0 +1,101 @@
+//! `TransferLeader`: moves the leadership of a partition, and responds once it has moved.
+
+use super::AdminService;
+use super::arguments::{Requester, find_topic, topic_name};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_frontends::grpc::deadline;
+use duramen_frontends::refusal::Refusal;
+use duramen_metadata::cluster::{Catalogue, Command, Placement, ReplicaState};
+use duramen_model::{GroupId, NodeId, ReplicaId};
+use std::time::Duration;
+
+/// The longest wait for the new leader. The command gives up on a response after 30 s.
+const MOVE_WAIT_MAX: Duration = Duration::from_secs(15);
+
+impl AdminService {
+    /// Returns the node that leads now.
+    pub(super) async fn move_leader(
+        &self,
+        by: &Requester,
+        request: pb::TransferLeaderRequest,
+    ) -> Result<NodeId, Refusal> {
+        let name = topic_name(&request.topic)?;
+        let catalogue = self.view.catalogue_with(&name).await.map_err(Refusal::from)?;
+        let topic = find_topic(&catalogue, &name)?;
+        let Some(placement) = topic.partitions.get(request.partition as usize) else {
+            let message = format!("topic {name} has {} partitions", topic.partitions.len());
+            return Err(Refusal::not_found(message));
+        };
+        let group = GroupId::partition_of(topic.id, request.partition);
+        let to = if request.to.is_empty() {
+            self.any_successor(&catalogue, group, placement)?
+        } else {
+            let (node, _) = self.member(request.to, None).await?;
+            Self::successor(&catalogue, group, node)?
+        };
+        let successor = catalogue.node_name(to.node());
+        let partition = catalogue.name_of(group);
+        if let Some(reason) = self.why_not_successor(group, to.node()) {
+            return Err(Refusal::not_now(format!(
+                "{successor} cannot lead {partition} now, because {reason}; nothing was changed: \
+                 choose another node, or run `duramen explain node` there"
+            )));
+        }
+        // The catalogue must prefer this replica too, or leadership would be handed back.
+        self.change(by, Command::PreferLeader { group: group.raw(), replica: to }).await?;
+        // This only saves time. If it is refused or lost, or this node has no replica, the leader hands over to the
+        // preferred replica by itself.
+        let _ = self.acts.transfer(group, Some(to));
+        let mut changes = self.view.leadership.changes();
+        let moved = async {
+            while self.view.leader(group).0 != Some(to.node()) {
+                // This never fails: `self` keeps the table of leaders.
+                let _ = changes.changed().await;
+            }
+        };
+        let wait = deadline::at_most(self.wait_max.min(MOVE_WAIT_MAX), &by.metadata);
+        if tokio::time::timeout(wait, moved).await.is_err() {
+            return Err(Refusal::effect_not_seen(format!(
+                "{successor} does not lead {partition} after {wait:.0?}: it is behind, or no majority \
+                 can elect it. It stays the preferred leader, and takes over when it can; \
+                 `duramen cluster health` shows what is wrong"
+            )));
+        }
+        Ok(to.node())
+    }
+
+    /// Returns the first member that does not lead and could.
+    fn any_successor(
+        &self,
+        catalogue: &Catalogue,
+        group: GroupId,
+        placement: &Placement,
+    ) -> Result<ReplicaId, Refusal> {
+        let (leader, _) = self.view.leader(group);
+        let successor = placement.staying().find(|replica| {
+            replica.state == ReplicaState::Member
+                && Some(replica.id.node()) != leader
+                && self.why_not_successor(group, replica.id.node()).is_none()
+        });
+        successor.map(|replica| replica.id).ok_or_else(|| {
+            Refusal::not_now(format!(
+                "partition {} has no other member that is there and well; `duramen cluster health` \
+                 shows what is wrong",
+                catalogue.name_of(group)
+            ))
+        })
+    }
+
+    fn why_not_successor(&self, group: GroupId, node: NodeId) -> Option<&'static str> {
+        let (leader, _) = self.view.leader(group);
+        if leader == Some(node) {
+            return None;
+        }
+        if !self.is_alive(node) && !self.view.peers.reaches(node) {
+            return Some("it cannot be reached");
+        }
+        let conditions = self.view.leadership.conditions();
+        let of_leader = leader.map(|leader| conditions.of(leader)).unwrap_or_default();
+        conditions.of(node).why_not_successor_of(&of_leader, group)
+    }
+}

@@ -1,0 +1,508 @@
+//! `duramen.v1.Admin`: administers a cluster. Any node accepts these calls; the controller's leader makes the changes.
+
+mod arguments;
+mod backup;
+mod check;
+mod compaction;
+mod leaders;
+mod nodes;
+mod quotas;
+mod repair;
+mod restores;
+mod topics;
+mod users;
+
+pub use backup::Backups;
+pub(super) use restores::RestoresService;
+
+use super::directory;
+use super::observe::{checked, from_this_machine};
+use crate::directory as services;
+use arguments::{
+    Requester, check_internal_change, check_not_locked_out, new_policy, not_internal, parts,
+    policy, settings, test_named, topic_name,
+};
+use duramen_api::control::ControlError;
+use duramen_api::directory::DirectoryApi;
+use duramen_api::replicas::ReplicaControl;
+use duramen_api::transactions::TransactionsApi;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_frontends::cluster::health::{self, HealthApi};
+use duramen_frontends::cluster::{self, ClusterView, named};
+use duramen_frontends::grpc::{Answer, Answers, deadline};
+use duramen_frontends::net::authenticator::AuthContext;
+use duramen_frontends::refusal::Refusal;
+use duramen_frontends::storage::compaction::CompactionApi;
+use duramen_frontends::storage::integrity::IntegrityApi;
+use duramen_metadata::access::{ANYONE, Action, Effect, Named};
+use duramen_metadata::cluster::{AccessChange, Command, Outcome};
+use std::sync::Arc;
+use std::time::Duration;
+use tonic::{Request, Response, Streaming};
+
+/// How long an answer waits until a change of access control is in force on this node.
+const IN_FORCE_MAX: Duration = Duration::from_secs(2);
+
+type SettingToStore = fn(&str, &str) -> Result<String, String>;
+
+/// Serves `duramen.v1.Admin`.
+#[derive(Debug, Clone)]
+pub struct AdminService {
+    /// What is known of the cluster.
+    pub view: ClusterView,
+    /// Finds sick nodes and replicas.
+    pub health: Arc<dyn HealthApi>,
+    /// Acts on the groups that have a replica on this node.
+    pub acts: Arc<dyn ReplicaControl>,
+    /// Whether clients on other machines may make changes without authentication (the setting `insecure_listen`).
+    pub anyone_may_act: bool,
+    /// How long a call waits for its change.
+    pub wait_max: Duration,
+    /// The replication factor of a new topic, if the client does not say.
+    pub replication_default: u32,
+    /// Checks the name and value of a topic's setting, and returns the value as it is stored.
+    pub setting_to_store: SettingToStore,
+    /// Registers services; `None`: the node does not.
+    pub directory: Option<Arc<dyn DirectoryApi>>,
+    /// The schema registry, which has a service of its own; `None`: the node is a mirror.
+    pub schemas: Option<Arc<crate::schemas::SchemaRegistry>>,
+    /// The transactions, which have a service of their own; `None`: the node has none.
+    pub transactions: Option<Arc<dyn TransactionsApi>>,
+    /// Starts passes and reports on them; `None`: the node does not.
+    pub compaction: Option<Arc<dyn CompactionApi>>,
+    /// Checks files for damage; `None`: the node does not.
+    pub integrity: Option<Arc<dyn IntegrityApi>>,
+    /// `None`: the node is a mirror.
+    pub backups: Option<Backups>,
+}
+
+impl AdminService {
+    /// The client and the message of a request for a change, if this client may make any.
+    fn acting<T>(&self, request: Request<T>) -> Result<(Requester, T), Refusal> {
+        if !self.anyone_may_act {
+            from_this_machine(request.extensions())?;
+        }
+        Ok(parts(request))
+    }
+
+    /// Changes the catalogue, and notes the caller in the audit log.
+    async fn change(&self, by: &Requester, command: Command) -> Result<Outcome, Refusal> {
+        // Responses describe the catalogue after the change, which this node could not apply.
+        if self.view.leadership.conditions().is_own_disk_stalled()
+            && self.view.control.leader() != self.view.control.node()
+        {
+            return Err(Refusal::unavailable(
+                "this node's disk has stalled; nothing was changed: send the request to another node",
+            ));
+        }
+        let time = deadline::at_most(self.wait_max, &by.metadata);
+        cluster::change(&*self.view.control, &by.auth, command, time, Refusal::action_deadline)
+            .await
+    }
+
+    /// Refuses too many partitions before the command becomes a record of the controller's log.
+    fn check_room(&self, more: u32) -> Result<(), Refusal> {
+        let checked = self.view.control.catalogue().check_room(more);
+        checked.map_err(|rejection| ControlError::Rejected(rejection).into())
+    }
+
+    /// The state of access control.
+    fn access(&self, auth: &AuthContext) -> pb::AccessState {
+        let catalogue = self.view.control.catalogue();
+        let access = &catalogue.access;
+        let (on, generation) = (access.is_on, access.generation);
+        let here = auth.basis(on, generation);
+        pb::AccessState { on, generation, policy: access.policy.to_string(), here }
+    }
+}
+
+#[tonic::async_trait]
+impl pb::admin_server::Admin for AdminService {
+    type HoldStream = Answers<pb::HoldResponse>;
+    type ReadCutStream = Answers<pb::FetchResponse>;
+
+    async fn hold(&self, request: Request<Streaming<pb::HoldRequest>>) -> Answer<Self::HoldStream> {
+        backup::hold(self, request).await
+    }
+
+    async fn read_cut(&self, request: Request<pb::ReadCutRequest>) -> Answer<Self::ReadCutStream> {
+        backup::read_cut(self, request)
+    }
+
+    async fn create_topic(
+        &self,
+        request: Request<pb::CreateTopicRequest>,
+    ) -> Answer<pb::TopicDescription> {
+        let (by, asked) = self.acting(request)?;
+        let name = topic_name(&asked.name)?;
+        by.auth.check(Action::Create, name.as_str()).map_err(Refusal::from)?;
+        let or = |asked: u32, default: u32| if asked == 0 { default } else { asked };
+        let partitions = or(asked.partitions, 1);
+        self.check_room(partitions)?;
+        let command = Command::CreateTopic {
+            name: name.clone(),
+            partitions,
+            replication_factor: or(asked.replication_factor, self.replication_default),
+            settings: settings(asked.settings, self.setting_to_store)?,
+        };
+        self.change(&by, command).await?;
+        Ok(Response::new(self.describe_new(&by, &name).await?))
+    }
+
+    async fn alter_topic(
+        &self,
+        request: Request<pb::AlterTopicRequest>,
+    ) -> Answer<pb::TopicDescription> {
+        let (by, asked) = self.acting(request)?;
+        let name = topic_name(&asked.name)?;
+        by.auth.check(Action::Alter, name.as_str()).map_err(Refusal::from)?;
+        let given = |asked: u32| (asked != 0).then_some(asked);
+        let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
+        check_internal_change(&by.auth, &catalogue, &name, &asked)?;
+        let has = catalogue.topics.get(&name).map(|topic| topic.partitions.len() as u32);
+        if let Some(more) =
+            has.and_then(|has| asked.partitions.checked_sub(has)).filter(|more| *more > 0)
+        {
+            self.check_room(more)?;
+        }
+        let command = Command::AlterTopic {
+            name: name.clone(),
+            partitions: given(asked.partitions),
+            replication_factor: given(asked.replication_factor),
+            settings: settings(asked.settings, self.setting_to_store)?,
+        };
+        self.change(&by, command).await?;
+        Ok(Response::new(self.describe(&name).await?))
+    }
+
+    async fn delete_topic(
+        &self,
+        request: Request<pb::DeleteTopicRequest>,
+    ) -> Answer<pb::DeleteTopicResponse> {
+        let (by, asked) = self.acting(request)?;
+        let name = topic_name(&asked.name)?;
+        by.auth.check(Action::Delete, name.as_str()).map_err(Refusal::from)?;
+        let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
+        not_internal(&catalogue, &name)?;
+        self.change(&by, Command::DeleteTopic { name }).await?;
+        Ok(Response::new(pb::DeleteTopicResponse {}))
+    }
+
+    async fn describe_topic(
+        &self,
+        request: Request<pb::DescribeTopicRequest>,
+    ) -> Answer<pb::TopicDescription> {
+        let (by, asked) = parts(request);
+        let name = topic_name(&asked.name)?;
+        by.auth.check(Action::Describe, name.as_str()).map_err(Refusal::from)?;
+        Ok(Response::new(self.describe(&name).await?))
+    }
+
+    async fn list_topics(
+        &self,
+        request: Request<pb::ListTopicsRequest>,
+    ) -> Answer<pb::ListTopicsResponse> {
+        let auth = AuthContext::of(request.extensions());
+        let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
+        let shown =
+            auth.permitted(&[Action::Describe], &catalogue.topics, |(name, _)| name.as_str());
+        let topics = shown
+            .map_err(Refusal::from)?
+            .into_iter()
+            .map(|(name, topic)| self.view.topic(name, topic));
+        Ok(Response::new(pb::ListTopicsResponse { topics: topics.collect() }))
+    }
+
+    async fn compact_topic(
+        &self,
+        request: Request<pb::CompactTopicRequest>,
+    ) -> Answer<pb::TopicCompaction> {
+        let (by, asked) = self.acting(request)?;
+        let name = topic_name(&asked.name)?;
+        by.auth.check(Action::Alter, name.as_str()).map_err(Refusal::from)?;
+        let started = self.compaction_of(&name, true).await?;
+        by.auth.acted(format!("compact the topic {name}"), "requested".into());
+        Ok(Response::new(started))
+    }
+
+    async fn describe_compaction(
+        &self,
+        request: Request<pb::DescribeCompactionRequest>,
+    ) -> Answer<pb::TopicCompaction> {
+        let (by, asked) = parts(request);
+        let name = topic_name(&asked.name)?;
+        // A client that may start passes gets the same report from that call, and has to wait for their end.
+        if !by.auth.may(Action::Alter, name.as_str()) {
+            by.auth.check(Action::Describe, name.as_str()).map_err(Refusal::from)?;
+        }
+        Ok(Response::new(self.compaction_of(&name, false).await?))
+    }
+
+    async fn cluster_status(
+        &self,
+        _: Request<pb::ClusterStatusRequest>,
+    ) -> Answer<pb::ClusterStatus> {
+        let mut status = health::status(&self.view, &*self.health);
+        status.backup_age_ms = self.backups.as_ref().and_then(|backups| backups.api.age_ms());
+        Ok(Response::new(status))
+    }
+
+    async fn leave_node(
+        &self,
+        request: Request<pb::LeaveNodeRequest>,
+    ) -> Answer<pb::NodeActionResponse> {
+        let (by, asked) = self.acting(request)?;
+        let (node, name) = self.member(asked.node, self.view.control.node()).await?;
+        self.change(&by, Command::Leave { node }).await?;
+        let mut warnings = Vec::new();
+        if !self.is_alive(node) {
+            warnings.push(format!(
+                "{name} is not there: its replicas are given to others where there are any"
+            ));
+        }
+        let message = format!(
+            "{name} hands over what it has and is taken out then: `duramen cluster \
+             status` shows how far it is"
+        );
+        Ok(Response::new(pb::NodeActionResponse { node: node.0, message, warnings }))
+    }
+
+    async fn replace_node(
+        &self,
+        request: Request<pb::ReplaceNodeRequest>,
+    ) -> Answer<pb::NodeActionResponse> {
+        let (by, asked) = self.acting(request)?;
+        let (dead, name) = self.member(asked.dead, None).await?;
+        let replacement = match asked.replacement {
+            none if none.is_empty() => None,
+            asked => Some(self.member(asked, None).await?),
+        };
+        if replacement.as_ref().is_some_and(|(to, _)| *to == dead) {
+            return Err(Refusal::invalid("a node cannot be its own replacement").into());
+        }
+        if self.is_alive(dead) && self.view.control.catalogue().nodes.len() > 1 {
+            return Err(Refusal::not_now(format!(
+                "{name} is there: `duramen node leave {}` hands over what it has",
+                self.view.control.catalogue().node_argument(dead)
+            ))
+            .into());
+        }
+        let lost = self.lost_without(dead);
+        self.change(&by, Command::Leave { node: dead }).await?;
+        let mut warnings = Vec::new();
+        if !lost.is_empty() {
+            warnings.push(format!(
+                "these have no majority now and stay as they are until another member is back: {}",
+                named(&lost)
+            ));
+        }
+        let given = match replacement {
+            Some((to, its_name)) => {
+                let count = self.add_replicas(&by, dead, to).await?;
+                format!("{count} of its replicas go to {its_name}")
+            }
+            None => "its replicas go to wherever there is room".into(),
+        };
+        let message = format!("{name} is replaced: {given}; it is taken out then");
+        Ok(Response::new(pb::NodeActionResponse { node: dead.0, message, warnings }))
+    }
+
+    async fn remove_node(
+        &self,
+        request: Request<pb::RemoveNodeRequest>,
+    ) -> Answer<pb::NodeActionResponse> {
+        let (by, asked) = self.acting(request)?;
+        let (node, name) = self.member(asked.node, None).await?;
+        let lost = self.lost_without(node);
+        let mut warnings = Vec::new();
+        if !lost.is_empty() {
+            let which = named(&lost);
+            if !asked.force {
+                return Err(Refusal::not_now(format!(
+                    "without {name} these are left without a majority: {which}; \
+                     bring other members back first, or `duramen node leave {}`; --force \
+                     removes it all the same",
+                    self.view.control.catalogue().node_argument(node)
+                ))
+                .into());
+            }
+            warnings.push(format!(
+                "these are left without a majority, and cannot store anything: \
+                {which}"
+            ));
+        }
+        if self.is_alive(node) {
+            warnings.push(format!("{name} is there: stop it, it is no member any more"));
+        }
+        self.change(&by, Command::Remove { node }).await?;
+        let message = format!("{name} is no member any more");
+        Ok(Response::new(pb::NodeActionResponse { node: node.0, message, warnings }))
+    }
+
+    async fn transfer_leader(
+        &self,
+        request: Request<pb::TransferLeaderRequest>,
+    ) -> Answer<pb::TransferLeaderResponse> {
+        let (by, asked) = self.acting(request)?;
+        let leader = self.move_leader(&by, asked).await?;
+        Ok(Response::new(pb::TransferLeaderResponse { leader: leader.0 }))
+    }
+
+    async fn check_replicas(
+        &self,
+        request: Request<pb::CheckReplicasRequest>,
+    ) -> Answer<pb::ReplicaChecks> {
+        Ok(Response::new(self.check(request).await?))
+    }
+
+    async fn repair_replica(
+        &self,
+        request: Request<pb::RepairReplicaRequest>,
+    ) -> Answer<pb::RepairReplicaResponse> {
+        Ok(Response::new(self.repair(request).await?))
+    }
+
+    async fn finish_upgrade(
+        &self,
+        request: Request<pb::FinishUpgradeRequest>,
+    ) -> Answer<pb::FinishUpgradeResponse> {
+        let (by, _) = self.acting(request)?;
+        let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
+        if let Some(protocol) = catalogue.protocol_to_raise() {
+            self.change(&by, Command::RaiseProtocol { protocol }).await?;
+            return Ok(Response::new(pb::FinishUpgradeResponse { protocol }));
+        }
+        nodes::check_all_upgraded(&catalogue)?;
+        Ok(Response::new(pb::FinishUpgradeResponse { protocol: catalogue.protocol }))
+    }
+
+    async fn get_access(&self, request: Request<pb::GetAccessRequest>) -> Answer<pb::AccessState> {
+        let auth = AuthContext::of(request.extensions());
+        self.view.whole_catalogue().await.map_err(Refusal::from)?;
+        Ok(Response::new(self.access(&auth)))
+    }
+
+    async fn change_access(
+        &self,
+        request: Request<pb::ChangeAccessRequest>,
+    ) -> Answer<pb::AccessState> {
+        use pb::change_access_request::Change;
+        let (by, asked) = self.acting(request)?;
+        let change = match asked.change {
+            Some(Change::Add(text)) => AccessChange::Add(new_policy(&text)?),
+            Some(Change::Remove(text)) => AccessChange::Remove(policy(&text)?),
+            Some(Change::Load(text)) => AccessChange::Load(new_policy(&text)?),
+            Some(Change::Switch(on)) => {
+                if on {
+                    check_not_locked_out(&by.auth, &self.view.control.catalogue().access.policy)?;
+                }
+                AccessChange::Switch { on }
+            }
+            None => return Err(Refusal::invalid("say what to change").into()),
+        };
+        self.change(&by, Command::Access(change)).await?;
+        // When the client gets its answer, the change should be in force, at least on this node.
+        let generation = self.view.control.catalogue().access.generation;
+        by.auth.until_in_force(generation, IN_FORCE_MAX).await;
+        Ok(Response::new(self.access(&by.auth)))
+    }
+
+    async fn test_access(
+        &self,
+        request: Request<pb::TestAccessRequest>,
+    ) -> Answer<pb::TestAccessResponse> {
+        let (by, pb::TestAccessRequest { subject, action, object }) = parts(request);
+        let subject = checked(subject, "subject")?;
+        let action: Action = action.parse().map_err(|()| {
+            let known = Action::ALL.map(Action::name).join(", ");
+            Refusal::invalid(format!("there is no such action; there are {known}"))
+        })?;
+        let object = if object.is_empty() { ANYONE.to_owned() } else { checked(object, "object")? };
+        let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
+        if let Some(named) = Named::split(&object) {
+            let policy = &catalogue.access.policy;
+            return Ok(Response::new(test_named(&by.auth, policy, &subject, action, named)?));
+        }
+        let speaking = catalogue.access.policy.speaking(&subject, action, &object);
+        let is_taken = speaking.iter().any(|rule| rule.effect == Effect::Deny);
+        let judged = match by.auth.would(&subject, action, &object) {
+            Err(denied @ duramen_metadata::access::Denied::NotKnownYet { .. }) => {
+                return Err(Refusal::from(denied).into());
+            }
+            judged => judged,
+        };
+        Ok(Response::new(pb::TestAccessResponse {
+            permitted: !speaking.is_empty() && !is_taken,
+            passes: judged.is_ok(),
+            refusal: judged.err().map_or_else(String::new, |denied| denied.to_string()),
+            rules: speaking.into_iter().map(ToString::to_string).collect(),
+            why: by.auth.ground(&subject, action, &object),
+        }))
+    }
+
+    async fn set_user(&self, request: Request<pb::SetUserRequest>) -> Answer<pb::SetUserResponse> {
+        users::set(self, request).await
+    }
+
+    async fn delete_user(
+        &self,
+        request: Request<pb::DeleteUserRequest>,
+    ) -> Answer<pb::DeleteUserResponse> {
+        users::delete(self, request).await
+    }
+
+    async fn list_users(
+        &self,
+        request: Request<pb::ListUsersRequest>,
+    ) -> Answer<pb::ListUsersResponse> {
+        users::list(self, request).await
+    }
+
+    async fn set_quota(&self, request: Request<pb::SetQuotaRequest>) -> Answer<pb::UserQuota> {
+        quotas::set(self, request).await
+    }
+
+    async fn delete_quota(
+        &self,
+        request: Request<pb::DeleteQuotaRequest>,
+    ) -> Answer<pb::DeleteQuotaResponse> {
+        quotas::delete(self, request).await
+    }
+
+    async fn list_quotas(
+        &self,
+        request: Request<pb::ListQuotasRequest>,
+    ) -> Answer<pb::ListQuotasResponse> {
+        quotas::list(self, request).await
+    }
+
+    async fn register_service(
+        &self,
+        request: Request<pb::RegisterServiceRequest>,
+    ) -> Answer<pb::RegisterServiceResponse> {
+        let (Requester { auth, metadata }, asked) = self.acting(request)?;
+        let answer = services::register(self.directory.as_deref(), asked);
+        directory::permitted((&auth, &metadata), Action::Produce, self.wait_max, answer).await
+    }
+
+    async fn deregister_service(
+        &self,
+        request: Request<pb::DeregisterServiceRequest>,
+    ) -> Answer<pb::ServiceRegistrations> {
+        let (Requester { auth, metadata }, asked) = self.acting(request)?;
+        let answer = services::deregister(self.directory.as_deref(), asked);
+        directory::permitted((&auth, &metadata), Action::Produce, self.wait_max, answer).await
+    }
+
+    async fn list_services(
+        &self,
+        request: Request<pb::ListServicesRequest>,
+    ) -> Answer<pb::ServiceRegistrations> {
+        let (Requester { auth, metadata }, asked) = self.acting(request)?;
+        let answer = services::list(self.directory.as_deref(), asked);
+        directory::permitted((&auth, &metadata), Action::Describe, self.wait_max, answer).await
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,120 @@
+//! What the calls about nodes and leaders share: finding a member, and what its loss would mean.
+
+use super::AdminService;
+use super::arguments::Requester;
+use crate::grpc::observe::checked;
+use duramen_frontends::cluster::named;
+use duramen_frontends::refusal::Refusal;
+use duramen_metadata::cluster::{
+    Catalogue, Command, NodeState, PROTOCOL, ReplicaState, lost_without,
+};
+use duramen_model::{GroupId, NodeId, NodeNotFound, ReplicaId};
+
+impl AdminService {
+    /// Finds the node that a client names; `empty` is the one to take if the client names none. Also returns its name
+    /// for people.
+    pub(super) async fn member(
+        &self,
+        asked: String,
+        empty: Option<NodeId>,
+    ) -> Result<(NodeId, String), Refusal> {
+        let asked = checked(asked, "node")?;
+        // With an incomplete catalogue, `n3` could be taken for number 3 although a node has that name.
+        let catalogue = self.view.whole_catalogue().await?;
+        let found = match (asked.is_empty(), empty) {
+            (true, Some(node)) => {
+                catalogue.nodes.get(&node).map(|known| (node, known)).ok_or(NodeNotFound::Unknown)
+            }
+            (true, None) => return Err(Refusal::invalid("say which node: its name or number")),
+            (false, _) => catalogue.find_node(&asked),
+        };
+        match found {
+            Ok((id, node)) => Ok((id, id.named(&node.name))),
+            Err(error @ NodeNotFound::Ambiguous { .. }) => Err(Refusal::invalid(error.to_string())),
+            Err(error @ NodeNotFound::Unknown) => {
+                let members = catalogue.nodes.iter().filter(|(_, n)| n.state != NodeState::Removed);
+                let members: Vec<_> = members.map(|(id, n)| id.named(&n.name)).collect();
+                Err(Refusal::not_found(format!("{error}; there are: {}", named(&members))))
+            }
+        }
+    }
+
+    /// The names of the groups that would lose their majority without `node`.
+    pub(super) fn lost_without(&self, node: NodeId) -> Vec<String> {
+        let catalogue = self.view.control.catalogue();
+        let alive = self.view.alive(&catalogue);
+        let lost = lost_without(&catalogue, node, &alive);
+        lost.into_iter().map(|group| catalogue.name_of(group)).collect()
+    }
+
+    pub(super) fn is_alive(&self, node: NodeId) -> bool {
+        self.view.alive(&self.view.control.catalogue()).contains(&node)
+    }
+
+    /// Adds a replica on `to` for each partition that has one on `from` and none on `to`.
+    pub(super) async fn add_replicas(
+        &self,
+        by: &Requester,
+        from: NodeId,
+        to: NodeId,
+    ) -> Result<usize, Refusal> {
+        let catalogue = self.view.control.catalogue();
+        let groups: Vec<_> = catalogue
+            .partitions()
+            .filter(|(.., placement)| placement.on(from).is_some() && placement.on(to).is_none())
+            .map(|(group, ..)| group.raw())
+            .collect();
+        for group in &groups {
+            self.change(by, Command::AddReplica { group: *group, node: to }).await?;
+        }
+        Ok(groups.len())
+    }
+
+    /// The group's member on `node`, which is to lead.
+    pub(super) fn successor(
+        catalogue: &Catalogue,
+        group: GroupId,
+        node: NodeId,
+    ) -> Result<ReplicaId, Refusal> {
+        let placement = catalogue.placement(group);
+        let replica = placement
+            .and_then(|placement| placement.on(node))
+            .filter(|replica| replica.state == ReplicaState::Member);
+        replica.map(|replica| replica.id).ok_or_else(|| {
+            let name = catalogue.name_of(group);
+            let members = placement.into_iter().flat_map(|p| p.staying());
+            let members: Vec<_> = members
+                .filter(|replica| replica.state == ReplicaState::Member)
+                .map(|replica| catalogue.node_name(replica.id.node()))
+                .collect();
+            Refusal::not_now(format!(
+                "{} is no member of partition {name}: its members are {}",
+                catalogue.node_name(node),
+                named(&members)
+            ))
+        })
+    }
+}
+
+/// Names the members that speak an older protocol than another member, or than this program.
+pub(super) fn check_all_upgraded(catalogue: &Catalogue) -> Result<(), Refusal> {
+    let members = || catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
+    let newest = members().map(|(_, node)| node.protocol_max).fold(PROTOCOL, u32::max);
+    let behind = members().filter(|(_, node)| node.protocol_max < newest).map(|(id, node)| {
+        format!(
+            "{} with version {} and protocol {}",
+            id.named(&node.name),
+            node.version,
+            node.protocol_max
+        )
+    });
+    let behind: Vec<_> = behind.collect();
+    if behind.is_empty() {
+        return Ok(());
+    }
+    let them = if behind.len() == 1 { "it" } else { "them" };
+    Err(Refusal::not_now(format!(
+        "the upgrade to protocol {newest} is held back by {}: upgrade {them} first",
+        behind.join(", ")
+    )))
+}

@@ -1,0 +1,74 @@
+//! The calls of `duramen.v1.Admin` for quotas. The table of methods has checked the permission.
+
+use super::AdminService;
+use super::arguments::Requester;
+use crate::users;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_frontends::grpc::{Answer, deadline};
+use duramen_frontends::refusal::Refusal;
+use duramen_metadata::cluster::{ByteRates, QuotaChange, RateChange};
+use tonic::{Request, Response};
+
+pub(super) async fn set(
+    admin: &AdminService,
+    request: Request<pb::SetQuotaRequest>,
+) -> Answer<pb::UserQuota> {
+    let (by, asked) = admin.acting(request)?;
+    let user = user_of(asked.user, asked.is_default)?;
+    let [write, read] =
+        [asked.write_bytes_per_second, asked.read_bytes_per_second].map(|rate| match rate {
+            None => RateChange::Keep,
+            Some(0) => RateChange::Remove,
+            Some(rate) => RateChange::Set(rate),
+        });
+    if [write, read] == [RateChange::Keep; 2] {
+        return Err(Refusal::invalid("give a rate for writing, for reading, or both").into());
+    }
+    change(admin, &by, QuotaChange::Alter { user: user.clone(), write, read }).await?;
+    let rates = admin.view.control.users().quotas().stored(user.as_deref());
+    Ok(Response::new(described(user, rates)))
+}
+
+pub(super) async fn delete(
+    admin: &AdminService,
+    request: Request<pb::DeleteQuotaRequest>,
+) -> Answer<pb::DeleteQuotaResponse> {
+    let (by, asked) = admin.acting(request)?;
+    let user = user_of(asked.user, asked.is_default)?;
+    change(admin, &by, QuotaChange::Delete { user }).await?;
+    Ok(Response::new(pb::DeleteQuotaResponse {}))
+}
+
+pub(super) async fn list(
+    admin: &AdminService,
+    request: Request<pb::ListQuotasRequest>,
+) -> Answer<pb::ListQuotasResponse> {
+    let time = deadline::at_most(admin.wait_max, request.metadata());
+    let users = users::confirmed(&*admin.view.control, time).await.map_err(Refusal::from)?;
+    let all = users.quotas();
+    let default = (!all.default.is_empty()).then(|| described(None, all.default));
+    let named = all.by_name.iter().map(|(user, rates)| described(Some(user.clone()), *rates));
+    Ok(Response::new(pb::ListQuotasResponse { quotas: default.into_iter().chain(named).collect() }))
+}
+
+async fn change(admin: &AdminService, by: &Requester, change: QuotaChange) -> Result<(), Refusal> {
+    let time = deadline::at_most(admin.wait_max, &by.metadata);
+    Ok(users::change_quota(&*admin.view.control, &by.auth, change, time).await?)
+}
+
+/// An empty name alone is not the default: a script's empty variable must not limit all clients.
+fn user_of(user: String, is_default: bool) -> Result<Option<String>, Refusal> {
+    if user.is_empty() != is_default {
+        return Err(Refusal::invalid("name either a user or the default"));
+    }
+    Ok((!is_default).then_some(user))
+}
+
+fn described(user: Option<String>, rates: ByteRates) -> pb::UserQuota {
+    pb::UserQuota {
+        is_default: user.is_none(),
+        user: user.unwrap_or_default(),
+        write_bytes_per_second: rates.write,
+        read_bytes_per_second: rates.read,
+    }
+}

@@ -1,0 +1,201 @@
+//! Replaces a replica, if the others can do without it.
+//!
+//! The replica is only dropped here. Its group removes it from the voters, and only then does its node delete the
+//! files. The controller then finds a replica missing, and adds one with a new number. All of that is in the catalogue,
+//! so it goes on whichever process ends.
+
+use super::AdminService;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_frontends::grpc::deadline;
+use duramen_frontends::refusal::Refusal;
+use duramen_metadata::cluster::{Catalogue, Command};
+use duramen_model::{GroupId, NodeId, ReplicaId};
+use std::time::Duration;
+use tonic::Request;
+
+/// How often the nodes are asked whether an intact replica has caught up, and the pause between.
+const LOOKS_MAX: u32 = 10;
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// What is left when no replica can be copied.
+const WITHOUT_SOURCE: &str = "restore the topic from a backup (`duramen backup list URL`, `duramen \
+    restore`), or give up the damaged records: docs/runbooks.md, \"A replica is damaged\"";
+
+/// What to do with a request.
+#[derive(Debug, PartialEq, Eq)]
+enum Decision {
+    Drop,
+    /// An earlier request has dropped it.
+    Dropped,
+    /// No intact replica has all committed records yet.
+    Wait,
+    Refuse(String),
+}
+
+impl AdminService {
+    pub(super) async fn repair(
+        &self,
+        request: Request<pb::RepairReplicaRequest>,
+    ) -> Result<pb::RepairReplicaResponse, Refusal> {
+        let (by, asked) = self.acting(request)?;
+        let group = GroupId::from_raw(asked.group);
+        let replica =
+            ReplicaId::from_raw(u64::from(asked.node) << 32 | u64::from(asked.incarnation));
+        let (Some(group), Some(replica)) = (group, replica) else {
+            return Err(Refusal::invalid("name a replica as CheckReplicas does"));
+        };
+        let confirmed = self.view.control.confirm();
+        let confirmed =
+            tokio::time::timeout(deadline::at_most(self.wait_max, &by.metadata), confirmed);
+        confirmed.await.map_err(|_| Refusal::action_deadline())??;
+        let catalogue = self.view.control.catalogue();
+        let (name, node) = (catalogue.name_of(group), catalogue.node_name(replica.node()));
+        let what = format!("repair {name} on {node}");
+        let refusal = match self.decide(group, replica).await? {
+            Decision::Drop => {
+                self.change(&by, Command::DropReplica { group: group.raw(), replica }).await?;
+                by.auth.acted(what, "begun".into());
+                return Ok(pb::RepairReplicaResponse {});
+            }
+            Decision::Dropped => return Ok(pb::RepairReplicaResponse {}),
+            Decision::Wait => Refusal::not_now(
+                "no intact replica has all committed records yet; try again when one has caught up",
+            ),
+            Decision::Refuse(why) => Refusal::not_now(why),
+        };
+        by.auth.acted(what, refusal.message().to_owned());
+        Err(refusal)
+    }
+
+    async fn decide(&self, group: GroupId, replica: ReplicaId) -> Result<Decision, Refusal> {
+        if group == GroupId::CONTROLLER {
+            let node = self.view.control.catalogue().node_argument(replica.node());
+            return Ok(Decision::Refuse(controller_advice(&node)));
+        }
+        // Fixed at the first look, because under load a follower is always a little behind.
+        let mut committed = None;
+        for _ in 0..LOOKS_MAX {
+            let catalogue = self.view.control.catalogue();
+            let all = self.checks_of(&catalogue, group.raw()..=group.raw(), &|_| false).await?;
+            let highest = all.iter().map(|one| one.high_watermark).max().unwrap_or(0);
+            match decision(&catalogue, &all, replica, *committed.get_or_insert(highest)) {
+                Decision::Wait => tokio::time::sleep(LOOK_INTERVAL).await,
+                decided => return Ok(decided),
+            }
+        }
+        Ok(Decision::Wait)
+    }
+}
+
+fn controller_advice(node: &str) -> String {
+    format!(
+        "a replica of the controller's log is replaced only with its node: start a new node with \
+         --join, then type `duramen node leave {node}`; a single node needs a backup (`duramen \
+         restore`)"
+    )
+}
+
+/// Whether a partition with these replicas can do without `replica`. The records below `committed` must stay.
+fn decision(
+    catalogue: &Catalogue,
+    all: &[pb::ReplicaCheck],
+    replica: ReplicaId,
+    committed: u64,
+) -> Decision {
+    let is_it = |one: &&pb::ReplicaCheck| {
+        (one.node, one.incarnation) == (replica.node().0, replica.incarnation())
+    };
+    let Some(target) = all.iter().find(is_it).filter(|one| one.state != "leaving") else {
+        return Decision::Dropped;
+    };
+    let others: Vec<_> = all.iter().filter(|one| !is_it(one)).collect();
+    if others.is_empty() {
+        return Decision::Refuse(format!("it is the only replica; {WITHOUT_SOURCE}"));
+    }
+    if let Some(other) = others.iter().find(|one| one.state != "member") {
+        let (node, state) = (catalogue.node_name(NodeId(other.node)), &other.state);
+        return Decision::Refuse(format!(
+            "the replica on {node} is still {state}; try again later"
+        ));
+    }
+    if !target.error.is_empty() {
+        return Decision::Refuse(format!(
+            "{}; start that node, or replace it with `duramen node replace {}`",
+            target.error,
+            catalogue.node_argument(replica.node())
+        ));
+    }
+    // The present voters must commit the removal, and those that stay must go on alone.
+    let serving: Vec<_> = others.iter().filter(|one| one.serving).collect();
+    let votes = usize::from(target.state == "member");
+    let serving_now = serving.len() + usize::from(target.serving) * votes;
+    if serving.len() * 2 <= others.len() || serving_now * 2 <= others.len() + votes {
+        let down =
+            all.iter().filter(|one| !one.serving).map(|one| catalogue.node_name(NodeId(one.node)));
+        return Decision::Refuse(format!(
+            "the other replicas are not a living majority (not in service: {}); bring them \
+             back first; if they are gone for good: docs/runbooks.md, \"A majority is lost\"",
+            down.collect::<Vec<_>>().join(", ")
+        ));
+    }
+    let mut intact = serving.iter().filter(|one| one.damage.is_empty()).peekable();
+    if intact.peek().is_none() {
+        return Decision::Refuse(format!(
+            "all other replicas that are in service are damaged too; {WITHOUT_SOURCE}"
+        ));
+    }
+    if intact.any(|one| one.high_watermark >= committed) { Decision::Drop } else { Decision::Wait }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One letter for each node, the first being the one to repair: intact, damaged, quarantined, unreachable,
+    /// behind, joining, leaving.
+    fn decide(replicas: &str) -> Decision {
+        let replica = |(node, letter): (u32, char)| pb::ReplicaCheck {
+            node,
+            incarnation: node,
+            state: match letter {
+                'j' => "joining",
+                'l' => "leaving",
+                _ => "member",
+            }
+            .into(),
+            serving: !"qu".contains(letter),
+            error: if letter == 'u' { "no answer" } else { "" }.into(),
+            high_watermark: if letter == 'b' { 8 } else { 9 },
+            damage: vec![pb::DamagedFile::default(); usize::from("dq".contains(letter))],
+            ..Default::default()
+        };
+        let all: Vec<_> = (1..).zip(replicas.chars()).map(replica).collect();
+        decision(&Catalogue::default(), &all, ReplicaId::new(NodeId(1), 1), 9)
+    }
+
+    #[test]
+    fn a_replica_is_dropped_only_if_a_majority_and_an_intact_copy_stay() {
+        for replicas in ["dii", "qii", "ddi", "dbi", "di", "qiiiu", "jii"] {
+            assert_eq!(decide(replicas), Decision::Drop, "{replicas}");
+        }
+        for (replicas, why) in [
+            ("d", "only replica; restore"),
+            ("diu", "majority (not in service: node 3)"),
+            ("diq", "majority"),
+            ("qi", "majority"),
+            ("diiuu", "majority"),
+            ("ddd", "damaged too"),
+            ("dij", "node 3 is still joining"),
+            ("dil", "node 3 is still leaving"),
+            ("uii", "duramen node replace 1"),
+        ] {
+            let decided = decide(replicas);
+            assert!(
+                matches!(&decided, Decision::Refuse(it) if it.contains(why)),
+                "{replicas}: {decided:?}"
+            );
+        }
+        assert_eq!(decide("ddb"), Decision::Wait);
+        assert_eq!(decide("lii"), Decision::Dropped);
+        assert_eq!(decide(""), Decision::Dropped);
+    }
+}

@@ -1,0 +1,174 @@
+//! `duramen.v1.Restores`: the steps by which topics come from a backup into the running cluster.
+
+use super::AdminService;
+use super::arguments::topic_name;
+use duramen_api::confirm::is_confirmed;
+use duramen_api::groups::share::ShareSettings;
+use duramen_api::groups::{GroupError, GroupsApi, Position, RestoredPositions};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_frontends::cluster::CATALOGUE_BEHIND;
+use duramen_frontends::grpc::{Answer, deadline};
+use duramen_frontends::refusal::Refusal;
+use duramen_metadata::cluster::{
+    Catalogue, Command, LOCAL_RETENTION, PARTITIONS_MAX, Placement, RestoreStep, Topic,
+    TopicSettings,
+};
+use duramen_model::{NodeId, Offset, Term, TopicId, TopicName};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use tonic::{Request, Response};
+
+/// The size of the settings of one topic.
+const SETTINGS_BYTES_MAX: usize = 64 << 10;
+const OTHER_TYPE: &str =
+    "a consumer group and a share group cannot have one name, and the other has it here";
+
+/// Serves `duramen.v1.Restores`.
+#[derive(Debug, Clone)]
+pub struct RestoresService {
+    pub admin: AdminService,
+    pub groups: Arc<dyn GroupsApi>,
+}
+
+fn done() -> Answer<pb::RestoreStepDone> {
+    Ok(Response::new(pb::RestoreStepDone {}))
+}
+
+fn described(
+    catalogue: &Catalogue,
+    alive: &BTreeSet<NodeId>,
+    name: &TopicName,
+    topic: &Topic,
+) -> pb::RestoringTopic {
+    let origin = topic.settings.restoring();
+    let lacking = |has: &dyn Fn(&Placement) -> bool| {
+        let numbered = (0..).zip(&topic.partitions);
+        numbered.filter(|(_, it)| origin.is_some() && !has(it)).map(|(number, _)| number).collect()
+    };
+    pb::RestoringTopic {
+        name: name.to_string(),
+        id: topic.id.0,
+        origin: origin.unwrap_or_default().into(),
+        unfilled: lacking(&Placement::is_filled),
+        unreplicated: lacking(&|placement| catalogue.has_all_replicas(topic, placement, alive)),
+    }
+}
+
+#[tonic::async_trait]
+impl pb::restores_server::Restores for RestoresService {
+    async fn describe_restore(
+        &self,
+        request: Request<pb::DescribeRestoreRequest>,
+    ) -> Answer<pb::RestoreState> {
+        let (_, asked) = self.admin.acting(request)?;
+        self.admin.backups()?;
+        let control = &self.admin.view.control;
+        if !is_confirmed(control.confirm()).await || !control.catalogue().is_founded() {
+            return Err(Refusal::unavailable(CATALOGUE_BEHIND).into());
+        }
+        let catalogue = control.catalogue_with_restoring();
+        let alive = self.admin.view.alive(&catalogue);
+        let found = asked.topics.iter().filter_map(|name| catalogue.topics.get_key_value(&**name));
+        Ok(Response::new(pb::RestoreState {
+            rpc_addrs: catalogue.active_nodes().map(|(_, node)| node.rpc_addr.clone()).collect(),
+            topics: found.map(|(name, topic)| described(&catalogue, &alive, name, topic)).collect(),
+        }))
+    }
+
+    async fn begin_restore(
+        &self,
+        request: Request<pb::BeginRestoreRequest>,
+    ) -> Answer<pb::RestoreStepDone> {
+        let (by, asked) = self.admin.acting(request)?;
+        let pb::BeginRestoreRequest { origin, partitions, replication_factor, .. } = asked;
+        let (name, term) = (topic_name(&asked.topic)?, Term(asked.term));
+        let settings = TopicSettings(asked.settings.into_iter().collect());
+        let bytes: usize = settings.0.iter().map(|(key, value)| key.len() + value.len()).sum();
+        if bytes + origin.len() > SETTINGS_BYTES_MAX {
+            let message =
+                format!("the settings of a topic have at most {SETTINGS_BYTES_MAX} bytes");
+            return Err(Refusal::invalid(message).into());
+        }
+        if settings.is_tiered() {
+            (self.admin.setting_to_store)(LOCAL_RETENTION, "none").map_err(Refusal::invalid)?;
+        }
+        let step =
+            RestoreStep::Begin { name, origin, partitions, replication_factor, settings, term };
+        self.admin.change(&by, Command::Restore(step)).await?;
+        done()
+    }
+
+    async fn fill_partition(
+        &self,
+        request: Request<pb::FillPartitionRequest>,
+    ) -> Answer<pb::FillPartitionResponse> {
+        let (by, asked) = self.admin.acting(request)?;
+        let (topic, partition) = (TopicId(asked.topic_id), asked.partition);
+        let start = Offset(asked.deleted_before);
+        let missing = self.admin.backups()?.restores.seal(asked).await?;
+        if missing.is_empty() {
+            let control = &self.admin.view.control;
+            let node = control.node().ok_or_else(|| Refusal::unavailable(CATALOGUE_BEHIND))?;
+            let step = Command::Restore(RestoreStep::Fill { topic, partition, node, start });
+            // Not audited: the lines for the beginning and the end stand for all partitions.
+            let filled =
+                async { Ok::<_, Refusal>(control.change_for(by.auth.on_behalf(), step).await?) };
+            let time = deadline::at_most(self.admin.wait_max, &by.metadata);
+            deadline::within(time, filled, Refusal::action_deadline).await?;
+        }
+        Ok(Response::new(pb::FillPartitionResponse { missing }))
+    }
+
+    async fn upload_part(
+        &self,
+        request: Request<pb::UploadPartRequest>,
+    ) -> Answer<pb::RestoreStepDone> {
+        let (_, asked) = self.admin.acting(request)?;
+        self.admin.backups()?.restores.upload(asked).await?;
+        done()
+    }
+
+    async fn restore_positions(
+        &self,
+        request: Request<pb::RestorePositionsRequest>,
+    ) -> Answer<pb::RestoreStepDone> {
+        let (by, asked) = self.admin.acting(request)?;
+        let catalogue = self.admin.view.control.catalogue_with_restoring();
+        let found = catalogue.restoring().find(|(_, topic, _)| topic.id.0 == asked.topic_id);
+        let (name, topic, _) = found
+            .ok_or_else(|| Refusal::unavailable("this node knows of no restore of the topic"))?;
+        if asked.positions.iter().any(|it| it.partition as usize >= topic.partitions.len()) {
+            return Err(Refusal::invalid(format!("{name} has no such partition")).into());
+        }
+        let positions = asked.positions.into_iter().map(|it| {
+            (it.partition, Position { offset: it.offset, leader_epoch: -1, text: it.text })
+        });
+        let (topic, is_share) = ((name.clone(), topic.id), asked.is_share_group);
+        let settings = ShareSettings(asked.share_settings.into_iter().collect());
+        settings.terms().map_err(Refusal::invalid)?;
+        let restored =
+            RestoredPositions { topic, is_share, positions: positions.collect(), settings };
+        let stored = async {
+            self.groups.restore(&asked.group, restored).await.map_err(|error| match error {
+                GroupError::InconsistentProtocol => Refusal::invalid(OTHER_TYPE),
+                error => error.into(),
+            })
+        };
+        let time = deadline::at_most(self.admin.wait_max, &by.metadata);
+        deadline::within(time, stored, Refusal::action_deadline).await?;
+        done()
+    }
+
+    async fn finish_restore(
+        &self,
+        request: Request<pb::FinishRestoreRequest>,
+    ) -> Answer<pb::RestoreStepDone> {
+        let (by, asked) = self.admin.acting(request)?;
+        let topics: Vec<_> = asked.topic_ids.into_iter().map(TopicId).collect();
+        if !(1..=PARTITIONS_MAX as usize).contains(&topics.len()) {
+            return Err(Refusal::invalid(format!("name 1 to {PARTITIONS_MAX} topics")).into());
+        }
+        self.admin.change(&by, Command::Restore(RestoreStep::Finish { topics })).await?;
+        done()
+    }
+}

@@ -1,0 +1,57 @@
+//! Descriptions of topics in the answers of `duramen.v1.Admin`.
+
+use super::AdminService;
+use super::arguments::{Requester, find_topic};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_frontends::grpc::deadline;
+use duramen_frontends::refusal::Refusal;
+use duramen_metadata::access::Action;
+use duramen_model::TopicName;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How long the answer about a new topic waits for its leaders.
+const LEADERS_MAX: Duration = Duration::from_secs(20);
+/// How often it looks for them.
+const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+
+impl AdminService {
+    pub(super) async fn describe(&self, name: &TopicName) -> Result<pb::TopicDescription, Refusal> {
+        let mut catalogue = self.view.control.catalogue();
+        if !catalogue.topics.contains_key(name) {
+            catalogue = self.view.catalogue_with(name).await?;
+        }
+        let topic = find_topic(&catalogue, name)?;
+        Ok(self.view.topic(name, topic))
+    }
+
+    /// A topic that `by` has just created. A client that may not describe it cannot wait for its leaders, so the
+    /// answer does.
+    pub(super) async fn describe_new(
+        &self,
+        by: &Requester,
+        name: &TopicName,
+    ) -> Result<pb::TopicDescription, Refusal> {
+        let mut topic = match self.describe(name).await {
+            Err(_) if self.view.leadership.conditions().is_own_disk_stalled() => {
+                return Err(Refusal::effect_not_seen(format!(
+                    "topic {name} was created, but this node's disk has stalled: run `duramen topic \
+                     describe {name}` at another node"
+                )));
+            }
+            described => described?,
+        };
+        if by.auth.may(Action::Describe, name.as_str()) {
+            return Ok(topic);
+        }
+        // Half of the call's time, because creating it has taken some.
+        let until = Instant::now() + deadline::at_most(2 * LEADERS_MAX, &by.metadata) / 2;
+        while topic.partitions.iter().any(|one| one.leader == 0) && Instant::now() < until {
+            sleep(LOOK_INTERVAL).await;
+            // It was created, even if another client has deleted it since.
+            let Ok(newer) = self.describe(name).await else { break };
+            topic = newer;
+        }
+        Ok(topic)
+    }
+}

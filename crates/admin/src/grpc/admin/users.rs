@@ -1,0 +1,71 @@
+//! The calls of `duramen.v1.Admin` for users. The table of methods has checked the permission.
+
+use super::AdminService;
+use crate::users;
+use duramen_api::control::ControlError;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_frontends::grpc::{Answer, deadline};
+use duramen_frontends::net::authenticator::alter_user;
+use duramen_frontends::refusal::Refusal;
+use duramen_metadata::access::is_token;
+use duramen_metadata::access::scram::PASSWORD_BYTES_MAX;
+use duramen_metadata::cluster::{UserChange, check_user_name};
+use tonic::{Request, Response};
+
+pub(super) async fn set(
+    admin: &AdminService,
+    request: Request<pb::SetUserRequest>,
+) -> Answer<pb::SetUserResponse> {
+    let (by, pb::SetUserRequest { name, password }) = admin.acting(request)?;
+    check_name(&name)?;
+    check_password(&password)?;
+    let keys = by.auth.keys_of_new(password).await.map_err(Refusal::from)?;
+    let (change, time) =
+        (alter_user(name, Vec::new(), keys), deadline::at_most(admin.wait_max, &by.metadata));
+    users::change(&*admin.view.control, &by.auth, change, time).await.map_err(Refusal::from)?;
+    Ok(Response::new(pb::SetUserResponse {}))
+}
+
+pub(super) async fn delete(
+    admin: &AdminService,
+    request: Request<pb::DeleteUserRequest>,
+) -> Answer<pb::DeleteUserResponse> {
+    let (by, pb::DeleteUserRequest { name }) = admin.acting(request)?;
+    check_name(&name)?;
+    let (change, time) =
+        (UserChange::Delete { name }, deadline::at_most(admin.wait_max, &by.metadata));
+    users::change(&*admin.view.control, &by.auth, change, time).await.map_err(Refusal::from)?;
+    Ok(Response::new(pb::DeleteUserResponse {}))
+}
+
+pub(super) async fn list(
+    admin: &AdminService,
+    request: Request<pb::ListUsersRequest>,
+) -> Answer<pb::ListUsersResponse> {
+    let time = deadline::at_most(admin.wait_max, request.metadata());
+    let all = users::confirmed(&*admin.view.control, time).await.map_err(Refusal::from)?;
+    let users = all.by_name.iter().map(|(name, user)| pb::UserDescription {
+        name: name.clone(),
+        mechanisms: user.keys.iter().map(|keys| keys.mechanism.name().into()).collect(),
+    });
+    Ok(Response::new(pb::ListUsersResponse { users: users.collect() }))
+}
+
+fn check_name(name: &str) -> Result<(), Refusal> {
+    check_user_name(name).map_err(|rejection| ControlError::Rejected(rejection).into())
+}
+
+/// Checks that every protocol can carry a password.
+fn check_password(password: &str) -> Result<(), Refusal> {
+    if !(1..=PASSWORD_BYTES_MAX).contains(&password.len()) || password.contains(char::is_control) {
+        return Err(Refusal::invalid(format!(
+            "a password has 1 to {PASSWORD_BYTES_MAX} bytes, and no control characters"
+        )));
+    }
+    if is_token(password) {
+        return Err(Refusal::invalid(
+            "SASL PLAIN would take this password for a token: choose another",
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,24 @@
+//! Services of users; a part of `duramen.v1.Admin`.
+
+use duramen_api::directory::DIRECTORY_TOPIC;
+use duramen_frontends::grpc::deadline;
+use duramen_frontends::net::authenticator::AuthContext;
+use duramen_frontends::peers::links::{FORWARDED, on_behalf_of};
+use duramen_frontends::refusal::Refusal;
+use duramen_metadata::access::Action;
+use std::time::Duration;
+use tonic::metadata::MetadataMap;
+use tonic::{Response, Status};
+
+/// Answers a client's request about services, if it may. Other nodes call this for their HTTP clients.
+pub async fn permitted<T>(
+    (auth, metadata): (&AuthContext, &MetadataMap),
+    action: Action,
+    wait_max: Duration,
+    answer: impl Future<Output = Result<T, Refusal>>,
+) -> Result<Response<T>, Status> {
+    let mut pass = auth.pass(metadata.contains_key(FORWARDED));
+    pass.check_for(&on_behalf_of(metadata), action, DIRECTORY_TOPIC).map_err(Refusal::from)?;
+    let time = deadline::at_most(wait_max, metadata);
+    Ok(Response::new(deadline::within(time, answer, Refusal::action_deadline).await?))
+}

@@ -1,0 +1,63 @@
+//! The administrative services of `duramen.v1`.
+
+mod admin;
+mod directory;
+mod observe;
+mod schemas;
+mod transactions;
+
+pub use admin::{AdminService, Backups};
+
+use admin::RestoresService;
+use duramen_api::groups::GroupsApi;
+use duramen_client::wire::pb::duramen::v1::admin_server::AdminServer;
+use duramen_client::wire::pb::duramen::v1::observe_server::ObserveServer;
+use duramen_client::wire::pb::duramen::v1::restores_server::RestoresServer;
+use duramen_client::wire::pb::duramen::v1::schemas_server::SchemasServer;
+use duramen_client::wire::pb::duramen::v1::transactions_server::TransactionsServer;
+use duramen_frontends::backend::Backend;
+use duramen_frontends::dns::DnsFaults;
+use duramen_frontends::grpc::{AdminServices, BoxedService, RpcLimits};
+use duramen_frontends::net::drain::Drain;
+use observe::ObserveService;
+use schemas::SchemasService;
+use std::sync::Arc;
+use transactions::TransactionsService;
+
+/// The parts of a node that the administrative services are built from.
+pub struct GrpcServices {
+    /// Administers the cluster.
+    pub admin: AdminService,
+    /// The consumer groups, whose committed offsets are restored with their topics.
+    pub groups: Arc<dyn GroupsApi>,
+    /// The faults that tests have requested of the DNS port; `None`: the node has no such port.
+    pub dns_faults: Option<DnsFaults>,
+}
+
+impl AdminServices for GrpcServices {
+    fn services(&self, backend: &Backend, limits: &RpcLimits, drain: &Drain) -> Vec<BoxedService> {
+        let restores =
+            RestoresService { admin: self.admin.clone(), groups: Arc::clone(&self.groups) };
+        let mut services = vec![
+            BoxedService::new(AdminServer::new(self.admin.clone().draining(drain))),
+            BoxedService::new(RestoresServer::new(restores)),
+            BoxedService::new(SchemasServer::new(SchemasService::of(&self.admin))),
+        ];
+        if let Some(transactions) = TransactionsService::of(&self.admin) {
+            services.push(BoxedService::new(TransactionsServer::new(transactions)));
+        }
+        if let Some(observer) = &backend.observer {
+            let observe = ObserveService {
+                observer: Arc::clone(observer),
+                node: Arc::clone(&backend.node),
+                clock: Arc::clone(&backend.clock),
+                wait_max: limits.request_deadline,
+                drain: drain.clone(),
+                dns_faults: self.dns_faults.clone(),
+                kafka_faults: backend.kafka_faults.clone(),
+            };
+            services.push(BoxedService::new(ObserveServer::new(observe)));
+        }
+        services
+    }
+}

@@ -1,0 +1,365 @@
+//! `duramen.v1.Observe`: the inside of a node for operators.
+//!
+//! A tap is a bounded queue that drops messages when it is full. A client
+//! that does not read holds up nothing: its stream is just not polled.
+
+use crate::observe as words;
+use duramen_api::observe::{Action, ObserveApi};
+use duramen_api::plugins::{PluginError, PluginRequest};
+use duramen_api::readiness::NodeInfo;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_frontends::dns::DnsFaults;
+use duramen_frontends::grpc::{Answer, Answers, Client, deadline};
+use duramen_frontends::kafka::KafkaFaults;
+use duramen_frontends::net::authenticator::{AuthContext, StreamPass};
+use duramen_frontends::net::drain::Drain;
+use duramen_frontends::refusal::Refusal;
+use duramen_metadata::access::{ANYONE, Action as Deed};
+use duramen_model::{Clock, Proof};
+use duramen_observe::{Pattern, Tap, TapFilter};
+use futures_util::FutureExt;
+use std::sync::Arc;
+use std::time::Duration;
+use tonic::{Extensions, Request, Response};
+
+/// The length of a tap's queue (unit: messages), if the client does not say.
+const TAP_QUEUE_DEFAULT: u32 = 4096;
+/// The longest queue that a client may ask for (unit: messages).
+const TAP_QUEUE_MAX: u32 = 65_536;
+/// Messages in one response.
+const TAP_RESPONSE_MAX: usize = 256;
+/// Types of messages that one tap may name.
+const TAP_MESSAGES_MAX: usize = 64;
+/// How often a tap without messages reports how many were dropped.
+const TAP_NEWS_INTERVAL: Duration = Duration::from_secs(1);
+/// The longest text taken from a client: a path, a pattern, a specification of levels.
+const TEXT_BYTES_MAX: usize = 4096;
+
+/// Serves `duramen.v1.Observe`.
+pub struct ObserveService {
+    pub observer: Arc<dyn ObserveApi>,
+    pub node: Arc<NodeInfo>,
+    pub clock: Arc<dyn Clock>,
+    /// How long an action may take to start.
+    pub wait_max: Duration,
+    pub drain: Drain,
+    /// The rules for answers of the DNS port; `None`: there is no such port.
+    pub dns_faults: Option<DnsFaults>,
+    pub kafka_faults: KafkaFaults,
+}
+
+impl ObserveService {
+    async fn ask_plugin(&self, name: String, request: PluginRequest) -> Answer<pb::PluginText> {
+        let answer = self.observer.plugins().ask(name, request).await;
+        let text = answer.map_err(|error| match error {
+            PluginError::Unknown(_) => Refusal::not_found(error.to_string()),
+            PluginError::Failed { .. } => Refusal::not_now(error.to_string()),
+        })?;
+        Ok(Response::new(pb::PluginText { text }))
+    }
+
+    fn dns_faults(&self) -> Result<&DnsFaults, Refusal> {
+        let none =
+            "this node does not answer DNS queries: start it with --dns-addr, or ask another one";
+        self.dns_faults.as_ref().ok_or_else(|| Refusal::not_now(none))
+    }
+}
+
+/// A text from a client, if it is not too long.
+pub(super) fn checked(text: String, what: &str) -> Result<String, Refusal> {
+    if text.len() > TEXT_BYTES_MAX {
+        let bytes = text.len();
+        let message = format!(
+            "the {what} has {bytes} bytes; at most {TEXT_BYTES_MAX} are \
+            accepted"
+        );
+        return Err(Refusal::invalid(message));
+    }
+    Ok(text)
+}
+
+/// Without access control, an unauthenticated client may act on the node only from the node's own machine.
+/// With access control, the policy has already decided. A call without a connection comes from this process.
+pub(super) fn from_this_machine(extensions: &Extensions) -> Result<(), Refusal> {
+    match extensions.get::<Client>() {
+        _ if AuthContext::of(extensions).is_judged() => Ok(()),
+        Some(Client { peer, caller, .. })
+            if caller.proof == Proof::None && !peer.ip().to_canonical().is_loopback() =>
+        {
+            Err(Refusal::stranger(peer.ip()))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn pattern(text: String) -> Result<Pattern, Refusal> {
+    Pattern::new(&checked(text, "pattern")?)
+        .ok_or_else(|| Refusal::invalid("the pattern is empty: give a path, or ** for all"))
+}
+
+fn filter(request: pb::TapRequest) -> Result<TapFilter, Refusal> {
+    if request.messages.len() > TAP_MESSAGES_MAX {
+        let message = format!("a tap names at most {TAP_MESSAGES_MAX} types of messages");
+        return Err(Refusal::invalid(message));
+    }
+    let names = request.messages.into_iter();
+    let queue_len = match request.queue_len {
+        0 => TAP_QUEUE_DEFAULT,
+        asked => asked.min(TAP_QUEUE_MAX),
+    };
+    Ok(TapFilter {
+        pattern: pattern(request.pattern)?,
+        messages: names.map(|name| checked(name, "type")).collect::<Result<_, _>>()?,
+        slower_than: Duration::from_micros(request.slower_than_us),
+        sample: request.sample,
+        queue_len: queue_len as usize,
+    })
+}
+
+#[tonic::async_trait]
+impl pb::observe_server::Observe for ObserveService {
+    async fn tree(&self, request: Request<pb::TreeRequest>) -> Answer<pb::TreeResponse> {
+        let wanted = request.into_inner().pattern;
+        let pattern = if wanted.is_empty() { None } else { Some(pattern(wanted)?) };
+        let report = self.observer.tree(pattern.as_ref()).map_err(Refusal::from)?;
+        Ok(Response::new(words::tree(report, &self.observer.shards(), &self.node)))
+    }
+
+    type TapStream = Answers<pb::TapResponse>;
+
+    async fn tap(&self, request: Request<pb::TapRequest>) -> Answer<Self::TapStream> {
+        let mut pass = AuthContext::of(request.extensions()).pass(false);
+        // Checked after subscribing to changes of the policy, so that none is missed.
+        pass.check(Deed::Observe, ANYONE).map_err(Refusal::from)?;
+        let opened = self.observer.tap(filter(request.into_inner())?).map_err(Refusal::from)?;
+        let clock = Arc::clone(&self.clock);
+        let tapping = TapResponses {
+            tap: opened.tap,
+            clock,
+            drain: self.drain.clone(),
+            first: Some(opened.warnings),
+            pass,
+            dropped_reported: 0,
+        };
+        Ok(Response::new(tapping.into_stream()))
+    }
+
+    async fn explain(&self, request: Request<pb::ExplainRequest>) -> Answer<pb::Explanation> {
+        let subject = words::subject(request.into_inner().subject);
+        let explained = self.observer.explain(subject).map_err(Refusal::from)?;
+        Ok(Response::new(words::explanation(explained)))
+    }
+
+    async fn command(&self, request: Request<pb::CommandRequest>) -> Answer<pb::CommandResponse> {
+        from_this_machine(request.extensions())?;
+        let time = deadline::at_most(self.wait_max, request.metadata());
+        let auth = AuthContext::of(request.extensions());
+        let pb::CommandRequest { action, path, reason } = request.into_inner();
+        let action = match pb::Action::try_from(action) {
+            Ok(pb::Action::Restart) => Action::Restart,
+            Ok(pb::Action::Quarantine) => Action::Quarantine,
+            Ok(pb::Action::Release) => Action::Release,
+            Ok(pb::Action::Unspecified) | Err(_) => {
+                return Err(Refusal::invalid(format!("action {action} is unknown")).into());
+            }
+        };
+        let (path, reason) = (checked(path, "path")?, checked(reason, "reason")?);
+        let what = format!("{action:?} {path}");
+        let acting =
+            self.observer.act(action, path, reason).map(|acted| acted.map_err(Refusal::from));
+        let acted = deadline::within(time, acting, Refusal::action_deadline).await;
+        auth.acted(what, acted.as_ref().map_or_else(|no| no.message().into(), |_| "done".into()));
+        Ok(Response::new(words::acted(acted?)))
+    }
+
+    async fn get_log_levels(&self, _: Request<pb::GetLogLevelsRequest>) -> Answer<pb::LogLevels> {
+        let levels = self.observer.log_levels().map_err(Refusal::from)?;
+        Ok(Response::new(words::log_levels(levels)))
+    }
+
+    async fn set_log_levels(
+        &self,
+        request: Request<pb::SetLogLevelsRequest>,
+    ) -> Answer<pb::LogLevels> {
+        from_this_machine(request.extensions())?;
+        let auth = AuthContext::of(request.extensions());
+        let spec = checked(request.into_inner().spec, "specification")?;
+        auth.acted(format!("log levels {spec}"), "asked for".into());
+        let levels = self.observer.set_log_levels(&spec).map_err(Refusal::from)?;
+        Ok(Response::new(words::log_levels(levels)))
+    }
+
+    async fn alerts(&self, _: Request<pb::AlertsRequest>) -> Answer<pb::AlertsResponse> {
+        Ok(Response::new(words::alerts(&*self.observer)))
+    }
+
+    async fn usage(&self, _: Request<pb::UsageRequest>) -> Answer<pb::UsageResponse> {
+        let usage = self.observer.usage();
+        Ok(Response::new(pb::UsageResponse {
+            disk_free_bytes: usage.disk.map(|disk| disk.free_bytes),
+            disk_total_bytes: usage.disk.map(|disk| disk.total_bytes),
+            appended_records: usage.appended_records,
+            appended_bytes: usage.appended_bytes,
+        }))
+    }
+
+    async fn list_plugins(
+        &self,
+        _: Request<pb::ListPluginsRequest>,
+    ) -> Answer<pb::ListPluginsResponse> {
+        let plugins = self.observer.plugins().list().into_iter().map(words::plugin).collect();
+        Ok(Response::new(pb::ListPluginsResponse { plugins }))
+    }
+
+    async fn call_plugin(&self, request: Request<pb::CallPluginRequest>) -> Answer<pb::PluginText> {
+        from_this_machine(request.extensions())?;
+        let auth = AuthContext::of(request.extensions());
+        let pb::CallPluginRequest { name, arguments } = request.into_inner();
+        let name = checked(name, "name")?;
+        auth.acted(format!("call of plugin {name}"), "asked for".into());
+        self.ask_plugin(name, PluginRequest::Do(arguments)).await
+    }
+
+    async fn plugin_docs(&self, request: Request<pb::PluginDocsRequest>) -> Answer<pb::PluginText> {
+        self.ask_plugin(checked(request.into_inner().name, "name")?, PluginRequest::Docs).await
+    }
+
+    async fn list_dns_faults(&self, _: Request<pb::ListDnsFaultsRequest>) -> Answer<pb::DnsFaults> {
+        Ok(Response::new(words::dns_faults(self.dns_faults()?)))
+    }
+
+    async fn add_dns_fault(&self, request: Request<pb::DnsFault>) -> Answer<pb::DnsFaults> {
+        from_this_machine(request.extensions())?;
+        let auth = AuthContext::of(request.extensions());
+        let fault = words::dns_fault(&request.into_inner()).map_err(Refusal::invalid)?;
+        let faults = self.dns_faults()?;
+        faults.add(&fault).map_err(|error| Refusal::not_now(error.to_string()))?;
+        auth.acted(format!("DNS fault for {}", fault.name), "done".into());
+        Ok(Response::new(words::dns_faults(faults)))
+    }
+
+    async fn clear_dns_faults(
+        &self,
+        request: Request<pb::ClearDnsFaultsRequest>,
+    ) -> Answer<pb::DnsFaults> {
+        from_this_machine(request.extensions())?;
+        let faults = self.dns_faults()?;
+        faults.clear();
+        AuthContext::of(request.extensions()).acted("no DNS faults".into(), "done".into());
+        Ok(Response::new(words::dns_faults(faults)))
+    }
+
+    async fn list_kafka_faults(
+        &self,
+        _: Request<pb::ListKafkaFaultsRequest>,
+    ) -> Answer<pb::KafkaFaults> {
+        Ok(Response::new(self.kafka_faults.list()?))
+    }
+
+    async fn add_kafka_fault(&self, request: Request<pb::KafkaFault>) -> Answer<pb::KafkaFaults> {
+        let auth = AuthContext::of(request.extensions());
+        Ok(Response::new(self.kafka_faults.add(request.into_inner(), &auth)?))
+    }
+
+    async fn clear_kafka_faults(
+        &self,
+        request: Request<pb::ClearKafkaFaultsRequest>,
+    ) -> Answer<pb::KafkaFaults> {
+        Ok(Response::new(self.kafka_faults.clear(&AuthContext::of(request.extensions()))?))
+    }
+}
+
+struct TapResponses {
+    tap: Tap,
+    clock: Arc<dyn Clock>,
+    drain: Drain,
+    /// The client's permission, checked again when the policy or the client's token changes.
+    pass: StreamPass,
+    /// The warnings, until they are sent.
+    first: Option<Vec<String>>,
+    /// How many dropped messages the client knows of.
+    dropped_reported: u64,
+}
+
+impl TapResponses {
+    fn into_stream(self) -> Answers<pb::TapResponse> {
+        Box::pin(futures_util::stream::try_unfold(self, |mut tapping| async move {
+            Ok(tapping.next().await?.map(|response| (response, tapping)))
+        }))
+    }
+
+    async fn next(&mut self) -> Result<Option<pb::TapResponse>, Refusal> {
+        if let Some(warnings) = self.first.take() {
+            return Ok(Some(pb::TapResponse { warnings, ..Default::default() }));
+        }
+        let mut envelopes = Vec::new();
+        loop {
+            let seen = tokio::select! {
+                biased;
+                () = self.drain.clone().begun() => return Err(Refusal::draining()),
+                () = self.pass.news() => {
+                    self.pass.check(Deed::Observe, ANYONE)?;
+                    continue;
+                }
+                seen = self.tap.next() => seen,
+                () = tokio::time::sleep(TAP_NEWS_INTERVAL) => {
+                    if self.tap.dropped() > self.dropped_reported {
+                        break;
+                    }
+                    continue;
+                }
+            };
+            let Some(seen) = seen else { return Ok(None) };
+            envelopes.push(words::envelope(&seen, &*self.clock));
+            while envelopes.len() < TAP_RESPONSE_MAX {
+                let Some(Some(seen)) = self.tap.next().now_or_never() else { break };
+                envelopes.push(words::envelope(&seen, &*self.clock));
+            }
+            break;
+        }
+        self.dropped_reported = self.tap.dropped();
+        Ok(Some(pb::TapResponse {
+            envelopes,
+            dropped: self.dropped_reported,
+            warnings: Vec::new(),
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use duramen_model::Caller;
+    use duramen_observe::InvalidRequestLog;
+    use slog::{Logger, o};
+    use std::net::SocketAddr;
+    use tonic::{Code, Status};
+
+    fn call_of(peer: &str) -> Extensions {
+        call_of_caller(peer, Caller::nobody())
+    }
+
+    fn call_of_caller(peer: &str, caller: Caller) -> Extensions {
+        let clock = Arc::new(duramen_model::ManualClock::default());
+        let invalid_requests = InvalidRequestLog::new(clock, Logger::root(slog::Discard, o!()));
+        let peer: SocketAddr = peer.parse().unwrap();
+        let mut extensions = Extensions::new();
+        extensions.insert(Client { peer, caller, invalid_requests, slot: Default::default() });
+        extensions
+    }
+
+    #[test]
+    fn only_callers_on_the_nodes_machine_may_act() {
+        for own in ["127.0.0.1:1", "127.9.9.9:1", "[::1]:1", "[::ffff:127.0.0.1]:1"] {
+            assert_eq!(from_this_machine(&call_of(own)), Ok(()), "{own}");
+        }
+        assert_eq!(from_this_machine(&Extensions::new()), Ok(()), "within the process");
+        for strange in ["192.0.2.1:1", "[2001:db8::1]:1", "[::ffff:192.0.2.1]:1", "0.0.0.0:1"] {
+            let status = Status::from(from_this_machine(&call_of(strange)).unwrap_err());
+            assert_eq!(status.code(), Code::PermissionDenied, "{strange}");
+            assert!(status.message().contains("do it there"), "{}", status.message());
+        }
+        let proved = Caller { proof: Proof::Certificate, ..Caller::nobody() };
+        assert_eq!(from_this_machine(&call_of_caller("192.0.2.1:1", proved)), Ok(()));
+    }
+}

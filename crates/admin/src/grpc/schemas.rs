@@ -1,0 +1,36 @@
+//! `duramen.v1.Schemas`: the schema registry, for clients that know only this port, and for other nodes.
+
+use super::AdminService;
+use crate::schemas::{self, SchemaRegistry};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_frontends::grpc::{Answer, deadline};
+use duramen_frontends::net::authenticator::AuthContext;
+use duramen_frontends::peers::links::FORWARDED;
+use std::sync::Arc;
+use std::time::Duration;
+use tonic::{Request, Response};
+
+#[derive(Clone)]
+pub struct SchemasService {
+    registry: Option<Arc<SchemaRegistry>>,
+    wait_max: Duration,
+}
+
+impl SchemasService {
+    pub fn of(admin: &AdminService) -> Self {
+        Self { registry: admin.schemas.clone(), wait_max: admin.wait_max }
+    }
+}
+
+#[tonic::async_trait]
+impl pb::schemas_server::Schemas for SchemasService {
+    async fn send(&self, request: Request<pb::SchemaRequest>) -> Answer<pb::SchemaResponse> {
+        let (auth, metadata) = (AuthContext::of(request.extensions()), request.metadata());
+        let (time, is_forwarded) =
+            (deadline::at_most(self.wait_max, metadata), metadata.contains_key(FORWARDED));
+        let client = schemas::Client { auth, time, is_forwarded };
+        Ok(Response::new(
+            schemas::serve(self.registry.as_deref(), &client, request.into_inner()).await?,
+        ))
+    }
+}

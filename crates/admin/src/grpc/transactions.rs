@@ -1,0 +1,104 @@
+//! `duramen.v1.Transactions` for operators: lists and aborts transactions.
+
+use super::AdminService;
+use super::observe::from_this_machine;
+use duramen_api::control::ControlApi;
+use duramen_api::transactions::{Filter, Scope, TransactionError, TransactionsApi};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_frontends::grpc::{Answer, deadline};
+use duramen_frontends::net::authenticator::{AuthContext, Needed};
+use duramen_frontends::refusal::Refusal;
+use duramen_frontends::transactions::{described_to_pb, phase_named};
+use duramen_metadata::access::{ANYONE, Action};
+use std::sync::Arc;
+use std::time::Duration;
+use tonic::{Request, Response};
+
+/// Ids in one answer.
+const LISTED_MAX: usize = 10_000;
+
+#[derive(Debug, Clone)]
+pub struct TransactionsService {
+    transactions: Arc<dyn TransactionsApi>,
+    control: Arc<dyn ControlApi>,
+    /// Whether clients on other machines may abort without authentication (the setting `insecure_listen`).
+    anyone_may_act: bool,
+    /// The longest that one call may wait for its answer.
+    wait_max: Duration,
+}
+
+impl TransactionsService {
+    pub fn of(admin: &AdminService) -> Option<Self> {
+        let AdminService { anyone_may_act, wait_max, .. } = *admin;
+        let (transactions, control) =
+            (admin.transactions.clone()?, Arc::clone(&admin.view.control));
+        Some(Self { transactions, control, anyone_may_act, wait_max })
+    }
+}
+
+/// Checks the caller: a node, which has checked its client, or a client that needs this permission.
+fn scope(auth: &AuthContext, is_from_node: bool, action: Action) -> Result<Scope, Refusal> {
+    if is_from_node {
+        auth.has(Needed::Node)?;
+        return Ok(Scope::Here);
+    }
+    auth.is_client()?;
+    auth.has(Needed::Whole(action))?;
+    Ok(Scope::Cluster)
+}
+
+#[tonic::async_trait]
+impl pb::transactions_server::Transactions for TransactionsService {
+    async fn list_transactions(
+        &self,
+        request: Request<pb::ListTransactionsRequest>,
+    ) -> Answer<pb::TransactionList> {
+        let time = deadline::at_most(self.wait_max, request.metadata());
+        let auth = AuthContext::of(request.extensions());
+        let pb::ListTransactionsRequest { id, states, producer_ids, coordinator } =
+            request.into_inner();
+        // An abort begins by looking up its transaction.
+        let may_abort = id.is_some() && auth.may(Action::Admin, ANYONE);
+        let action = if may_abort { Action::Admin } else { Action::Describe };
+        let scope = scope(&auth, coordinator.is_some(), action)?;
+        let phases = states.iter().map(|name| phase_named(name)).collect::<Option<_>>();
+        let phases = phases.ok_or_else(|| {
+            Refusal::invalid("the states are empty, open, committing, aborting, committed, aborted")
+        })?;
+        let must_exist = scope == Scope::Cluster && id.is_some() && states.is_empty();
+        let limit = Some(LISTED_MAX + 1);
+        let filter = Filter { id, phases, producers: producer_ids, limit, coordinator };
+        let listing = async { Ok::<_, Refusal>(self.transactions.list(filter, scope).await?) };
+        let mut found = deadline::within(time, listing, Refusal::read_deadline).await?;
+        if must_exist && found.is_empty() {
+            return Err(Refusal::from(TransactionError::UnknownId).into());
+        }
+        let more = found.len() > LISTED_MAX;
+        // A node needs the one more, to know that there are more.
+        found.truncate(LISTED_MAX + usize::from(scope == Scope::Here));
+        let catalogue = self.control.catalogue();
+        let transactions = found.into_iter().map(|one| described_to_pb(one, &catalogue)).collect();
+        Ok(Response::new(pb::TransactionList { transactions, more }))
+    }
+
+    async fn abort_transaction(
+        &self,
+        request: Request<pb::AbortTransactionRequest>,
+    ) -> Answer<pb::AbortTransactionResponse> {
+        let time = deadline::at_most(self.wait_max, request.metadata());
+        let auth = AuthContext::of(request.extensions());
+        let scope = scope(&auth, request.get_ref().forwarded, Action::Admin)?;
+        if scope == Scope::Cluster && !self.anyone_may_act {
+            from_this_machine(request.extensions())?;
+        }
+        let pb::AbortTransactionRequest { id, number, .. } = request.into_inner();
+        let aborting =
+            async { Ok::<_, Refusal>(self.transactions.abort(&id, number, scope).await?) };
+        let aborted = deadline::within(time, aborting, Refusal::action_deadline).await;
+        if scope == Scope::Cluster {
+            duramen_frontends::transactions::audit_abort(&auth, &id, aborted.as_ref().err());
+        }
+        aborted?;
+        Ok(Response::new(pb::AbortTransactionResponse {}))
+    }
+}

@@ -1,0 +1,82 @@
+//! `/v1/services`: registers an address of a service, or ends its registration, at any node.
+
+use super::App;
+use crate::directory;
+use axum::Json;
+use axum::body::Body;
+use axum::extract::{Extension, State};
+use duramen_api::directory::DIRECTORY_TOPIC;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_frontends::http::body;
+use duramen_frontends::http::error::HttpError;
+use duramen_frontends::net::authenticator::AuthContext;
+use duramen_frontends::refusal::Refusal;
+use duramen_metadata::access::Action;
+use pb::admin_client::AdminClient;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Registration {
+    name: String,
+    address: String,
+    ttl_ms: u64,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Deregistration {
+    name: String,
+    address: Option<String>,
+}
+
+/// `POST`.
+pub(super) async fn register(
+    State(app): State<Arc<App>>,
+    Extension(auth): Extension<AuthContext>,
+    body: Body,
+) -> Result<Json<Value>, HttpError> {
+    let body = body::read(body, &app.limits).await?;
+    let client = auth.pass(false).check_for("", Action::Produce, DIRECTORY_TOPIC)?;
+    let Registration { name, address, ttl_ms } =
+        serde_json::from_slice(&body).map_err(|error| HttpError::malformed(&error))?;
+    let asked = pb::RegisterServiceRequest { name, address, ttl_ms };
+    let here = directory::register(app.directory.as_deref(), asked.clone()).await;
+    let registered = match here {
+        Err(Refusal { leader: Some(leader), .. }) if app.limits.forward => {
+            let (links, time) = (&app.backend.links, app.limits.request_deadline);
+            let answer = links.ask(&leader.rpc_addr, time, &client, asked, |to, request| async {
+                AdminClient::new(to).register_service(request).await
+            });
+            answer.await.map_err(Refusal::from)?
+        }
+        here => here?,
+    };
+    Ok(Json(json!({ "dns_name": registered.dns_name })))
+}
+
+/// `DELETE`.
+pub(super) async fn deregister(
+    State(app): State<Arc<App>>,
+    Extension(auth): Extension<AuthContext>,
+    body: Body,
+) -> Result<Json<pb::ServiceRegistrations>, HttpError> {
+    let body = body::read(body, &app.limits).await?;
+    let client = auth.pass(false).check_for("", Action::Produce, DIRECTORY_TOPIC)?;
+    let Deregistration { name, address } =
+        serde_json::from_slice(&body).map_err(|error| HttpError::malformed(&error))?;
+    let asked = pb::DeregisterServiceRequest { name, address };
+    let here = directory::deregister(app.directory.as_deref(), asked.clone()).await;
+    Ok(Json(match here {
+        Err(Refusal { leader: Some(leader), .. }) if app.limits.forward => {
+            let (links, time) = (&app.backend.links, app.limits.request_deadline);
+            let answer = links.call(&leader.rpc_addr, time, &client, asked, |to, request| async {
+                AdminClient::new(to).deregister_service(request).await
+            });
+            answer.await.map_err(Refusal::from)?
+        }
+        here => here?,
+    }))
+}

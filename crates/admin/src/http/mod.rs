@@ -1,0 +1,104 @@
+//! The administrative routes of the HTTP port. `duramen-frontends` describes them in its `http/openapi/`.
+
+mod directory;
+mod faults;
+mod observe;
+mod reports;
+mod schemas;
+
+pub use reports::{Report, Reports};
+
+use crate::console;
+use crate::schemas::SchemaRegistry;
+use axum::Router;
+use axum::extract::Request;
+use axum::response::Response;
+use axum::routing::{get, post};
+use duramen_api::directory::DirectoryApi;
+use duramen_frontends::backend::Backend;
+use duramen_frontends::http::{AdminRoutes, HttpLimits};
+use std::sync::Arc;
+
+/// The parts of a node that the administrative routes are built from.
+#[derive(Default)]
+pub struct HttpRoutes {
+    /// The services of users; `None`: the node has none.
+    pub directory: Option<Arc<dyn DirectoryApi>>,
+    /// The schema registry; `None`: the node has none.
+    pub schemas: Option<Arc<SchemaRegistry>>,
+    /// Settings, crash reports and registered services; `None`: the port does not show them.
+    pub reports: Option<Arc<dyn Reports>>,
+}
+
+/// The state that the handlers share.
+struct App {
+    backend: Backend,
+    limits: HttpLimits,
+    directory: Option<Arc<dyn DirectoryApi>>,
+    schemas: Option<Arc<SchemaRegistry>>,
+    reports: Option<Arc<dyn Reports>>,
+}
+
+impl AdminRoutes for HttpRoutes {
+    fn router(&self, backend: &Backend, limits: &HttpLimits) -> Router {
+        let app = App {
+            backend: backend.clone(),
+            limits: limits.clone(),
+            directory: self.directory.clone(),
+            schemas: self.schemas.clone(),
+            reports: self.reports.clone(),
+        };
+        Router::new()
+            .route("/v1/services", post(directory::register).delete(directory::deregister))
+            .route("/v1/faults", get(faults::list).post(faults::add).delete(faults::clear))
+            .route("/observe/tree", get(observe::tree))
+            .route("/observe/explain", get(observe::explain))
+            .route("/observe/alerts", get(observe::alerts))
+            .route("/observe/{*report}", get(reports::serve))
+            .fallback(schemas::serve_or_reject)
+            .with_state(Arc::new(app))
+    }
+
+    fn console_file(&self, request: &Request) -> Option<Response> {
+        console::file(request)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{directory, faults, observe};
+    use duramen_frontends::http::fields::fields_of;
+    use duramen_frontends::http::openapi::description;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn described_bodies_have_the_fields_that_the_handlers_read() {
+        let description = description();
+        for (schema, fields) in [
+            ("Registration", fields_of::<directory::Registration>()),
+            ("Deregistration", fields_of::<directory::Deregistration>()),
+            ("NewFault", fields_of::<faults::NewFault>()),
+        ] {
+            let described = description["components"]["schemas"][schema]["properties"].as_object();
+            let described: BTreeSet<&str> = described.unwrap().keys().map(String::as_str).collect();
+            let read: BTreeSet<&str> = fields.iter().copied().collect();
+            assert_eq!(described, read, "{schema}");
+        }
+    }
+
+    #[test]
+    fn described_queries_have_the_parameters_that_the_handlers_read() {
+        let description = description();
+        for (path, fields) in [
+            ("/observe/tree", fields_of::<observe::TreeQuery>()),
+            ("/observe/explain", fields_of::<observe::ExplainQuery>()),
+        ] {
+            let all = description["paths"][path]["get"]["parameters"].as_array().unwrap();
+            let described = all.iter().filter(|one| one["in"] == "query");
+            let described: BTreeSet<&str> =
+                described.filter_map(|one| one["name"].as_str()).collect();
+            let read: BTreeSet<&str> = fields.iter().copied().collect();
+            assert_eq!(described, read, "{path}");
+        }
+    }
+}

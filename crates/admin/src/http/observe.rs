@@ -1,0 +1,78 @@
+//! `/observe/tree`, `/observe/explain` and `/observe/alerts`: the inside of the node as JSON, read-only.
+//! The control thread serves this port, so it answers while a shard hangs.
+
+use super::App;
+use crate::observe as words;
+use axum::Json;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
+use duramen_api::observe::{ObserveApi, Subject};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_frontends::http::error::{HttpError, Noted};
+use duramen_observe::Pattern;
+use http::StatusCode;
+use serde::Deserialize;
+use std::sync::Arc;
+
+/// The query of `/observe/tree`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TreeQuery {
+    pattern: Option<String>,
+}
+
+/// The query of `/observe/explain`: one of the two, or neither for the node.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ExplainQuery {
+    partition: Option<String>,
+    actor: Option<String>,
+}
+
+/// Serves `/observe/tree[?pattern=GLOB]`.
+pub(super) async fn tree(
+    State(app): State<Arc<App>>,
+    query: Result<Query<TreeQuery>, QueryRejection>,
+) -> Result<Json<pb::TreeResponse>, HttpError> {
+    let Query(TreeQuery { pattern }) = query.map_err(odd_query)?;
+    let pattern = pattern
+        .map(|text| Pattern::new(&text).ok_or_else(|| HttpError::invalid("the pattern is empty")));
+    let pattern = pattern.transpose()?;
+    let report = observer(&app)?.tree(pattern.as_ref())?;
+    Ok(Json(words::tree(report, &observer(&app)?.shards(), &app.backend.node)))
+}
+
+/// Serves `/observe/explain[?partition=NAME|actor=PATH]`.
+pub(super) async fn explain(
+    State(app): State<Arc<App>>,
+    query: Result<Query<ExplainQuery>, QueryRejection>,
+) -> Result<Json<pb::Explanation>, HttpError> {
+    let Query(ExplainQuery { partition, actor }) = query.map_err(odd_query)?;
+    let subject = match (partition, actor) {
+        (None, None) => Subject::Node,
+        (Some(name), None) => Subject::Partition(name),
+        (None, Some(path)) => Subject::Actor(path),
+        (Some(_), Some(_)) => {
+            return Err(HttpError::invalid("give either a partition or an actor"));
+        }
+    };
+    Ok(Json(words::explanation(observer(&app)?.explain(subject)?)))
+}
+
+/// Serves `/observe/alerts`.
+pub(super) async fn alerts(
+    State(app): State<Arc<App>>,
+) -> Result<Json<pb::AlertsResponse>, HttpError> {
+    Ok(Json(words::alerts(observer(&app)?)))
+}
+
+fn observer(app: &App) -> Result<&dyn ObserveApi, HttpError> {
+    app.backend.observer.as_deref().ok_or_else(|| {
+        let message = "this port does not show the inside of the node";
+        HttpError::new(StatusCode::NOT_FOUND, "no_such_path", message)
+    })
+}
+
+fn odd_query(rejection: QueryRejection) -> HttpError {
+    HttpError { noted: Noted::Nothing, ..HttpError::query(&rejection) }
+}

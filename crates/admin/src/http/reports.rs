@@ -1,0 +1,55 @@
+//! What only the HTTP port shows of a node, as JSON below `/observe/`: settings, crash reports, registered services.
+
+use super::App;
+use axum::extract::State;
+use axum::response::{IntoResponse, Response};
+use duramen_frontends::http::error::{HttpError, Noted, no_such_path};
+use http::{StatusCode, Uri, header};
+use std::io;
+use std::sync::Arc;
+
+/// What a client asks for.
+#[derive(Debug)]
+pub enum Report {
+    /// All settings with their origin, without secrets.
+    Settings,
+    /// The list of crash reports.
+    Crashes,
+    /// The crash report of this name.
+    Crash(String),
+    /// The addresses of registered services.
+    Services,
+}
+
+/// Makes reports.
+pub trait Reports: Send + Sync {
+    /// A report as JSON. May block.
+    ///
+    /// # Errors
+    /// There is no such report (`NotFound`), or it cannot be read.
+    fn json(&self, report: Report) -> io::Result<String>;
+}
+
+/// Serves `/observe/settings`, `/observe/crashes[/NAME]` and `/observe/services`.
+pub(super) async fn serve(State(app): State<Arc<App>>, uri: Uri) -> Response {
+    let report = match uri.path() {
+        "/observe/settings" => Some(Report::Settings),
+        "/observe/crashes" => Some(Report::Crashes),
+        "/observe/services" => Some(Report::Services),
+        path => path.strip_prefix("/observe/crashes/").map(|name| Report::Crash(name.into())),
+    };
+    let Some((report, reports)) = report.zip(app.reports.clone()) else {
+        return no_such_path(&uri);
+    };
+    let made = tokio::task::spawn_blocking(move || reports.json(report)).await;
+    let error = match made.unwrap_or_else(|error| Err(error.into())) {
+        Ok(json) => return ([(header::CONTENT_TYPE, "application/json")], json).into_response(),
+        Err(error) => error,
+    };
+    let (status, code) = match error.kind() {
+        io::ErrorKind::NotFound => (StatusCode::NOT_FOUND, "not_found"),
+        _ => (StatusCode::INTERNAL_SERVER_ERROR, "unreadable"),
+    };
+    let error = HttpError::new(status, code, error.to_string());
+    HttpError { noted: Noted::Nothing, ..error }.into_response()
+}

@@ -1,0 +1,36 @@
+//! The schema registry on the HTTP port.
+
+use super::App;
+use crate::schemas::{self, Client};
+use axum::extract::{Request, State};
+use axum::response::Response;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_frontends::http::body;
+use duramen_frontends::http::error::no_such_path;
+use duramen_frontends::http::schemas::{rejection, response, serves};
+use duramen_frontends::net::authenticator::AuthContext;
+use http::StatusCode;
+use std::sync::Arc;
+
+/// Answers all paths that have no route.
+pub(super) async fn serve_or_reject(State(app): State<Arc<App>>, request: Request) -> Response {
+    let (head, stream) = request.into_parts();
+    let Some(target) = head.uri.path_and_query().filter(|it| serves(it.path())) else {
+        return no_such_path(&head.uri);
+    };
+    let answered = async {
+        let body = body::read(stream, &app.limits).await?;
+        let request =
+            pb::SchemaRequest { method: head.method.to_string(), target: target.to_string(), body };
+        let auth = AuthContext::of(&head.extensions);
+        let client = Client { auth, time: app.limits.request_deadline, is_forwarded: false };
+        Ok(schemas::serve(app.schemas.as_deref(), &client, request).await?)
+    };
+    match answered.await {
+        Ok(answer) => {
+            let status = u16::try_from(answer.status).ok().and_then(|it| it.try_into().ok());
+            response(status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR), answer.body)
+        }
+        Err(error) => rejection(&error),
+    }
+}

@@ -1,0 +1,330 @@
+//! `CreateAcls`, `DescribeAcls` and `DeleteAcls`: the rules of the cluster's policy that are in Kafka's terms. Other rules
+//! have no exact form in these requests, which neither show nor delete them.
+
+use super::operators::{refused, until_confirmed};
+use duramen_api::control::ControlError;
+use duramen_frontends::kafka::admin::{Code, KafkaError, OK, Session, code_and_text};
+use duramen_metadata::access::{ANYONE, Acl, Effect, Named, Operation, Policy, Resource, Rule};
+use duramen_metadata::cluster::{AccessChange, Command, RejectionKind};
+use kafka_protocol::messages::create_acls_request::AclCreation;
+use kafka_protocol::messages::create_acls_response::AclCreationResult;
+use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter as Filter;
+use kafka_protocol::messages::delete_acls_response::{
+    DeleteAclsFilterResult, DeleteAclsMatchingAcl as Binding,
+};
+use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
+use kafka_protocol::messages::{
+    CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
+    DescribeAclsRequest, DescribeAclsResponse,
+};
+use kafka_protocol::protocol::StrBytes;
+use std::time::Duration;
+
+/// In a filter: any type of resource, pattern, operation or permission.
+const ANY: i8 = 1;
+/// In a filter: every pattern that applies to the name.
+const MATCH: i8 = 2;
+const LITERAL: i8 = 3;
+const PREFIXED: i8 = 4;
+const DENY: i8 = 2;
+const ALLOW: i8 = 3;
+const CLUSTER_NAME: &str = "kafka-cluster";
+const USER: &str = "User:";
+/// How often a deletion is tried while other clients delete the same rules.
+const TRIES_MAX: usize = 3;
+/// How long an answer waits until its change is in force on this node.
+const IN_FORCE_MAX: Duration = Duration::from_secs(2);
+
+fn number_of(resource: Resource) -> i8 {
+    match resource {
+        Resource::Topic => 2,
+        Resource::Named(Named::Group) => 3,
+        Resource::Cluster => 4,
+        Resource::Named(Named::Transaction) => 5,
+    }
+}
+
+fn invalid(message: &str) -> KafkaError {
+    (Code::InvalidRequest, message.into())
+}
+
+/// The rule that stores what a client asks for, if that can be enforced.
+fn rule_of(asked: &AclCreation) -> Result<Rule, KafkaError> {
+    let resource = Resource::ALL.into_iter().find(|one| number_of(*one) == asked.resource_type);
+    let resource = resource.ok_or_else(|| {
+        invalid("rules are about topics, groups, transactional ids and the cluster")
+    })?;
+    let operation = Operation::ALL.into_iter().find(|(one, _)| *one as i8 == asked.operation);
+    let (operation, _) = operation.ok_or_else(|| {
+        invalid("no rule can have this operation; nodes need none, they have their certificates")
+    })?;
+    let effect = match asked.permission_type {
+        ALLOW => Effect::Allow,
+        DENY => Effect::Deny,
+        _ => return Err(invalid("a rule allows or denies")),
+    };
+    if &*asked.host != ANYONE {
+        return Err(invalid("rules cannot depend on the client's address: give the host *"));
+    }
+    let subject = asked.principal.strip_prefix(USER);
+    let subject = subject.ok_or_else(|| invalid("write the principal as User:NAME"))?;
+    if subject.starts_with("CN=") {
+        return Err(invalid("a certificate proves a plain name: write User:NAME without CN="));
+    }
+    let name = &*asked.resource_name;
+    let pattern = match (resource, asked.resource_pattern_type) {
+        (Resource::Cluster, LITERAL) if name == CLUSTER_NAME => ANYONE.to_owned(),
+        (Resource::Cluster, _) => return Err(invalid("the cluster is literally kafka-cluster")),
+        (_, LITERAL) if name == ANYONE || !name.ends_with(ANYONE) => name.to_owned(),
+        (_, LITERAL) => return Err(invalid("a name cannot end in *: use the pattern PREFIXED")),
+        (_, PREFIXED) if !name.is_empty() => format!("{name}{ANYONE}"),
+        _ => return Err(invalid("a rule has a name, and the pattern LITERAL or PREFIXED")),
+    };
+    let rule = Acl { resource, pattern: &pattern, operation }.rule(subject, effect);
+    rule.check().map_err(|error| (Code::InvalidRequest, error.to_string()))?;
+    Ok(rule)
+}
+
+/// A rule as its client said it; `None` if it is not in Kafka's terms.
+fn binding_of(rule: &Rule) -> Option<Binding> {
+    let Acl { resource, pattern, operation } = Acl::of(rule)?;
+    let (name, pattern_type) = match pattern.strip_suffix(ANYONE) {
+        _ if resource == Resource::Cluster => (CLUSTER_NAME, LITERAL),
+        Some("") | None => (pattern, LITERAL),
+        Some(prefix) => (prefix, PREFIXED),
+    };
+    let binding = Binding::default()
+        .with_error_message(None)
+        .with_resource_type(number_of(resource))
+        .with_resource_name(name.to_owned().into())
+        .with_pattern_type(pattern_type)
+        .with_principal(format!("{USER}{}", rule.subject).into())
+        .with_host(ANYONE.into())
+        .with_operation(operation as i8)
+        .with_permission_type(if rule.effect == Effect::Allow { ALLOW } else { DENY });
+    Some(binding)
+}
+
+fn check_filter(filter: &Filter) -> Result<(), KafkaError> {
+    let is_known = filter.resource_type_filter >= ANY
+        && filter.operation >= ANY
+        && (ANY..=PREFIXED).contains(&filter.pattern_type_filter)
+        && (ANY..=ALLOW).contains(&filter.permission_type);
+    if is_known { Ok(()) } else { Err(invalid("a part of the filter is UNKNOWN: give ANY")) }
+}
+
+/// Fields are compared as they are: `User:*` and `All` match only themselves.
+fn matches(filter: &Filter, binding: &Binding) -> bool {
+    let number = |asked: i8, has: i8| asked == ANY || asked == has;
+    let text = |asked: &Option<StrBytes>, has: &StrBytes| asked.as_ref().is_none_or(|a| a == has);
+    let name = &*binding.resource_name;
+    let is_named = match (filter.pattern_type_filter, filter.resource_name_filter.as_deref()) {
+        (MATCH, None) => true,
+        (MATCH, Some(asked)) if binding.pattern_type == PREFIXED => asked.starts_with(name),
+        (MATCH, Some(asked)) => asked == name || name == ANYONE,
+        (pattern, asked) => {
+            number(pattern, binding.pattern_type) && asked.is_none_or(|asked| asked == name)
+        }
+    };
+    is_named
+        && number(filter.resource_type_filter, binding.resource_type)
+        && number(filter.operation, binding.operation)
+        && number(filter.permission_type, binding.permission_type)
+        && text(&filter.principal_filter, &binding.principal)
+        && text(&filter.host_filter, &binding.host)
+}
+
+/// The rules that valid filters match, and what each filter matches first.
+fn select(policy: &Policy, filters: &[Filter]) -> (Policy, Vec<Vec<Binding>>) {
+    let (mut selected, mut found) = (Policy::default(), vec![Vec::new(); filters.len()]);
+    for rule in &policy.rules {
+        let Some(binding) = binding_of(rule) else { continue };
+        let is_it = |filter: &Filter| matches(filter, &binding) && check_filter(filter).is_ok();
+        if let Some(first) = filters.iter().position(is_it) {
+            selected.rules.insert(rule.clone());
+            found[first].push(binding);
+        }
+    }
+    (selected, found)
+}
+
+async fn change_policy(session: &Session, change: AccessChange) -> Result<(), ControlError> {
+    session.change(Command::Access(change)).await?;
+    let generation = session.app.control.catalogue().access.generation;
+    session.auth.until_in_force(generation, IN_FORCE_MAX).await;
+    Ok(())
+}
+
+async fn find_rules(session: &Session, filter: Filter) -> Result<Vec<Binding>, KafkaError> {
+    session.may_describe_cluster()?;
+    check_filter(&filter)?;
+    until_confirmed(session).await?;
+    Ok(select(&session.app.control.catalogue().access.policy, &[filter]).1.concat())
+}
+
+async fn delete_rules(
+    session: &Session,
+    filters: &[Filter],
+) -> Result<Vec<Vec<Binding>>, KafkaError> {
+    session.may_administer()?;
+    for _ in 0..TRIES_MAX {
+        until_confirmed(session).await?;
+        let (rules, found) = select(&session.app.control.catalogue().access.policy, filters);
+        if rules.is_empty() {
+            return Ok(found);
+        }
+        match change_policy(session, AccessChange::Remove(rules)).await {
+            Err(ControlError::Rejected(no)) if no.kind == RejectionKind::NotFound => {}
+            changed => return changed.map(|()| found).map_err(|error| refused(&error)),
+        }
+    }
+    Err((Code::RequestTimedOut, "other clients keep changing these rules: ask again".into()))
+}
+
+/// Adds the valid rules of a request, all or none of them.
+pub async fn create(session: &mut Session, asked: CreateAclsRequest) -> CreateAclsResponse {
+    let allowed = session.may_administer();
+    let rules = asked.creations.iter().map(|one| allowed.clone().and_then(|()| rule_of(one)));
+    let rules: Vec<_> = rules.collect();
+    let more = Policy { rules: rules.iter().flatten().cloned().collect(), ..Policy::default() };
+    let added = match more.check() {
+        Ok(()) if more.is_empty() => Ok(()),
+        Ok(()) => change_policy(session, AccessChange::Add(more)).await.map_err(|no| refused(&no)),
+        Err(error) => Err((Code::InvalidRequest, error.to_string())),
+    };
+    let results = rules.into_iter().map(|rule| {
+        let (code, message) = code_and_text(&rule.and_then(|_| added.clone()));
+        AclCreationResult::default().with_error_code(code).with_error_message(message)
+    });
+    CreateAclsResponse::default().with_results(results.collect())
+}
+
+/// Shows the rules that a filter matches, also while access control is off.
+pub async fn describe(session: &mut Session, asked: DescribeAclsRequest) -> DescribeAclsResponse {
+    let filter = Filter::default()
+        .with_resource_type_filter(asked.resource_type_filter)
+        .with_resource_name_filter(asked.resource_name_filter)
+        .with_pattern_type_filter(asked.pattern_type_filter)
+        .with_principal_filter(asked.principal_filter)
+        .with_host_filter(asked.host_filter)
+        .with_operation(asked.operation)
+        .with_permission_type(asked.permission_type);
+    let found = find_rules(session, filter).await;
+    let (code, message) = code_and_text(&found);
+    let mut resources: Vec<DescribeAclsResource> = Vec::new();
+    for binding in found.unwrap_or_default() {
+        let entry = AclDescription::default()
+            .with_principal(binding.principal)
+            .with_host(binding.host)
+            .with_operation(binding.operation)
+            .with_permission_type(binding.permission_type);
+        let key = (binding.resource_type, binding.pattern_type, &binding.resource_name);
+        let mut known = resources.iter_mut();
+        match known.find(|one| (one.resource_type, one.pattern_type, &one.resource_name) == key) {
+            Some(resource) => resource.acls.push(entry),
+            None => resources.push(
+                DescribeAclsResource::default()
+                    .with_resource_type(binding.resource_type)
+                    .with_resource_name(binding.resource_name)
+                    .with_pattern_type(binding.pattern_type)
+                    .with_acls(vec![entry]),
+            ),
+        }
+    }
+    DescribeAclsResponse::default()
+        .with_error_code(code)
+        .with_error_message(message)
+        .with_resources(resources)
+}
+
+/// Deletes the rules that filters match, all or none of them.
+pub async fn delete(session: &mut Session, asked: DeleteAclsRequest) -> DeleteAclsResponse {
+    let deleted = delete_rules(session, &asked.filters).await;
+    let failure = code_and_text(&deleted);
+    let mut deleted = deleted.unwrap_or_default().into_iter();
+    let results = asked.filters.iter().map(|filter| {
+        let (code, message) =
+            if failure.0 == OK { code_and_text(&check_filter(filter)) } else { failure.clone() };
+        DeleteAclsFilterResult::default()
+            .with_error_code(code)
+            .with_error_message(message)
+            .with_matching_acls(deleted.next().unwrap_or_default())
+    });
+    DeleteAclsResponse::default().with_filter_results(results.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// All combinations, of which most are invalid.
+    #[test]
+    fn what_is_accepted_is_described_back_unchanged_also_after_a_way_through_text() {
+        let names = ["a", "*", "a*", "a*b", "", "a b", " a", "a,b", "a;b", "a:b", "a\n", "_audit"];
+        let mut accepted = 0;
+        for name in names.into_iter().chain([CLUSTER_NAME]) {
+            for number in 0..8 * 5 * 16 * 4_i32 {
+                let digit = |unit: i32, base: i32| (number / unit % base) as i8;
+                let asked = AclCreation::default()
+                    .with_resource_type(digit(1, 8))
+                    .with_resource_name(name.into())
+                    .with_resource_pattern_type(digit(8, 5))
+                    .with_principal("User:ada".into())
+                    .with_host("*".into())
+                    .with_operation(digit(40, 16))
+                    .with_permission_type(digit(640, 4));
+                let Ok(rule) = rule_of(&asked) else { continue };
+                let read: Policy = rule.to_string().parse().unwrap();
+                let back = binding_of(read.rules.first().unwrap()).unwrap();
+                let back = AclCreation::default()
+                    .with_resource_type(back.resource_type)
+                    .with_resource_name(back.resource_name)
+                    .with_resource_pattern_type(back.pattern_type)
+                    .with_principal(back.principal)
+                    .with_host(back.host)
+                    .with_operation(back.operation)
+                    .with_permission_type(back.permission_type);
+                assert_eq!(back, asked);
+                accepted += 1;
+            }
+        }
+        assert!(accepted > 200, "{accepted}");
+    }
+
+    #[test]
+    fn filters_match_as_in_kafka() {
+        let policy = "p, a, topic:orders, Read\np, b, topic:ord*, All\np, *, topic:*, Write, deny\n\
+            p, c, group:orders, Read\np, native, orders, consume";
+        let policy: Policy = policy.parse().unwrap();
+        let any = Filter::default()
+            .with_resource_type_filter(ANY)
+            .with_resource_name_filter(None)
+            .with_pattern_type_filter(ANY)
+            .with_principal_filter(None)
+            .with_host_filter(None)
+            .with_operation(ANY)
+            .with_permission_type(ANY);
+        let topic = |name: &'static str, pattern| {
+            let topics = any.clone().with_resource_type_filter(2);
+            topics.with_resource_name_filter(Some(name.into())).with_pattern_type_filter(pattern)
+        };
+        for (filter, subjects) in [
+            (any.clone(), "*abc"),
+            (topic("orders", LITERAL), "a"),
+            (topic("orders", PREFIXED), ""),
+            (topic("ord", ANY), "b"),
+            (topic("*", LITERAL), "*"),
+            (topic("orders", MATCH), "*ab"),
+            (topic("or", MATCH), "*"),
+            (any.clone().with_principal_filter(Some("User:a".into())), "a"),
+            (any.clone().with_operation(Operation::Read as i8), "ac"),
+            (any.clone().with_permission_type(DENY), "*"),
+            (any.clone().with_host_filter(Some("10.0.0.1".into())), ""),
+            (any.clone().with_pattern_type_filter(0), ""),
+        ] {
+            let (selected, _) = select(&policy, std::slice::from_ref(&filter));
+            let found: String = selected.rules.iter().map(|rule| rule.subject.as_str()).collect();
+            assert_eq!(found, subjects, "{filter:?}");
+        }
+    }
+}

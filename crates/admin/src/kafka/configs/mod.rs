@@ -1,0 +1,294 @@
+//! A topic's settings as Kafka's clients see and change them. They read back what they set, and the order of their
+//! changes does not matter. `docs/kafka.md` lists what each setting does.
+
+mod imported;
+mod numbers;
+#[cfg(test)]
+mod tests;
+mod tiering;
+mod types;
+
+pub use imported::imported_settings;
+pub use types::ConfigType;
+
+use duramen_frontends::kafka::TopicDefaults;
+use duramen_frontends::kafka::admin::{Code, KafkaError};
+use duramen_metadata::cluster::{
+    CLEANUP, CLEANUP_KEEP, CLEANUP_NONE, CLEANUP_SINCE, MESSAGE_BYTES_MAX, RENAMED, RecordRules,
+    TopicSettings, UNLIMITED, check_settings, has_no_effect, is_topic_only, kafka_settings,
+    renamed,
+};
+use std::collections::BTreeMap;
+
+const CLEANUP_POLICY: &str = "cleanup.policy";
+const COMPACT: &str = "compact";
+const DELETE: &str = "delete";
+const DURABILITY: &str = "durability";
+const SOURCE_TOPIC: i8 = 1;
+const SOURCE_DEFAULT: i8 = 5;
+/// The size of [`UNLIMITED`] in another unit. With it, a topic without limits does not look compacted, in any version.
+const UNLIMITED_BYTES: (&str, &str) = ("retention_bytes", "1073741824GiB");
+
+/// One setting as clients see it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Config {
+    pub name: &'static str,
+    pub value: String,
+    /// Set for this topic.
+    pub is_own: bool,
+    /// Cannot be changed by a client.
+    pub is_fixed: bool,
+    pub kind: ConfigType,
+    /// The broker's setting that holds unless the topic has its own, and its value.
+    pub of_broker: Option<(&'static str, String)>,
+}
+
+impl Config {
+    /// Kafka's code for where the value comes from: the topic, or a default.
+    pub fn source(&self) -> i8 {
+        if self.is_own { SOURCE_TOPIC } else { SOURCE_DEFAULT }
+    }
+
+    /// A setting of the node.
+    pub fn of_node(name: &'static str, kind: ConfigType, value: String) -> Self {
+        let of_broker = Some((name, value.clone()));
+        Self { name, value, is_own: false, is_fixed: true, kind, of_broker }
+    }
+
+    /// Name, value and source of each setting that could give the value. The first does.
+    pub fn synonyms(&self) -> impl Iterator<Item = (&'static str, &str, i8)> {
+        let own = self.is_own.then_some((self.name, self.value.as_str(), SOURCE_TOPIC));
+        let default = self.of_broker.iter().map(|(name, value)| (*name, &**value, SOURCE_DEFAULT));
+        own.into_iter().chain(default)
+    }
+}
+
+/// A change of one setting.
+#[derive(Debug, Clone, Copy)]
+pub enum Edit<'v> {
+    /// Gives it a value; `None` returns it to its default.
+    Set(Option<&'v str>),
+    /// Adds items to a list.
+    Append(&'v str),
+    /// Removes items from a list.
+    Subtract(&'v str),
+}
+
+/// Changes, each with the name of its setting.
+pub type Edits<'v> = [(&'v str, Edit<'v>)];
+/// Values by Kafka's names.
+type Values = BTreeMap<&'static str, String>;
+
+/// The settings of one topic, and what their meaning depends on.
+#[derive(Debug, Clone, Copy)]
+pub struct TopicConfigs<'t> {
+    /// As the catalogue has them.
+    pub stored: &'t TopicSettings,
+    /// The replicas of one of its partitions.
+    pub replicas: usize,
+    pub defaults: &'t TopicDefaults,
+    /// The cluster's protocol.
+    pub protocol: u32,
+}
+
+impl TopicConfigs<'_> {
+    /// All settings.
+    pub fn describe(&self) -> Vec<Config> {
+        let own = self.own();
+        let configs = names().filter_map(|name| {
+            let value = own.get(name).cloned().or_else(|| self.default_of(name))?;
+            let (kind, default) = types::type_and_default(name);
+            let (is_own, of_broker) = (own.contains_key(name), default.zip(self.default_of(name)));
+            Some(Config { name, value, is_own, is_fixed: false, kind, of_broker })
+        });
+        configs.collect()
+    }
+
+    /// The settings to store for a new topic. While an upgrade is not finished, values that cannot be stored are left
+    /// out if the topic behaves the same without them: applications create their topics when they start.
+    pub fn create(&self, edits: &Edits<'_>) -> Result<TopicSettings, KafkaError> {
+        self.store(&self.edit(Values::new(), edits)?)
+    }
+
+    /// The changes for the catalogue. With `is_whole`, settings that are not named return to their defaults; those that
+    /// Kafka's clients do not see, such as plugins, stay.
+    pub fn alter(&self, edits: &Edits<'_>, is_whole: bool) -> Result<TopicSettings, KafkaError> {
+        let wanted = self.edit(if is_whole { Values::new() } else { self.own() }, edits)?;
+        let after = self.store(&wanted)?;
+        let is_named = |name: &str| edits.iter().any(|(named, _)| *named == name);
+        let shown = TopicConfigs { stored: &after, ..*self }.describe();
+        let is_shown = |name: &str, value: &str| {
+            shown.iter().any(|config| config.name == name && config.value == value)
+        };
+        // Applications that set one without effect when they start must go on working during an upgrade.
+        let mut needed = wanted.iter().filter(|(name, _)| is_named(name) && !has_no_effect(name));
+        let lost = needed.find(|(name, value)| !is_shown(name, value));
+        if let Some((name, value)) = lost {
+            return Err(self.needs_upgrade(&format!("{name}={value}")));
+        }
+        let before = &self.stored.0;
+        let removed = before.keys().filter(|key| !after.0.contains_key(*key));
+        let mut changes: BTreeMap<_, _> = removed.map(|key| (key.clone(), String::new())).collect();
+        // A named setting is sent even if it seems unchanged, because this node's catalogue may be behind.
+        let is_sent = |key: &str| edits.iter().any(|(name, _)| key_of(name) == key);
+        let set = after.0.into_iter();
+        changes.extend(set.filter(|(key, value)| before.get(key) != Some(value) || is_sent(key)));
+        Ok(TopicSettings(changes))
+    }
+
+    /// What is set for this topic.
+    fn own(&self) -> Values {
+        let value_of = |name: &'static str| match name {
+            CLEANUP_POLICY if self.stored.looks_compacted() => Some(COMPACT.to_owned()),
+            CLEANUP_POLICY => {
+                let cleanup = self.stored.0.get(CLEANUP)?;
+                Some(cleanup.replace(CLEANUP_NONE, "").replace(CLEANUP_KEEP, COMPACT))
+            }
+            _ if renamed(name).is_some() => numbers::read(self.stored, name, self.defaults),
+            _ if tiering::is_setting(name) => tiering::read(self.stored, name, self.defaults),
+            _ => self.stored.0.get(name).cloned(),
+        };
+        names().filter_map(|name| Some((name, value_of(name)?))).collect()
+    }
+
+    fn default_of(&self, name: &str) -> Option<String> {
+        match name {
+            CLEANUP_POLICY => Some(DELETE.into()),
+            DURABILITY => Some(self.defaults.durability.clone()),
+            MESSAGE_BYTES_MAX => Some(self.defaults.batch_bytes_max.to_string()),
+            // A record is stored once a majority has it. Kafka's tools compare this with the replicas that are there.
+            "min.insync.replicas" => Some((self.replicas / 2 + 1).to_string()),
+            _ if renamed(name).is_some() => Some(numbers::inherited(name, self.defaults)),
+            _ => kafka_settings().find(|(known, _)| *known == name)?.1.map(String::from),
+        }
+    }
+
+    fn edit(&self, mut values: Values, edits: &Edits<'_>) -> Result<Values, KafkaError> {
+        for (name, edit) in edits {
+            let Some(name) = names().find(|known| known == name) else {
+                let name: String = name.chars().take(80).collect();
+                return Err(invalid(format!(
+                    "a topic has no setting {name:?}; there are those of Kafka 4.3, such as \
+                     retention.ms and {CLEANUP_POLICY}, and {DURABILITY}"
+                )));
+            };
+            let is_list = name == CLEANUP_POLICY || name.ends_with(".throttled.replicas");
+            let now = values.remove(name).or_else(|| self.default_of(name)).unwrap_or_default();
+            let value = match *edit {
+                Edit::Set(None) => continue,
+                Edit::Set(Some(value)) if is_list => list(value, ""),
+                Edit::Set(Some(value)) => scalar(value),
+                Edit::Append(more) if is_list => list(&format!("{now},{more}"), ""),
+                Edit::Subtract(less) if is_list => list(&now, less),
+                _ => return Err(invalid(format!("{name} is not a list: set its value"))),
+            };
+            if name == CLEANUP_POLICY {
+                if !items(&value).all(|policy| [COMPACT, DELETE].contains(&policy)) {
+                    return Err(invalid(format!("{name} is {DELETE}, {COMPACT} or both")));
+                }
+            } else if value.is_empty() && (is_list || name == DURABILITY) {
+                continue;
+            } else {
+                let one = TopicSettings([(name.into(), value.clone())].into());
+                check_settings(&one, false, CLEANUP_SINCE).map_err(|no| invalid(no.message))?;
+            }
+            values.insert(name, value);
+        }
+        Ok(values)
+    }
+
+    /// The stored settings with which clients read `wanted`. A value that they read already is left as it is stored.
+    fn store(&self, wanted: &Values) -> Result<TopicSettings, KafkaError> {
+        let (own, mut after) = (self.own(), self.stored.clone());
+        for name in names().filter(|name| own.get(name) != wanted.get(name)) {
+            after.0.retain(|key, _| key != name && key != key_of(name));
+            let Some(value) = wanted.get(name) else { continue };
+            if renamed(name).is_some() {
+                numbers::write(&mut after, name, value, self.defaults);
+            } else {
+                let value = if value.is_empty() { CLEANUP_NONE } else { value };
+                after.0.insert(key_of(name).into(), value.into());
+            }
+        }
+        self.tier(wanted, &mut after)?;
+        let policy = wanted.get(CLEANUP_POLICY);
+        if policy.is_some() && !after.looks_compacted() {
+            after.0.entry(CLEANUP.into()).or_insert_with(|| CLEANUP_KEEP.into());
+        }
+        let keeps_all = policy.is_some_and(|policy| !policy.contains(DELETE));
+        if self.protocol < CLEANUP_SINCE && !after.is_tiered() {
+            self.for_old_nodes(&mut after, keeps_all)?;
+        }
+        if !keeps_all && after.looks_compacted() {
+            after.0.insert(UNLIMITED_BYTES.0.into(), UNLIMITED_BYTES.1.into());
+        }
+        let checked = check_settings(&after, false, self.protocol);
+        checked.map_err(|no| (Code::PolicyViolation, no.message))?;
+        let before = Some(self.stored).filter(|stored| stored.is_tiered());
+        after.check_together(before, self.protocol).map_err(|no| invalid(no.message))?;
+        Ok(after)
+    }
+
+    /// Leaves only settings that nodes of older versions know, with the same effect.
+    fn for_old_nodes(
+        &self,
+        settings: &mut TopicSettings,
+        keeps_all: bool,
+    ) -> Result<(), KafkaError> {
+        let rules = settings.record_rules();
+        let bytes_max = rules.bytes_max.filter(|max| *max < self.defaults.batch_bytes_max);
+        if bytes_max.is_some() {
+            return Err(self.needs_upgrade(MESSAGE_BYTES_MAX));
+        }
+        if (RecordRules { bytes_max, ..rules }) != RecordRules::default() {
+            return Err(self.needs_upgrade("message.timestamp.*"));
+        }
+        settings.0.retain(|key, _| !is_topic_only(key));
+        if keeps_all {
+            settings.0.extend(UNLIMITED.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        }
+        Ok(())
+    }
+
+    fn needs_upgrade(&self, what: &str) -> KafkaError {
+        let message = format!(
+            "{what} needs protocol {CLEANUP_SINCE} for this topic, and the cluster speaks {}: \
+             upgrade all nodes, then type `duramen cluster finish-upgrade`",
+            self.protocol
+        );
+        (Code::PolicyViolation, message)
+    }
+}
+
+/// The names of all settings that Kafka's clients see.
+fn names() -> impl Iterator<Item = &'static str> {
+    let renamed = RENAMED.into_iter().map(|(name, _)| name);
+    renamed.chain([CLEANUP_POLICY, DURABILITY]).chain(kafka_settings().map(|(name, _)| name))
+}
+
+/// The catalogue's key for a setting.
+fn key_of(name: &str) -> &str {
+    if name == CLEANUP_POLICY { CLEANUP } else { renamed(name).unwrap_or(name) }
+}
+
+fn invalid(message: String) -> KafkaError {
+    (Code::InvalidConfig, message)
+}
+
+/// A single value as Kafka shows it.
+fn scalar(value: &str) -> String {
+    let value = value.trim();
+    let flag = ["true", "false"].into_iter().find(|flag| flag.eq_ignore_ascii_case(value));
+    let number = value.parse::<i64>();
+    number.map_or_else(|_| flag.unwrap_or(value).into(), |number| number.to_string())
+}
+
+fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|item| !item.is_empty())
+}
+
+/// The items of `all` that are not in `without`, each once.
+fn list(all: &str, without: &str) -> String {
+    let mut seen: std::collections::BTreeSet<&str> = items(without).collect();
+    items(all).filter(|item| seen.insert(*item)).collect::<Vec<_>>().join(",")
+}

@@ -1,0 +1,327 @@
+//! Requests that create topics and partitions. Any node accepts them.
+
+use super::configs::{Edit, TopicConfigs};
+use super::topics::{
+    Deadline, NAMED_TWICE, deadline_of, may_change, refused, together, until_current,
+};
+use duramen_api::control::ControlError;
+use duramen_frontends::kafka::admin::{Code, KafkaError, Session, code_and_text};
+use duramen_metadata::access::Action;
+use duramen_metadata::cluster::{
+    Catalogue, Command, RejectionKind, TopicSettings, check_replication,
+};
+use duramen_model::NodeId;
+use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
+use kafka_protocol::messages::create_topics_request::CreatableTopic;
+use kafka_protocol::messages::create_topics_response::{
+    CreatableTopicConfigs, CreatableTopicResult,
+};
+use kafka_protocol::messages::{
+    BrokerId, CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest,
+    CreateTopicsResponse, TopicName as Named,
+};
+use kafka_protocol::protocol::StrBytes;
+use std::collections::BTreeMap;
+use uuid::Uuid;
+
+/// Stands for the node's default, as a number of partitions or replicas.
+const DEFAULT: i32 = -1;
+
+/// The partitions and replicas that a client asks for.
+struct Layout {
+    partitions: u32,
+    replicas: u32,
+    /// The nodes of each partition, if the client names them.
+    nodes: Option<Vec<Vec<NodeId>>>,
+}
+
+/// A topic that was created, or would be.
+struct Created {
+    partitions: u32,
+    /// As many as the cluster has nodes for.
+    replicas: usize,
+    settings: TopicSettings,
+}
+
+fn wrong_assignment(message: impl Into<String>) -> KafkaError {
+    (Code::InvalidReplicaAssignment, message.into())
+}
+
+fn nodes_of(brokers: &[BrokerId]) -> Result<Vec<NodeId>, KafkaError> {
+    let node = |broker: &BrokerId| {
+        let unknown = |_| wrong_assignment(format!("there is no node {}", broker.0));
+        u32::try_from(broker.0).map(NodeId).map_err(unknown)
+    };
+    brokers.iter().map(node).collect()
+}
+
+impl Layout {
+    fn counted(
+        asked: &CreatableTopic,
+        (partitions, replicas): (u32, u32),
+    ) -> Result<Self, KafkaError> {
+        let or_default = |count: i32, default: u32| match count {
+            DEFAULT => Some(default),
+            count => u32::try_from(count).ok().filter(|count| *count > 0),
+        };
+        let wrong = |code: Code, what: &str, count: i32| {
+            (
+                code,
+                format!("{count} {what} are not possible: give 1 or more, or -1 for the default"),
+            )
+        };
+        let factor = i32::from(asked.replication_factor);
+        let replicas = or_default(factor, replicas)
+            .ok_or_else(|| wrong(Code::InvalidReplicationFactor, "replicas", factor))?;
+        let partitions = or_default(asked.num_partitions, partitions)
+            .ok_or_else(|| wrong(Code::InvalidPartitions, "partitions", asked.num_partitions))?;
+        check_replication(replicas).map_err(|no| (Code::InvalidReplicationFactor, no.message))?;
+        Ok(Self { partitions, replicas, nodes: None })
+    }
+
+    fn named(asked: &CreatableTopic, catalogue: &Catalogue) -> Result<Self, KafkaError> {
+        if asked.num_partitions != DEFAULT || i32::from(asked.replication_factor) != DEFAULT {
+            let message = "the request names replicas and also counts them: give -1 as the number \
+                           of partitions and as the replication factor";
+            return Err((Code::InvalidRequest, message.into()));
+        }
+        let mut lists: Vec<_> = asked.assignments.iter().collect();
+        lists.sort_unstable_by_key(|list| list.partition_index);
+        if !lists.iter().zip(0..).all(|(list, number)| list.partition_index == number) {
+            return Err(wrong_assignment(
+                "number the partitions from 0, each once and without gaps",
+            ));
+        }
+        let nodes = lists.iter().map(|list| nodes_of(&list.broker_ids));
+        let nodes = nodes.collect::<Result<Vec<_>, _>>()?;
+        let replicas = nodes.first().map_or(0, Vec::len);
+        catalogue.check_named(&nodes, replicas, &[]).map_err(|no| wrong_assignment(no.message))?;
+        Ok(Self { partitions: nodes.len() as u32, replicas: replicas as u32, nodes: Some(nodes) })
+    }
+}
+
+/// The named nodes, unless there is no other. A single node can then go without a command that needs a finished upgrade.
+fn if_choice(nodes: Option<Vec<Vec<NodeId>>>, catalogue: &Catalogue) -> Option<Vec<Vec<NodeId>>> {
+    nodes.filter(|_| catalogue.active_nodes().nth(1).is_some())
+}
+
+async fn until_current_within(session: &Session, deadline: Deadline) -> Result<(), KafkaError> {
+    let late = |_| (Code::RequestTimedOut, "this node does not know all topics yet".to_owned());
+    tokio::time::timeout(deadline.left(), until_current(session)).await.map_err(late)?
+}
+
+async fn create_one(
+    session: &Session,
+    asked: &CreatableTopic,
+    is_trial: bool,
+    deadline: Deadline,
+) -> Result<Created, KafkaError> {
+    let name = may_change(session, Action::Create, &asked.name)?;
+    until_current_within(session, deadline).await?;
+    let (catalogue, limits) = (session.app.control.catalogue_with_restoring(), &session.app.limits);
+    let unused = catalogue.check_not_restoring(&name, RejectionKind::Exists);
+    unused.map_err(|no| (Code::TopicAlreadyExists, no.message))?;
+    if catalogue.topics.contains_key(&name) {
+        return Err((Code::TopicAlreadyExists, format!("the topic {name} exists already")));
+    }
+    let Layout { partitions, replicas, nodes } = match asked.assignments.is_empty() {
+        true => Layout::counted(asked, (limits.partitions, limits.replication_factor))?,
+        false => Layout::named(asked, &catalogue)?,
+    };
+    let edits = asked.configs.iter().map(|c| (&*c.name, Edit::Set(c.value.as_deref())));
+    let none = TopicSettings::default();
+    let settings =
+        configs_with(session, &none, replicas as usize).create(&edits.collect::<Vec<_>>())?;
+    catalogue.check_room(partitions).map_err(|no| (Code::InvalidPartitions, no.message))?;
+    let created = Created {
+        partitions,
+        replicas: catalogue.active_nodes().count().min(replicas as usize),
+        settings: none.changed(&settings, catalogue.protocol),
+    };
+    let command = match if_choice(nodes, &catalogue) {
+        Some(nodes) => Command::CreateTopicOn { name, nodes, settings },
+        None => Command::CreateTopic { name, partitions, replication_factor: replicas, settings },
+    };
+    drop(catalogue);
+    place(session, command, is_trial, deadline).await.map(|()| created)
+}
+
+async fn enlarge(
+    session: &Session,
+    asked: &CreatePartitionsTopic,
+    is_trial: bool,
+    deadline: Deadline,
+) -> Result<(), KafkaError> {
+    let name = may_change(session, Action::Alter, &asked.name)?;
+    until_current_within(session, deadline).await?;
+    let catalogue = session.app.control.catalogue();
+    let unknown = (Code::UnknownTopicOrPartition, format!("there is no topic {name}"));
+    let topic = catalogue.topics.get(&name).ok_or(unknown)?;
+    let has = topic.partitions.len() as u32;
+    let Some(partitions) = u32::try_from(asked.count).ok().filter(|count| *count > has) else {
+        let message = format!("the topic has {has} partitions, and can only get more");
+        return Err((Code::InvalidPartitions, message));
+    };
+    // Some clients send an empty list where they name no replicas.
+    let lists = asked.assignments.as_ref().filter(|lists| !lists.is_empty());
+    let nodes = lists.map(|lists| lists.iter().map(|list| nodes_of(&list.broker_ids)).collect());
+    let nodes: Option<Vec<_>> = nodes.transpose()?;
+    if let Some(nodes) = &nodes {
+        let checked = catalogue.check_named_more(topic, partitions, nodes, &[]);
+        checked.map_err(|no| wrong_assignment(no.message))?;
+    }
+    let room = catalogue.check_room(partitions - has);
+    room.map_err(|no| (Code::InvalidPartitions, no.message))?;
+    let command = match if_choice(nodes, &catalogue) {
+        Some(nodes) => Command::AddPartitionsOn { name, partitions, nodes },
+        None => Command::AlterTopic {
+            name,
+            partitions: Some(partitions),
+            replication_factor: None,
+            settings: TopicSettings::default(),
+        },
+    };
+    drop(catalogue);
+    place(session, command, is_trial, deadline).await
+}
+
+/// Carries out a command that adds partitions, and has passed all checks that this node can make.
+async fn place(
+    session: &Session,
+    command: Command,
+    is_trial: bool,
+    deadline: Deadline,
+) -> Result<(), KafkaError> {
+    let known = session.app.control.catalogue().check_protocol(&command);
+    known.map_err(|no| (Code::PolicyViolation, format!("named replicas are {no}")))?;
+    if is_trial {
+        return Ok(());
+    }
+    let names_nodes =
+        matches!(command, Command::CreateTopicOn { .. } | Command::AddPartitionsOn { .. });
+    session.change_within(command, deadline.left()).await.map_err(|error| match error {
+        ControlError::Rejected(no) if names_nodes && no.kind == RejectionKind::Invalid => {
+            wrong_assignment(no.message)
+        }
+        error => refused(&error),
+    })
+}
+
+fn configs_with<'s>(
+    session: &'s Session,
+    stored: &'s TopicSettings,
+    replicas: usize,
+) -> TopicConfigs<'s> {
+    let protocol = session.app.control.catalogue().protocol;
+    TopicConfigs { stored, replicas, defaults: &session.app.limits.defaults, protocol }
+}
+
+/// The figures and settings of a new topic, for a client that may see them.
+fn describe_new(
+    session: &Session,
+    name: &str,
+    new: &Created,
+    is_trial: bool,
+) -> CreatableTopicResult {
+    let catalogue = session.app.control.catalogue();
+    let topic = catalogue.topics.get(name).filter(|_| !is_trial);
+    let id = topic.map_or(Uuid::nil(), |topic| Uuid::from_bytes(session.app.id_of(topic.id.0)));
+    let answer = CreatableTopicResult::default().with_topic_id(id);
+    if session.auth.permits(&[Action::Describe], name) != Ok(true) {
+        return answer.with_topic_config_error_code(Code::TopicAuthorizationFailed.code());
+    }
+    let configs = configs_with(session, &new.settings, new.replicas).describe().into_iter();
+    let configs = configs.map(|config| {
+        CreatableTopicConfigs::default()
+            .with_name(StrBytes::from_static_str(config.name))
+            .with_config_source(config.source())
+            .with_read_only(config.is_fixed)
+            .with_value(Some(config.value.into()))
+    });
+    answer
+        .with_num_partitions(new.partitions as i32)
+        .with_replication_factor(new.replicas as i16)
+        .with_configs(Some(configs.collect()))
+}
+
+/// Gives new partitions a moment to get their leaders, and leaves time for the answer to reach the client.
+async fn until_all_usable(session: &Session, topics: Vec<&Named>, deadline: Deadline) {
+    let usable = async {
+        for topic in topics {
+            if !session.until_usable(topic).await {
+                break;
+            }
+        }
+    };
+    let _ = tokio::time::timeout(deadline.left() / 2, usable).await;
+}
+
+/// The first entry for each topic, and whether it is the only one. Clients expect one answer for each name.
+fn distinct<E>(entries: &[E], name: fn(&E) -> &Named) -> Vec<(&E, bool)> {
+    let mut counts = BTreeMap::<&Named, usize>::new();
+    entries.iter().for_each(|entry| *counts.entry(name(entry)).or_default() += 1);
+    entries.iter().filter_map(|entry| Some((entry, counts.remove(name(entry))? == 1))).collect()
+}
+
+/// Creates topics, all at once.
+pub async fn create_topics(
+    session: &mut Session,
+    asked: CreateTopicsRequest,
+) -> CreateTopicsResponse {
+    let (session, is_trial) = (&*session, asked.validate_only);
+    let deadline = deadline_of(session, asked.timeout_ms);
+    let topics = distinct(&asked.topics, |topic| &topic.name);
+    let mut creations = Vec::with_capacity(topics.len());
+    for (topic, is_only) in topics.iter().copied() {
+        creations.push(async move {
+            match is_only {
+                true => create_one(session, topic, is_trial, deadline).await,
+                false => Err((Code::InvalidRequest, NAMED_TWICE.into())),
+            }
+        });
+    }
+    let outcomes = together(creations).await;
+    let (mut answers, mut made) = (Vec::with_capacity(topics.len()), Vec::new());
+    for ((topic, _), outcome) in topics.into_iter().zip(outcomes) {
+        let (code, message) = code_and_text(&outcome);
+        let answer = match &outcome {
+            Ok(created) => describe_new(session, &topic.name, created, is_trial),
+            Err(_) => CreatableTopicResult::default(),
+        };
+        made.extend((outcome.is_ok() && !is_trial).then_some(&topic.name));
+        let answer = answer.with_name(topic.name.clone()).with_error_code(code);
+        answers.push(answer.with_error_message(message));
+    }
+    until_all_usable(session, made, deadline).await;
+    CreateTopicsResponse::default().with_topics(answers)
+}
+
+/// Adds partitions to topics, to all at once.
+pub async fn create_partitions(
+    session: &mut Session,
+    asked: CreatePartitionsRequest,
+) -> CreatePartitionsResponse {
+    let (session, is_trial) = (&*session, asked.validate_only);
+    let deadline = deadline_of(session, asked.timeout_ms);
+    let topics = distinct(&asked.topics, |topic| &topic.name);
+    let mut changes = Vec::with_capacity(topics.len());
+    for (topic, is_only) in topics.iter().copied() {
+        changes.push(async move {
+            match is_only {
+                true => enlarge(session, topic, is_trial, deadline).await,
+                false => Err((Code::InvalidRequest, NAMED_TWICE.into())),
+            }
+        });
+    }
+    let outcomes = together(changes).await;
+    let (mut results, mut made) = (Vec::with_capacity(topics.len()), Vec::new());
+    for ((topic, _), outcome) in topics.into_iter().zip(outcomes) {
+        let (code, message) = code_and_text(&outcome);
+        made.extend((outcome.is_ok() && !is_trial).then_some(&topic.name));
+        let result = CreatePartitionsTopicResult::default().with_name(topic.name.clone());
+        results.push(result.with_error_code(code).with_error_message(message));
+    }
+    until_all_usable(session, made, deadline).await;
+    CreatePartitionsResponse::default().with_results(results)
+}

@@ -1,0 +1,105 @@
+//! `DeleteRecords`: deletes the first records of partitions. Only a partition's leader accepts it.
+
+use super::topics::may_change;
+use duramen_api::partition::{Partition, PartitionApi};
+use duramen_api::topics::Found;
+use duramen_frontends::cluster::wait_until;
+use duramen_frontends::kafka::admin::{
+    Code, KafkaError, OK, Session, of_control, of_read, of_topic,
+};
+use duramen_metadata::access::Action;
+use duramen_metadata::cluster::Command;
+use duramen_model::{Offset, TopicName};
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
+use kafka_protocol::messages::delete_records_response::{
+    DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
+};
+use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use std::collections::BTreeMap;
+
+/// Stands for the end of the partition: all its records are deleted.
+const HIGH_WATERMARK: i64 = -1;
+
+/// Deletes records, one topic after the other.
+pub async fn answer(session: &mut Session, asked: DeleteRecordsRequest) -> DeleteRecordsResponse {
+    let mut topics = Vec::with_capacity(asked.topics.len());
+    for topic in asked.topics {
+        let partitions = delete_in(session, &topic).await;
+        let partitions = topic.partitions.iter().zip(partitions).map(|(partition, deleted)| {
+            let (code, start) = match deleted {
+                Ok(start) => (OK, start.0 as i64),
+                Err(code) => (code.code(), -1),
+            };
+            DeleteRecordsPartitionResult::default()
+                .with_partition_index(partition.partition_index)
+                .with_error_code(code)
+                .with_low_watermark(start)
+        });
+        let partitions = partitions.collect();
+        let result = DeleteRecordsTopicResult::default().with_name(topic.name);
+        topics.push(result.with_partitions(partitions));
+    }
+    DeleteRecordsResponse::default().with_topics(topics)
+}
+
+/// For each partition of the request, the first offset that is left.
+async fn delete_in(session: &Session, asked: &DeleteRecordsTopic) -> Vec<Result<Offset, Code>> {
+    let topic = match may_change(session, Action::Delete, &asked.name) {
+        Ok(topic) => topic,
+        Err((code, _)) => return vec![Err(code); asked.partitions.len()],
+    };
+    let mut found = Vec::with_capacity(asked.partitions.len());
+    for partition in &asked.partitions {
+        found.push(first_to_stay(session, &topic, partition).await);
+    }
+    let before: BTreeMap<u32, Offset> =
+        found.iter().flatten().map(|(n, at, _)| (*n, *at)).collect();
+    let deleted = match before.is_empty() {
+        true => Ok(()),
+        false => delete_before(session, topic, before).await,
+    };
+    let left = found.into_iter().map(|found| {
+        let (_, _, here) = found?;
+        deleted.as_ref().map(|()| here.start_offset()).map_err(|(code, _)| *code)
+    });
+    left.collect()
+}
+
+/// The partition and the offset before which its records are to be deleted.
+async fn first_to_stay(
+    session: &Session,
+    topic: &TopicName,
+    asked: &DeleteRecordsPartition,
+) -> Result<(u32, Offset, Partition), Code> {
+    let number = u32::try_from(asked.partition_index).map_err(|_| Code::UnknownTopicOrPartition)?;
+    let found = session.app.topics.partition(topic.as_str(), number);
+    let here = match found.map_err(|error| of_topic(&error))? {
+        Found::Here(here) if here.leads().is_some() => here,
+        _ => return Err(Code::NotLeaderOrFollower),
+    };
+    let end = here.read_index().await.map_err(|error| of_read(&error))?;
+    match u64::try_from(asked.offset).map(Offset) {
+        Ok(offset) if offset <= end => Ok((number, offset, here)),
+        Err(_) if asked.offset == HIGH_WATERMARK => Ok((number, end, here)),
+        _ => Err(Code::OffsetOutOfRange),
+    }
+}
+
+/// Deletes records, and waits until this node has read the change.
+async fn delete_before(
+    session: &Session,
+    name: TopicName,
+    before: BTreeMap<u32, Offset>,
+) -> Result<(), KafkaError> {
+    let command = Command::DeleteRecords { name: name.clone(), before: before.clone() };
+    let deleted = session.change(command).await;
+    deleted.map_err(|error| (of_control(&error), error.to_string()))?;
+    let is_deleted = |(number, at): (&u32, &Offset)| {
+        let found = session.app.topics.partition(name.as_str(), *number);
+        matches!(found, Ok(Found::Here(here)) if here.start_offset() >= *at)
+    };
+    wait_until(|| before.iter().all(is_deleted)).await;
+    Ok(())
+}

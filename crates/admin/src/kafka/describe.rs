@@ -1,0 +1,304 @@
+//! Requests that show and change settings, and the one that shows the cluster.
+
+use super::configs::{Config, Edit, Edits, TopicConfigs};
+use super::group_settings::{alter_group, configs_of_group, configured_groups};
+use super::operators::configs_of_node;
+use super::topics::{may_change, until_current};
+use duramen_frontends::kafka::admin::{
+    Code, KafkaError, Session, code_and_text, of_control, of_denied,
+};
+use duramen_metadata::access::{ANYONE, Action, Denied};
+use duramen_metadata::cluster::Command;
+use duramen_model::TopicName;
+use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
+use kafka_protocol::messages::describe_configs_response::{
+    DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
+};
+use kafka_protocol::messages::list_config_resources_response::ConfigResource;
+use kafka_protocol::messages::{
+    AlterConfigsRequest, AlterConfigsResponse, BrokerId, DescribeClusterRequest,
+    DescribeClusterResponse, DescribeConfigsRequest, DescribeConfigsResponse,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, ListConfigResourcesRequest,
+    ListConfigResourcesResponse, alter_configs_response, incremental_alter_configs_response,
+};
+use kafka_protocol::protocol::StrBytes;
+use std::collections::BTreeSet;
+
+/// Kinds of resources that have settings.
+const TOPIC: i8 = 2;
+const NODE: i8 = 4;
+const GROUP: i8 = 32;
+/// Those that have none here: loggers, and metrics of clients.
+const WITHOUT_SETTINGS: [i8; 2] = [8, 16];
+/// Where a group's own value comes from.
+const SOURCE_GROUP: i8 = 8;
+/// Changes of a single setting.
+const SET: i8 = 0;
+const DELETE: i8 = 1;
+const APPEND: i8 = 2;
+const SUBTRACT: i8 = 3;
+/// The endpoints that are asked for: nodes that serve clients.
+const BROKERS: i8 = 1;
+const CONTROLLERS: i8 = 2;
+
+/// Looks at the settings of a topic.
+fn with_configs<R>(
+    session: &Session,
+    topic: &str,
+    look: impl FnOnce(TopicConfigs<'_>) -> R,
+) -> Result<R, KafkaError> {
+    let catalogue = session.app.control.catalogue();
+    let unknown = || (Code::UnknownTopicOrPartition, format!("there is no topic {topic:?}"));
+    let stored = &catalogue.topics.get(topic).ok_or_else(unknown)?.settings;
+    let partitions = session.app.topics.topic(topic).map(|topic| topic.partitions);
+    let replicas = partitions.iter().flatten().next().map_or(1, |first| first.replicas.len());
+    let (defaults, protocol) = (&session.app.limits.defaults, catalogue.protocol);
+    Ok(look(TopicConfigs { stored, replicas, defaults, protocol }))
+}
+
+/// All settings of a topic.
+pub fn configs_of(session: &Session, topic: &str) -> Result<Vec<Config>, KafkaError> {
+    with_configs(session, topic, |configs| configs.describe())
+}
+
+async fn configs_of_resource(
+    session: &Session,
+    kind: i8,
+    name: &str,
+) -> Result<Vec<Config>, KafkaError> {
+    let (object, denied) = match kind {
+        GROUP => return configs_of_group(session, name).await,
+        TOPIC => (name, Code::TopicAuthorizationFailed),
+        _ => (ANYONE, Code::ClusterAuthorizationFailed),
+    };
+    let allowed = session.auth.check(Action::Describe, object);
+    allowed.map_err(|error| match error {
+        Denied::NotKnownYet { .. } => (of_denied(&error), error.to_string()),
+        error => (denied, error.to_string()),
+    })?;
+    match kind {
+        TOPIC => match TopicName::new(name) {
+            Ok(_) => configs_of(session, name),
+            Err(error) => Err((Code::InvalidTopicException, error.to_string())),
+        },
+        NODE => configs_of_node(session, name),
+        _ => Err((Code::InvalidRequest, "only topics, groups and nodes have settings".into())),
+    }
+}
+
+/// The names of the resources of one kind.
+async fn resources(session: &Session, kind: i8) -> Result<Vec<String>, Code> {
+    match kind {
+        TOPIC => {
+            let topics = session.all_topics().map_err(|denied| match denied {
+                Denied::NotKnownYet { .. } => of_denied(&denied),
+                _ => Code::ClusterAuthorizationFailed,
+            })?;
+            Ok(topics.into_iter().map(|topic| topic.name).collect())
+        }
+        NODE => Ok(session.brokers().iter().map(|broker| broker.id.to_string()).collect()),
+        GROUP => configured_groups(session).await,
+        _ if WITHOUT_SETTINGS.contains(&kind) => Ok(Vec::new()),
+        _ => Err(Code::UnsupportedVersion),
+    }
+}
+
+/// Changes settings of a topic or a group.
+async fn alter(
+    session: &Session,
+    kind: i8,
+    name: &str,
+    edits: &Edits<'_>,
+    (is_whole, is_trial): (bool, bool),
+) -> Result<(), KafkaError> {
+    if kind == GROUP {
+        return alter_group(session, name, edits, (is_whole, is_trial)).await;
+    }
+    if kind != TOPIC {
+        let message = "a node's settings are in its own configuration: duramen config show";
+        return Err((Code::InvalidRequest, message.into()));
+    }
+    let topic: TopicName = may_change(session, Action::Alter, name)?;
+    until_current(session).await?;
+    let settings = with_configs(session, name, |configs| configs.alter(edits, is_whole))??;
+    if is_trial {
+        return Ok(());
+    }
+    let (partitions, replication_factor) = (None, None);
+    let command = Command::AlterTopic { name: topic, partitions, replication_factor, settings };
+    let changed = session.change(command).await;
+    changed.map_err(|error| (of_control(&error), error.to_string()))
+}
+
+/// Shows the settings of topics, groups and nodes.
+pub async fn describe_configs(
+    session: &mut Session,
+    asked: DescribeConfigsRequest,
+) -> DescribeConfigsResponse {
+    let current = until_current(session).await;
+    let mut all = Vec::with_capacity(asked.resources.len());
+    for resource in &asked.resources {
+        all.push(
+            configs_of_resource(session, resource.resource_type, &resource.resource_name).await,
+        );
+    }
+    let results = asked.resources.into_iter().zip(all).map(|(resource, found)| {
+        let found = found.map_err(|refusal| match (refusal.0, &current) {
+            // Programs that manage topics would take it for a deleted one.
+            (Code::UnknownTopicOrPartition, Err((_, why))) => {
+                (Code::NotLeaderOrFollower, why.clone())
+            }
+            _ => refusal,
+        });
+        let (code, message) = code_and_text(&found);
+        let wanted = resource.configuration_keys.filter(|keys| !keys.is_empty());
+        let is_wanted = |config: &Config| {
+            wanted.as_ref().is_none_or(|keys| keys.iter().any(|key| **key == *config.name))
+        };
+        let configs = found.unwrap_or_default().into_iter().filter(is_wanted);
+        let configs =
+            configs.map(|config| described(config, resource.resource_type, asked.include_synonyms));
+        DescribeConfigsResult::default()
+            .with_error_code(code)
+            .with_error_message(message)
+            .with_resource_type(resource.resource_type)
+            .with_resource_name(resource.resource_name)
+            .with_configs(configs.collect())
+    });
+    DescribeConfigsResponse::default().with_results(results.collect())
+}
+
+fn described(config: Config, kind: i8, with_synonyms: bool) -> DescribeConfigsResourceResult {
+    let of_group = (kind == GROUP && config.is_own).then_some(SOURCE_GROUP);
+    let synonyms = config.synonyms().filter(|_| with_synonyms).map(|(name, value, source)| {
+        DescribeConfigsSynonym::default()
+            .with_name(StrBytes::from_static_str(name))
+            .with_value(Some(value.to_owned().into()))
+            .with_source(of_group.unwrap_or(source))
+    });
+    let synonyms = synonyms.collect();
+    DescribeConfigsResourceResult::default()
+        .with_name(StrBytes::from_static_str(config.name))
+        .with_config_source(of_group.unwrap_or(config.source()))
+        .with_read_only(config.is_fixed)
+        .with_config_type(config.kind as i8)
+        .with_synonyms(synonyms)
+        .with_value(Some(config.value.into()))
+}
+
+/// Lists the topics, the nodes, and the groups that have settings. Version 0 asks for the subscriptions to clients'
+/// metrics, of which there are none.
+pub async fn list_config_resources(
+    session: &mut Session,
+    asked: ListConfigResourcesRequest,
+) -> ListConfigResourcesResponse {
+    let mut response = ListConfigResourcesResponse::default();
+    if let Err((code, _)) = session.may_describe_cluster() {
+        return response.with_error_code(code.code());
+    }
+    let mut kinds = BTreeSet::from_iter(asked.resource_types);
+    if kinds.is_empty() && session.version > 0 {
+        kinds = [TOPIC, NODE, GROUP].into();
+    }
+    for kind in kinds {
+        let names = match resources(session, kind).await {
+            Ok(names) => names.into_iter(),
+            Err(code) => {
+                return ListConfigResourcesResponse::default().with_error_code(code.code());
+            }
+        };
+        let resource = ConfigResource::default().with_resource_type(kind);
+        response
+            .config_resources
+            .extend(names.map(|name| resource.clone().with_resource_name(name.into())));
+    }
+    response
+}
+
+/// Changes single settings.
+pub async fn incremental_alter_configs(
+    session: &mut Session,
+    asked: IncrementalAlterConfigsRequest,
+) -> IncrementalAlterConfigsResponse {
+    let mut responses = Vec::with_capacity(asked.resources.len());
+    for resource in asked.resources {
+        let (kind, name) = (resource.resource_type, &resource.resource_name);
+        let edits = resource.configs.iter().map(|config| {
+            let edit = match (config.config_operation, config.value.as_deref()) {
+                (SET, value @ Some(_)) => Edit::Set(value),
+                (DELETE, _) => Edit::Set(None),
+                (APPEND, Some(items)) => Edit::Append(items),
+                (SUBTRACT, Some(items)) => Edit::Subtract(items),
+                _ => return None,
+            };
+            Some((&*config.name, edit))
+        });
+        let edits: Option<Vec<_>> = edits.collect();
+        let altered = match edits {
+            Some(edits) => alter(session, kind, name, &edits, (false, asked.validate_only)).await,
+            None => Err((Code::InvalidRequest, "an operation is unknown, or has no value".into())),
+        };
+        let (code, message) = code_and_text(&altered);
+        responses.push(
+            incremental_alter_configs_response::AlterConfigsResourceResponse::default()
+                .with_error_code(code)
+                .with_error_message(message)
+                .with_resource_type(kind)
+                .with_resource_name(resource.resource_name),
+        );
+    }
+    IncrementalAlterConfigsResponse::default().with_responses(responses)
+}
+
+/// Replaces all settings of a topic.
+pub async fn alter_configs(
+    session: &mut Session,
+    asked: AlterConfigsRequest,
+) -> AlterConfigsResponse {
+    let mut responses = Vec::with_capacity(asked.resources.len());
+    for resource in asked.resources {
+        let (kind, name) = (resource.resource_type, &resource.resource_name);
+        let edits = resource.configs.iter().map(|c| (&*c.name, Edit::Set(c.value.as_deref())));
+        let edits: Vec<_> = edits.collect();
+        let altered = alter(session, kind, name, &edits, (true, asked.validate_only)).await;
+        let (code, message) = code_and_text(&altered);
+        responses.push(
+            alter_configs_response::AlterConfigsResourceResponse::default()
+                .with_error_code(code)
+                .with_error_message(message)
+                .with_resource_type(kind)
+                .with_resource_name(resource.resource_name),
+        );
+    }
+    AlterConfigsResponse::default().with_responses(responses)
+}
+
+/// Shows the nodes.
+pub async fn describe_cluster(
+    session: &mut Session,
+    asked: DescribeClusterRequest,
+) -> DescribeClusterResponse {
+    let mut response = DescribeClusterResponse::default();
+    if asked.endpoint_type != BROKERS {
+        let message = "there are no nodes that only control: ask for brokers";
+        let code = match asked.endpoint_type {
+            CONTROLLERS => Code::MismatchedEndpointType,
+            _ => Code::UnsupportedEndpointType,
+        };
+        return response.with_error_code(code.code()).with_error_message(Some(message.into()));
+    }
+    if asked.include_cluster_authorized_operations {
+        response.cluster_authorized_operations = session.cluster_operations();
+    }
+    let brokers = session.brokers().into_iter().map(|broker| {
+        DescribeClusterBroker::default()
+            .with_broker_id(BrokerId(broker.id))
+            .with_host(broker.host.into())
+            .with_port(broker.port)
+            .with_rack(broker.rack.map(StrBytes::from))
+    });
+    response
+        .with_brokers(brokers.collect())
+        .with_cluster_id(session.app.control.catalogue().cluster_id.clone().into())
+        .with_controller_id(BrokerId(session.own_id()))
+}

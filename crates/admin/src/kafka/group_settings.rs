@@ -1,0 +1,104 @@
+//! The settings of groups, as a resource of the configuration requests. Any node answers; the coordinator stores them.
+
+use crate::kafka::configs::{Config, ConfigType, Edit, Edits};
+use duramen_api::groups::share::{
+    RelayError, Relayed, RelayedAnswer, SHARE_SETTINGS, ShareSettings,
+};
+use duramen_frontends::kafka::admin::{
+    Code, Connection, KafkaError, Session, share_refusal, unexpected,
+};
+use duramen_metadata::access::Action;
+use duramen_model::TopicName;
+
+/// Changes in one request, and bytes in each name and value.
+const EDITS_MAX: usize = 256;
+
+fn refusal(error: RelayError) -> KafkaError {
+    let code = match error {
+        RelayError::InvalidSetting(_) => Code::InvalidConfig,
+        RelayError::Unavailable => Code::RequestTimedOut,
+        RelayError::UnknownGroup | RelayError::Impossible(_) => Code::InvalidRequest,
+    };
+    (code, error.to_string())
+}
+
+/// What is set for a group, and the topics that it reads.
+async fn group_settings(
+    session: &Session,
+    group: &str,
+) -> Result<(ShareSettings, Vec<TopicName>), KafkaError> {
+    match session.relay(group, Relayed::Settings).await.0.map_err(refusal)? {
+        RelayedAnswer::Settings(settings, topics) => Ok((settings, topics)),
+        _ => Err(unexpected()),
+    }
+}
+
+/// All settings of a group, which need not exist.
+pub async fn configs_of_group(session: &Session, group: &str) -> Result<Vec<Config>, KafkaError> {
+    session.check_group(Action::Describe, group)?;
+    let (ShareSettings(own), _) = group_settings(session, group).await?;
+    let configs = SHARE_SETTINGS.iter().map(|setting| Config {
+        name: setting.name,
+        value: own.get(setting.name).map_or(setting.default, String::as_str).into(),
+        is_own: own.contains_key(setting.name),
+        is_fixed: false,
+        kind: match setting.default {
+            _ if setting.bounds.is_some() => ConfigType::Int,
+            "true" | "false" => ConfigType::Boolean,
+            _ => ConfigType::Text,
+        },
+        of_broker: None,
+    });
+    Ok(configs.collect())
+}
+
+/// Changes them, for a client that could also delete the group.
+pub async fn alter_group(
+    session: &Session,
+    group: &str,
+    edits: &Edits<'_>,
+    (is_whole, is_trial): (bool, bool),
+) -> Result<(), KafkaError> {
+    if session.is_stranger() {
+        let why = "settings can be changed from the node's own machine, or with a certificate";
+        return Err((Code::GroupAuthorizationFailed, why.into()));
+    }
+    [Action::Consume, Action::Delete]
+        .into_iter()
+        .try_for_each(|it| session.check_group(it, group))?;
+    if let Some(by) = session.asker() {
+        let denied = |error: _| share_refusal(&Into::into(error));
+        by.check_consume(None).map_err(denied)?;
+        let (_, topics) = group_settings(session, group).await?;
+        topics.iter().try_for_each(|topic| by.check_consume(Some(topic))).map_err(denied)?;
+    }
+    let edits = edits.iter().enumerate().map(|(index, (name, edit))| match edit {
+        Edit::Set(value) if index.max(name.len()).max(value.map_or(0, str::len)) < EDITS_MAX => {
+            Ok(((*name).to_owned(), value.map(str::to_owned)))
+        }
+        Edit::Set(_) => Err((Code::InvalidConfig, "no setting of a group is so long".into())),
+        _ => Err((Code::InvalidConfig, "no setting of a group is a list".into())),
+    });
+    let edits: Vec<_> = edits.collect::<Result<_, KafkaError>>()?;
+    let what = format!("change settings of the group {group:?}: {edits:?}");
+    let (done, _) = session.relay(group, Relayed::Configure { edits, is_whole, is_trial }).await;
+    if !is_trial {
+        session
+            .auth
+            .changed(what, done.as_ref().map_or_else(ToString::to_string, |_| "done".into()));
+    }
+    done.map(drop).map_err(refusal)
+}
+
+/// The groups that have settings, as far as the client may see them.
+pub async fn configured_groups(session: &Session) -> Result<Vec<String>, Code> {
+    let mut names = match session.relay("", Relayed::Configured(None)).await.0 {
+        Ok(RelayedAnswer::Names(names)) => names,
+        Err(RelayError::Unavailable) => return Err(Code::RequestTimedOut),
+        _ => Vec::new(),
+    };
+    if let Some(by) = session.asker() {
+        names.retain(|name| by.sees_group(name) == Ok(true));
+    }
+    Ok(names)
+}

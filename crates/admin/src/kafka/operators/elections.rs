@@ -1,0 +1,154 @@
+//! `ElectLeaders`: brings leadership to the preferred replicas. Success means that they lead.
+//!
+//! A leader on this node hands over at once. Those on other nodes do so by themselves, two election timeouts after the
+//! preferred replica has caught up, and the answer waits for that.
+
+use super::until_confirmed;
+use duramen_frontends::kafka::admin::{Code, OK, Session};
+use duramen_metadata::cluster::Catalogue;
+use duramen_model::{GroupId, ReplicaId};
+use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
+use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
+use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
+use kafka_protocol::protocol::StrBytes;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The types of elections.
+const PREFERRED: i8 = 0;
+const UNCLEAN_TYPE: i8 = 1;
+/// The longest wait for new leaders: less than clients wait for an answer.
+const WAIT_MAX: Duration = Duration::from_secs(15);
+const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+/// The first version with an error for the whole request.
+const ERROR_SINCE: i16 = 1;
+
+type Failure = (Code, &'static str);
+
+const UNKNOWN: Failure = (Code::UnknownTopicOrPartition, "there is no such partition");
+const NOT_NEEDED: Failure = (Code::ElectionNotNeeded, "the partition has the leader that it needs");
+const UNCLEAN: Failure = (
+    Code::EligibleLeadersNotAvailable,
+    "only a majority of the replicas elects a leader: see `duramen cluster status`",
+);
+const UNAVAILABLE: Failure = (
+    Code::PreferredLeaderNotAvailable,
+    "the preferred replica is down, sick or behind; it will lead once it is well and has caught up",
+);
+
+fn all_partitions(catalogue: &Catalogue) -> Vec<TopicPartitions> {
+    let topics = catalogue.topics.iter().map(|(name, topic)| {
+        TopicPartitions::default()
+            .with_topic(TopicName(name.to_string().into()))
+            .with_partitions((0..topic.partitions.len() as i32).collect())
+    });
+    topics.collect()
+}
+
+fn preferred(catalogue: &Catalogue, topic: &str, partition: i32) -> Option<ReplicaId> {
+    let placement =
+        catalogue.topics.get(topic)?.partitions.get(usize::try_from(partition).ok()?)?;
+    placement.staying().next().map(|replica| replica.id)
+}
+
+fn result(partition: i32, failure: Option<Failure>) -> PartitionResult {
+    PartitionResult::default()
+        .with_partition_id(partition)
+        .with_error_code(failure.map_or(OK, |(code, _)| code.code()))
+        .with_error_message(failure.map(|(_, message)| StrBytes::from_static_str(message)))
+}
+
+/// Elects the leaders of the partitions that the client names, or of all that need it.
+pub async fn elect_leaders(
+    session: &mut Session,
+    asked: ElectLeadersRequest,
+) -> ElectLeadersResponse {
+    let allowed = match session.may_administer() {
+        Ok(()) if ![PREFERRED, UNCLEAN_TYPE].contains(&asked.election_type) => {
+            Err((Code::InvalidRequest, "an election is preferred (0) or unclean (1)".into()))
+        }
+        Ok(()) => until_confirmed(session).await,
+        denied => denied,
+    };
+    if let Err((code, message)) = allowed {
+        return refusal(asked, (code, message.into()), session.version);
+    }
+    let (catalogue, topics) = (session.app.control.catalogue(), &session.app.topics);
+    let leader = |topic: &str, partition: i32| Some(topics.leader(topic, partition as u32)?.node);
+    let nodes = topics.nodes();
+    let is_there = |replica: ReplicaId| nodes.iter().any(|n| n.id == replica.node() && n.is_there);
+    let is_worse_leader = |topic: &str, partition: i32, to: ReplicaId| {
+        let of_leader = leader(topic, partition).map(|node| topics.condition_of(node));
+        catalogue.topics.get(topic).is_some_and(|known| {
+            let group = GroupId::partition_of(known.id, partition as u32);
+            let of_leader = of_leader.unwrap_or_default();
+            topics.condition_of(to.node()).why_not_successor_of(&of_leader, group).is_some()
+        })
+    };
+    let are_all = asked.topic_partitions.is_none();
+    let (mut results, mut awaited) = (Vec::new(), Vec::new());
+    for named in asked.topic_partitions.unwrap_or_else(|| all_partitions(&catalogue)) {
+        let (topic, mut of_topic) = (&**named.topic, Vec::new());
+        for partition in named.partitions {
+            let failure = match preferred(&catalogue, topic, partition) {
+                None => UNKNOWN,
+                Some(_) if asked.election_type != PREFERRED => {
+                    leader(topic, partition).map_or(UNCLEAN, |_| NOT_NEEDED)
+                }
+                Some(to) if leader(topic, partition) == Some(to.node()) => NOT_NEEDED,
+                Some(to) => {
+                    if is_there(to) && !is_worse_leader(topic, partition, to) {
+                        topics.hand_over(topic, partition as u32, to);
+                        awaited.push((results.len(), of_topic.len(), to.node()));
+                    }
+                    UNAVAILABLE
+                }
+            };
+            if !are_all || failure != NOT_NEEDED {
+                of_topic.push(result(partition, Some(failure)));
+            }
+        }
+        let result = ReplicaElectionResult::default().with_partition_result(of_topic);
+        results.push(result.with_topic(named.topic));
+    }
+    let time = Duration::from_millis(u64::try_from(asked.timeout_ms).unwrap_or(0));
+    let until = Instant::now() + time.min(WAIT_MAX).min(session.app.limits.request_deadline);
+    while !awaited.is_empty() && Instant::now() < until {
+        sleep(LOOK_INTERVAL).await;
+        awaited.retain(|&(topic, at, node)| {
+            let of = &mut results[topic];
+            let partition = of.partition_result[at].partition_id;
+            let leads = leader(&of.topic, partition) == Some(node);
+            if leads {
+                of.partition_result[at] = result(partition, None);
+            }
+            !leads
+        });
+    }
+    results.retain(|of| !of.partition_result.is_empty());
+    let all = || results.iter().flat_map(|of| &of.partition_result);
+    let elected = all().filter(|partition| partition.error_code == OK).count();
+    let what = format!("elect the leaders of {} partitions", all().count());
+    session.auth.acted(what, format!("{elected} have a new leader"));
+    ElectLeadersResponse::default().with_replica_election_results(results)
+}
+
+fn refusal(
+    asked: ElectLeadersRequest,
+    (code, message): (Code, StrBytes),
+    version: i16,
+) -> ElectLeadersResponse {
+    let failed = |partition| {
+        result(partition, None)
+            .with_error_code(code.code())
+            .with_error_message(Some(message.clone()))
+    };
+    let results = asked.topic_partitions.into_iter().flatten().map(|named| {
+        ReplicaElectionResult::default()
+            .with_topic(named.topic)
+            .with_partition_result(named.partitions.into_iter().map(failed).collect())
+    });
+    ElectLeadersResponse::default()
+        .with_error_code(if version >= ERROR_SINCE { code.code() } else { OK })
+        .with_replica_election_results(results.collect())
+}

@@ -1,0 +1,16 @@
+//! `UpdateFeatures`. Kafka's feature flags follow from the cluster's protocol, so no request sets them.
+
+use duramen_frontends::kafka::admin::{Code, Session, code_and_text};
+use kafka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
+
+/// Rejects every change.
+pub async fn update_features(
+    session: &mut Session,
+    _: UpdateFeaturesRequest,
+) -> UpdateFeaturesResponse {
+    let message = "features follow from the cluster's protocol, which `duramen cluster \
+        finish-upgrade` raises; they cannot be set or lowered";
+    let refusal = Err::<(), _>((Code::InvalidUpdateVersion, message.into()));
+    let (code, message) = code_and_text(&session.may_administer().and(refusal));
+    UpdateFeaturesResponse::default().with_error_code(code).with_error_message(message)
+}

@@ -1,0 +1,60 @@
+//! `DescribeLogDirs`: the sizes of the replicas on this node.
+
+use duramen_frontends::kafka::admin::{OK, Session};
+use kafka_protocol::messages::describe_log_dirs_response::{
+    DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
+};
+use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName};
+use std::collections::BTreeSet;
+
+/// The first version with an error code. Before it, clients take an answer without directories for a denial.
+const ERROR_SINCE: i16 = 3;
+/// The first version with the size of the disk.
+const DISK_SINCE: i16 = 4;
+
+/// The size of a directory's file system and what is free for this process, in bytes, if it has a limit.
+async fn disk_bytes(directory: String) -> Option<(i64, i64)> {
+    let asked = tokio::task::spawn_blocking(move || rustix::fs::statvfs(directory));
+    let status = asked.await.ok()?.ok().filter(|status| status.f_blocks > 0)?;
+    let bytes = |blocks: u64| i64::try_from(blocks.saturating_mul(status.f_frsize)).ok();
+    bytes(status.f_blocks).zip(bytes(status.f_bavail))
+}
+
+/// Describes the one directory, with all replicas or those that the client names.
+pub async fn describe_log_dirs(
+    session: &mut Session,
+    asked: DescribeLogDirsRequest,
+) -> DescribeLogDirsResponse {
+    if let Err((code, _)) = session.may_describe_cluster() {
+        let code = if session.version >= ERROR_SINCE { code.code() } else { OK };
+        return DescribeLogDirsResponse::default().with_error_code(code);
+    }
+    let mut wanted = BTreeSet::new();
+    for named in asked.topics.iter().flatten() {
+        wanted.extend(named.partitions.iter().map(|partition| (&**named.topic, *partition)));
+    }
+    let catalogue = session.app.control.catalogue();
+    let topics = catalogue.topics.keys().filter_map(|name| {
+        let here = session.app.topics.here(name.as_str()).ok()?.into_iter();
+        let here = here.filter(|(partition, _)| {
+            asked.topics.is_none() || wanted.contains(&(name.as_str(), *partition as i32))
+        });
+        let partitions = here.map(|(partition, status)| {
+            DescribeLogDirsPartition::default()
+                .with_partition_index(partition as i32)
+                .with_partition_size(status.size_bytes as i64)
+        });
+        let topic = DescribeLogDirsTopic::default().with_partitions(partitions.collect());
+        (!topic.partitions.is_empty()).then(|| topic.with_name(TopicName(name.to_string().into())))
+    });
+    let path = &session.app.limits.data_dir;
+    let mut directory = DescribeLogDirsResult::default()
+        .with_log_dir(path.clone().into())
+        .with_topics(topics.collect());
+    if session.version >= DISK_SINCE
+        && let Some(bytes) = disk_bytes(path.clone()).await
+    {
+        (directory.total_bytes, directory.usable_bytes) = bytes;
+    }
+    DescribeLogDirsResponse::default().with_results(vec![directory])
+}

@@ -1,0 +1,41 @@
+//! The requests of operators' tools.
+
+mod elections;
+mod features;
+mod log_dirs;
+mod node_configs;
+mod quorum;
+mod quotas;
+mod reassignments;
+
+pub use elections::elect_leaders;
+pub use features::update_features;
+pub use log_dirs::describe_log_dirs;
+pub use node_configs::configs_of_node;
+pub use quorum::describe_quorum;
+pub use quotas::{alter_quotas, describe_quotas};
+pub use reassignments::{alter_reassignments, list_reassignments};
+
+use duramen_api::control::ControlError;
+use duramen_frontends::kafka::admin::{Code, KafkaError, Session, of_control};
+
+/// Why the cluster was not changed.
+pub fn refused(error: &ControlError) -> KafkaError {
+    let code = match of_control(error) {
+        Code::TopicAuthorizationFailed => Code::ClusterAuthorizationFailed,
+        code => code,
+    };
+    (code, error.to_string())
+}
+
+/// Waits until this node has applied every change that any node has acknowledged.
+pub async fn until_confirmed(session: &Session) -> Result<(), KafkaError> {
+    let time = session.app.limits.request_deadline;
+    match tokio::time::timeout(time, session.app.control.confirm()).await {
+        Ok(confirmed) => confirmed.map_err(|error| refused(&error)),
+        Err(_) => {
+            let message = "the controller does not answer: see `duramen cluster status`";
+            Err((Code::RequestTimedOut, message.into()))
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! This node's settings under the names that Kafka's brokers have for them.
+
+use crate::kafka::configs::ConfigType::{self, Boolean, Int, List, Text};
+use crate::kafka::configs::{Config, TopicConfigs};
+use duramen_api::groups::{
+    MEMBERS_MAX, POSITION_TEXT_BYTES_MAX, POSITIONS_RETENTION, SESSION_TIMEOUT_MAX,
+    SESSION_TIMEOUT_MIN,
+};
+use duramen_api::transactions::{IDLE_MAX, TIMEOUT_MAX};
+use duramen_frontends::kafka::admin::{Code, KafkaError, PARTITIONS_MAX, Session, mechanisms};
+use duramen_metadata::cluster::TopicSettings;
+use std::time::Duration;
+
+/// Name, type and value.
+type Setting = (&'static str, ConfigType, String);
+
+/// The settings of the node with this number, which only that node knows; without a number, of this one.
+pub fn configs_of_node(session: &Session, name: &str) -> Result<Vec<Config>, KafkaError> {
+    let (id, limits) = (session.own_id(), &session.app.limits);
+    if !name.is_empty() && name.parse::<i32>() != Ok(id) {
+        let message = format!("this is node {id}: ask each node by its number for its settings");
+        return Err((Code::InvalidRequest, message));
+    }
+    let catalogue = session.app.control.catalogue();
+    let nodes = catalogue.active_nodes().count();
+    let of_new_topic = TopicConfigs {
+        stored: &TopicSettings::default(),
+        replicas: nodes.min(limits.replication_factor as usize),
+        defaults: &limits.defaults,
+        protocol: catalogue.protocol,
+    }
+    .describe();
+    let defaults = of_new_topic.into_iter().filter_map(|of_topics| {
+        let (name, value) = of_topics.of_broker?;
+        Some((name, of_topics.kind, value))
+    });
+    let all = of_node(session).into_iter().chain(of_coordinators(session)).chain(defaults);
+    Ok(all.map(|(name, kind, value)| Config::of_node(name, kind, value)).collect())
+}
+
+fn of_node(session: &Session) -> Vec<Setting> {
+    let (id, limits) = (session.own_id(), &session.app.limits);
+    let scheme = if limits.has_tls { "SSL" } else { "PLAINTEXT" };
+    let mut all = vec![
+        ("advertised.listeners", List, format!("{scheme}://{}", session.route.own_address())),
+        ("auto.create.topics.enable", Boolean, limits.creates_topics.to_string()),
+        ("auto.leader.rebalance.enable", Boolean, true.to_string()),
+        ("broker.id", Int, id.to_string()),
+        ("default.replication.factor", Int, limits.replication_factor.to_string()),
+        ("delete.topic.enable", Boolean, true.to_string()),
+        ("listeners", List, format!("{scheme}://{}", session.route.local)),
+        ("log.cleaner.enable", Boolean, true.to_string()),
+        ("log.dirs", List, limits.data_dir.clone()),
+        ("max.connections", Int, limits.connections_max.to_string()),
+        ("max.request.partition.size.limit", Int, PARTITIONS_MAX.to_string()),
+        ("node.id", Int, id.to_string()),
+        ("num.partitions", Int, limits.partitions.to_string()),
+        ("process.roles", List, "broker,controller".into()),
+        ("remote.log.storage.system.enable", Boolean, limits.defaults.has_store.to_string()),
+        ("sasl.enabled.mechanisms", List, mechanisms().join(",")),
+        ("socket.request.max.bytes", Int, limits.request_bytes_max.to_string()),
+    ];
+    all.extend(session.own_rack().map(|rack| ("broker.rack", Text, rack)));
+    all
+}
+
+fn of_coordinators(session: &Session) -> Vec<Setting> {
+    let limits = &session.app.limits;
+    let ms = |name: &'static str, time: Duration| (name, Int, time.as_millis().to_string());
+    vec![
+        ("group.consumer.max.size", Int, MEMBERS_MAX.to_string()),
+        ms("group.consumer.session.timeout.ms", limits.group_session_timeout),
+        ("group.coordinator.rebalance.protocols", List, "classic,consumer".into()),
+        ms("group.initial.rebalance.delay.ms", limits.group_initial_rebalance_delay),
+        ms("group.max.session.timeout.ms", SESSION_TIMEOUT_MAX),
+        ("group.max.size", Int, MEMBERS_MAX.to_string()),
+        ms("group.min.session.timeout.ms", SESSION_TIMEOUT_MIN),
+        ("offset.metadata.max.bytes", Int, POSITION_TEXT_BYTES_MAX.to_string()),
+        ("offsets.retention.minutes", Int, (POSITIONS_RETENTION.as_secs() / 60).to_string()),
+        ms("transaction.max.timeout.ms", TIMEOUT_MAX),
+        ms("transactional.id.expiration.ms", IDLE_MAX),
+    ]
+}

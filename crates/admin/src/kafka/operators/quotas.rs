@@ -1,0 +1,189 @@
+//! `DescribeClientQuotas` and `AlterClientQuotas`: the byte rates of users and of the default user, as `duramen quota`
+//! has them. Where the default user has no rate, the setting `quota.bytes_per_second` is shown in its place.
+
+use super::refused;
+use crate::users;
+use duramen_api::control::ControlError;
+use duramen_frontends::kafka::admin::{Code, KafkaError, Session, code_and_text};
+use duramen_metadata::cluster::{ByteRates, QUOTAS_MAX, QuotaChange, RateChange, UserQuotas};
+use kafka_protocol::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
+use kafka_protocol::messages::{
+    AlterClientQuotasRequest, AlterClientQuotasResponse, DescribeClientQuotasRequest,
+    DescribeClientQuotasResponse, alter_client_quotas_request as alter,
+    alter_client_quotas_response as altered,
+};
+use kafka_protocol::protocol::StrBytes;
+use std::collections::BTreeSet;
+use tokio::time::Instant;
+
+const USER: &str = "user";
+const IP: &str = "ip";
+/// Kafka's kinds of entity.
+const KINDS: [&str; 3] = [USER, "client-id", IP];
+const WRITE_RATE: &str = "producer_byte_rate";
+const READ_RATE: &str = "consumer_byte_rate";
+/// Kafka's other quotas of a user.
+const OTHER_KEYS: [&str; 2] = ["request_percentage", "controller_mutation_rate"];
+/// How a filter matches: one name, the default, or all.
+const EXACT: i8 = 0;
+const DEFAULT: i8 = 1;
+const ANY: i8 = 2;
+
+fn invalid(message: &str) -> KafkaError {
+    (Code::InvalidRequest, message.into())
+}
+
+/// Shows the quotas that match the filter.
+pub async fn describe_quotas(
+    session: &mut Session,
+    asked: DescribeClientQuotasRequest,
+) -> DescribeClientQuotasResponse {
+    let limits = &session.app.limits;
+    let entries = match session.may_describe_cluster().and_then(|()| check_filter(&asked)) {
+        Ok(()) => users::confirmed(&*session.app.control, limits.request_deadline)
+            .await
+            .map(|users| entries(users.quotas(), limits.quota_bytes, &asked))
+            .map_err(|error| refused(&error)),
+        Err(refusal) => Err(refusal),
+    };
+    let (code, message) = code_and_text(&entries);
+    DescribeClientQuotasResponse::default()
+        .with_error_code(code)
+        .with_error_message(message)
+        .with_entries(entries.ok())
+}
+
+fn check_filter(asked: &DescribeClientQuotasRequest) -> Result<(), KafkaError> {
+    let mut kinds = BTreeSet::new();
+    for part in &asked.components {
+        let kind = &*part.entity_type;
+        if kind.is_empty() || !kinds.insert(kind) {
+            return Err(invalid("a filter names each kind of entity once"));
+        }
+        if !KINDS.contains(&kind) {
+            let message = "the kinds of entity are user, client-id and ip";
+            return Err((Code::UnsupportedVersion, message.into()));
+        }
+        if !matches!((part.match_type, &part._match), (EXACT, Some(_)) | (DEFAULT | ANY, None)) {
+            return Err(invalid("a filter matches one name, or without a name the default or all"));
+        }
+    }
+    if kinds.contains(IP) && kinds.len() > 1 {
+        return Err(invalid("a filter for ip has no other kind of entity"));
+    }
+    Ok(())
+}
+
+fn entries(
+    quotas: &UserQuotas,
+    setting: Option<u64>,
+    asked: &DescribeClientQuotasRequest,
+) -> Vec<EntryData> {
+    let is_asked = |user: Option<&str>| match &asked.components[..] {
+        [] => !asked.strict,
+        [part] if &*part.entity_type == USER => {
+            part.match_type == ANY || part._match.as_deref() == user
+        }
+        _ => false,
+    };
+    let ByteRates { write, read } = quotas.default;
+    let default = (None, ByteRates { write: write.or(setting), read: read.or(setting) });
+    let named = quotas.by_name.iter().map(|(user, rates)| (Some(user.as_str()), *rates));
+    let all = std::iter::once(default).chain(named);
+    let entries = all.filter(|(user, rates)| !rates.is_empty() && is_asked(*user));
+    let entries = entries.map(|(user, rates)| {
+        let name = user.map(|user| StrBytes::from_string(user.into()));
+        let entity = EntityData::default().with_entity_type(USER.into()).with_entity_name(name);
+        let values = [(WRITE_RATE, rates.write), (READ_RATE, rates.read)].map(|(key, rate)| {
+            Some(ValueData::default().with_key(key.into()).with_value(rate? as f64))
+        });
+        let values = values.into_iter().flatten().collect();
+        EntryData::default().with_entity(vec![entity]).with_values(values)
+    });
+    entries.collect()
+}
+
+/// Sets and removes rates: for each user all of them, or none.
+pub async fn alter_quotas(
+    session: &mut Session,
+    asked: AlterClientQuotasRequest,
+) -> AlterClientQuotasResponse {
+    let mut allowed = session.may_administer();
+    if allowed.is_ok() && asked.entries.len() > QUOTAS_MAX {
+        allowed = Err(invalid(&format!("a request changes at most {QUOTAS_MAX} quotas")));
+    }
+    let control = &*session.app.control;
+    let until = Instant::now() + session.app.limits.request_deadline;
+    let mut trial = asked.validate_only.then(|| control.users().quotas().clone());
+    let (mut named, mut results) = (BTreeSet::new(), Vec::new());
+    for entry in asked.entries {
+        let outcome = match (allowed.clone().and_then(|()| change(&entry)), &mut trial) {
+            (Err(refusal), _) => Err(refusal),
+            (Ok(change), _) if !named.insert(change.user().map(str::to_owned)) => {
+                Err(invalid("the request names the user twice"))
+            }
+            (Ok(change), Some(trial)) => {
+                let stores = control.catalogue().check_stores_quotas();
+                let tried = stores.and_then(|()| trial.apply(&change));
+                tried.map(drop).map_err(|rejection| refused(&ControlError::Rejected(rejection)))
+            }
+            (Ok(change), None) => {
+                let left = until.saturating_duration_since(Instant::now());
+                let changed = users::change_quota(control, &session.auth, change, left).await;
+                changed.map_err(|error| refused(&error))
+            }
+        };
+        let entity = entry.entity.into_iter().map(|part| {
+            let named = altered::EntityData::default().with_entity_name(part.entity_name);
+            named.with_entity_type(part.entity_type)
+        });
+        let (code, message) = code_and_text(&outcome);
+        let result = altered::EntryData::default().with_entity(entity.collect());
+        results.push(result.with_error_code(code).with_error_message(message));
+    }
+    AlterClientQuotasResponse::default().with_entries(results)
+}
+
+fn change(entry: &alter::EntryData) -> Result<QuotaChange, KafkaError> {
+    let is_known = |part: &alter::EntityData| KINDS.contains(&&*part.entity_type);
+    let user = match &entry.entity[..] {
+        [part] if &*part.entity_type == USER => part.entity_name.as_deref().map(str::to_owned),
+        parts if !parts.is_empty() && parts.iter().all(is_known) => {
+            let message = "only users and the default user have quotas, not client ids or \
+                addresses: use --entity-type users, or `duramen quota set USER`";
+            return Err((Code::PolicyViolation, message.into()));
+        }
+        _ => return Err(invalid("the entity must be a user, or the default user")),
+    };
+    let (mut write, mut read, mut keys) = (RateChange::Keep, RateChange::Keep, BTreeSet::new());
+    for op in &entry.ops {
+        if !keys.insert(&*op.key) {
+            return Err(invalid("the request changes a quota of the user twice"));
+        }
+        match &*op.key {
+            WRITE_RATE => write = rate(op)?,
+            READ_RATE => read = rate(op)?,
+            // No user has one.
+            key if OTHER_KEYS.contains(&key) && op.remove => {}
+            key if OTHER_KEYS.contains(&key) => {
+                let message = format!(
+                    "{key} is not supported: a user's quotas are {WRITE_RATE} and {READ_RATE}; \
+                     the setting quota.requests_per_second limits the requests of all clients"
+                );
+                return Err((Code::PolicyViolation, message));
+            }
+            _ => return Err(invalid(&format!("a user's quotas are {WRITE_RATE} and {READ_RATE}"))),
+        }
+    }
+    Ok(QuotaChange::Alter { user, write, read })
+}
+
+fn rate(op: &alter::OpData) -> Result<RateChange, KafkaError> {
+    if op.remove {
+        return Ok(RateChange::Remove);
+    }
+    if !(1.0..=i64::MAX as f64).contains(&op.value) || op.value.fract() > 0.0 {
+        return Err(invalid("a rate is a whole number of bytes per second, and at least 1"));
+    }
+    Ok(RateChange::Set(op.value as u64))
+}

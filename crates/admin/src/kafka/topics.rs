@@ -1,0 +1,140 @@
+//! What the requests that change topics share, and `DeleteTopics`. Any node accepts them.
+
+use duramen_api::control::ControlError;
+use duramen_frontends::cluster::wait_for_catalogue;
+use duramen_frontends::kafka::admin::{
+    Code, KafkaError, Session, code_and_text, of_control, of_denied,
+};
+use duramen_metadata::access::Action;
+use duramen_metadata::cluster::Command;
+use duramen_model::TopicName;
+use futures_util::future::join_all;
+use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
+use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
+use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
+use kafka_protocol::protocol::StrBytes;
+use std::time::Duration;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+pub const NAMED_TWICE: &str = "the request names the topic more than once";
+/// Changes of one request that are in progress at once. At a node that does not lead the controller, each has a
+/// connection of its own to the leader.
+const TOGETHER_MAX: usize = 8;
+
+/// When a request has to be answered.
+#[derive(Clone, Copy)]
+pub struct Deadline(Instant);
+
+impl Deadline {
+    pub fn left(self) -> Duration {
+        self.0.saturating_duration_since(Instant::now())
+    }
+}
+
+/// Makes changes at the same time, so that they share the controller's syncs. Returns their outcomes in order.
+pub async fn together<F: Future>(changes: Vec<F>) -> Vec<F::Output> {
+    let mut outcomes = Vec::with_capacity(changes.len());
+    let mut changes = changes.into_iter();
+    while changes.len() > 0 {
+        outcomes.extend(join_all(changes.by_ref().take(TOGETHER_MAX)).await);
+    }
+    outcomes
+}
+
+pub fn refused(error: &ControlError) -> KafkaError {
+    (of_control(error), error.to_string())
+}
+
+/// Checks that the client may change a topic. Without access control only this machine's clients may, unless the
+/// node's settings say otherwise.
+pub fn may_change(session: &Session, action: Action, topic: &str) -> Result<TopicName, KafkaError> {
+    if session.is_stranger() {
+        let message = "topics can be changed from the node's own machine, or with a certificate";
+        return Err((Code::ClusterAuthorizationFailed, message.into()));
+    }
+    let denied =
+        |denied: duramen_metadata::access::Denied| (of_denied(&denied), denied.to_string());
+    session.auth.check(action, topic).map_err(denied)?;
+    if session.app.is_internal(topic) {
+        let message = "the nodes keep the state of consumer groups in this topic";
+        return Err((Code::TopicAuthorizationFailed, message.into()));
+    }
+    TopicName::new(topic).map_err(|error| (Code::InvalidTopicException, error.to_string()))
+}
+
+/// Waits a moment for a node that has just started. What it knows until then may be of any age.
+pub async fn until_current(session: &Session) -> Result<(), KafkaError> {
+    if wait_for_catalogue(&*session.app.control).await {
+        return Ok(());
+    }
+    let message = "this node does not know all topics yet: ask again, or ask another node";
+    Err((Code::NotController, message.into()))
+}
+
+/// The end of a request with this `timeout_ms`. Clients that do not want to wait for leaders send 0.
+pub fn deadline_of(session: &Session, timeout_ms: i32) -> Deadline {
+    let longest = session.app.limits.request_deadline;
+    let asked = u64::try_from(timeout_ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis);
+    Deadline(Instant::now() + asked.map_or(longest, |asked| asked.min(longest)))
+}
+
+async fn delete_one(
+    session: &Session,
+    asked: &DeleteTopicState,
+    deadline: Deadline,
+) -> Result<(String, Uuid), KafkaError> {
+    let unknown = |code: Code| (code, code.to_string());
+    let name = match &asked.name {
+        Some(name) => name.to_string(),
+        None if asked.topic_id.is_nil() => {
+            return Err((Code::InvalidRequest, "give the topic's name or its id".into()));
+        }
+        None => {
+            // Ids can be computed, and an error would name the topic.
+            let uses = [Action::Delete, Action::Describe];
+            let name = session.app.name(asked.topic_id.into_bytes());
+            let name = name.filter(|name| session.auth.permits(&uses, name) != Ok(false));
+            name.ok_or_else(|| unknown(Code::UnknownTopicId))?.to_string()
+        }
+    };
+    let topic = may_change(session, Action::Delete, &name)?;
+    let number = session.app.control.catalogue().topics.get(name.as_str()).map(|known| known.id.0);
+    let id = number.map_or(Uuid::nil(), |number| Uuid::from_bytes(session.app.id_of(number)));
+    if !asked.topic_id.is_nil() && asked.topic_id != id {
+        let message = "the id is not that of the named topic: give only one of them";
+        return Err((Code::InvalidRequest, message.into()));
+    }
+    let deleted =
+        session.change_within(Command::DeleteTopic { name: topic }, deadline.left()).await;
+    deleted.map(|()| (name, id)).map_err(|error| refused(&error))
+}
+
+/// Deletes topics with all their records.
+pub async fn delete_topics(
+    session: &mut Session,
+    asked: DeleteTopicsRequest,
+) -> DeleteTopicsResponse {
+    let named = asked.topic_names.into_iter();
+    let named = named.map(|name| DeleteTopicState::default().with_name(Some(name)));
+    let topics: Vec<_> = asked.topics.into_iter().chain(named).collect();
+    let deadline = deadline_of(session, asked.timeout_ms);
+    let deletions = topics.iter().map(|topic| delete_one(session, topic, deadline)).collect();
+    let outcomes = together(deletions).await;
+    let mut responses = Vec::with_capacity(topics.len());
+    for (topic, deleted) in topics.into_iter().zip(outcomes) {
+        let (code, message) = code_and_text(&deleted);
+        let (name, id) = match deleted {
+            Ok((name, id)) => (Some(StrBytes::from(name).into()), id),
+            Err(_) => (topic.name, topic.topic_id),
+        };
+        responses.push(
+            DeletableTopicResult::default()
+                .with_name(name)
+                .with_topic_id(id)
+                .with_error_code(code)
+                .with_error_message(message),
+        );
+    }
+    DeleteTopicsResponse::default().with_responses(responses)
+}

@@ -1,0 +1,168 @@
+//! `DescribeUserScramCredentials` and `AlterUserScramCredentials`: the users of `duramen user`. Both need `admin`.
+
+use crate::users;
+use duramen_api::control::ControlError;
+use duramen_frontends::kafka::admin::{Code, KafkaError, Session, code_and_text, of_control};
+use duramen_frontends::net::authenticator::alter_user;
+use duramen_metadata::access::scram::{SaltedKeys, Scram};
+use duramen_metadata::access::{ANYONE, Action, Denied};
+use duramen_metadata::cluster::{RejectionKind, USERS_MAX, UserChange, Users, check_user_name};
+use duramen_model::Proof;
+use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
+use kafka_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
+use kafka_protocol::messages::describe_user_scram_credentials_response::{
+    CredentialInfo, DescribeUserScramCredentialsResult,
+};
+use kafka_protocol::messages::{
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
+    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
+};
+use kafka_protocol::protocol::StrBytes;
+use std::collections::BTreeMap;
+use tokio::time::Instant;
+
+/// What a request asks for one user: for each mechanism new keys, or `None` to remove them.
+type Wanted<'r> = Vec<(i8, Option<&'r ScramCredentialUpsertion>)>;
+
+/// A mechanism's number in these requests.
+fn number(mechanism: Scram) -> i8 {
+    match mechanism {
+        Scram::Sha256 => 1,
+        Scram::Sha512 => 2,
+    }
+}
+
+fn refused(error: ControlError) -> KafkaError {
+    let code = match &error {
+        ControlError::Rejected(no) if no.kind == RejectionKind::NotFound => Code::ResourceNotFound,
+        ControlError::Rejected(no) if no.kind == RejectionKind::Denied => {
+            Code::ClusterAuthorizationFailed
+        }
+        other => of_control(other),
+    };
+    (code, error.to_string())
+}
+
+/// Without access control only this machine's clients may, unless the node's settings say otherwise.
+fn may_manage_users(session: &Session) -> Result<(), KafkaError> {
+    let is_stranger = session.auth.caller().proof == Proof::None && !session.route.is_here;
+    if is_stranger && !session.auth.is_judged() && !session.app.limits.anyone_may_act {
+        let message = "users can be managed from the node's own machine, or with a certificate";
+        return Err((Code::ClusterAuthorizationFailed, message.into()));
+    }
+    session.auth.check(Action::Admin, ANYONE).map_err(|denied| match denied {
+        Denied::NotKnownYet { .. } => (Code::NotController, denied.to_string()),
+        _ => (Code::ClusterAuthorizationFailed, denied.to_string()),
+    })
+}
+
+/// Lists the mechanisms and iterations of the named users, or of all.
+pub async fn describe(
+    session: &mut Session,
+    asked: DescribeUserScramCredentialsRequest,
+) -> DescribeUserScramCredentialsResponse {
+    let all = match may_manage_users(session) {
+        Ok(()) => {
+            let confirmed =
+                users::confirmed(&*session.app.control, session.app.limits.request_deadline);
+            confirmed.await.map_err(refused)
+        }
+        Err(refusal) => Err(refusal),
+    };
+    let (code, text) = code_and_text(&all);
+    let response = DescribeUserScramCredentialsResponse::default();
+    let results = all.map_or_else(|_| Vec::new(), |all| descriptions(&all, &asked));
+    response.with_error_code(code).with_error_message(text).with_results(results)
+}
+
+fn descriptions(
+    all: &Users,
+    asked: &DescribeUserScramCredentialsRequest,
+) -> Vec<DescribeUserScramCredentialsResult> {
+    let mut is_repeated = BTreeMap::<&str, bool>::new();
+    for user in asked.users.iter().flatten() {
+        is_repeated.entry(&user.name).and_modify(|again| *again = true).or_default();
+    }
+    if is_repeated.is_empty() {
+        is_repeated.extend(all.by_name.keys().map(|name| (name.as_str(), false)));
+    }
+    let results = is_repeated.into_iter().map(|(name, is_repeated)| {
+        let user = match all.by_name.get(name) {
+            _ if is_repeated => {
+                Err((Code::DuplicateResource, "the request names the user twice".into()))
+            }
+            Some(user) => Ok(user),
+            None => Err((Code::ResourceNotFound, "there is no such user".into())),
+        };
+        let (code, text) = code_and_text(&user);
+        let infos = user.iter().flat_map(|user| &user.keys).map(|keys| {
+            let info = CredentialInfo::default().with_mechanism(number(keys.mechanism));
+            info.with_iterations(keys.iterations as i32)
+        });
+        DescribeUserScramCredentialsResult::default()
+            .with_user(StrBytes::from_string(name.into()))
+            .with_error_code(code)
+            .with_error_message(text)
+            .with_credential_infos(infos.collect())
+    });
+    results.collect()
+}
+
+/// Removes and sets keys: for each user all of them, or none.
+pub async fn alter(
+    session: &mut Session,
+    asked: AlterUserScramCredentialsRequest,
+) -> AlterUserScramCredentialsResponse {
+    let mut by_user = BTreeMap::<&str, Wanted<'_>>::new();
+    for deletion in &asked.deletions {
+        by_user.entry(&deletion.name).or_default().push((deletion.mechanism, None));
+    }
+    for upsertion in &asked.upsertions {
+        by_user.entry(&upsertion.name).or_default().push((upsertion.mechanism, Some(upsertion)));
+    }
+    let mut allowed = may_manage_users(session);
+    if allowed.is_ok() && by_user.len() > USERS_MAX {
+        allowed = Err((Code::InvalidRequest, format!("a request names at most {USERS_MAX} users")));
+    }
+    let until = Instant::now() + session.app.limits.request_deadline;
+    let mut results = Vec::new();
+    for (name, wanted) in by_user {
+        let left = until.saturating_duration_since(Instant::now());
+        let outcome = match allowed.clone().and_then(|()| change(name, &wanted)) {
+            Ok(change) => users::change(&*session.app.control, &session.auth, change, left)
+                .await
+                .map_err(refused),
+            Err(refusal) => Err(refusal),
+        };
+        let (code, text) = code_and_text(&outcome);
+        let result = AlterUserScramCredentialsResult::default()
+            .with_user(StrBytes::from_string(name.into()));
+        results.push(result.with_error_code(code).with_error_message(text));
+    }
+    AlterUserScramCredentialsResponse::default().with_results(results)
+}
+
+fn change(name: &str, wanted: &Wanted<'_>) -> Result<UserChange, KafkaError> {
+    let unacceptable = |message| (Code::UnacceptableCredential, message);
+    check_user_name(name).map_err(|rejection| unacceptable(rejection.message))?;
+    let (mut remove, mut set) = (Vec::new(), Vec::new());
+    for (at, (asked, upsertion)) in wanted.iter().enumerate() {
+        let Some(mechanism) = Scram::ALL.into_iter().find(|known| number(*known) == *asked) else {
+            let message = "the mechanisms are SCRAM-SHA-256 and SCRAM-SHA-512";
+            return Err((Code::UnsupportedSaslMechanism, message.into()));
+        };
+        if wanted[..at].iter().any(|(earlier, _)| earlier == asked) {
+            let message = format!("the request changes the user's {} twice", mechanism.name());
+            return Err((Code::DuplicateResource, message));
+        }
+        let Some(new) = upsertion else {
+            remove.push(mechanism);
+            continue;
+        };
+        let iterations = u32::try_from(new.iterations).unwrap_or(0);
+        let keys =
+            SaltedKeys::of_salted_password(mechanism, iterations, &new.salt, &new.salted_password);
+        set.push(keys.map_err(unacceptable)?);
+    }
+    Ok(alter_user(name.into(), remove, set))
+}

@@ -1,0 +1,234 @@
+//! Converts what is observed inside a node to protobuf messages. gRPC sends them, HTTP shows them as JSON.
+
+use duramen_api::observe::{
+    Acted, Explanation, LogLevels, ObserveApi, PartReport, ShardReport, ShardsReport, Subject,
+    TreeReport,
+};
+use duramen_api::plugins::PluginStatus;
+use duramen_api::readiness::NodeInfo;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_frontends::dns::{DELAY_MAX, DnsFaults, Fault, FaultKind};
+use duramen_model::Clock;
+use duramen_observe::TappedMessage;
+use duramen_observe::alerts::kinds::{Kind, Severity};
+use duramen_observe::alerts::{Alert, Condition, ServiceAlert};
+use hickory_proto::rr::Name;
+use std::time::Duration;
+
+/// The alerts of a node: the active ones, then those that have ended, the newest first.
+pub fn alerts(observer: &dyn ObserveApi) -> pb::AlertsResponse {
+    let alert = |alert: Alert| pb::Alert {
+        kind: alert.worst.cause.kind().into(),
+        subject: alert.subject(),
+        sentence: alert.sentence(),
+        advice: alert.advice(),
+        since_ms: alert.since.0,
+        ended_ms: alert.ended.map(|at| at.0),
+        reaction: alert.reaction,
+        ..Default::default()
+    };
+    let of_service = |ServiceAlert { condition, since, ended }| {
+        let Condition { kind, subject, sentence, advice, .. } = condition;
+        let (kind, since_ms, ended_ms) = (kind.into(), since.0, ended.map(|at| at.0));
+        pb::Alert { kind, subject, sentence, advice, since_ms, ended_ms, ..Default::default() }
+    };
+    let mut alerts: Vec<_> = observer.alerts().into_iter().map(alert).collect();
+    alerts.extend(observer.service_alerts().into_iter().map(of_service));
+    for alert in &mut alerts {
+        if let Some(kind) = Kind::named(&alert.kind) {
+            (alert.severity, alert.runbook) = (kind.severity.name().into(), kind.runbook.into());
+        }
+    }
+    alerts.sort_by_key(|alert| {
+        (alert.ended_ms.map(std::cmp::Reverse), alert.severity != Severity::Page.name())
+    });
+    pb::AlertsResponse { alerts }
+}
+
+/// A plugin.
+pub fn plugin(status: PluginStatus) -> pb::PluginStatus {
+    let PluginStatus { name, address, pid, accepted, rejected, unavailable } = status;
+    let state = match (&address, pid) {
+        (None, _) => "down",
+        (Some(_), Some(_)) => "running",
+        (Some(_), None) => "external",
+    };
+    pb::PluginStatus { name, state: state.into(), address, pid, accepted, rejected, unavailable }
+}
+
+/// The supervisor tree of a node.
+pub fn tree(report: TreeReport, shards: &ShardsReport, node: &NodeInfo) -> pb::TreeResponse {
+    let place = |part: PartReport| place(shards.actors.get(&part.path).copied(), part);
+    pb::TreeResponse {
+        node_id: node.node_id.clone(),
+        node_name: node.name.clone(),
+        version: node.version.clone(),
+        time_ms: report.time.0,
+        places: report.places.into_iter().map(place).collect(),
+        taps: u32::try_from(report.taps).unwrap_or(u32::MAX),
+        tap_dropped: report.tap_dropped,
+        log_dropped: report.log_dropped,
+        shards: (0..).zip(&shards.each).map(shard).collect(),
+    }
+}
+
+fn shard((shard, report): (u32, &ShardReport)) -> pb::ShardThread {
+    let is_used = report.busy.is_some() || report.connections + report.partitions > 0;
+    let state = match report.silent_for {
+        Some(_) => "silent",
+        None if is_used => "running",
+        None => "unused",
+    };
+    pb::ShardThread {
+        shard,
+        state: state.into(),
+        cpu_ms: report.busy.map(millis),
+        connections: report.connections as u64,
+        partitions: report.partitions as u64,
+    }
+}
+
+fn place(shard: Option<u32>, place: PartReport) -> pb::Place {
+    let (reason, since_ms) = match place.quarantine {
+        Some((reason, since)) => (reason, Some(since.0)),
+        None => (String::new(), None),
+    };
+    pb::Place {
+        path: place.path,
+        kind: place.kind.name().into(),
+        state: place.state.into(),
+        reason,
+        since_ms,
+        again_in_ms: place.again_in.map(millis),
+        generation: place.generation,
+        restarts: place.restarts,
+        uptime_ms: place.uptime.map(millis),
+        mailbox: place.mailbox,
+        in_flight: place.in_flight,
+        refused: place.refused,
+        handled: place.handled,
+        per_second: place.per_second,
+        slowest: place.slowest.map(|(message, took)| pb::SlowestMessage {
+            message: message.into(),
+            took_us: micros(took),
+        }),
+        handling: place.handling.map(|handling| pb::MessageInHand {
+            message: handling.message.into(),
+            id: handling.id,
+            for_us: micros(handling.since),
+        }),
+        last_exit: place.last_exit,
+        content: place.content,
+        shard,
+    }
+}
+
+/// An actor's message, as a tap reports it. `clock` is that of the recorders.
+pub fn envelope(seen: &TappedMessage, clock: &dyn Clock) -> pb::Envelope {
+    let entry = &seen.entry;
+    let age = clock.monotonic().saturating_sub(Duration::from_nanos(entry.sent_ns));
+    let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
+    pb::Envelope {
+        path: seen.path.to_string(),
+        message: entry.message.into(),
+        id: entry.id.0,
+        cause: entry.cause.0,
+        request: entry.request,
+        sender: entry.sender.path().to_string(),
+        time_ms: clock.wall().0.saturating_sub(age_ms),
+        sent_ns: entry.sent_ns,
+        waited_ns: entry.waited_ns(),
+        handled_ns: entry.handled_ns,
+        outcome: entry.outcome.name().into(),
+        answer: entry.answer.map(|(answer, _)| answer.name().into()),
+        answered_after_ns: entry.answer.map(|(_, after_ns)| after_ns),
+        items: entry.items,
+        bytes: entry.bytes,
+        shown: seen.shown.clone(),
+    }
+}
+
+/// What to explain; the node, if the request names nothing.
+pub fn subject(asked: Option<pb::explain_request::Subject>) -> Subject {
+    match asked {
+        None | Some(pb::explain_request::Subject::Node(_)) => Subject::Node,
+        Some(pb::explain_request::Subject::Partition(name)) => Subject::Partition(name),
+        Some(pb::explain_request::Subject::Actor(path)) => Subject::Actor(path),
+    }
+}
+
+/// An explanation, with related ones in `also`.
+pub fn explanation(found: Explanation) -> pb::Explanation {
+    pb::Explanation {
+        subject: found.subject,
+        reason: found.reason.code().into(),
+        sentence: found.sentence,
+        since_ms: found.since.map(millis),
+        next: found.next,
+        advice: found.advice,
+        also: found.also.into_iter().map(explanation).collect(),
+    }
+}
+
+/// What an action did.
+pub fn acted(acted: Acted) -> pb::CommandResponse {
+    let affected = acted.affected.into_iter();
+    pb::CommandResponse {
+        path: acted.path,
+        affected: affected
+            .map(|(path, state)| pb::AffectedPlace { path, state: state.into() })
+            .collect(),
+        next: acted.next,
+    }
+}
+
+/// The log levels in force.
+pub fn log_levels(levels: LogLevels) -> pb::LogLevels {
+    pb::LogLevels { spec: levels.spec, before: levels.before, dropped: levels.dropped }
+}
+
+/// The rules that spoil answers of the DNS port.
+pub fn dns_faults(faults: &DnsFaults) -> pb::DnsFaults {
+    let shown = |Fault { name, kind, share }: &Fault| {
+        let (fault, delay_ms) = match kind {
+            FaultKind::Delay(time) => ("delay", millis(*time)),
+            FaultKind::Drop => ("drop", 0),
+            FaultKind::Truncate => ("truncate", 0),
+            FaultKind::Fail => ("fail", 0),
+        };
+        pb::DnsFault { name: name.to_string(), fault: fault.into(), delay_ms, share: *share }
+    };
+    pb::DnsFaults { faults: faults.list().iter().map(shown).collect() }
+}
+
+/// A rule of a client, or what is wrong with it.
+pub fn dns_fault(asked: &pb::DnsFault) -> Result<Fault, String> {
+    let mut name = Name::from_str_relaxed(&asked.name)
+        .map_err(|error| format!("{:?} is no DNS name: {error}", asked.name))?;
+    name.set_fqdn(true);
+    let delay = Duration::from_millis(asked.delay_ms);
+    let kind = match asked.fault.as_str() {
+        "delay" if delay > DELAY_MAX => {
+            return Err(format!(
+                "a delay of {delay:?} is too long; at most {DELAY_MAX:?} are accepted"
+            ));
+        }
+        "delay" => FaultKind::Delay(delay),
+        "drop" => FaultKind::Drop,
+        "truncate" => FaultKind::Truncate,
+        "fail" => FaultKind::Fail,
+        other => return Err(format!("{other:?} is none of delay, drop, truncate and fail")),
+    };
+    if !(asked.share > 0.0 && asked.share <= 1.0) {
+        return Err(format!("the share is {}; it must be more than 0 and at most 1", asked.share));
+    }
+    Ok(Fault { name, kind, share: asked.share })
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}

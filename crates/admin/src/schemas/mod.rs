@@ -1,0 +1,241 @@
+//! The schema registry: Confluent's HTTP API, for both ports. Any node passes a request on to the registry's leader.
+//! There a `Work` answers it from a snapshot, on a thread that serves no connection.
+
+mod config;
+mod decode;
+mod delete;
+mod error;
+mod import;
+mod indexes;
+mod lookup;
+mod permission;
+mod read;
+mod register;
+mod request;
+mod restore;
+mod work;
+
+#[cfg(test)]
+mod tests;
+
+use duramen_api::schemas::{Registry, SchemasApi, SchemasError};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_frontends::net::authenticator::AuthContext;
+use duramen_frontends::peers::links::{CallError, NodeLinks};
+use duramen_frontends::refusal::Refusal;
+use duramen_schemas::limits::STACK_BYTES;
+use error::ApiError;
+use pb::schemas_client::SchemasClient;
+use request::{Operation, Request};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Mutex, Semaphore, oneshot};
+use tokio::time::{Instant, sleep, timeout_at};
+use tonic::Code;
+use work::{Outcome, Work};
+
+/// How long a request waits for a leader, and the pause between its attempts.
+const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
+const RETRY_AFTER: Duration = Duration::from_millis(50);
+/// Threads for requests that parse schemas; as many for those that decode records, and for all others.
+const WORKERS_MAX: usize = 2;
+/// The largest answer.
+const ANSWER_BYTES_MAX: usize = 48 << 20;
+
+/// Who asks.
+pub(crate) struct Client {
+    pub auth: AuthContext,
+    /// How long it waits.
+    pub time: Duration,
+    /// Another node has passed the request on.
+    pub is_forwarded: bool,
+}
+
+/// The schema registry of a node.
+#[derive(Debug)]
+pub struct SchemaRegistry {
+    api: Arc<dyn SchemasApi>,
+    links: NodeLinks,
+    parsers: Arc<Semaphore>,
+    decoders: Arc<Semaphore>,
+    readers: Arc<Semaphore>,
+    /// Held by the request that changes the registry, so that it finds it unchanged at its second attempt.
+    writer: Mutex<()>,
+}
+
+/// Why an attempt has no answer.
+enum Miss {
+    Store(SchemasError),
+    Refused(Refusal),
+}
+
+impl From<SchemasError> for Miss {
+    fn from(error: SchemasError) -> Self {
+        Self::Store(error)
+    }
+}
+
+/// Answers a request. `registry` is `None` on a mirror.
+pub(crate) async fn serve(
+    registry: Option<&SchemaRegistry>,
+    client: &Client,
+    asked: pb::SchemaRequest,
+) -> Result<pb::SchemaResponse, Refusal> {
+    let request = Request::parse(&asked);
+    permission::admit(&client.auth, request.as_ref().map(|request| &request.operation).ok())?;
+    let (registry, request) = match (registry, request) {
+        (Some(registry), Ok(request)) => (registry, Arc::new(request)),
+        (None, _) => {
+            return ApiError::not_permitted("a mirror has no schemas: ask its source").into();
+        }
+        (_, Err(error)) => return error.into(),
+    };
+    let deadline = Instant::now() + client.time;
+    let answered =
+        timeout_at(deadline, registry.until_answered(client, &request, &asked, deadline));
+    let mut answer = answered.await.unwrap_or_else(|_| Err(Refusal::registry_silent()))?;
+    // The node that has the client's connection knows its address.
+    if !answer.change.is_empty() && !client.auth.is_relayed() {
+        client.auth.changed(std::mem::take(&mut answer.change), "done".into());
+    }
+    Ok(answer)
+}
+
+impl SchemaRegistry {
+    /// Reaches the leader by `links`.
+    pub fn new(api: Arc<dyn SchemasApi>, links: NodeLinks) -> Self {
+        let [parsers, decoders, readers] = [(); 3].map(|()| Arc::new(Semaphore::new(WORKERS_MAX)));
+        Self { api, links, parsers, decoders, readers, writer: Mutex::new(()) }
+    }
+
+    async fn until_answered(
+        &self,
+        client: &Client,
+        request: &Arc<Request>,
+        asked: &pb::SchemaRequest,
+        deadline: Instant,
+    ) -> Result<pb::SchemaResponse, Refusal> {
+        let give_up_at = Instant::now() + LEADER_WAIT_MAX;
+        // A second deletion would fail, or delete the next version.
+        let is_repeatable = asked.method != "DELETE";
+        loop {
+            let attempt = match self.here(client, request).await {
+                Err(Miss::Store(SchemasError::Elsewhere(leader))) if !client.is_forwarded => {
+                    self.forward(&leader.rpc_addr, client, asked.clone(), deadline).await
+                }
+                attempt => attempt,
+            };
+            match attempt {
+                Ok(answer) => return Ok(answer),
+                Err(Miss::Refused(refusal)) => return Err(refusal),
+                Err(Miss::Store(SchemasError::NotNow(why))) => {
+                    return ApiError::not_permitted(why).into();
+                }
+                Err(Miss::Store(SchemasError::Unknown)) if !is_repeatable => {
+                    return Err(Refusal::registry_silent());
+                }
+                Err(_) if client.is_forwarded || Instant::now() >= give_up_at => {
+                    let message = "the schema registry has no leader with a majority: ask again; \
+                                   `duramen cluster health` shows the reason";
+                    return Err(Refusal::unavailable(message));
+                }
+                Err(_) => sleep(RETRY_AFTER).await,
+            }
+        }
+    }
+
+    async fn here(
+        &self,
+        client: &Client,
+        request: &Arc<Request>,
+    ) -> Result<pb::SchemaResponse, Miss> {
+        let mut writing = None;
+        loop {
+            let read = tokio::time::timeout(LEADER_WAIT_MAX, self.api.read()).await;
+            let snapshot = read.unwrap_or(Err(SchemasError::NoLeader))?;
+            let Outcome { body, edits, change } = match self.work(&snapshot, client, request).await
+            {
+                Ok(outcome) => outcome,
+                Err(error) => return Result::from(error).map_err(Miss::Refused),
+            };
+            if !edits.is_empty() && writing.is_none() {
+                writing = Some(self.writer.lock().await);
+            }
+            if edits.is_empty() || self.api.write(snapshot, edits).await? {
+                return Ok(pb::SchemaResponse { status: 200, body: body.into(), change });
+            }
+        }
+    }
+
+    async fn work(
+        &self,
+        snapshot: &Arc<Registry>,
+        client: &Client,
+        request: &Arc<Request>,
+    ) -> Result<Outcome, ApiError> {
+        use Operation::{Check, Decode, Lookup, Register, Restore};
+        let parses = request.query.is_serialized
+            || request.query.check_indexes
+            || matches!(request.operation, Register(_) | Lookup(_) | Check(..) | Decode | Restore);
+        let workers = match request.operation {
+            Decode => &self.decoders,
+            _ if parses => &self.parsers,
+            _ => &self.readers,
+        };
+        let permit = Arc::clone(workers).acquire_owned().await;
+        let (registry, auth, request) =
+            (Arc::clone(snapshot), client.auth.clone(), Arc::clone(request));
+        let restores = self.api.restores();
+        let (done, outcome) = oneshot::channel();
+        let work = move || {
+            let _permit = permit;
+            let is_abandoned = &|| done.is_closed();
+            let work = Work {
+                registry: &registry,
+                auth: &auth,
+                request: &request,
+                restores,
+                is_abandoned,
+            };
+            let outcome = work.run();
+            // A client that has gone needs no answer.
+            let _ = done.send(outcome);
+        };
+        // The runtime's threads have too small a stack for the parsers.
+        if parses {
+            let thread = std::thread::Builder::new().name("schemas".into()).stack_size(STACK_BYTES);
+            thread
+                .spawn(work)
+                .map_err(|error| ApiError::new(50001, format!("cannot start a thread: {error}")))?;
+        } else {
+            tokio::task::spawn_blocking(work);
+        }
+        outcome.await.unwrap_or_else(|_| {
+            Err(ApiError::new(50001, "the request has failed: the node's log has the reason"))
+        })
+    }
+
+    async fn forward(
+        &self,
+        address: &str,
+        client: &Client,
+        asked: pb::SchemaRequest,
+        deadline: Instant,
+    ) -> Result<pb::SchemaResponse, Miss> {
+        let time = deadline.saturating_duration_since(Instant::now());
+        let answer =
+            self.links.call(address, time, client.auth.name(), asked, |to, request| async {
+                SchemasClient::new(to)
+                    .max_decoding_message_size(2 * ANSWER_BYTES_MAX)
+                    .send(request)
+                    .await
+            });
+        answer.await.map_err(|error| match error {
+            CallError::Unanswered { .. } => SchemasError::Unknown.into(),
+            error if error.code().is_none_or(|code| code == Code::Unavailable) => {
+                SchemasError::NoLeader.into()
+            }
+            error => Miss::Refused(error.into()),
+        })
+    }
+}

@@ -1,0 +1,113 @@
+//! Who may do what in the registry. Rules name a subject as if it were a topic. `admin` permits everything.
+
+use super::error::ApiError;
+use super::request::{Operation, Setting};
+use super::work::Work;
+use duramen_api::schemas::GLOBAL;
+use duramen_frontends::net::authenticator::AuthContext;
+use duramen_metadata::access::{ANYONE, Action, Denied};
+use std::collections::BTreeSet;
+
+/// The object of rules for a subject: the topic of `TOPIC-key` and `TOPIC-value`, else the name itself. `_` stands for
+/// characters that a rule cannot have.
+fn object(subject: &str) -> String {
+    let topic = subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key"));
+    let name = topic.filter(|topic| !topic.is_empty()).unwrap_or(subject);
+    name.replace(|c: char| !c.is_ascii_alphanumeric() && !".-".contains(c), "_")
+}
+
+fn is_admin(auth: &AuthContext) -> Result<bool, Denied> {
+    auth.permits(&[Action::Admin], ANYONE)
+}
+
+/// The check of the node that gets a request, which may have access settings of its own: the client must have the
+/// permission for some subject. `None`: the request is invalid.
+pub fn admit(auth: &AuthContext, operation: Option<&Operation>) -> Result<(), Denied> {
+    use Operation::{DeleteSubject, DeleteVersion, Register, Restore, Set, Unset};
+    let actions: &[Action] = match operation {
+        Some(Set(Setting::Level, subject) | Unset(Setting::Level, subject))
+            if &**subject != GLOBAL =>
+        {
+            &[Action::Alter]
+        }
+        Some(Set(..) | Unset(..) | Restore) => &[Action::Admin],
+        Some(DeleteSubject(_) | DeleteVersion(..)) => &[Action::Delete],
+        Some(Register(_)) => &[Action::Produce],
+        _ => &[Action::Describe, Action::Produce, Action::Consume],
+    };
+    for action in actions {
+        if is_admin(auth)? || auth.permits(&[*action], &auth.some_object(*action))? {
+            return Ok(());
+        }
+    }
+    match operation {
+        Some(
+            Register(subject)
+            | DeleteSubject(subject)
+            | DeleteVersion(subject, _)
+            | Set(_, subject)
+            | Unset(_, subject),
+        ) if actions != [Action::Admin] => auth.check(actions[0], &object(subject)),
+        _ => auth.check(actions[0], ANYONE),
+    }
+}
+
+impl Work<'_> {
+    pub fn check(&self, action: Action, subject: &str) -> Result<(), ApiError> {
+        if subject == GLOBAL || action == Action::Admin {
+            return Ok(self.auth.check(Action::Admin, ANYONE)?);
+        }
+        if is_admin(self.auth)? { Ok(()) } else { Ok(self.auth.check(action, &object(subject))?) }
+    }
+
+    /// Whether the client may read all versions of a subject.
+    pub fn sees(&self, subject: &str) -> Result<bool, ApiError> {
+        Ok(self.auth.sees(&object(subject))? || is_admin(self.auth)?)
+    }
+
+    pub fn check_sees(&self, subject: &str) -> Result<(), ApiError> {
+        if self.sees(subject)? { Ok(()) } else { self.check(Action::Describe, subject) }
+    }
+
+    /// A client that may read a schema may read those that it refers to.
+    pub fn check_sees_version(&self, subject: &str, number: i32) -> Result<(), ApiError> {
+        if self.sees(subject)?
+            || self.sees_any(self.registry.referrers(subject, number).collect())?
+        {
+            return Ok(());
+        }
+        self.check(Action::Describe, subject)
+    }
+
+    pub fn check_sees_id(&self, id: u32) -> Result<(), ApiError> {
+        if self.sees_any(vec![id])? {
+            return Ok(());
+        }
+        // The client may not know the subjects' names.
+        Ok(self.auth.check(Action::Admin, ANYONE).map_err(|denied| match denied {
+            Denied::Forbidden { subject, reason: None, .. } => {
+                let reason = Some("it needs a permission on one of the schema's subjects".into());
+                Denied::Forbidden {
+                    subject,
+                    action: Action::Describe,
+                    object: format!("schema {id}"),
+                    reason,
+                }
+            }
+            other => other,
+        })?)
+    }
+
+    fn sees_any(&self, mut open: Vec<u32>) -> Result<bool, ApiError> {
+        let mut seen = BTreeSet::from_iter(open.iter().copied());
+        while let Some(id) = open.pop() {
+            for (subject, number) in self.registry.uses(id) {
+                if self.sees(subject)? {
+                    return Ok(true);
+                }
+                open.extend(self.registry.referrers(subject, number).filter(|id| seen.insert(*id)));
+            }
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,267 @@
+//! Reads the method, path and query of a request to the registry.
+
+use super::error::ApiError;
+use bytes::Bytes;
+use duramen_api::schemas::GLOBAL;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use percent_encoding::percent_decode_str;
+use serde::de::DeserializeOwned;
+use std::sync::Arc;
+
+/// As JSON in a string, a schema is longer than by itself. A node must be able to pass the request on.
+const BODY_BYTES_MAX: usize = 3 << 20;
+const TARGET_BYTES_MAX: usize = 8 << 10;
+const SUBJECT_BYTES_MAX: usize = 255;
+const DEFAULT_CONTEXT: &str = ":.:";
+
+pub type Subject = Arc<str>;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Which {
+    Latest,
+    Number(i32),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Setting {
+    Level,
+    Mode,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Operation {
+    Types,
+    Contexts,
+    Schemas,
+    ById(u32),
+    TextById(u32),
+    SubjectsOfId(u32),
+    VersionsOfId(u32),
+    Subjects,
+    Versions(Subject),
+    Version(Subject, Which),
+    Text(Subject, Which),
+    Referrers(Subject, Which),
+    Lookup(Subject),
+    Register(Subject),
+    /// Without a version: against those that the subject's level names.
+    Check(Subject, Option<Which>),
+    DeleteSubject(Subject),
+    DeleteVersion(Subject, Which),
+    Get(Setting, Subject),
+    Set(Setting, Subject),
+    Unset(Setting, Subject),
+    /// Not Confluent's: each subject with its latest version, without the text.
+    Overview,
+    /// Not Confluent's: converts keys and values to JSON.
+    Decode,
+    /// Not Confluent's: adds the schemas of topics that are restored from a backup.
+    Restore,
+}
+
+#[derive(Debug, Default)]
+pub struct Query {
+    pub deleted: bool,
+    pub deleted_only: bool,
+    pub permanent: bool,
+    pub force: bool,
+    pub verbose: bool,
+    pub normalize: bool,
+    pub latest_only: bool,
+    pub default_to_global: bool,
+    pub fetch_max_id: bool,
+    /// Karapace's: a schema that is fetched by id comes with its subjects.
+    pub include_subjects: bool,
+    /// Not Confluent's: a Protobuf schema comes with whether its id has ambiguous message indexes.
+    pub check_indexes: bool,
+    /// Not Confluent's: with the global mode, the ids up to this one are never given out.
+    pub reserved_ids: Option<u32>,
+    pub is_serialized: bool,
+    pub prefix: String,
+    pub offset: usize,
+    pub limit: Option<usize>,
+}
+
+#[derive(Debug)]
+pub struct Request {
+    pub operation: Operation,
+    pub query: Query,
+    body: Bytes,
+}
+
+impl Request {
+    pub fn parse(
+        pb::SchemaRequest { method, target, body }: &pb::SchemaRequest,
+    ) -> Result<Self, ApiError> {
+        if body.len() > BODY_BYTES_MAX || target.len() > TARGET_BYTES_MAX {
+            let message = format!("a request to the registry has at most {BODY_BYTES_MAX} bytes");
+            return Err(ApiError::new(42209, message));
+        }
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let parts: Vec<_> = path.trim_matches('/').split('/').collect();
+        let Some(operation) = operation(method, &parts)? else {
+            let is_other = |other: &&str| matches!(self::operation(other, &parts), Ok(Some(_)));
+            return Err(match ["GET", "POST"].iter().any(is_other) {
+                true => ApiError::unsupported(405, "this method for this path"),
+                false => ApiError::unsupported(404, "this path"),
+            });
+        };
+        Ok(Self { operation, query: Query::parse(query)?, body: body.clone() })
+    }
+
+    pub fn body<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
+        let invalid =
+            |error| ApiError::new(400, format!("the request's body is invalid: {error:.400}"));
+        serde_json::from_slice(&self.body).map_err(|error| invalid(error.to_string()))
+    }
+}
+
+fn operation(method: &str, parts: &[&str]) -> Result<Option<Operation>, ApiError> {
+    use Operation::*;
+    Ok(Some(match (method, parts) {
+        ("GET", ["schemas", "types"]) => Types,
+        ("GET", ["contexts"]) => Contexts,
+        ("GET", ["schemas"]) => Schemas,
+        ("GET", ["schemas", "ids", number]) => ById(id(number)?),
+        ("GET", ["schemas", "ids", number, "schema"]) => TextById(id(number)?),
+        ("GET", ["schemas", "ids", number, "subjects"]) => SubjectsOfId(id(number)?),
+        ("GET", ["schemas", "ids", number, "versions"]) => VersionsOfId(id(number)?),
+        ("GET", ["subjects"]) => Subjects,
+        ("POST", ["subjects", name]) => Lookup(subject(name)?),
+        ("DELETE", ["subjects", name]) => DeleteSubject(subject(name)?),
+        ("GET", ["subjects", name, "versions"]) => Versions(subject(name)?),
+        ("POST", ["subjects", name, "versions"]) => Register(subject(name)?),
+        ("GET", ["subjects", name, "versions", at]) => Version(subject(name)?, which(at)?),
+        ("DELETE", ["subjects", name, "versions", at]) => DeleteVersion(subject(name)?, which(at)?),
+        ("GET", ["subjects", name, "versions", at, "schema"]) => Text(subject(name)?, which(at)?),
+        ("GET", ["subjects", name, "versions", at, "referencedby"]) => {
+            Referrers(subject(name)?, which(at)?)
+        }
+        ("POST", ["compatibility", "subjects", name, "versions"]) => Check(subject(name)?, None),
+        ("POST", ["compatibility", "subjects", name, "versions", at]) => {
+            Check(subject(name)?, Some(which(at)?))
+        }
+        ("GET" | "PUT" | "DELETE", [root @ ("config" | "mode"), rest @ ..]) if rest.len() <= 1 => {
+            let setting = if *root == "mode" { Setting::Mode } else { Setting::Level };
+            let of = rest.first().map_or(Ok(GLOBAL.into()), |name| subject_or_global(name))?;
+            match method {
+                "GET" => Get(setting, of),
+                "PUT" => Set(setting, of),
+                _ => Unset(setting, of),
+            }
+        }
+        ("GET", ["v1", "schemas"]) => Overview,
+        ("POST", ["v1", "schemas", "decode"]) => Decode,
+        ("POST", ["v1", "schemas", "restore"]) => Restore,
+        _ => return Ok(None),
+    }))
+}
+
+fn id(text: &str) -> Result<u32, ApiError> {
+    text.parse().map_err(|_| ApiError::new(40403, "Schema not found: an id is a whole number"))
+}
+
+fn which(text: &str) -> Result<Which, ApiError> {
+    match (text, text.parse()) {
+        ("latest" | "-1", _) => Ok(Which::Latest),
+        (_, Ok(number @ 1..)) => Ok(Which::Number(number)),
+        _ => Err(ApiError::new(42202, "a version is a number from 1 to 2147483647, or \"latest\"")),
+    }
+}
+
+fn subject(part: &str) -> Result<Subject, ApiError> {
+    named_subject(&percent_decode_str(part).decode_utf8().unwrap_or_default())
+}
+
+/// The settings of the default context are the global ones.
+fn subject_or_global(part: &str) -> Result<Subject, ApiError> {
+    if percent_decode_str(part).eq(DEFAULT_CONTEXT.bytes()) {
+        return Ok(GLOBAL.into());
+    }
+    subject(part)
+}
+
+/// Removes the default context from the start of a name, and rejects any other context.
+fn without_context(name: &str) -> Result<&str, ApiError> {
+    let name = name.strip_prefix(DEFAULT_CONTEXT).unwrap_or(name);
+    if name.starts_with(":.") {
+        return Err(ApiError::unsupported(42208, "contexts"));
+    }
+    Ok(name)
+}
+
+/// Checks the name of a subject.
+pub fn named_subject(name: &str) -> Result<Subject, ApiError> {
+    let name = without_context(name)?;
+    if !(1..=SUBJECT_BYTES_MAX).contains(&name.len()) || name.contains(char::is_control) {
+        let message = format!(
+            "a subject has 1 to {SUBJECT_BYTES_MAX} bytes of UTF-8, without control characters"
+        );
+        return Err(ApiError::new(42208, message));
+    }
+    Ok(name.into())
+}
+
+impl Query {
+    fn parse(text: &str) -> Result<Self, ApiError> {
+        let mut query = Self::default();
+        for (name, value) in text.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")))
+        {
+            let value =
+                percent_decode_str(&value.replace('+', " ")).decode_utf8_lossy().into_owned();
+            let wrong = || ApiError::unsupported(422, &format!("the parameter {name}={value}"));
+            // Python's client writes `True`.
+            let flag = || value.to_ascii_lowercase().parse::<bool>().map_err(|_| wrong());
+            let count =
+                || value.parse::<i64>().map(|it| usize::try_from(it).ok()).map_err(|_| wrong());
+            match name {
+                _ if value.is_empty() => {}
+                "deleted" | "lookupDeletedSchema" => query.deleted = flag()?,
+                "deletedOnly" => query.deleted_only = flag()?,
+                "permanent" => query.permanent = flag()?,
+                "force" => query.force = flag()?,
+                "verbose" => query.verbose = flag()?,
+                "normalize" => query.normalize = flag() == Ok(true),
+                "latestOnly" => query.latest_only = flag()?,
+                "defaultToGlobal" => query.default_to_global = flag()?,
+                "fetchMaxId" => query.fetch_max_id = flag()?,
+                "includeSubjects" => query.include_subjects = flag()?,
+                "checkIndexes" => query.check_indexes = flag()?,
+                "reserveIds" => {
+                    query.reserved_ids = Some(
+                        value
+                            .parse::<i32>()
+                            .ok()
+                            .and_then(|id| id.try_into().ok())
+                            .ok_or_else(wrong)?,
+                    );
+                }
+                "format" if value == "serialized" => query.is_serialized = true,
+                // The context that stands for all, and the default one.
+                "subjectPrefix" => {
+                    query.prefix = value.trim_start_matches(":*:").trim_start_matches(":.:").into()
+                }
+                "offset" => query.offset = count()?.unwrap_or(0),
+                "limit" => query.limit = count()?,
+                // It chooses the context in which an id is looked up. Another context has other ids.
+                "subject" => _ = without_context(&value)?,
+                // Confluent's parameters that would change the result, and that are not supported.
+                "format" | "findTags" | "ruleType" | "recursive" if flag() != Ok(false) => {
+                    return Err(wrong());
+                }
+                // Clients send the parameters of other registries and of later versions, which Confluent's ignores.
+                _ => {}
+            }
+        }
+        Ok(query)
+    }
+
+    /// Whether a version or subject is listed.
+    pub fn shows(&self, is_deleted: bool) -> bool {
+        if self.deleted_only { is_deleted } else { self.deleted || !is_deleted }
+    }
+
+    pub fn page<I: Iterator>(&self, all: I) -> impl Iterator<Item = I::Item> + use<I> {
+        all.skip(self.offset).take(self.limit.unwrap_or(usize::MAX))
+    }
+}

@@ -1,0 +1,144 @@
+//! Answers one request from a snapshot of the registry. Pure, but it may take a second.
+
+use super::ANSWER_BYTES_MAX;
+use super::error::ApiError;
+use super::request::{Operation, Request, Which};
+use duramen_api::schemas::{Edit, Mode, Registry, Stored, Version};
+use duramen_frontends::net::authenticator::AuthContext;
+use duramen_schemas::{Budget, Definition, Format, Reference, Schema};
+use serde_json::{Value, json};
+
+/// Versions and configurations in all, versions of one subject, and bytes of schemas. Each node keeps them in memory.
+const ENTRIES_MAX: usize = 100_000;
+pub const VERSIONS_MAX: usize = 10_000;
+const BYTES_MAX: usize = 256 << 20;
+/// Parsing so many bytes counts as one step.
+const BYTES_PER_STEP: usize = 8;
+
+pub struct Work<'w> {
+    pub registry: &'w Registry,
+    pub auth: &'w AuthContext,
+    pub request: &'w Request,
+    /// See [`duramen_api::schemas::SchemasApi::restores`].
+    pub restores: u64,
+    /// Whether the client has stopped waiting.
+    pub is_abandoned: &'w dyn Fn() -> bool,
+}
+
+/// The answer, which holds once the edits are stored.
+#[derive(Debug, Default)]
+pub struct Outcome {
+    pub body: String,
+    pub edits: Vec<Edit>,
+    /// The edits, for the audit log.
+    pub change: String,
+}
+
+pub type Answer<T = Outcome> = Result<T, ApiError>;
+
+impl From<Value> for Outcome {
+    fn from(body: Value) -> Self {
+        Self { body: body.to_string(), ..Self::default() }
+    }
+}
+
+impl Work<'_> {
+    pub fn run(&self) -> Answer {
+        use Operation::*;
+        let outcome: Outcome = match &self.request.operation {
+            Types => json!(Format::ALL).into(),
+            Contexts => json!(["."]).into(),
+            Schemas => self.schemas()?.into(),
+            ById(id) => self.by_id(*id)?.into(),
+            TextById(id) => text_of(&self.by_id(*id)?),
+            SubjectsOfId(id) => self.subjects_of(*id)?.into(),
+            VersionsOfId(id) => self.versions_of(*id)?.into(),
+            Subjects => self.subjects()?.into(),
+            Versions(subject) => self.versions(subject)?.into(),
+            Version(subject, which) => self.version(subject, *which)?.into(),
+            Text(subject, which) => text_of(&self.version(subject, *which)?),
+            Referrers(subject, which) => self.referrers(subject, *which)?.into(),
+            Lookup(subject) => self.lookup(subject)?.into(),
+            Register(subject) => self.register(subject)?,
+            Check(subject, which) => self.check_compatibility(subject, *which)?.into(),
+            DeleteSubject(subject) => self.delete_subject(subject)?,
+            DeleteVersion(subject, which) => self.delete_version(subject, *which)?,
+            Get(setting, subject) => self.setting(*setting, subject)?.into(),
+            Set(setting, subject) => self.set(*setting, subject)?,
+            Unset(setting, subject) => self.unset(*setting, subject)?,
+            Overview => self.overview()?.into(),
+            Decode => self.decode()?.into(),
+            Restore => self.restore()?,
+        };
+        if outcome.body.len() > ANSWER_BYTES_MAX { Err(too_much()) } else { Ok(outcome) }
+    }
+
+    pub fn stored(&self, id: u32) -> Answer<&Stored> {
+        self.registry.schema(id).ok_or_else(|| ApiError::no_schema(id))
+    }
+
+    /// The versions of a subject that are not deleted.
+    pub fn live(&self, subject: &str) -> impl DoubleEndedIterator<Item = (i32, Version)> {
+        self.registry.versions(subject).filter(|(_, version)| !version.deleted)
+    }
+
+    /// Whether any version with this schema is not deleted.
+    pub fn is_live(&self, id: u32) -> bool {
+        self.registry.uses(id).any(|(subject, number)| !self.is_deleted(subject, number))
+    }
+
+    pub fn is_deleted(&self, subject: &str, number: i32) -> bool {
+        self.registry.version(subject, number).is_none_or(|version| version.deleted)
+    }
+
+    pub fn find(&self, subject: &str, which: Which, with_deleted: bool) -> Answer<(i32, Version)> {
+        let counts = |version: &Version| with_deleted || !version.deleted;
+        let latest = self.registry.versions(subject).rfind(|(_, version)| counts(version));
+        let latest = latest.ok_or_else(|| ApiError::no_subject(subject))?;
+        let Which::Number(number) = which else { return Ok(latest) };
+        let version = self.registry.version(subject, number).filter(counts);
+        Ok((number, version.ok_or_else(|| ApiError::no_version(number))?))
+    }
+
+    /// Parses a schema whose references are known to exist.
+    pub fn parse(&self, definition: &Definition, budget: &mut Budget) -> Answer<Schema> {
+        let imports =
+            duramen_schemas::imports(definition, &mut |Reference { subject, version, .. }| {
+                let (_, version) = self.find(subject, Which::Number(*version), true)?;
+                Ok::<_, ApiError>(self.stored(version.id)?.definition.clone())
+            })?;
+        let bytes = definition.text.len() + imports.iter().map(|it| it.text.len()).sum::<usize>();
+        budget.spend(bytes / BYTES_PER_STEP + 100)?;
+        Ok(Schema::parse(definition.format, &definition.text, &imports)?)
+    }
+
+    pub fn check_writable(&self, subject: &str) -> Answer<()> {
+        if !matches!(self.registry.mode(subject), Mode::ReadOnly | Mode::ReadOnlyOverride) {
+            return Ok(());
+        }
+        Err(ApiError::not_permitted(format!("Subject {subject} is in read-only mode")))
+    }
+
+    /// Checks that there is room for one more entry, and for so many bytes.
+    pub fn check_room(&self, more_bytes: usize) -> Answer<()> {
+        let (entries, bytes) = self.registry.size();
+        if entries < ENTRIES_MAX && bytes + more_bytes <= BYTES_MAX {
+            return Ok(());
+        }
+        Err(ApiError::not_permitted(format!(
+            "the registry holds at most {ENTRIES_MAX} versions and settings, and {BYTES_MAX} bytes of schemas: \
+             make room with `duramen schema delete SUBJECT --permanent`"
+        )))
+    }
+}
+
+pub fn too_much() -> ApiError {
+    ApiError::new(
+        422,
+        format!("the answer has more than {ANSWER_BYTES_MAX} bytes: ask for less at once"),
+    )
+}
+
+fn text_of(shown: &Value) -> Outcome {
+    Outcome { body: shown["schema"].as_str().unwrap_or_default().into(), ..Outcome::default() }
+}

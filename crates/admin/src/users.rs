@@ -1,0 +1,68 @@
+//! Lists and changes users and their quotas, for all protocols. Their callers have checked the client's permission.
+
+use duramen_api::control::{Answering, ControlApi, ControlError};
+use duramen_frontends::cluster::audited;
+use duramen_frontends::net::authenticator::AuthContext;
+use duramen_metadata::cluster::{Outcome, QuotaChange, UserChange, Users};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// How long an answer waits until a change is in force on this node.
+const IN_FORCE_MAX: Duration = Duration::from_secs(2);
+/// When to ask again for a list that was not confirmed.
+const RETRY_AFTER: Duration = Duration::from_millis(250);
+
+/// Changes a user on a client's behalf within `time`. The audit log gets the name and the mechanisms, but no key.
+pub(crate) async fn change(
+    control: &dyn ControlApi,
+    auth: &AuthContext,
+    change: UserChange,
+    time: Duration,
+) -> Result<(), ControlError> {
+    let what = change.to_string();
+    in_force(control, auth, what, control.change_users(auth.on_behalf(), change), time).await
+}
+
+/// Changes a quota in the same way.
+pub(crate) async fn change_quota(
+    control: &dyn ControlApi,
+    auth: &AuthContext,
+    change: QuotaChange,
+    time: Duration,
+) -> Result<(), ControlError> {
+    // An invalid name or rate enters neither the controller's log nor the audit log.
+    change.check()?;
+    let what = change.to_string();
+    in_force(control, auth, what, control.change_quota(auth.on_behalf(), change), time).await
+}
+
+/// Audits a change, and waits until it is in force on this node.
+async fn in_force(
+    control: &dyn ControlApi,
+    auth: &AuthContext,
+    what: String,
+    answer: Answering<Outcome>,
+    time: Duration,
+) -> Result<(), ControlError> {
+    let late = || ControlError::Unknown {
+        message: "the deadline passed before the change was made; it may still be".into(),
+    };
+    audited(auth, what, answer, time, late).await?;
+    // A timeout is no error: the change is already made.
+    let _ = timeout(IN_FORCE_MAX, auth.until_users_in_force(control.users().generation)).await;
+    Ok(())
+}
+
+/// The users and quotas, once the controller's leader has confirmed within `time` that this node has missed no change.
+pub(crate) async fn confirmed(
+    control: &dyn ControlApi,
+    time: Duration,
+) -> Result<Arc<Users>, ControlError> {
+    timeout(time, control.confirm()).await.unwrap_or_else(|_| {
+        let message =
+            "the controller does not confirm this node's users and quotas: ask again".into();
+        Err(ControlError::Unavailable { message, retry_after: RETRY_AFTER })
+    })?;
+    Ok(control.users())
+}

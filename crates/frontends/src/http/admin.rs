@@ -1,0 +1,18 @@
+//! The interface to the administrative routes, which are in `duramen-admin`. Their requests pass the same check of
+//! permissions (`admit.rs`) as all others.
+
+use super::HttpLimits;
+use crate::backend::Backend;
+use axum::Router;
+use axum::extract::Request;
+use axum::response::Response;
+
+/// The administrative part of the HTTP port.
+pub trait AdminRoutes: Send + Sync {
+    /// Returns the routes. The router's fallback responds to all paths that the port has no route for.
+    fn router(&self, backend: &Backend, limits: &HttpLimits) -> Router;
+
+    /// Returns the file of the console that a request to `/` or below `/console/` asks for, if any. It is served without
+    /// authentication.
+    fn console_file(&self, request: &Request) -> Option<Response>;
+}
