@@ -57,7 +57,7 @@ pub mod tiering;
 mod transactions;
 mod tree;
 #[doc(hidden)]
-pub use duramen_frontends::{self as frontends, edge, net};
+pub use duramen_frontends::{self as frontends, net};
 #[doc(hidden)]
 pub use duramen_metadata::access;
 #[doc(hidden)]

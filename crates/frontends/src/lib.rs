@@ -1,5 +1,4 @@
-//! The front ends: gRPC, HTTP, Kafka and DNS, on the listeners of [`net`]; and [`edge`], an HTTP cache that is no part
-//! of a node. Internal to duramen.
+//! The front ends: gRPC, HTTP, Kafka and DNS, on the listeners of [`net`]. Internal to duramen.
 //!
 //! Front ends hold no state of the log. They check requests, pass them on through
 //! [`duramen_api::topics::Topics`] and [`duramen_api::partition::Partition`], and translate the answers.
@@ -8,11 +7,10 @@
 //! interface between the two crates.
 
 pub mod backend;
-mod cache;
+pub mod cache;
 mod calls;
 pub mod cluster;
 pub mod dns;
-pub mod edge;
 mod groups;
 pub mod grpc;
 pub mod http;

@@ -9,7 +9,7 @@ use duramen_commands::support::path::path;
 use duramen_commands::support::shape::Shape;
 use duramen_commands::support::table::{align, time_ms};
 use duramen_commands::{Class, Failure, block_on};
-use duramen_frontends::edge::{CacheListing, Edge, LIST_PATH};
+use duramen_edge::{CacheListing, Edge, LIST_PATH};
 use duramen_frontends::net::drain::Drain;
 use duramen_frontends::net::listener::listen;
 use duramen_http_client::{Origin, OriginError};

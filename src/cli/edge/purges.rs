@@ -10,7 +10,7 @@ use duramen_client::{
 };
 use duramen_commands::support::stdout;
 use duramen_commands::{Class, ClusterAddress, Failure};
-use duramen_frontends::edge::Edge;
+use duramen_edge::Edge;
 use duramen_model::{Clock, Offset, Record, SystemClock, TopicName};
 use http::Uri;
 use slog::{Logger, info, warn};

@@ -3,7 +3,7 @@
 use ::http::header::{FORWARDED, HOST, HeaderName, HeaderValue};
 use ::http::request::Parts;
 use ::http::{Request, Uri};
-use duramen_frontends::edge::fuzz::{forward, redirect};
+use duramen_edge::fuzz::{forward, redirect};
 use std::net::{IpAddr, Ipv4Addr};
 
 const KINDS: u8 = 3;

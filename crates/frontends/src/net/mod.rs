@@ -4,7 +4,7 @@
 mod acceptor;
 pub mod authenticator;
 pub mod bound_socket;
-pub(crate) mod browser;
+pub mod browser;
 pub mod call_limit;
 mod certificate_watch;
 pub mod connections;

@@ -4,8 +4,8 @@ use super::Edge;
 use super::forwarded::{X_FORWARDED_FOR, add_forwarding_headers};
 use super::headers::{Conditions, normalise, remove_hop_by_hop};
 use super::stored::{CacheRequest, Reuse};
-use crate::net::browser::uses_foreign_name;
 use bytes::Bytes;
+use duramen_frontends::net::browser::uses_foreign_name;
 use duramen_http_client::Body;
 use http::header::{
     CONTENT_LENGTH, CONTENT_TYPE, FORWARDED, HeaderMap, HeaderName, HeaderValue, IF_MATCH,

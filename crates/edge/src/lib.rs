@@ -20,7 +20,7 @@ mod serve;
 mod stored;
 mod variants;
 
-use crate::cache::Cache;
+use duramen_frontends::cache::Cache;
 use duramen_http_client::Origin;
 use duramen_model::{Clock, LogThrottle};
 use parking_lot::Mutex;

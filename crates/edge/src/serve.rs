@@ -1,8 +1,8 @@
 //! The connections of an edge.
 
 use super::Edge;
-use crate::net::drain::Drain;
-use crate::net::listener::{Admitted, Listener};
+use duramen_frontends::net::drain::Drain;
+use duramen_frontends::net::listener::{Admitted, Listener};
 use http_body_util::BodyExt;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;

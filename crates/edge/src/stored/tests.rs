@@ -1,7 +1,7 @@
 //! Tests of when a stored answer may be kept and reused.
 
 use super::*;
-use crate::edge::variants::{ANSWERS_MAX, VARIANTS_MAX, Variants};
+use crate::variants::{ANSWERS_MAX, VARIANTS_MAX, Variants};
 use http::Request;
 use std::time::UNIX_EPOCH;
 
