@@ -5,7 +5,7 @@ default: verify
 # Format, lints, tests, documentation, dependencies.
 verify:
     cargo fmt --check
-    cargo clippy --all-targets --locked -- -D warnings
+    cargo clippy --workspace --all-targets --locked -- -D warnings
     cargo test --locked
     RUSTDOCFLAGS="-D warnings" cargo doc --no-deps --locked
     cargo deny check bans licenses sources

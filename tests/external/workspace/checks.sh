@@ -24,6 +24,7 @@ check_protos() {
   done < <(find proto -name '*.proto' | sort)
   [ "$count" -gt 0 ] || fail "there are no proto files below proto/"
   echo "$count proto files compile with $(protoc --version)"
+  cargo run --locked --quiet -p duramen-protogen --example generate -- --check
 }
 
 check_dependencies() {
