@@ -1,12 +1,12 @@
 //! The schema registry on this node. Its internal topic is created with the first change.
 
 use super::hosts::{Hosts, NotCreated, Place};
-use crate::backup::restore::TERM_STEP;
 use crate::replicas::topics::NodeTopics;
 use crate::tree::task;
 use duramen_api::control::ControlError;
 use duramen_api::schemas::{Answering, Edit, Registry, SERVICE, SchemasApi, SchemasError};
 use duramen_api::topics::TopicsApi;
+use duramen_model::TERM_STEP;
 use duramen_model::{Clock, SCHEMAS_SINCE, TopicId, TopicName};
 use duramen_services::host::{NotServed, ServiceHandle};
 use duramen_services::schemas::{Answer, Request, Schemas};

@@ -1,7 +1,6 @@
 //! The catalogue of the new cluster. Pure.
 
 use super::RestoreError;
-use crate::hosting::groups;
 use duramen_api::schemas;
 use duramen_metadata::cluster::{
     Catalogue, Command, GroupMembers, Node, NodeState, PROTOCOL, Placement, Replica, ReplicaState,
@@ -9,6 +8,7 @@ use duramen_metadata::cluster::{
 };
 use duramen_model::{FIRST_TOPIC, NodeId, Offset, ReplicaId, Term, TopicName};
 use duramen_ops::build_info;
+use duramen_services::groups;
 use duramen_services::transactions;
 use std::collections::BTreeMap;
 

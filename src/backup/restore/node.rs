@@ -9,13 +9,13 @@ use super::{
     LoweredPosition, OnProgress, RestoreError, Restored, RestoredAccess, RestoredPartition,
 };
 use crate::backup::SettingsAccess;
-use crate::hosting::groups;
 use crate::log::disk::{Disk, RealDisk};
 use crate::replicas::files::{CONTROLLER, PARTITIONS};
 use crate::security::set_mark;
 use duramen_metadata::cluster::{Catalogue, CatalogueRecord, INTERNAL, Users};
 use duramen_model::{Clock, GroupId, Offset, Record, ReplicaId, SystemClock, Term, TopicName};
 use duramen_ops::data_dir::{Cluster, DataDir, FORMAT_VERSION, ReplicaRecord, Replicas};
+use duramen_services::groups;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::Path;

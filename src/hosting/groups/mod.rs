@@ -25,7 +25,7 @@ use duramen_metadata::cluster::{Catalogue, INTERNAL_SINCE, Topic};
 use duramen_model::{
     ASSIGNMENT_EPOCHS_SINCE, Clock, GroupId, NodeId, Term, TopicId, TopicName, USERS_SINCE,
 };
-pub(crate) use duramen_services::groups::SERVICE;
+use duramen_services::groups::SERVICE;
 use duramen_services::groups::{
     Answer, Groups, NAMES, Options, PARTITIONS, Request, TopicList, Topics, TopicsVersion,
     partition_of_group,
