@@ -1,8 +1,8 @@
 //! The actors: one file or folder each, with its messages, handlers and restart policy. They are thin
-//! on purpose: pure cores such as `raft` make the decisions, and a pool of threads does the work that blocks.
+//! on purpose: pure cores such as [`crate::raft`] make the decisions, and a pool of threads does the work that blocks.
 //!
-//! A partition has a `log` actor and a [`raft`] actor, and the state that both publish
-//! ([`published`]). Front ends use it by its handle ([`handle`]), through the traits of [`duramen_api`].
+//! Start with the two actors of a partition, [`raft`] and [`log`]. What they publish, and the handle by which front
+//! ends use them, is in [`crate::partition`].
 
 /// As `mail!`, for a message whose name in taps, metrics and fault injection is not that of its type.
 /// Also implements `Debug` under that name, because taps show it.

@@ -3,6 +3,9 @@
 //! `create` is a client of the nodes: it holds them, takes a consistent cut, copies the records up to it as cold
 //! files, and writes the [`Manifest`] last. A backup exists only once that is stored. `kafka/` does the same with Apache
 //! Kafka as the source. `into_cluster/` brings topics back, and `follow.rs` keeps a local copy of the newest backup.
+//!
+//! Start with `create.rs`. `node/` is what a node does for that client, and [`restore`] builds the data directory of a
+//! new cluster.
 
 mod base;
 mod check;

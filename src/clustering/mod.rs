@@ -1,5 +1,8 @@
 //! Connects the controller, the replicators and gossip, and applies the node's membership of
 //! a cluster to its data directory and its tree.
+//!
+//! Start with [`Cluster`]. `controller.rs`, `peers.rs` and `membership.rs` each add one kind of actor to the tree, and
+//! `handover.rs` gives leadership away before the node stops.
 
 pub(crate) mod advertise;
 mod calls;

@@ -1,8 +1,9 @@
 //! Decides what becomes of a replica's old records: passes, copies of a leader's cold files, uploads to the store,
 //! deletions there, and how they all wait for backups. Pure: events in, commands out.
 //!
-//! The log actor runs it, because its commands need one order with the log's appends and resets. After each event the
-//! actor publishes a copy, from which readers and reports answer.
+//! The log actor runs it (`runner/`), because its commands need one order with the log's appends and resets. After each
+//! event the actor publishes a copy, from which readers and reports answer. The part that decides about the store is in
+//! [`crate::tiering`].
 
 mod copies;
 mod events;

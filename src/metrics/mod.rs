@@ -1,5 +1,7 @@
 //! All metrics of a node at one moment: counters, and what its parts know anyway. Asks no
 //! actor, so it answers even while a shard hangs.
+//!
+//! Start with [`NodeMetrics`]. Tiering, transactions, groups and queues keep their metrics in their own folders.
 
 pub(crate) mod cluster;
 mod compaction;

@@ -1,35 +1,8 @@
-//! Joins the other modules into a node. With `running.rs` this file is the in-process API; the binary is a thin
+//! A node in this process: [`Node::start`] builds it from its settings, and [`Node`] is its API. The binary is a thin
 //! `main` on top.
 //!
-//! | folder | what it wires |
-//! |---|---|
-//! | `start/` | builds all parts from the settings, and what they share |
-//! | `partitions/` | the replicas on this node, which follow the catalogue |
-//! | `integrity/` | checks of their files for damage |
-//! | `cluster/` | the controller, the replicators and gossip |
-//! | `access/` | the access policy, the audit log and the certificates |
-//! | `services/` | consumer groups, the work queue and the directory |
-//! | `ports/` | the front ends |
-//! | `metrics/` | metrics, alerts and explanations |
-//! | `mirror/` | the mirror role |
-//! | `restore/` | builds a data directory from a backup or a survivor, and replicas from uploads |
-//!
-//! ```text
-//! node                         one-for-one, then quarantine; a vital part ends the process
-//! ├─ shards                    one-for-one, then quarantine: lend shards 1 and up to connections
-//! ├─ plugins                   one-for-one, then quarantine: a process each (control thread)
-//! ├─ partitions                one-for-one
-//! │  └─ log/0 …                one-for-all, then quarantine: log ─ raft      (any shard)
-//! ├─ controller, replicators, audit, alerts: see ARCHITECTURE.md
-//! ├─ access                    vital: applies the catalogue's policy        (control thread)
-//! ├─ queues                    the work queue                               (shard 0)
-//! ├─ planter                   vital: starts and stops partitions           (control thread)
-//! ├─ tombstones                asks other replicas which ones may expire    (control thread)
-//! ├─ condition                 notices a stalled disk or a failed port      (control thread)
-//! ├─ housekeeping              retention and checkpoints                    (control thread)
-//! ├─ membership                one-for-one: gossip                          (control thread)
-//! └─ frontends                 one-for-one: grpc (vital), kafka, dns on shard 0; http (control thread)
-//! ```
+//! `start/` builds the supervision tree from the other modules of the crate, and `running.rs` has the methods of a
+//! running node. `ARCHITECTURE.md` shows the tree, with the code of each part.
 
 mod housekeeping;
 mod running;

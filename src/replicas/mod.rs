@@ -1,5 +1,8 @@
 //! The replicas of this node, and how they follow the catalogue. A replica is recorded before anything is
 //! written to its log. After a restart the recorded replicas start before the node has heard from others.
+//!
+//! Start with `partition.rs`, which adds one replica to the supervision tree. `reconcile.rs` is the task that follows
+//! the catalogue, and `topics.rs` shows all topics to the front ends.
 
 mod changes;
 mod cold_plan;

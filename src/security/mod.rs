@@ -6,6 +6,9 @@
 //! node that joins a cluster. Any other member may have missed `acl on`: it holds clients back until its catalogue is
 //! current, but only for [`START_HOLD_MAX`], because an open cluster serves reads without a majority. A node that is cut
 //! off from the controller's leader denies after `access.stale_after`, because its policy may be out of date.
+//!
+//! The rules themselves are in [`duramen_metadata::access`]. `certificates.rs` reloads the node's certificates, and
+//! `audit.rs` copies its audit log to a topic.
 
 pub(crate) mod audit;
 pub(crate) mod certificates;

@@ -19,7 +19,7 @@ Without options it runs the scripts of regressions.rs, and those of bugs.rs also
   --alone           ... and no other, on three nodes without TLS
   --faults LIST     draws only these kinds of fault: Kill,SlowDisk
   --regression NAME runs this script of regressions.rs instead of a drawn plan
-  --bug NAME        injects a bug of crates/state/src/injected.rs, and stops at the first seed that fails
+  --bug NAME        injects a bug of crates/metadata/src/injected.rs, and stops at the first seed that fails
   --bugs [LIST]     runs the test of each bug in bugs.rs, or of these, until it finds the bug (default: --seeds 1-200)
 with --seed:
   --shrink          drops faults and workloads while the same rule breaks

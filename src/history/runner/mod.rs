@@ -1,8 +1,10 @@
 //! Carries out what [`crate::history`] decides about a replica's old records.
 //!
-//! The log actor runs the state machine ([`runner`]). The node's [`Compactor`] runs passes ([`pass`]). Passes and
-//! copies ([`copy`]) only write files that are not listed. The list changes in jobs of the log alone ([`list`]), so in
-//! one order with the log's own changes. [`crate::actors::tiering`] makes the requests to the store.
+//! Start with [`log_actor`], where the log actor runs the state machine. It calls two other actors ([`calls`]):
+//! [`crate::actors::compactor`] runs passes ([`pass`]), and [`crate::actors::tiering`] makes the requests to the store.
+//!
+//! Passes and copies ([`copy`]) only write files that are not listed. The list changes in jobs of the log alone
+//! ([`list`]), so in one order with the log's own changes.
 
 mod calls;
 mod context;

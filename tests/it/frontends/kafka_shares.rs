@@ -1,5 +1,5 @@
 //! Share groups on real nodes: what is read for the locks, and what operators see. The coordinator's own tests are in
-//! `crates/state`, and `.ci/check kafka-shares` has real clients.
+//! `crates/services`, and `.ci/check kafka-shares` has real clients.
 
 use super::kafka::Client;
 use super::kafka_groups::{group, metadata, topic};

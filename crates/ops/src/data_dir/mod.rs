@@ -7,9 +7,9 @@
 //! NODE           the node's id, written once
 //! CLUSTER        the node's cluster and its number there; written once, after all that a member needs
 //! MIRROR         what a mirror copies, written once; a mirror has no CLUSTER
-//! ACCESS         exists while access control is on (node/access/)
+//! ACCESS         exists while access control is on (security/)
 //! BALLAST        holds disk space for the day when another program fills the disk (log/space/)
-//! REVOKED        a copy of the revocation lists in force, if there are any (node/access/)
+//! REVOKED        a copy of the revocation lists in force, if there are any (security/)
 //! replicas.json  the replicas assigned to the node, each written before its first data
 //! ports.json     where a running node listens; exists from readiness to the stop
 //! crash/         crash reports, limited in number and size (ops/crash/)

@@ -332,7 +332,7 @@ pub struct ShareRequest {
     pub cluster_id: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub group: ::prost::alloc::string::String,
-    /// `Relayed` of crates/state/src/api/groups/share/relayed.rs.
+    /// The `Relayed` from crates/api/src/groups/share/relayed.rs.
     #[prost(bytes = "bytes", tag = "3")]
     pub json: ::prost::bytes::Bytes,
 }

@@ -1,5 +1,5 @@
 //! The released field `troubles`: what keeps a group from progressing at one moment. Pure. Findings, which also consider
-//! its history, are made in `api::lag`.
+//! its history, are made in `duramen_api::lag`.
 
 use crate::cluster::named;
 use duramen_api::groups::{DescribedGroup, GroupState};
