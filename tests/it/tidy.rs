@@ -4,24 +4,160 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// A folder, with names that no path in its code may contain. `ARCHITECTURE.md` gives the reasons.
-const BORDERS: [(&str, &[&str]); 13] = [
-    ("src/log", &["raft", "actors", "node", "observe", "api", "wire", "actix", "tokio"]),
-    ("src/history", &["raft", "actors", "node", "observe", "wire", "actix", "tokio"]),
-    ("src/raft", &["log", "actors", "node", "observe", "api", "wire", "actix", "tokio"]),
-    (
-        "src/actors",
-        &["node", "frontends", "services", "net", "ops::settings", "access", "tonic", "memmap2"],
-    ),
-    ("src/node", &["testing", "edge", "tonic"]),
-    ("src/cli", &["testing", "frontends", "raft"]),
-    ("crates/state/src/access", &["cluster", "api", "services"]),
-    ("crates/state/src/cluster", &["api", "services"]),
-    ("crates/state/src/api", &["services"]),
-    ("crates/frontends", &["services"]),
-    ("crates/frontends/src/net", &["api", "grpc", "kafka", "dns", "edge"]),
-    ("crates/frontends/src/edge", &["duramen_state", "grpc", "kafka", "dns"]),
-    ("crates/ops", &["cluster", "api", "services"]),
+/// Code that must not use certain modules or crates. `ARCHITECTURE.md` gives the reasons.
+struct Border {
+    /// Folders and files, from the top of the repository.
+    places: &'static [&'static str],
+    /// Parts of those places to which the rule does not apply.
+    exceptions: &'static [&'static str],
+    /// `crate::NAME` for a module of the same crate, or a path that begins with another crate's name.
+    forbidden: &'static [&'static str],
+}
+
+const BORDERS: &[Border] = &[
+    // The log and the state machines are plain libraries, without actors or a runtime.
+    Border {
+        places: &[
+            "src/log",
+            "src/raft",
+            "src/history",
+            "src/tiering/state.rs",
+            "src/tiering/plan.rs",
+            "src/tiering/turn.rs",
+            "src/tiering/status.rs",
+            "src/tiering/listing.rs",
+            "src/tiering/object.rs",
+        ],
+        exceptions: &["src/history/runner"],
+        forbidden: &[
+            "crate::actors",
+            "crate::partition",
+            "crate::replicas",
+            "crate::diagnosis",
+            "crate::transactions",
+            "crate::tree",
+            "duramen_observe",
+            "duramen_client",
+            "actix",
+            "tokio",
+        ],
+    },
+    Border {
+        places: &["src/log", "src/raft"],
+        exceptions: &[],
+        forbidden: &["crate::history", "crate::tiering", "duramen_api"],
+    },
+    Border {
+        places: &["src/log", "src/history", "src/tiering"],
+        exceptions: &[],
+        forbidden: &["crate::raft"],
+    },
+    Border { places: &["src/raft"], exceptions: &[], forbidden: &["crate::log"] },
+    // The engine knows nothing of clients' protocols, services, settings or the parts that start it.
+    Border {
+        places: &[
+            "src/log",
+            "src/raft",
+            "src/actors",
+            "src/partition",
+            "src/history",
+            "src/tiering",
+            "src/transactions",
+            "src/diagnosis/explain",
+            "src/diagnosis/observer",
+        ],
+        exceptions: &[
+            "src/transactions/coordinator.rs",
+            "src/transactions/markers.rs",
+            "src/transactions/metrics.rs",
+            "src/transactions/pause.rs",
+            "src/transactions/watch.rs",
+        ],
+        forbidden: &[
+            "crate::backup",
+            "crate::clustering",
+            "crate::hosting",
+            "crate::integrity",
+            "crate::metrics",
+            "crate::mirror",
+            "crate::ports",
+            "crate::replicas",
+            "crate::security",
+            "duramen_admin",
+            "duramen_frontends",
+            "duramen_services",
+            "duramen_ops::settings",
+            "duramen_metadata::access",
+        ],
+    },
+    Border { places: &["src"], exceptions: &["src/log"], forbidden: &["memmap2"] },
+    // `node` builds everything else, and only the binary and tests use it.
+    Border {
+        places: &["src"],
+        exceptions: &["src/node", "src/cli", "src/testing"],
+        forbidden: &["crate::node"],
+    },
+    Border {
+        places: &["src"],
+        exceptions: &["src/testing", "src/backup/tests.rs"],
+        forbidden: &["crate::testing"],
+    },
+    Border {
+        places: &["src"],
+        exceptions: &["src/cli", "src/testing", "src/lib.rs"],
+        forbidden: &["duramen_edge"],
+    },
+    Border {
+        places: &["src"],
+        exceptions: &["src/backup", "src/cli", "src/testing"],
+        forbidden: &["tonic"],
+    },
+    Border {
+        places: &["src/cli"],
+        exceptions: &[],
+        forbidden: &["crate::raft", "duramen_frontends::grpc", "duramen_frontends::kafka"],
+    },
+    // Re-exports are for users of the library. Here they would make other crates look local.
+    Border {
+        places: &["src"],
+        exceptions: &[],
+        forbidden: &[
+            "crate::access",
+            "crate::api",
+            "crate::cluster",
+            "crate::edge",
+            "crate::frontends",
+            "crate::guards",
+            "crate::model",
+            "crate::net",
+            "crate::observe",
+            "crate::ops",
+            "crate::services",
+            "crate::supervision",
+            "crate::wire",
+        ],
+    },
+    Border {
+        places: &["crates/metadata/src/access"],
+        exceptions: &[],
+        forbidden: &["crate::cluster"],
+    },
+    Border { places: &["crates/ops"], exceptions: &[], forbidden: &["duramen_metadata::cluster"] },
+    Border {
+        places: &["crates/frontends/src/net"],
+        exceptions: &[],
+        forbidden: &["duramen_api", "crate::grpc", "crate::kafka", "crate::dns"],
+    },
+    Border {
+        places: &["crates/edge"],
+        exceptions: &[],
+        forbidden: &[
+            "duramen_frontends::grpc",
+            "duramen_frontends::kafka",
+            "duramen_frontends::dns",
+            "duramen_frontends::http",
+        ],
+    },
 ];
 
 #[derive(Debug)]
@@ -57,27 +193,38 @@ fn collect(directory: &Path, found: &mut Vec<Source>) {
     }
 }
 
-/// Whether a line of code has a path that begins with `name`, from the top of its own crate or of another.
+/// Whether a line of code has a path that begins with `name`. The binary's `duramen::` counts as `crate::`.
 fn names(line: &str, name: &str) -> bool {
     let code = line.split("//").next().unwrap_or_default();
     let mut paths = code.split(|c: char| !c.is_alphanumeric() && c != '_' && c != ':');
     paths.any(|path| {
-        let inside = ["crate::", "duramen::", "duramen_state::"].map(|top| path.strip_prefix(top));
-        let begins = |path: &str| path.strip_prefix(name).is_some_and(|r| r.starts_with("::"));
-        let is_crate = ["actix", "tokio", "tonic", "memmap2", "duramen_state"].contains(&name);
-        is_crate && begins(path) || inside.into_iter().flatten().any(|p| p == name || begins(p))
+        let rest = match (path.strip_prefix("duramen::"), name.strip_prefix("crate::")) {
+            (Some(path), Some(name)) => path.strip_prefix(name),
+            _ => path.strip_prefix(name),
+        };
+        // A single word may be a variable, or part of a text.
+        rest.is_some_and(|rest| rest.starts_with("::") || rest.is_empty() && name.contains("::"))
     })
 }
 
 #[test]
 fn modules_keep_their_borders() {
-    assert!(names("use crate::log::Log;", "log") && names("x(tokio::spawn)", "tokio"));
-    assert!(!names("use crate::logger; // crate::log::Log", "log"));
-    let (sources, mut wrong) = (sources(), Vec::new());
-    for (folder, forbidden) in BORDERS {
-        assert!(root().join(folder).is_dir(), "{folder}");
-        for source in sources.iter().filter(|source| source.path.starts_with(folder)) {
-            let crosses = |line: &&str| forbidden.iter().any(|name| names(line, name));
+    assert!(names("use crate::log::Log;", "crate::log"));
+    assert!(names("use duramen::log;", "crate::log"));
+    assert!(names("x(tokio::spawn)", "tokio"));
+    assert!(!names("use crate::logger; // crate::log::Log", "crate::log"));
+    let sources = sources();
+    let mut wrong = Vec::new();
+    for border in BORDERS {
+        for place in border.places.iter().chain(border.exceptions) {
+            assert!(root().join(place).exists(), "{place}");
+        }
+        for source in &sources {
+            let is_in = |places: &[&str]| places.iter().any(|place| source.path.starts_with(place));
+            if !is_in(border.places) || is_in(border.exceptions) {
+                continue;
+            }
+            let crosses = |line: &&str| border.forbidden.iter().any(|name| names(line, name));
             let lines = source.text.lines().filter(crosses);
             wrong.extend(lines.map(|line| format!("{}: {line}", source.path.display())));
         }
