@@ -13,8 +13,9 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 
-from diagnose import Json, ToolError, Tools, causes
 from mcp import Client, MCPError, StdioServerParameters
+
+from diagnose import Json, ToolError, Tools, causes
 
 PATIENCE_SECONDS = 120
 PASSWORD = "a password of the test"
