@@ -67,6 +67,11 @@ impl Cli {
                 Ok(Self { command: None, serve: *serve })
             }
             None => Ok(Self { command: None, serve: serve::ServeArgs::default() }),
+            // Without a command, the flags are those of `serve`.
+            Some(first) if first.as_encoded_bytes().starts_with(b"-") => match parsed_alone(args) {
+                Some(serve) => Ok(Self { command: None, serve }),
+                None => parsed(args),
+            },
             Some(_) => match data_command(&args[1..]) {
                 Some(command) => {
                     Ok(Self { command: Some(command), serve: serve::ServeArgs::default() })

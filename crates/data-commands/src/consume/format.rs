@@ -5,7 +5,6 @@ use super::decode::Decodings;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use duramen_model::{Offset, Payload, Record, escape};
-use duramen_ops::logger::rfc3339;
 use duramen_schemas::Decoded;
 use serde::Serialize;
 use std::io::Write;
@@ -218,7 +217,7 @@ impl Piece {
             Self::Key => push_bytes(output, bytes_of(&record.key), for_terminal),
             Self::Value => push_bytes(output, bytes_of(&record.value), for_terminal),
             Self::TimestampMs => number(output, record.timestamp.0.into()),
-            Self::TimestampText => output.extend_from_slice(rfc3339(record.timestamp).as_bytes()),
+            Self::TimestampText => output.extend_from_slice(record.timestamp.rfc3339().as_bytes()),
             Self::ValueBytes => number(output, bytes_of(&record.value).len() as i128),
             Self::KeyBytes => number(output, bytes_of(&record.key).len() as i128),
             Self::Headers => {
@@ -279,7 +278,7 @@ fn push_row(output: &mut Vec<u8>, place: RecordPosition, record: &Record, for_te
         piece.write(output, place, record, for_terminal);
         output.push(b',');
     }
-    let time = rfc3339(record.timestamp);
+    let time = record.timestamp.rfc3339();
     for cell in [Some(time.as_bytes()), record.key.as_deref(), record.value.as_deref()] {
         csv::push_cell(output, cell, for_terminal);
         output.push(b',');
