@@ -36,9 +36,9 @@ pub mod tiering;
 
 // Released programs use these paths.
 #[doc(hidden)]
-pub use crate::diagnosis::{explain, observer};
+pub use crate::diagnosis::{explain, observer, service_failures};
 #[doc(hidden)]
-pub use crate::partition::{gather, groups, handle, peers, published};
+pub use crate::partition::{gather, groups, handle, peers, published, table};
 #[doc(hidden)]
 pub use duramen_api::{
     addresses, control, leadership, partition, presence, readers, readiness, topics,

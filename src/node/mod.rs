@@ -13,6 +13,8 @@ pub use crate::backup::restore;
 pub use crate::clustering::{controller, peers};
 pub use crate::mirror::MirrorPlan;
 #[doc(hidden)]
+pub use crate::ports;
+#[doc(hidden)]
 pub use crate::replicas::ReconcileError as PlantError;
 pub use crate::replicas::{Partitions, ReconcileError};
 pub use crate::tree::{NodeError, Trace};
@@ -24,7 +26,6 @@ use crate::actors::replicator::Peers;
 use crate::clustering::ClusterHome;
 use crate::clustering::handover::HandOver;
 use crate::log::disk::{Disk, PatientDisk, RealDisk};
-use crate::ports;
 use crate::security::certificates::Certificates;
 use arc_swap::ArcSwapOption;
 use duramen_api::observe::ObserveApi;
