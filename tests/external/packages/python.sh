@@ -4,8 +4,9 @@
 source tests/external/lib.sh
 find_program
 make_work_directory
-# The package has no dependencies, so its tests get an environment with nothing but pytest.
-python_environment "$work/env" -c tests/external/packages/python/requirements.txt pytest
+# The package has no dependencies, so its tests get an environment with only the two tools that they run.
+mapfile -t pins < <(grep -E '^(mypy|pytest)==' tests/external/requirements.txt)
+python_environment "$work/env" --no-compile "${pins[@]}"
 python_tools
 
 pip wheel --quiet --no-index --no-build-isolation --wheel-dir "$work" ./clients/python
