@@ -7,6 +7,8 @@ use crate::refusal::Refusal;
 use duramen_api::queue::{ListCursor, ListRequest, MessageRef, QueueError, Sweep};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::Action;
+use duramen_model::DetailedReason;
+use duramen_model::released_texts::MESSAGE;
 
 /// Steps without a message that one request for a list makes. The client then continues by itself.
 const LIST_STEPS_MAX: usize = 32;
@@ -122,7 +124,8 @@ impl QueueRoute {
         let id = message_id(&request.id)?;
         if let Some(named) = named.filter(|named| named.id != id.namespace()) {
             let name = named.name;
-            return Err(Refusal::not_found(format!("message {id} is not of the namespace {name}")));
+            let message = format!("{MESSAGE}{id} is not of the namespace {name}");
+            return Err(Refusal::not_found(message).because(DetailedReason::QueueMessage));
         }
         let found = self.confirmed(|| self.queue.namespace_of(id)).await?;
         let scope = client.scope(Action::Consume, found.ok_or(QueueError::UnknownMessage(id))?)?;

@@ -85,7 +85,8 @@ impl Refusal {
         Self { detailed_reason: Some(reason), ..self }
     }
 
-    /// Adds the case of an error whose released type keeps it only in the message.
+    /// Adds the case of an error whose released type keeps it only in the message. `Forbidden` is never a candidate:
+    /// its text cannot be told from a missing permission for a name that contains `": "`.
     fn recognised_among(self, candidates: &[DetailedReason]) -> Self {
         Self { detailed_reason: released_texts::recognise(&self.message, candidates), ..self }
     }
@@ -312,7 +313,6 @@ impl From<ProduceError> for Refusal {
             DetailedReason::Plugin,
             DetailedReason::RecordTooLarge,
             DetailedReason::MissingPermission,
-            DetailedReason::Forbidden,
         ]);
         Self { retry_after, definite, leader, fault, ..refusal }
     }
@@ -466,7 +466,6 @@ impl From<ControlError> for Refusal {
             DetailedReason::UnknownQuota,
             DetailedReason::UnknownAcl,
             DetailedReason::MissingPermission,
-            DetailedReason::Forbidden,
         ]);
         refusal.definite = !matches!(error, ControlError::Unknown { .. });
         if let ControlError::Unavailable { retry_after, .. } = error {
@@ -511,7 +510,6 @@ impl From<GroupError> for Refusal {
             GroupError::Denied(_) => refusal.recognised_among(&[
                 DetailedReason::SubscriptionDenied,
                 DetailedReason::MissingPermission,
-                DetailedReason::Forbidden,
             ]),
             _ => refusal,
         }

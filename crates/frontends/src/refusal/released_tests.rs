@@ -119,6 +119,12 @@ fn released_programs_recognise_errors_of_groups_and_the_queue() {
 }
 
 #[test]
+fn a_colon_in_the_name_of_a_group_does_not_mean_that_no_acl_helps() {
+    let denied = GroupError::Denied("ada not permitted to consume to group:team: a".into());
+    assert_eq!(detailed_reason(&Refusal::from(denied).into()), None);
+}
+
+#[test]
 fn an_older_leader_sends_no_code_and_its_text_is_passed_on() {
     let message = "there is no such namespace: `duramen queue namespace create NAME` makes one";
     let metadata = HashMap::from([("definite".to_owned(), "true".to_owned())]);
