@@ -140,9 +140,9 @@ impl CompactorActor {
     }
 
     fn start_next(&mut self, fence: OwnedMutexGuard<()>, context: &Context<Self>) {
-        // Skips the requests of log actors that have ended.
-        let mut requests = std::iter::from_fn(|| self.queue.pop_front());
-        let Some(request) = requests.find(|request| request.reply.is_awaited()) else { return };
+        // A pass whose log has ended gets a thread too, and ends at once. It may hold the last references to the files
+        // of a deleted partition, and closing those can block.
+        let Some(request) = self.queue.pop_front() else { return };
         // The thread gets the request only once it exists, so that the reply is still here if it cannot be started.
         let (sender, receiver) = sync_channel::<PassThread>(1);
         let started = std::thread::Builder::new().name("duramen-compact".into()).spawn(move || {
@@ -172,10 +172,17 @@ impl Actor for CompactorActor {
 }
 
 impl Drop for CompactorActor {
-    /// Cancels the running pass. Its thread still sends the reply.
+    /// Cancels the running pass, whose thread still sends the reply, and drops the replies of the queued ones.
     fn drop(&mut self) {
         if let Some(cancel) = &self.last_cancel {
             cancel.store(true, Ordering::SeqCst);
+        }
+        let tasks: Vec<PassTask> = self.queue.drain(..).map(|request| request.task).collect();
+        // Closing the files that the tasks hold can block.
+        if !tasks.is_empty()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            runtime.spawn_blocking(move || drop(tasks));
         }
     }
 }

@@ -9,6 +9,9 @@ use std::time::Duration;
 
 /// The pause after a pass that changed nothing.
 const PAUSE: Duration = Duration::from_secs(10);
+/// The pause after the compactor has rejected a pass. It is short, because another try costs little, and because copies
+/// of cold files wait for it too.
+const RETRY_AFTER_REJECTION: Duration = Duration::from_secs(2);
 
 /// What the open log does at a housekeeping, in this order.
 #[derive(Debug, Clone, Copy, Default)]
@@ -82,6 +85,10 @@ pub enum PassOutcome {
         has_changed: bool,
     },
     Failed(Trouble),
+    /// The compactor ended while the pass was queued.
+    Dropped,
+    /// The compactor is out of service.
+    Rejected(Trouble),
 }
 
 #[derive(Debug, Clone)]
@@ -333,19 +340,25 @@ impl History {
         out: &mut Vec<Command>,
     ) {
         let Some(pass) = self.pass.take() else { return };
-        let (has_ended, has_changed) = match outcome {
+        let (has_ended, needs_pause) = match outcome {
             PassOutcome::Finished { took, has_changed } => {
                 self.status.passes += 1;
                 (self.status.last_pass, self.status.last_pass_took) = (Some(facts.wall), took);
-                (true, has_changed)
+                (true, !has_changed)
             }
-            PassOutcome::Abandoned { has_changed } => (false, has_changed),
+            PassOutcome::Abandoned { has_changed } => (false, !has_changed),
             PassOutcome::Failed(trouble) => {
                 self.failed(trouble, facts.now);
-                (true, true)
+                (true, false)
+            }
+            PassOutcome::Dropped => (false, false),
+            PassOutcome::Rejected(trouble) => {
+                self.failed(trouble, facts.now);
+                self.retry_at = facts.now + RETRY_AFTER_REJECTION;
+                (true, false)
             }
         };
-        if !has_changed {
+        if needs_pause {
             self.pause_until = facts.now + PAUSE;
         }
         if pass.is_requested && has_ended {

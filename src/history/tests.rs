@@ -193,7 +193,11 @@ impl World {
 
     fn pass_outcome(&mut self) -> PassOutcome {
         match self.history.may_list() {
-            true if self.fault(5) => PassOutcome::Failed(Self::trouble()),
+            true if self.fault(5) => match self.chance.below(3) {
+                0 => PassOutcome::Failed(Self::trouble()),
+                1 => PassOutcome::Rejected(Self::trouble()),
+                _ => PassOutcome::Dropped,
+            },
             true => PassOutcome::Finished { took: Duration::ZERO, has_changed: true },
             false => PassOutcome::Abandoned { has_changed: false },
         }

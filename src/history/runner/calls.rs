@@ -17,10 +17,10 @@ pub(super) async fn run_pass(compactor: ActorRef<CompactorActor>, task: PassTask
         Ok(outcome) => outcome,
         // The pass fails instead of waiting, because retention waits while a pass is queued.
         Err(AskError::Refused(refused)) if refused.retry_after().is_none() => {
-            PassOutcome::Failed(Trouble::failed(format!("no pass can run: {refused}")))
+            PassOutcome::Rejected(Trouble::failed(format!("no pass can run: {refused}")))
         }
         // The pass has not begun: one that has always gets a reply from its thread.
-        Err(_) => PassOutcome::Abandoned { has_changed: false },
+        Err(_) => PassOutcome::Dropped,
     }
 }
 
