@@ -24,7 +24,9 @@ COUNTS = (10_000, 100_000)
 RESTARTS = 25
 CONNECTIONS = 100
 GROWTH_MAX = 1.2
-# Of the memory that the further ids took. Pages that are still partly used stay, and how many differs from run to run.
+# The share of the further ids' memory that may stay resident after their expiry. No allocation per id is left then, but
+# glibc cannot return a page that still holds another object, and the node keeps a few buffers of 1 to 2 MiB from
+# reading its logs. Both differ from run to run. GROWTH_MAX is the strict check: it applies after a restart.
 KEPT_SHARE_MAX = 0.2
 # A partition with more aborted transactions gets a pass.
 ABORTED_MAX = 10_000
