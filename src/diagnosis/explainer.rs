@@ -144,6 +144,7 @@ impl NodeExplainer {
             nodes: names.collect(),
             is_behind: !(view.control.is_current() && catalogue.is_founded()),
             is_removed: state == Some(NodeState::Removed),
+            is_disk_stalled: view.leadership.conditions().is_own_disk_stalled(),
             leaving: leaves.map(|me| progress(&catalogue, me)),
             policy: view.gate.rejects_all(),
             waits_for_policy: view.gate.waits_for().is_some(),

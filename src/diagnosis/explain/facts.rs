@@ -50,6 +50,8 @@ pub struct ClusterFacts {
     /// Whether the catalogue may be older than the start of this node.
     pub is_behind: bool,
     pub is_removed: bool,
+    /// Whether any write or sync of this node has been pending for `cluster.disk_stall_after`.
+    pub is_disk_stalled: bool,
     /// If this node is leaving: what delays that.
     pub leaving: Option<String>,
     /// Why this node cannot decide on permissions; `None` if it can.

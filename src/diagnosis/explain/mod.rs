@@ -16,7 +16,8 @@ mod quotas;
 mod retention;
 pub(crate) mod rules;
 mod shards;
-pub(crate) mod symptoms;
+pub(crate) mod stall;
+mod symptoms;
 mod table;
 #[cfg(test)]
 mod tests;

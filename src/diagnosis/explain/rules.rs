@@ -113,6 +113,9 @@ fn node(facts: &Facts) -> Explanation {
     }
     let (path, mut found) = (facts.tree.path.to_string(), findings(facts));
     found.extend(outlook::findings(facts).into_iter().map(|(_, finding)| finding));
+    if found.iter().all(|other| other.reason != Reason::SlowFlush) {
+        found.extend(super::stall::stalled_disk(facts));
+    }
     found.sort_by_key(|explanation| explanation.reason);
     if found.first().is_none_or(|worst| worst.reason.is_well()) {
         let under_way: usize = facts.partitions.iter().map(|known| known.in_flight).sum();

@@ -1,22 +1,20 @@
 //! Gives all that `explain node` calls wrong the kind of its alert.
 
 use super::rules::findings;
+use super::stall::{STALL_MIN, stalled_disk};
 use super::{Explanation, Facts, PartitionFacts, Reason, outlook, partition};
 use crate::tiering;
 use crate::transactions;
 use duramen_observe::alerts::kinds::{self, Kind};
 use duramen_observe::alerts::{Part, Symptom};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
-
-/// Clients with their default timeouts soon give up on a request that has waited so long.
-const STALL_MIN: Duration = Duration::from_secs(10);
 
 /// What is wrong with the node now.
 pub fn symptoms(facts: &Facts) -> Vec<Symptom> {
     let partitions: BTreeMap<&str, &PartitionFacts> =
         facts.partitions.iter().map(|known| (known.path(), known)).collect();
     let mut found = outlook::findings(facts);
+    found.extend(stalled_disk(facts).map(|finding| (&kinds::STALLED, finding)));
     let all = findings(facts);
     let is_leaderless = |one: &&Explanation| {
         matches!(one.reason, Reason::NoMajority | Reason::NoLeader | Reason::Electing)

@@ -51,6 +51,18 @@ fn a_policy_that_cannot_be_confirmed_without_a_majority_is_not_out_of_service() 
 }
 
 #[test]
+fn a_stalled_disk_pages_once_even_if_no_partition_waits_for_it() {
+    let mut facts = calm();
+    facts.cluster.is_disk_stalled = true;
+    let kinds = |facts: &Facts| kinds_with(|all| *all = facts.clone());
+    assert_eq!(kinds(&facts), ["stalled"]);
+    assert!(of_node(&facts).sentence.starts_with("the disk has stalled"));
+
+    facts.partitions[0].flush = (Wait::Sync, NOW - Duration::from_secs(10));
+    assert_eq!(kinds(&facts), ["stalled"]);
+}
+
+#[test]
 fn a_slow_flush_pages_only_when_it_does_not_end() {
     for (seconds, kind) in [(1, "slow_requests"), (10, "stalled")] {
         let flush = (Wait::Sync, NOW - Duration::from_secs(seconds));

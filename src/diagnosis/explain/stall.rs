@@ -1,0 +1,31 @@
+//! Reports a stalled disk that no partition reports.
+//!
+//! A partition only knows that its own writes wait. The call that hangs may instead belong to the journal or to a vote.
+
+use super::partition;
+use super::wording::blank;
+use super::{Explanation, Facts, Reason};
+use std::time::Duration;
+
+/// The wait from which a request counts as stalled, because clients with default timeouts give up soon after.
+pub(super) const STALL_MIN: Duration = Duration::from_secs(10);
+
+/// Returns a finding if the node's disk has stalled, unless a partition already pages for it.
+pub(super) fn stalled_disk(facts: &Facts) -> Option<Explanation> {
+    if !facts.cluster.is_disk_stalled {
+        return None;
+    }
+    let mut findings = facts.partitions.iter().filter_map(|known| partition::disk(known, facts));
+    if findings.any(|it| it.reason == Reason::SlowFlush && it.since >= Some(STALL_MIN)) {
+        return None;
+    }
+    Some(Explanation {
+        sentence:
+            "the disk has stalled: a write or sync has been pending for cluster.disk_stall_after"
+                .into(),
+        next: "other nodes take the leaders that they can, and other requests wait for the disk"
+            .into(),
+        advice: "look at the disk: iostat -x 1".into(),
+        ..blank(facts.tree.path.as_str(), Reason::SlowFlush)
+    })
+}
