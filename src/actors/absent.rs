@@ -27,7 +27,8 @@ impl Actor for AbsentActor {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Self::Context) {
-        // The actor must first count as started, because the start of its siblings waits for that.
+        // The failure is deferred until the actor counts as started, because its siblings wait for that before they
+        // start.
         context.run_later(Duration::ZERO, |actor, context| {
             actor.env.fail(actor.reason.clone(), Disposition::Quarantine);
             context.stop();

@@ -1,8 +1,8 @@
-//! The compactor actor. It queues the compaction passes of all replicas of a node, and runs one at a time, each on a
-//! thread that ends with the pass.
+//! The compactor actor. It queues the compaction runs of all replicas on a node and executes them one at a time, each
+//! on a thread of its own.
 //!
-//! Every [`QueuePass`] ends exactly once for its replica: with the outcome of the pass, or with a dropped reply if the
-//! actor ends before the pass has begun. The replica's state machine then decides when to try again.
+//! Every [`QueuePass`] completes exactly once for its replica: with the outcome of the run, or with a dropped reply if
+//! the actor stops before the run has begun. The replica's state machine then decides when to retry.
 
 use crate::history::PassOutcome;
 use crate::history::runner::pass::PassTask;
@@ -20,14 +20,14 @@ use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::OwnedMutexGuard;
 
-/// The limit for passes that are queued or running. Each replica has at most one.
+/// The maximum number of queued or active compaction runs. Each replica has at most one.
 const PASSES_MAX: usize = 1 << 16;
-/// Leaves room for one [`CancelPass`] for each pass.
+/// The mailbox capacity, which leaves room for one [`CancelPass`] per compaction run.
 const MAILBOX_LEN_MAX: usize = 2 * PASSES_MAX;
-/// How much lower the priority of a pass is than that of the threads that serve clients.
+/// The niceness of the compaction thread, relative to the threads that serve clients.
 const NICENESS: i32 = 5;
 
-/// Restart policy: always. Replicas request their passes again.
+/// Restart policy: always. Replicas request their compaction runs again.
 fn spec() -> ChildSpec {
     ChildSpec {
         admission: Admission { messages_max: PASSES_MAX, bytes_max: usize::MAX },
@@ -55,27 +55,27 @@ impl Compactor {
         Self { actor, shared }
     }
 
-    /// Describes the running pass for `duramen ps`.
+    /// Describes the active compaction run for `duramen ps`.
     pub fn activity(&self) -> Option<String> {
         let partition = self.shared.running_partition.lock().clone()?;
         Some(format!("compacts {partition}"))
     }
 }
 
-/// State that outlives a generation of the actor, because a running pass does too.
+/// State that outlives an incarnation of the actor, because an active compaction run does too.
 #[derive(Debug, Default)]
 struct SharedState {
-    /// The thread of a pass holds this lock until it has stopped writing. A new generation waits for the same lock, so
-    /// its passes never run beside one of an earlier generation.
+    /// A compaction thread holds this lock until it has stopped writing. A new incarnation waits for the same lock, so
+    /// its runs never overlap with a run of an earlier incarnation.
     fence: Arc<tokio::sync::Mutex<()>>,
     running_partition: Mutex<Option<String>>,
-    /// Records the passes as the worker `compactor/passes`.
+    /// Records the compaction runs as the worker `compactor/passes`.
     recorder: OnceLock<Arc<Recorder>>,
-    /// Whether a panic in a pass has crashed the actor before. See [`PassPanicked`].
+    /// Whether a panic in a compaction run has crashed the actor before. See [`PassPanicked`].
     has_reported_panic: AtomicBool,
 }
 
-/// Requests a pass. The reply is sent when the pass can no longer write.
+/// Requests a compaction run. The reply is sent once the run can no longer write.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct QueuePass {
@@ -83,15 +83,15 @@ pub(crate) struct QueuePass {
     pub reply: Reply<PassOutcome>,
 }
 
-/// Ends a queued pass without waiting for its turn. A running pass checks its flag itself.
+/// Cancels a queued compaction run immediately. An active run checks its cancel flag itself.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct CancelPass {
-    /// The [`PassTask::cancel`] flag of the pass, which the sender has set.
+    /// The [`PassTask::cancel`] flag of the run, which the sender has set.
     pub cancel: Arc<AtomicBool>,
 }
 
-/// A pass has panicked, and its replica has been told that it failed.
+/// A compaction run has panicked, and its replica has been notified of the failure.
 ///
 /// Only the first such panic on a node crashes the actor, so that a crash report is written. If all did, a few replicas
 /// with bad data would use up the restart limit, and no other replica would be compacted any more.
@@ -105,10 +105,10 @@ pub(crate) struct CompactorActor {
     env: ActorEnv<Self>,
     shared: Arc<SharedState>,
     recorder: Arc<Recorder>,
-    /// Each entry holds a permit, so [`PASSES_MAX`] limits the length.
+    /// The queued runs. Each entry holds a permit, so [`PASSES_MAX`] limits the length.
     queue: VecDeque<QueuePass>,
     is_waiting_for_fence: bool,
-    /// The cancel flag of the pass that this generation started last.
+    /// The cancel flag of the run that this incarnation started last.
     last_cancel: Option<Arc<AtomicBool>>,
 }
 
@@ -125,7 +125,7 @@ impl CompactorActor {
         }
     }
 
-    /// Starts the next queued pass as soon as no pass is running.
+    /// Starts the next queued compaction run as soon as no other run is active.
     fn schedule_next(&mut self, context: &mut Context<Self>) {
         if self.is_waiting_for_fence || self.queue.is_empty() {
             return;
@@ -200,7 +200,7 @@ impl Handler<QueuePass> for CompactorActor {
     type Result = ();
 
     fn handle(&mut self, request: QueuePass, context: &mut Self::Context) {
-        // Its `CancelPass` may have arrived first.
+        // The `CancelPass` for this request may have arrived first.
         if request.task.cancel.load(Ordering::SeqCst) {
             request.reply.send(PassOutcome::Abandoned { has_changed: false });
             return;
@@ -232,7 +232,7 @@ impl Handler<PassPanicked> for CompactorActor {
     }
 }
 
-/// Everything that the thread of a pass owns.
+/// The state that a compaction thread owns.
 struct PassThread {
     request: QueuePass,
     fence: OwnedMutexGuard<()>,
@@ -242,10 +242,10 @@ struct PassThread {
 }
 
 impl PassThread {
-    /// Runs the pass and sends its outcome. Blocks.
+    /// Runs the compaction and sends its outcome. Blocks.
     fn run(self) {
         let Self { request: QueuePass { task, reply }, fence, actor, shared, recorder } = self;
-        // Only on Linux does this leave the other threads as they are. A pass works at any priority.
+        // `nice` is per thread only on Linux. A failure is ignored, because compaction works at any priority.
         if cfg!(target_os = "linux") {
             let _ = rustix::process::nice(NICENESS);
         }

@@ -1,9 +1,9 @@
-//! The housekeeping actor. At an interval it reminds logs to apply retention and write a checkpoint, and logs
-//! consumers that hold a stream and do not read. It also keeps the node's ballast file at its size.
+//! The housekeeping actor. It periodically reminds logs to apply retention and write a checkpoint, and warns about
+//! consumers that hold a stream without reading. It also keeps the node's ballast file at its size.
 //!
-//! A checkpoint costs several syncs. So logs that have grown only a little take turns: the syncs follow the bytes that
-//! are written, not the number of partitions. The reminders of a round are spread over it, because the syncs of clients'
-//! appends would wait behind many checkpoints at once.
+//! A checkpoint costs several syncs, so logs that have grown only a little take turns. The number of syncs then depends
+//! on the bytes written, not on the number of partitions. The reminders of a round are spread over the interval,
+//! because many simultaneous checkpoints would delay the syncs of client appends.
 
 use super::log::{LogActor, RunRetention};
 use super::task::blocking;
@@ -34,32 +34,33 @@ pub struct WatchedPartition {
     pub handle: PartitionHandle,
     /// Whether its records expire by age, so that it has work without new writes.
     pub has_age_limit: bool,
-    /// Whether it is beyond its limit on size, and could free space without new writes.
+    /// Whether it exceeds its size limit, and could free space without new writes.
     pub has_excess: bool,
 }
 
 /// Lists the partitions of this node.
 pub type ListPartitions = Arc<dyn Fn() -> Vec<WatchedPartition> + Send + Sync>;
 
-/// A partition without new writes is reminded once in this many rounds, if its records
-/// expire by age or exceed its size. The partitions take turns, so that not all are reminded in the same round.
+/// The number of rounds between reminders for an idle partition that has an age limit or exceeds its size limit. The
+/// partitions are staggered, so that they are not all reminded in the same round.
 const AGE_ROUNDS: u64 = 12;
-/// A log that has grown by this much is reminded in the next round. This bounds what a start after a crash reads.
+/// A log that has grown by this many bytes is reminded in the next round. This bounds the data that crash recovery must
+/// read.
 const GROWN_BYTES: u64 = 2 << 20;
-/// How many of the other changed logs are reminded in one round.
+/// The maximum number of logs with only small changes that are reminded in one round.
 const TURNS_MAX: usize = 16;
 /// The longest pause between two reminders.
 const APART_MAX: Duration = Duration::from_millis(250);
-/// How long the ballast file waits for the node's start, whose syncs it would delay.
+/// The delay before the ballast file is first maintained, so that it does not slow down the syncs of node startup.
 const BALLAST_AFTER: Duration = Duration::from_millis(100);
 
-/// A partition at its last reminder.
+/// The state of a partition at its last reminder.
 #[derive(Debug, Clone, Copy, Default)]
 struct Reminded {
     round: u64,
     flushes: Option<(u64, Term)>,
     bytes: u64,
-    /// Its closed segments.
+    /// The number of closed segments.
     closed: usize,
     /// No record before this offset is needed.
     unneeded: Offset,
@@ -69,13 +70,14 @@ pub struct HousekeepingActor {
     env: ActorEnv<Self>,
     partitions: ListPartitions,
     space: Arc<SpaceAccount>,
-    /// Whether the last attempt to maintain the account has failed, and was logged.
+    /// Whether the last attempt to maintain the space account failed, and was logged.
     has_space_error: bool,
     every: Duration,
     round: u64,
-    /// A partition with the same flushes and term has nothing to do, so a thousand idle partitions cost nothing.
+    /// The state of each partition at its last reminder. A partition whose flush count and term are unchanged has
+    /// nothing to do, so idle partitions cost nothing.
     reminded: BTreeMap<ActorPath, Reminded>,
-    /// Readers that were logged as stuck, by partition and number.
+    /// The readers that were logged as stuck, by partition and reader id.
     reported: BTreeSet<(ActorPath, u64)>,
 }
 
@@ -96,7 +98,7 @@ impl HousekeepingActor {
         Self { env, partitions, space, has_space_error: false, every, round: 0, reminded, reported }
     }
 
-    /// Measures the free space and restores the ballast, and does so again one interval after that has ended.
+    /// Measures the free space and restores the ballast. Repeats one interval after it completes.
     fn maintain_space(&mut self, context: &mut Context<Self>) {
         let space = Arc::clone(&self.space);
         let maintained = blocking(move || space.maintain()).into_actor(self);
@@ -112,10 +114,10 @@ impl HousekeepingActor {
         }));
     }
 
-    /// The logs to remind in this round.
+    /// Returns the logs to remind in this round.
     fn due(&mut self, partitions: &[WatchedPartition]) -> Vec<(ActorRef<LogActor>, Reminded)> {
         self.round += 1;
-        // On a full disk no write will come that makes a log due, and nobody should wait for its turn.
+        // On a full disk, no write arrives that would make a log due, so logs must not wait for their turn.
         let is_short = self.space.is_short();
         let known = std::mem::take(&mut self.reminded);
         let (mut due, mut changed) = (Vec::new(), Vec::new());
@@ -141,7 +143,7 @@ impl HousekeepingActor {
                 || published.transactions().needs_housekeeping();
             let is_changed = before.flushes != now.flushes;
             let has_unneeded = view.as_ref().is_some_and(|view| unneeded > view.start());
-            // The replica may have restarted, or be another one under the same name.
+            // The replica may have restarted, or been replaced by another one with the same name.
             let may_be_new = before
                 .flushes
                 .zip(now.flushes)

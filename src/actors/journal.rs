@@ -1,6 +1,6 @@
-//! The journal actor. It tells logs to sync their segments before the journal needs their files again, has old
-//! files erased, and logs changes of the journal's state. The rounds themselves run on the logs' pool, and are
-//! recorded as `journal/rounds`.
+//! The journal actor. It tells logs to sync their segments before the journal reuses its files, erases old files, and
+//! logs changes of the journal's state. The journal's sync rounds run on the logs' thread pool, and are recorded as
+//! `journal/rounds`.
 
 use super::log::{IoPool, JournalHost, LogActor, SyncSegment, Work};
 use crate::log::LogError;
@@ -13,19 +13,19 @@ use std::mem::{Discriminant, discriminant};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The files' ages are looked at so often within their limit, and at least every [`LOOK_INTERVAL_MAX`].
+/// The number of times that file ages are checked within the age limit. Checks are at most [`LOOK_INTERVAL_MAX`] apart.
 const LOOKS_PER_AGE: u32 = 10;
 const LOOK_INTERVAL_MAX: Duration = Duration::from_secs(5);
 
-/// Restart policy: always. A log that is not told syncs at its next checkpoint.
+/// Restart policy: always. A log that misses a sync request syncs at its next checkpoint.
 pub fn spec() -> ChildSpec {
     ChildSpec { restart: Restart::Permanent, ..ChildSpec::new("journal") }
 }
 
-/// Finds the actors of these logs.
+/// Looks up the actors of the given logs.
 pub type FindLogs = Arc<dyn Fn(&[LogKey]) -> Vec<ActorRef<LogActor>> + Send + Sync>;
 
-/// After a round that has failed, or has made these logs due.
+/// Sent after a round that failed, or after which `logs` must sync their segments.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct SyncsDue {
@@ -44,9 +44,9 @@ pub struct JournalActor {
     io_pool: Arc<IoPool>,
     host: Arc<JournalHost>,
     find: FindLogs,
-    /// The kind of trouble that was logged last.
+    /// The kind of journal problem that was logged last.
     logged: Option<Discriminant<JournalTrouble>>,
-    /// For how long a file may hold copies.
+    /// The maximum time that a journal file may hold copies of entries.
     age_max: Duration,
     is_erasing: bool,
     has_erasing_failed: bool,
@@ -85,10 +85,10 @@ impl JournalActor {
         (self.age_max / LOOKS_PER_AGE).min(LOOK_INTERVAL_MAX)
     }
 
-    /// Touches neither a disk nor a log until a file is old.
+    /// Erases expired journal files. Touches neither the disk nor any log until a file has expired.
     fn look_at_ages(&mut self, context: &mut Context<Self>) {
         let Some(journal) = self.io_pool.journal().cloned() else { return };
-        // A file is first seen up to one look late, and is erased one look after its logs were told.
+        // A file is first seen up to one interval late, and is erased one interval after its logs were told to sync.
         let age = self.age_max.saturating_sub(2 * self.look_interval());
         if !journal.expire(self.env.clock().monotonic(), age) || self.is_erasing {
             return;
@@ -102,7 +102,7 @@ impl JournalActor {
         context.spawn(erasing.into_actor(self).map(|ended, actor, _| match ended {
             Ok((outcome, holders)) => actor.erased(outcome, holders),
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-            Err(_) => {} // the node stops
+            Err(_) => {} // the node is shutting down
         }));
     }
 

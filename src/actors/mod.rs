@@ -4,8 +4,8 @@
 //! Start with the two actors of a partition, [`raft`] and [`log`]. What they publish, and the handle by which front
 //! ends use them, is in [`crate::partition`].
 
-/// As `mail!`, for a message whose name in taps, metrics and fault injection is not that of its type.
-/// Also implements `Debug` under that name, because taps show it.
+/// Like `mail!`, for a message whose name in taps, metrics and fault injection differs from its type name. Also
+/// implements `Debug` under that name, because taps show it.
 macro_rules! mail_named {
     ($name:literal, $message:ident $({ $($field:ident),+ })?) => {
         impl duramen_observe::Mail for $message {

@@ -1,8 +1,9 @@
 //! The actor that runs one future: a front end, or a background task. It owns the future's lifetime, the future owns
 //! everything else. A task makes its work visible as [`Step`]s.
 //!
-//! A front end's listening socket outlives the actor, so a restart loses no client in its backlog. A panic in a connection
-//! ends only that connection. A crash of this actor closes them all, and clients reconnect to its successor.
+//! A front end's listening socket outlives the actor, so a restart loses no client in its backlog. A panic in a
+//! connection closes only that connection. A crash of this actor closes them all, and clients reconnect to its
+//! successor.
 
 use actix::prelude::*;
 use duramen_model::Disposition;
@@ -31,7 +32,7 @@ pub fn spec(name: &'static str, drain: Duration) -> ChildSpec {
 
 /// Becomes true when the front end must accept no more connections and let the open ones finish.
 pub type Draining = watch::Receiver<bool>;
-/// A running front end: ends when it has drained, or with the reason why it cannot go on.
+/// A running front end. It completes when it has drained, or with the reason why it cannot continue.
 pub type Serving = Pin<Box<dyn Future<Output = Result<(), String>>>>;
 
 /// Starts a front end, again at each restart.
@@ -88,7 +89,7 @@ impl Actor for TaskActor {
         }));
     }
 
-    /// Begins the drain. The actor stops when the drain has ended.
+    /// Begins the drain. The actor stops when the drain is complete.
     fn stopping(&mut self, _: &mut Self::Context) -> Running {
         if self.finished {
             return Running::Stop;
@@ -110,18 +111,19 @@ pub fn with_recorder<F: Future>(
     RECORDER.scope(recorder, work)
 }
 
-/// The recorder of the task that calls this.
+/// Returns the recorder of the calling task.
 pub fn recorder() -> Option<Arc<Recorder>> {
     RECORDER.try_with(Arc::clone).ok()
 }
 
-/// A step of a task. Taps and crash reports show it as a message to the task, and its end as the answer.
+/// A step of a task. Taps and crash reports show it as a message to the task, and its completion as the response.
 #[derive(Debug)]
 #[must_use = "a step that is dropped stays without an answer"]
 pub struct Step(Option<(Arc<Recorder>, Receipt)>);
 
 impl Step {
-    /// `show` is called only while somebody looks. Outside a task's own future, nothing is recorded.
+    /// Begins a step. `show` is called only while the task is being observed. Outside a task's own future, nothing is
+    /// recorded.
     ///
     /// # Panics
     /// If a test injected a panic.
@@ -139,12 +141,13 @@ impl Step {
         Self::begin(name, || name.to_owned())
     }
 
-    /// Continues the message whose handler is running, for a request that is answered after its handler has returned.
+    /// Continues the message whose handler is running, for a request whose response is sent after the handler has
+    /// returned.
     pub fn of_current_message(recorder: &Arc<Recorder>) -> Self {
         Self(Some((Arc::clone(recorder), Receipt::of_current())))
     }
 
-    /// A step that has failed may have had its effect.
+    /// Completes the step. A failure is recorded as an unknown outcome, because the step may still have taken effect.
     pub fn end(self, has_succeeded: bool) {
         let answer = if has_succeeded { Answer::Ok } else { Answer::Unknown };
         if let Some((recorder, receipt)) = self.0 {
@@ -153,7 +156,7 @@ impl Step {
     }
 }
 
-/// Does work that blocks, on a thread of its own.
+/// Runs blocking work on a separate thread.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let done = tokio::task::spawn_blocking(work).await;
     done.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))

@@ -1,4 +1,4 @@
-//! The interfaces that the controller needs: to other nodes, and to the groups of this node.
+//! The interfaces through which the controller reaches other nodes and this node's Raft groups.
 
 pub use duramen_api::replicas::ReplicaControl;
 
@@ -7,7 +7,7 @@ use duramen_api::control::{Answered, Answering, Joined, NodeJoinRequest};
 use duramen_model::NodeId;
 use std::fmt;
 
-/// Calls to other nodes. The caller limits the time of each.
+/// Calls to other nodes. The caller is responsible for timeouts.
 pub trait PeerCalls: Send + Sync + fmt::Debug {
     /// Sends a command to the node at an address; see [`duramen_api::control::ControlApi::change_here`].
     fn change(

@@ -1,4 +1,5 @@
-//! Changes of the catalogue, wherever the controller is led. All parts of a node make their changes here.
+//! Changes the catalogue, regardless of which node leads the controller. All components of a node make their changes
+//! through this module.
 
 use super::calls::{PeerCalls, ReplicaControl};
 use super::confirmations::Confirmations;
@@ -25,55 +26,56 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
-/// How many changes may be in progress at a node.
+/// The maximum number of changes in progress on a node.
 const UNDER_WAY_MAX: usize = 1_000;
-/// How many outcomes are kept for the callers.
+/// The maximum number of outcomes that are kept for callers to collect.
 const OUTCOMES_MAX: usize = 4_096;
-/// How often to check again while waiting for a leader.
+/// The polling interval while waiting for a leader.
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// How often, and how many times, to check just after a start: a node that is alone is soon up to date.
+/// The interval and number of quick polls right after startup, when a single node catches up almost at once.
 const LOOK_AT_START: (Duration, u32) = (Duration::from_millis(1), 100);
-/// When to retry a change that no leader could make.
+/// The delay before retrying a change that no leader could make.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
 type Applied = Result<Outcome, Rejection>;
 
-/// Cheap to clone; callable from any thread that has a tokio runtime.
+/// A handle for reading and changing the catalogue. It is cheap to clone, and can be used on any thread that has a
+/// tokio runtime.
 #[derive(Clone)]
 pub struct Control(Arc<ControlState>);
 
-/// The parts that a [`Control`] is built from.
+/// The dependencies of a [`Control`].
 #[derive(Debug)]
 pub struct ControlParts {
-    /// The leaders of the groups.
+    /// The known leaders of all Raft groups.
     pub leadership: Arc<Leadership>,
     /// The nodes that gossip sees.
     pub presence: PresenceBoard,
-    /// Calls other nodes.
+    /// The client for calls to other nodes.
     pub calls: Arc<dyn PeerCalls>,
     /// Sends requests to the groups of this node.
     pub acts: Arc<dyn ReplicaControl>,
-    /// The clock for timestamps and time limits.
+    /// The clock for timestamps and timeouts.
     pub clock: Arc<dyn Clock>,
     pub logger: Logger,
 }
 
 struct ControlState {
     parts: ControlParts,
-    /// The number of this node and its replica of group 0, once there is one.
+    /// This node's id and its replica of group 0, once that exists.
     replica: watch::Sender<Option<(NodeId, PartitionHandle)>>,
-    /// With the topics that are being restored, and as clients see it.
+    /// The catalogue including the topics that are being restored. Clients see `catalogue`, which omits them.
     with_restoring: watch::Sender<Arc<Catalogue>>,
     catalogue: watch::Sender<Arc<Catalogue>>,
     users: Mutex<Arc<Users>>,
-    /// One past the record applied last.
+    /// The offset after the last applied record.
     applied: watch::Sender<Offset>,
     outcomes: Mutex<BTreeMap<Offset, Applied>>,
-    /// Whether this node has applied all that was committed at its start.
+    /// Whether this node has applied everything that was committed when it started.
     is_current: AtomicBool,
     /// Whether a member reported that this node was removed.
     is_removed: AtomicBool,
-    /// Why no more records are applied; `None` while they are.
+    /// The reason why applying records has stopped, or `None` while it continues.
     halted: Mutex<Option<String>>,
     under_way: Semaphore,
     confirmations: Confirmations,
@@ -92,7 +94,7 @@ pub(super) fn unavailable(message: impl Into<String>) -> ControlError {
 }
 
 impl Control {
-    /// For a node that is not a member yet. Its catalogue is empty.
+    /// Creates the handle of a node that is not a member yet. Its catalogue is empty.
     pub fn new(parts: ControlParts) -> Self {
         Self(Arc::new(ControlState {
             parts,
@@ -111,7 +113,7 @@ impl Control {
         }))
     }
 
-    /// Sets the node's number and its replica of group 0.
+    /// Sets the node's id and its replica of group 0.
     pub fn open(&self, node: NodeId, group: PartitionHandle) {
         self.0.replica.send_replace(Some((node, group)));
     }
@@ -121,8 +123,8 @@ impl Control {
         *self.0.joining.lock() = joining;
     }
 
-    /// Resolves once this node has applied all that was committed when this
-    /// was called. Asks the leader of group 0, and retries until there is one.
+    /// Resolves once this node has applied everything that was committed at the time of the call. Queries the leader of
+    /// group 0, and retries until there is a leader.
     pub(super) async fn catch_up(self) {
         let (quick, quick_looks) = LOOK_AT_START;
         for look in 0_u32.. {
@@ -140,7 +142,7 @@ impl Control {
         }
     }
 
-    /// The same without retries: [`ControlError::Unavailable`] if there is no leader.
+    /// Makes one attempt to catch up. Fails with [`ControlError::Unavailable`] if there is no leader.
     async fn caught_up(&self) -> Result<(), ControlError> {
         let end = self.group().await.read_index().await;
         let end = end.map_err(|error| unavailable(with_causes(&error)))?;
@@ -166,12 +168,12 @@ impl Control {
         known.is_some_and(|known| known.led_here.is_some())
     }
 
-    /// One past the record that was applied last.
+    /// Subscribes to the offset after the last applied record.
     pub fn applied(&self) -> watch::Receiver<Offset> {
         self.0.applied.subscribe()
     }
 
-    /// Publishes what was applied: the outcomes first, because callers look for them when `applied` changes.
+    /// Publishes the applied state. The outcomes go first, because callers read them when `applied` changes.
     pub(super) fn publish(&self, replay: &Replay, outcomes: Vec<(Offset, Applied)>) {
         let mut kept = self.0.outcomes.lock();
         kept.extend(outcomes);
@@ -198,7 +200,7 @@ impl Control {
         self.0.applied.send_replace(replay.next());
     }
 
-    /// Publishes the catalogue that `change` makes of the known one, if it makes any.
+    /// Applies `change` to the current catalogue, and publishes the result if there is one.
     fn show(&self, has_other_users: bool, change: impl FnOnce(&Catalogue) -> Option<Catalogue>) {
         let is_news = self
             .0
@@ -213,7 +215,7 @@ impl Control {
         });
     }
 
-    /// The catalogue, with this node marked as removed if a member reported that.
+    /// Returns the catalogue, with this node marked as removed if a member has reported its removal.
     fn with_own_removal<'a>(&self, catalogue: &'a Catalogue) -> Cow<'a, Catalogue> {
         let mut updated = Cow::Borrowed(catalogue);
         if self.0.is_removed.load(Ordering::Acquire)
@@ -236,8 +238,8 @@ impl Control {
         debug!(self.0.parts.logger, "the catalogue's log cannot be read"; "error" => %error);
     }
 
-    /// Proposes a snapshot record with the whole catalogue, and does not wait for it. If it is
-    /// lost, or another record takes the offset that it was made for, a later snapshot replaces it.
+    /// Proposes a snapshot record with the whole catalogue, without waiting for the result. If the record is lost, or
+    /// another record takes the offset that it was made for, a later snapshot replaces it.
     pub(super) fn propose_snapshot(&self, record: Bytes) {
         let Some((_, handle)) = self.0.replica.borrow().clone() else { return };
         let bytes = record.len();
@@ -268,7 +270,7 @@ impl Control {
     /// Proposes commands in this order, and waits until they are applied here.
     ///
     /// # Errors
-    /// [`ControlError::Unavailable`] if nothing was changed. After other errors that is not known.
+    /// [`ControlError::Unavailable`] if nothing was changed. After any other error, the outcome is unknown.
     pub(super) async fn change_all(
         &self,
         by: Option<OnBehalf>,
@@ -307,8 +309,8 @@ impl Control {
             .collect()
     }
 
-    /// Members that are dead or have left, as gossip sees them, those whose disk has stalled, and those that cannot be
-    /// reached since they joined.
+    /// Returns the members that gossip sees as dead or departed, whose disk has stalled, or that have been unreachable
+    /// since they joined.
     fn absent(&self) -> Vec<NodeId> {
         let presence = self.0.parts.presence.now();
         let gone = presence.values().filter(|p| matches!(p.seen, Seen::Dead | Seen::Left));
@@ -325,8 +327,8 @@ impl Control {
         gone.chain(self.never_answered()).take(UNDER_WAY_MAX).collect()
     }
 
-    /// The nodes that belong in group 0 and have stored nothing of it, also before they are its learners. Gossip may
-    /// well see them, as with a wrong `--peer-addr`.
+    /// Returns the nodes that belong in group 0 but have stored none of its entries, including those that are not yet
+    /// learners. Gossip may still see such a node, for example if its `--peer-addr` is wrong.
     fn never_answered(&self) -> Vec<NodeId> {
         let known = self.0.parts.leadership.of(GroupId::CONTROLLER);
         let Some(members) = known.and_then(|known| known.led_here) else { return Vec::new() };

@@ -12,14 +12,14 @@ type Round = Shared<Answering<()>>;
 /// Runs one confirmation at a time. A caller never joins a round that has begun, because that round may miss a
 /// change which was committed just before the call.
 ///
-/// The callers poll the rounds. There is no task, and a round ends when its last caller has gone.
+/// The callers poll the rounds. There is no background task, so a round is dropped with its last caller.
 #[derive(Clone, Default)]
 pub(super) struct Confirmations(Arc<Mutex<Rounds>>);
 
 #[derive(Default)]
 struct Rounds {
     running: Option<WeakShared<Answering<()>>>,
-    /// Begins when the running round has ended.
+    /// The round that begins when the running round has completed.
     next: Option<WeakShared<Answering<()>>>,
 }
 
@@ -38,7 +38,7 @@ impl Confirmations {
         let confirmations = self.clone();
         let round: Answering<()> = Box::pin(async move {
             if let Some(running) = running {
-                // Its result is for its own callers.
+                // The result of the earlier round only matters to its own callers.
                 let _ = running.await;
             }
             confirmations.begin_next();

@@ -7,18 +7,19 @@ use duramen_metadata::cluster::{Folded, Replay, ReplayError};
 use duramen_model::{Offset, Record};
 use std::time::Duration;
 
-/// Records taken from the log at a time, before the catalogue is published again.
+/// The maximum number of records that are read before the catalogue is published again.
 const RECORDS_MAX: usize = 1_000;
-/// About how many bytes are taken at a time.
+/// The approximate maximum size of one read.
 const BYTES_MAX: usize = 1 << 20;
-/// When to retry a failed read, if the error does not say.
+/// The delay before retrying a failed read, if the error does not specify one.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// How often to check whether the log is recovered.
+/// The polling interval while waiting for log recovery.
 const RECOVERED_LOOK: Duration = Duration::from_millis(1);
-/// How many records later a snapshot is proposed again, if another record took the offset that it was made for.
+/// The number of records after which a snapshot is proposed again, if another record took the offset that it was made
+/// for.
 const SNAPSHOT_AGAIN_AFTER: u64 = 100;
 
-/// Runs as long as records can be read. Resolves only with the reason why they no longer can.
+/// Applies committed records to the catalogue. Returns only if a record cannot be replayed.
 pub(super) async fn follow(control: Control) -> ReplayError {
     let handle = control.group().await;
     let mut committed = handle.watch();
@@ -28,7 +29,7 @@ pub(super) async fn follow(control: Control) -> ReplayError {
     loop {
         let end = *committed.borrow_and_update();
         if replay.next() >= end {
-            // The channel is closed: the partition is gone, and this actor will end soon.
+            // A closed channel means that the partition is gone, and this actor is about to stop.
             if committed.changed().await.is_err() {
                 std::future::pending::<()>().await;
             }

@@ -1,5 +1,5 @@
-//! How a node gets into its cluster: it founds one, joins one, or is a member
-//! already. From then on its entry in the catalogue is kept up to date.
+//! Cluster formation: a node founds a cluster, joins one, or is already a member. Afterwards, this module keeps the
+//! node's entry in the catalogue up to date.
 
 use super::change::Control;
 use crate::partition::handle::PartitionHandle;
@@ -15,39 +15,40 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Addresses asked in one round.
+/// The maximum number of addresses that are contacted in one round.
 const ASKED_MAX: usize = 64;
-/// Hops from node to node in search of the leader.
+/// The maximum number of hops from node to node in search of the leader.
 const HOPS_MAX: usize = 3;
-/// How long a founder waits for each earlier one to join. The order of numbers is only a convenience, so a founder
-/// that cannot join must not keep the others out.
+/// The time that a founder waits for each earlier founder to join. The order of node ids is only a convenience, so a
+/// founder that cannot join must not keep the others out.
 const FOUNDER_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// What formation changes in the node's data directory and in its tree. Called on the control thread.
+/// Gives formation access to the node's data directory and supervision tree. Called on the control thread.
 pub trait FormationHost: Send + Sync + fmt::Debug {
-    /// The cluster and the node number in the data directory.
+    /// Returns the cluster id and the node id that are stored in the data directory.
     fn cluster(&self) -> Option<(String, NodeId)>;
 
-    /// Saves both in the data directory; durable when it returns.
+    /// Durably saves the cluster id and the node id in the data directory.
     ///
     /// # Errors
-    /// The reason, for people.
+    /// Returns a human-readable reason if they cannot be saved.
     fn set_cluster(&self, cluster_id: &str, node: NodeId) -> Result<(), String>;
 
-    /// Stores the members' addresses, which came with the answer to the request to join.
+    /// Stores the members' addresses from the response to the join request.
     fn meet(&self, members: &[(NodeId, String, String)]);
 
-    /// Starts this node's replica of group 0, or returns it if it runs
-    /// already. If it has files, it continues from them, whatever `formation` is.
+    /// Starts this node's replica of group 0, or returns it if it is already running. A replica with existing files
+    /// resumes from them, regardless of `formation`.
     fn plant(&self, me: ReplicaId, formation: Formation) -> PartitionHandle;
 
-    /// Changes to a cluster that this node founds, made before others can join it. After a crash they are made again.
+    /// Returns the changes to make to a newly founded cluster before other nodes can join it. They are repeated after a
+    /// crash.
     fn first_changes(&self) -> Vec<Command> {
         Vec::new()
     }
 }
 
-/// How a replica of group 0 begins.
+/// The way in which a replica of group 0 starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Formation {
     /// As the only voter of a new cluster.
@@ -61,9 +62,9 @@ pub enum Formation {
 /// The settings of formation.
 #[derive(Debug, Clone)]
 pub struct FormationOptions {
-    /// What this node reports about itself.
+    /// The information that this node reports about itself.
     pub me: NodeReport,
-    /// Whether it must join a cluster. If so, it founds one only as the first of `founders`.
+    /// Whether this node must join a cluster. If so, it founds one only as the first of `founders`.
     pub joins: bool,
     /// The names of the nodes that start a new cluster together.
     pub founders: Vec<String>,
@@ -71,13 +72,13 @@ pub struct FormationOptions {
     pub rpc_addrs: Vec<String>,
     /// A random identity for the cluster, if this node founds it.
     pub cluster_id: String,
-    /// The shortest pause between two rounds of asking …
+    /// The initial pause between two rounds of join requests.
     pub pause_min: Duration,
-    /// … and the longest, to which it doubles.
+    /// The maximum pause between two rounds. The pause doubles until it reaches this value.
     pub pause_max: Duration,
-    /// How long one call may take.
+    /// The timeout of one call.
     pub call_max: Duration,
-    /// How often the reason for waiting is logged.
+    /// The interval at which the reason for waiting is logged.
     pub told_every: Duration,
 }
 
@@ -86,7 +87,7 @@ impl FormationOptions {
         Backoff::doubling(self.pause_min, self.pause_max)
     }
 
-    /// With the usual times.
+    /// Creates options with the default timing.
     pub fn new(me: NodeReport, joins: bool, rpc_addrs: Vec<String>, cluster_id: String) -> Self {
         Self {
             me,
@@ -102,10 +103,10 @@ impl FormationOptions {
     }
 }
 
-/// Why a node cannot become a member, however long it waits.
+/// An error that permanently prevents a node from becoming a member.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FormationError {
-    /// Group 0 in this directory is of another node's cluster.
+    /// The replica of group 0 in this directory belongs to a cluster that another node founded.
     #[error(
         "the directory holds the catalogue of cluster {cluster_id}, of which this node is not the \
          founder: start it with --join, or with an empty --data-dir"
@@ -114,14 +115,14 @@ pub enum FormationError {
 }
 
 impl FormationError {
-    /// Who must act: a person.
+    /// Returns how the supervisor treats the error. It always needs an operator.
     pub fn disposition(&self) -> Disposition {
         Disposition::Quarantine
     }
 }
 
-/// Makes the node a member, however long that takes, and then keeps its entry in the
-/// catalogue up to date. Resolves only with the reason why it cannot be a member.
+/// Makes the node a member, however long that takes, and then keeps its entry in the catalogue up to date. Returns only
+/// if the node cannot become a member.
 pub async fn form(
     control: Control,
     host: Arc<dyn FormationHost>,
@@ -148,7 +149,7 @@ struct FormationTask {
     host: Arc<dyn FormationHost>,
     options: FormationOptions,
     clock: Arc<dyn Clock>,
-    /// When the reason for waiting was last logged.
+    /// Throttles the logging of the reason for waiting.
     last_logged: LogThrottle,
     logger: Logger,
 }
@@ -197,8 +198,8 @@ impl FormationTask {
         Ok(())
     }
 
-    /// The membership is saved last, and the replica of group 0 hears no peer before that.
-    /// So after a kill the node asks again, and gets the same number.
+    /// Joins a cluster. The membership is saved last, and until then the replica of group 0 receives no messages from
+    /// peers. A node that is killed in between repeats its request, and gets the same id.
     async fn join(&mut self) -> Result<(), FormationError> {
         let Some(Joined { cluster_id, node, members }) = self.be_joined().await else {
             return self.found().await;
@@ -212,7 +213,7 @@ impl FormationTask {
         Ok(())
     }
 
-    /// The disk may be full for a while.
+    /// Retries until the membership is saved, because the disk may be full for a while.
     async fn save_membership(&mut self, cluster_id: &str, node: NodeId) {
         while let Err(reason) = self.host.set_cluster(cluster_id, node) {
             self.waits_for(&format!("its data directory, which cannot be written: {reason}"));
@@ -220,7 +221,8 @@ impl FormationTask {
         }
     }
 
-    /// Asks until a cluster accepts this node. `None`: there is no cluster, and this node is to found it.
+    /// Sends join requests until a cluster accepts this node. Returns `None` if there is no cluster and this node
+    /// should found it.
     async fn be_joined(&mut self) -> Option<Joined> {
         let mut backoff = self.options.backoff();
         let mut presence = self.control.parts().presence.watch();
@@ -264,13 +266,13 @@ impl FormationTask {
                 _ = presence.changed() => {}
                 () = tokio::time::sleep(backoff.next_pause()) => {}
             }
-            // The shortest pause, however often gossip changes.
+            // Always pause for the minimum time, however often gossip changes.
             tokio::time::sleep(self.options.pause_min).await;
         }
     }
 
-    /// The founders that this node still waits for; `None` if it must not found a cluster. It needs all of them,
-    /// because after the loss of its disk any one may be the last that knows of the existing cluster.
+    /// Returns the founders that this node is still waiting for, or `None` if it must not found a cluster. All founders
+    /// must be present: if this node has lost its disk, any of them may be the last that knows of the existing cluster.
     fn founders_missing(&self) -> Option<Vec<String>> {
         let (first, others) = self.options.founders.split_first()?;
         let presence = self.control.parts().presence.now();
@@ -282,8 +284,8 @@ impl FormationTask {
             .then(|| others.iter().filter(is_missing).cloned().collect())
     }
 
-    /// The founder that this node lets join first, so that founders get their numbers in the order of their list.
-    /// Founders of earlier releases do not wait, which only changes the numbers.
+    /// Returns the founder that should join before this node, so that node ids follow the order of the list of
+    /// founders. Founders that run earlier releases do not wait, which only affects the ids.
     fn earlier_founder(&self, waiting_since: &mut Option<Duration>) -> Option<String> {
         let FormationOptions { founders, me, .. } = &self.options;
         let position = founders.iter().position(|name| *name == me.name)?;
@@ -374,7 +376,8 @@ impl FormationTask {
     }
 }
 
-/// The first of the `earlier` founders that may yet join, while the cluster has not given out the number after theirs.
+/// Returns the first of the `earlier` founders that may still join, unless the cluster has already assigned as many ids
+/// as there are earlier founders.
 fn next_to_join<'a>(earlier: &'a [String], presence: &Presence) -> Option<&'a String> {
     let highest = presence.values().filter_map(|present| present.node).max()?;
     if highest.0 as usize >= earlier.len() {

@@ -1,5 +1,5 @@
-//! What a node does for the cluster by itself. It reports the members of every group that it leads. If
-//! it leads the controller, it also plans the placement of replicas, and sets the members of group 0.
+//! Background maintenance of the cluster. A node reports the members of every group that it leads. If it leads the
+//! controller, it also plans the placement of replicas, and sets the members of group 0.
 
 use super::change::Control;
 use crate::raft::Membership;
@@ -18,7 +18,7 @@ use std::time::Duration;
 /// The timing of maintenance.
 #[derive(Debug, Clone)]
 pub struct MaintenanceOptions {
-    /// How often to check the cluster if nothing seems to have changed.
+    /// The interval between checks of the cluster when no change is signalled.
     pub look_every: Duration,
     /// The shortest time between two checks, so that a burst of changes needs only one.
     pub settle: Duration,
@@ -27,8 +27,8 @@ pub struct MaintenanceOptions {
     /// A node that is silent for this long is removed, if its groups
     /// can go on without it. `None`: only operators remove nodes.
     pub remove_dead_after: Option<Duration>,
-    /// How long after all members speak a newer protocol the cluster switches to it. Until then each
-    /// node can still go back to its former version; `duramen cluster finish-upgrade` ends the wait.
+    /// The delay between all members supporting a newer protocol and the cluster switching to it. Until then, each node
+    /// can still be downgraded. `duramen cluster finish-upgrade` skips the delay.
     pub finish_upgrade_after: Duration,
 }
 
@@ -44,18 +44,18 @@ impl Default for MaintenanceOptions {
     }
 }
 
-/// Steps proposed at a time.
+/// The maximum number of placement steps in one proposal.
 const STEPS_MAX: usize = 64;
-/// Groups whose members are reported at a time.
+/// The maximum number of groups in one membership report.
 const REPORTS_MAX: usize = 512;
-/// How long to wait for the outcome of one proposal of steps.
+/// The timeout for one proposal of placement steps.
 const STEPS_WAIT: Duration = Duration::from_secs(10);
-/// How long to wait for the usage of the partitions. Without it, balancing only chooses less well.
+/// The timeout for collecting the partitions' usage. Balancing works without it, but makes worse choices.
 const USAGE_WAIT: Duration = Duration::from_secs(3);
-/// For how long that usage is relied on.
+/// The age after which the usage is collected again.
 const USAGE_AGE_MAX: Duration = Duration::from_secs(10);
 
-/// Runs for as long as its actor.
+/// Runs the maintenance loop until the actor stops.
 pub(super) async fn run(
     control: Control,
     clock: Arc<dyn Clock>,
@@ -97,16 +97,16 @@ pub(super) async fn run(
 struct Maintenance {
     control: Control,
     logger: Logger,
-    /// Members that gossip does not see, and since when, on this node's monotonic clock.
+    /// The members that gossip does not see, each with the time since when, on this node's monotonic clock.
     silent: BTreeMap<NodeId, Duration>,
     upgrade: UpgradeWait,
-    /// The members that were last set for group 0, and its term then.
+    /// The members that were last set for group 0, with the group's term at that time.
     desired: Option<(Term, Vec<ReplicaId>)>,
     /// The state for which the last plan had no steps. While it stays the same, there is nothing to plan.
     settled: Option<(Arc<Catalogue>, Liveness)>,
     balancer: Balancer,
     balance: Balance,
-    /// When the usage in `balance` was asked for.
+    /// The time at which the usage in `balance` was requested.
     measured_at: Option<Duration>,
 }
 
@@ -178,7 +178,7 @@ impl Maintenance {
         info!(self.logger, "placement"; "step" => ?step, "node" => name);
     }
 
-    /// Repairs come first, and never wait for other nodes to report their usage.
+    /// Plans the next placement steps. Repairs come first, and never wait for other nodes to report their usage.
     async fn steps(
         &mut self,
         catalogue: &Catalogue,
@@ -207,7 +207,8 @@ impl Maintenance {
         debug!(self.logger, "not done, to be tried again"; "what" => what, "error" => %error);
     }
 
-    /// Which members are alive. If gossip shows no other member at all, it is ignored, and all count as alive.
+    /// Determines which members are alive. If gossip shows no other member at all, it is ignored, and all members count
+    /// as alive.
     fn sight(
         &mut self,
         catalogue: &Catalogue,
@@ -246,7 +247,7 @@ impl Maintenance {
         sight
     }
 
-    /// Sets the members of group 0, again each time that they or its term change.
+    /// Sets the desired members of group 0 whenever they or the group's term change.
     fn set_members(&mut self, catalogue: &Catalogue) {
         let known = self.control.parts().leadership.of(GroupId::CONTROLLER);
         let Some(term) = known.map(|known| known.term) else { return };
@@ -282,12 +283,12 @@ impl Maintenance {
     }
 }
 
-/// Since when this leader has seen that all members speak a newer protocol, and which.
+/// The newer protocol that all members support, and the time at which this leader first saw that.
 #[derive(Debug, Default)]
 struct UpgradeWait(Option<(u32, Duration)>);
 
 impl UpgradeWait {
-    /// The protocol to switch to now, if that has been possible for at least `after`.
+    /// Returns the protocol to switch to, once the switch has been possible for at least `after`.
     fn due(&mut self, possible: Option<u32>, now: Duration, after: Duration) -> Option<u32> {
         let protocol = possible?;
         let since = match self.0 {
@@ -299,7 +300,8 @@ impl UpgradeWait {
     }
 }
 
-/// The report about a group; `None` if it would not change the catalogue. The controller's has no placement.
+/// Returns the report about a group, or `None` if it would not change the catalogue. The controller's group has no
+/// placement.
 fn news_of(
     catalogue: &Catalogue,
     (group, placement): (GroupId, Option<&Placement>),

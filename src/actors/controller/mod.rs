@@ -1,8 +1,8 @@
 //! The controller: builds the catalogue from the records of group 0. On the node
 //! that leads this group it also proposes the changes that the cluster needs.
 //!
-//! Others use it through [`Control`], which stays valid while the actor
-//! restarts, and answers from the catalogue as it was last applied.
+//! Other components use it through [`Control`], which stays valid across restarts of the actor, and serves the last
+//! applied catalogue.
 
 mod calls;
 mod change;
@@ -75,12 +75,12 @@ impl Actor for ControllerActor {
     }
 }
 
-/// Restart policy of [`FormationActor`]: always. It keeps no state that it cannot ask for again.
+/// Restart policy of [`FormationActor`]: always. It can request all of its state again.
 pub fn formation_spec() -> ChildSpec {
     ChildSpec { restart: Restart::Permanent, ..ChildSpec::new("formation") }
 }
 
-/// Brings the node into its cluster, and keeps its entry there; see [`form`].
+/// Brings the node into its cluster, and keeps its catalogue entry up to date; see [`form`].
 #[derive(Debug)]
 pub struct FormationActor {
     env: ActorEnv<Self>,

@@ -1,4 +1,4 @@
-//! Takes a change to the node that leads the controller, and makes there the changes of other nodes.
+//! Routes a catalogue change to the controller's leader. On the leader, executes the changes that other nodes forward.
 
 use super::change::{Control, LOOK_EVERY, unavailable};
 use bytes::Bytes;
@@ -11,9 +11,9 @@ use duramen_model::{NodeId, Offset};
 use slog::{debug, warn};
 use std::time::Duration;
 
-/// The longest that a change may take, elections included.
+/// The timeout of a change, including any elections.
 const CHANGE_MAX: Duration = Duration::from_secs(10);
-/// Hops from node to node in search of the leader.
+/// The maximum number of hops from node to node in search of the leader.
 const HOPS_MAX: usize = 2;
 
 /// Returns the topic and its replication factor, if the record sets one.
@@ -76,11 +76,12 @@ impl Control {
         Err(unavailable(format!("{reason}; nothing was changed: look at `duramen cluster status`")))
     }
 
-    /// Returns whether this node has applied the records before `end` in time. With a stalled disk it applies nothing.
+    /// Waits until this node has applied the records before `end`. Returns `false` on timeout, or if the disk has
+    /// stalled, because nothing is applied then.
     async fn wait_until_applied(&self, end: Offset) -> bool {
         let mut condition = self.parts().leadership.conditions().watch_own();
         let stalled = async {
-            // This never fails: `self` keeps the conditions.
+            // This never fails, because `self` keeps the sender alive.
             let _ = condition.wait_for(|condition| condition.is_disk_stalled).await;
         };
         tokio::select! {
@@ -90,7 +91,7 @@ impl Control {
         }
     }
 
-    /// Makes the change once, at the node that leads the controller: this one or another.
+    /// Makes one attempt at the change on the controller's leader, which may be this node.
     async fn change_once(&self, record: CatalogueRecord) -> Result<Answer, ControlError> {
         let founds =
             matches!(record, CatalogueRecord::Command { command: Command::Found { .. }, .. });
@@ -108,7 +109,7 @@ impl Control {
             let catalogue = self.catalogue();
             (catalogue.cluster_id.clone(), catalogue.protocol)
         };
-        // An older leader could not say what is wrong with users, quotas, or with rules in Kafka's terms.
+        // Check locally, because an older leader could not give a useful error for users, quotas or Kafka ACLs.
         let record = match record {
             CatalogueRecord::Command { command, by, .. } => {
                 if matches!(command, Command::Access(_)) {
@@ -160,7 +161,7 @@ impl Control {
         answers.into_iter().next().ok_or_else(|| unavailable("nothing was proposed"))
     }
 
-    /// The address of the node that leads the controller, if it is another one.
+    /// Returns the address of the controller's leader, if that is another node.
     fn leader_addr(&self) -> Result<String, ControlError> {
         let leader = self.leader().filter(|leader| Some(*leader) != self.node());
         let leader = leader.ok_or_else(|| unavailable("nobody is known to lead the controller"))?;

@@ -1,4 +1,5 @@
-//! An append: the vote, the reset and the entries are written in this order, made durable, and reported.
+//! Executes an append: writes the vote, the log reset and the entries in this order, makes them durable, and reports
+//! the result.
 
 use super::background::Work;
 use super::measured::Measured;
@@ -18,14 +19,14 @@ use duramen_observe::Wait;
 use slog::{info, warn};
 use std::time::Duration;
 
-/// How often slow flushes are logged.
+/// The minimum interval between log messages about slow flushes.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An append that is not reported yet.
 pub(super) struct Unreported {
     number: u64,
     measured: Measured,
-    /// Counts it among the appends that could use the journal.
+    /// Counts this append among those that could use the journal.
     counted: Option<Counted>,
 }
 
@@ -33,7 +34,8 @@ pub(super) struct Unreported {
 pub(super) struct Staged(Unreported, Appended);
 
 impl OpenLog {
-    /// Reports the append, unless it ends in `self.staged`. With `counted` it may use the journal.
+    /// Executes an append and reports the result, unless the append is left in `self.staged` to wait for a journal
+    /// round. It may use the journal only if `counted` is set.
     pub(super) fn append(
         &mut self,
         job: Append,
@@ -62,7 +64,7 @@ impl OpenLog {
                     AppendResult { durability: self.config.durability, entries: Vec::new() };
                 return self.report(append, Ok(nothing));
             }
-            // A refusal would say that the old log is still there.
+            // The log has been reset already, and a refusal would imply that the old log is intact.
             Err(error) if reset_to == Some(self.log.last_index()) => return Err(error.into()),
             Err(error) => return self.report(append, Err(error)),
         };
@@ -101,7 +103,7 @@ impl OpenLog {
         self.staged.as_ref().map_or(0, |Staged(_, appended)| appended.bytes)
     }
 
-    /// `None` if there are no entries.
+    /// Writes the hard state, the install and the entries. Returns `None` if there are no entries.
     fn write(
         &mut self,
         hard_state: Option<&HardState>,
@@ -151,18 +153,19 @@ impl OpenLog {
         self.report(append, outcome)
     }
 
-    /// Call it inside the fence.
+    /// Reports the outcome to the raft actor. Must be called inside the fence.
     fn report(
         &self,
         Unreported { number, measured, counted }: Unreported,
         outcome: Result<AppendResult, LogError>,
     ) -> Result<(), Stop> {
-        // Before the report, or the log's next append would be taken for that of another log.
+        // Drop the count before reporting, or this log's next append would look like a concurrent append of another
+        // log.
         drop(counted);
         measured.end(&self.plan, self.config.durability, &outcome);
         let outcome = match outcome {
             Ok(kept) => Ok(kept),
-            // None of the entries was kept. The raft actor decides how its clients are answered.
+            // None of the entries was stored. The raft actor decides how to respond to its clients.
             Err(error) if error.disposition() == Disposition::TellCaller => Err(refusal(&error)),
             Err(error) => return Err(error.into()),
         };

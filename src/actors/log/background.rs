@@ -1,4 +1,5 @@
-//! The node's background work on its disk, so that a slow flush can be attributed to what ran meanwhile.
+//! Tracks the node's background disk work, so that a slow flush can be attributed to the work that ran at the same
+//! time.
 
 use super::timers;
 use crate::diagnosis::explain::SLOW_FLUSH;
@@ -7,16 +8,17 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A flush that takes longer is counted.
+/// The duration above which a flush is counted as slow.
 pub(super) const STALL: Duration = Duration::from_millis(50);
-/// For how long the slowest flush is remembered.
+/// The time for which the slowest flush is remembered.
 const REMEMBERED: Duration = Duration::from_secs(60);
-/// So many slow flushes in that time, one after the other, are more than an outlier.
+/// The number of non-overlapping slow flushes within `REMEMBERED` at which they are no longer outliers.
 const REPEATED_MIN: usize = 3;
-/// Work counts for a flush if it ran for at least this part of it.
+/// Work is blamed for a flush if it ran for at least the flush's duration divided by this value.
 const OVERLAP_DIVISOR: u32 = 4;
 
-/// A kind of work. If several ran during a flush, the first counts: the later ones last long, or only read.
+/// A kind of background work. If several kinds ran during a flush, the one listed first is blamed, because the later
+/// ones are long-running or only read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Work {
     NewSegment,
@@ -30,7 +32,7 @@ pub enum Work {
     Check,
 }
 
-/// Each kind with its label in metrics, and its words for people.
+/// Each kind of work with its metric label and its human-readable description.
 const KINDS: [(Work, &str, &str); 9] = [
     (Work::NewSegment, "new_segment", "the start of a new segment"),
     (Work::JournalFile, "journal_file", "the start or the erasure of a file of the journal"),
@@ -44,7 +46,7 @@ const KINDS: [(Work, &str, &str); 9] = [
 ];
 
 impl Work {
-    /// For people.
+    /// Returns a human-readable description.
     pub fn words(self) -> &'static str {
         KINDS[self as usize].2
     }
@@ -54,35 +56,35 @@ impl Work {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SlowFlush {
     pub took: Duration,
-    /// `None`: no background work ran.
+    /// The background work that ran during the flush, if any.
     pub behind: Option<Work>,
     /// Whether the disk has been slow several times in the last minute.
     pub is_repeated: bool,
 }
 
-/// Shared by all logs of a node.
+/// The tracker of background work, shared by all logs of a node.
 #[derive(Debug, Default)]
 pub struct Background(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
     busy: [Busy; KINDS.len()],
-    /// Slow flushes by kind; the last are those behind nothing.
+    /// The number of slow flushes by kind of work. The last element counts flushes during which no work ran.
     counts: [u64; KINDS.len() + 1],
     slowest: Option<(Instant, SlowFlush)>,
-    /// When the latest flushes of at least [`SLOW_FLUSH`] ended. One pause of the disk holds up many partitions, so
-    /// flushes that overlap count once.
+    /// The end times of the latest flushes that took at least [`SLOW_FLUSH`]. One disk stall delays many partitions, so
+    /// overlapping flushes count once.
     pauses: VecDeque<Instant>,
 }
 
-/// The latest time without a pause in which work of one kind ran.
+/// The most recent uninterrupted period in which work of one kind ran.
 #[derive(Debug, Default)]
 struct Busy {
     running: usize,
     span: Option<(Instant, Instant)>,
 }
 
-/// Work in progress, until it is dropped.
+/// A guard that marks work as running until it is dropped.
 #[derive(Debug)]
 pub struct Running(Arc<Background>, Work);
 
@@ -134,23 +136,23 @@ impl Background {
         Running(Arc::clone(self), work)
     }
 
-    /// Notes work that is known only afterwards, or that another process goes on with.
+    /// Records work that is known only afterwards, or that continues in another process.
     pub fn note(&self, work: Work, ago: Duration, ahead: Duration) {
         let now = timers::now();
         self.0.lock().busy[work as usize].extend(now.checked_sub(ago).unwrap_or(now), now + ahead);
     }
 
-    /// Counts a flush that has ended now.
+    /// Counts a slow flush that has just completed.
     pub(super) fn slow_flush(&self, took: Duration) {
         self.0.lock().slow_flush(took, timers::now());
     }
 
-    /// The slowest flush of about the last minute, if any was slow.
+    /// Returns the slowest flush of about the last minute, if any was slow.
     pub fn slowest(&self) -> Option<SlowFlush> {
         self.0.lock().slowest(timers::now())
     }
 
-    /// How many flushes were slow, by the label of the work.
+    /// Returns the number of slow flushes for each label of work.
     pub fn counts(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
         KINDS.iter().map(|(_, label, _)| *label).chain(["nothing"]).zip(self.0.lock().counts)
     }

@@ -1,7 +1,7 @@
 //! The part of a log's configuration that a topic's settings can change, and how a change reaches a running log.
 //!
 //! The node stores each new version in the [`LogPlan`]. The log actor adopts it, and passes it on to the open log as a
-//! job. So every append and every housekeeping runs with the version under which the actor decided it.
+//! job. Every append and every housekeeping run therefore uses the version under which the actor scheduled it.
 
 use super::jobs::Job;
 use super::open_log::OpenLog;
@@ -19,15 +19,16 @@ use std::sync::Arc;
 /// One version of a log's configuration.
 #[derive(Debug)]
 pub(crate) struct LogConfig {
-    /// In a tiered replica, the limits of retention are the local ones.
+    /// The log's options. In a tiered replica, the retention limits are the local ones.
     pub options: LogOptions,
     /// Replaces the frame limit of `options` once the log is open. Replicas learn of a new segment size at different
     /// times, so only the leader's raft actor may reject an entry for it: every log must store what was proposed.
     pub frame_bytes_max: u64,
     pub durability: Durability,
-    /// The size at which new segments are closed for the sake of `retention_bytes`.
+    /// The size at which new segments are rolled early in order to enforce `retention_bytes`.
     pub early_roll_bytes: Option<u64>,
-    /// [`Mode::DropAborted`] for an ordinary topic, which has a pass only if it has too many aborted transactions.
+    /// The compaction rules. An ordinary topic uses [`Mode::DropAborted`], and is compacted only if it has too many
+    /// aborted transactions.
     pub rules: Rules,
     pub policy: Policy,
     /// `None` if the topic is not tiered.
@@ -35,7 +36,7 @@ pub(crate) struct LogConfig {
 }
 
 impl LogConfig {
-    /// The configuration of a log that is neither compacted nor tiered.
+    /// Returns the configuration of a log that is neither compacted nor tiered.
     fn plain(options: LogOptions, durability: Durability) -> Self {
         Self {
             frame_bytes_max: options.frame_bytes_max,
@@ -53,8 +54,8 @@ impl LogConfig {
         Some(TierSettings { retention: tier.retention, has_store: tier.access.is_some() })
     }
 
-    /// Whether an idle log may have work under this version that it did not have under `old`. A tiered log always has:
-    /// the controller confirms the settings only if the log has adopted all of them.
+    /// Whether an idle log may have work under this version that it did not have under `old`. This is always true for a
+    /// tiered log, because the controller confirms the settings only if the log has adopted all of them.
     pub fn needs_housekeeping_after(&self, old: &Self) -> bool {
         self.tier.is_some()
             || self.durability != old.durability
@@ -95,7 +96,7 @@ impl LogPlan {
 }
 
 impl LogActor {
-    /// Switches to the newest version, once the log is open. A housekeeping is due afterwards.
+    /// Switches to the newest configuration, once the log is open. Housekeeping is due afterwards.
     pub(super) fn adopt_config(&mut self, context: &mut Context<Self>) {
         if self.plan.is_newest(&self.config) || !self.history.is_open() {
             return;

@@ -1,29 +1,29 @@
-//! How far a replica is beyond its limit on size, and what its open segment has to do with that.
+//! Describes how far a replica exceeds its size limit, and how its open segment contributes to that.
 
 use super::plan::LogPlan;
 
 /// A replica that is larger than `retention_bytes` or `local_retention_bytes` allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Excess {
-    /// Its segments and cold files.
+    /// The total size of the replica's segments and cold files.
     pub size_bytes: u64,
     /// The lower of the two limits.
     pub limit_bytes: u64,
-    /// Whether that is `local_retention_bytes`.
+    /// Whether the lower limit is `local_retention_bytes`.
     pub is_local_limit: bool,
     pub open_bytes: u64,
     /// The size at which the open segment is closed.
     pub open_bytes_max: u64,
-    /// Whether it is closed at once instead, to leave for the store.
+    /// Whether the open segment is closed immediately instead, so that it can be uploaded to the store.
     pub closes_for_store: bool,
-    /// Whether new segments are closed at a share of `retention_bytes`.
+    /// Whether new segments are closed at a fraction of `retention_bytes`.
     pub rolls_early: bool,
     /// The size of the oldest cold file, if it stays because less than the limit would remain without it.
     pub kept_file_bytes: Option<u64>,
 }
 
 impl LogPlan {
-    /// `None` while the replica is within its limits, or not recovered.
+    /// Returns `None` while the replica is within its limits, or is not recovered yet.
     pub(crate) fn excess(&self) -> Option<Excess> {
         let config = self.config();
         let limit_bytes = config.options.retention_bytes_max?;
@@ -39,7 +39,7 @@ impl LogPlan {
             is_local_limit: limit_bytes < total_bytes,
             open_bytes,
             open_bytes_max,
-            // Beyond `retention_bytes`, the store would lose all its records at once.
+            // Uploading a segment larger than `retention_bytes` would make the store expire all its records at once.
             closes_for_store: limit_bytes < open_bytes && open_bytes <= total_bytes,
             rolls_early: config.early_roll_bytes.is_some(),
             kept_file_bytes: self.kept_file_bytes(limit_bytes),

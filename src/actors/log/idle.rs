@@ -1,4 +1,4 @@
-//! What a log does without a job: late syncs, watching a full disk, preparing blocks, and freeing memory.
+//! The work of an idle log: deferred syncs, polling a full disk, preparing blocks, and freeing memory.
 
 use super::background::Work;
 use super::jobs;
@@ -11,20 +11,20 @@ use slog::warn;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a log is idle before it prepares blocks for later appends.
+/// The idle time after which a log prepares blocks for later appends.
 const PREPARE_AFTER: Duration = Duration::from_millis(200);
-/// How long it stays idle after that before it frees its buffers.
+/// The further idle time after which a log frees its buffers.
 const REST_AFTER: Duration = Duration::from_secs(2);
-/// How often a full disk is checked for room.
+/// The interval at which a full disk is checked for free space.
 const SPACE_POLL: Duration = Duration::from_millis(250);
-/// How often a write is tried if the file system does not report its free space.
+/// The interval at which a write is retried if the file system does not report its free space.
 const SPACE_TRY: Duration = Duration::from_secs(5);
-/// No blocks are prepared for a smaller log.
+/// The minimum log size for preparing blocks.
 const PREPARE_FROM_BYTES: u64 = 64 << 10;
-/// The most that one step of this preparation writes.
+/// The maximum number of bytes that one preparation step writes.
 const PREPARE_BYTES: u64 = 1 << 20;
 
-/// What a log does next if no records come.
+/// The next step of a log if no records arrive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum IdleStep {
     Prepare,
@@ -32,7 +32,7 @@ pub(super) enum IdleStep {
 }
 
 impl OpenLog {
-    /// How long the log may stay parked without a job; `None`: for ever.
+    /// Returns how long the log may stay parked without a job, or `None` if there is no limit.
     pub fn idle_for(&self) -> Option<Duration> {
         let sync_in = self.sync_due_in();
         match (self.awaiting_space, &self.in_use) {
@@ -44,7 +44,7 @@ impl OpenLog {
         }
     }
 
-    /// Does what is due after [`OpenLog::idle_for`]. Blocks.
+    /// Does the work that is due once [`OpenLog::idle_for`] has elapsed. Blocks.
     pub fn idle(&mut self) -> Result<(), Stop> {
         if let Some((enough, _)) = self.awaiting_space {
             self.look_for_space(enough);
@@ -68,16 +68,16 @@ impl OpenLog {
         self.in_use = Some((step, counted));
     }
 
-    /// How long until written data must be synced, if the durability is `interval`.
+    /// Returns the time until written data must be synced, if the durability is `interval`.
     pub fn sync_due_in(&self) -> Option<Duration> {
         let since = self.dirty_since?;
         Some((since + self.plan.sync_interval).saturating_sub(self.plan.clock.monotonic()))
     }
 
-    /// Prepares blocks for later appends. True if there is more to prepare.
+    /// Prepares blocks for later appends. Returns `true` if there is more to prepare.
     fn prepare(&mut self) -> Result<bool, Stop> {
         if self.log.view().size_bytes() < PREPARE_FROM_BYTES {
-            return Ok(false); // a node that is hardly used takes hardly any room
+            return Ok(false); // a barely used node should take little space
         }
         let fence = self.fence.clone();
         let _fenced = fence.enter()?;
@@ -91,7 +91,7 @@ impl OpenLog {
         }
     }
 
-    /// The sync of the durability `interval`.
+    /// Performs the periodic sync for durability `interval`.
     pub fn sync_late(&mut self) -> Result<(), Stop> {
         let recorder = Arc::clone(&self.worker.recorder);
         let _handled = jobs::begin_own("Sync", &recorder);
@@ -102,7 +102,7 @@ impl OpenLog {
         Ok(())
     }
 
-    /// Syncs entries whose producers were answered long ago: with a weaker durability, or after a round.
+    /// Syncs entries that were already acknowledged, either with a weaker durability or after a journal round.
     pub fn sync_segment(&mut self) -> Result<(), Stop> {
         self.dirty_since = None;
         let fence = self.fence.clone();

@@ -1,4 +1,4 @@
-//! The jobs of an open log, each stamped like a message between actors, and its reports.
+//! The jobs and reports of an open log. Jobs are stamped and recorded like messages between actors.
 
 use super::plan::Counted;
 use super::{Append, LogConfig, timers};
@@ -16,27 +16,27 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 
-/// What the open log is asked to do.
+/// A unit of work for the open log.
 #[derive(Debug)]
 pub(crate) enum Job {
     Append(Append),
     Wait(Duration),
-    /// Sync the segment, for the journal's sake.
+    /// Sync the segment, so that the journal can drop its copies.
     Sync,
     AwaitSpace {
         needed_bytes: u64,
     },
     /// Switch to new settings of the topic.
     Configure(Arc<LogConfig>),
-    /// With the table of producers to save first.
+    /// Run housekeeping, after saving the producer table if one is given.
     RunRetention(Option<(RaftIndex, ProducerTable)>, Housekeeping),
-    /// List the file that a pass has written.
+    /// Add the file that a compaction run has written to the list of cold files.
     SwitchCold(WrittenFile),
     /// Copy a leader's cold files, on this runtime.
     CopyCold(Box<CopyTask>, Handle),
 }
 
-/// What the open log reports to its actor.
+/// A report from the open log to its actor.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) enum Report {
@@ -44,23 +44,23 @@ pub(crate) enum Report {
     Recovered(Box<LogReady>, Arc<Session>),
     /// Housekeeping is done.
     RetentionDone(RetentionDone, Housekept),
-    /// A pass waits until its file is listed.
+    /// A compaction run has written a file, and waits until it is listed.
     ColdFileWritten(WrittenFile),
-    /// The log cannot go on.
+    /// The log has failed and cannot continue.
     Failed {
         reason: String,
-        /// Who must act.
+        /// Determines how the supervisor handles the failure.
         disposition: Disposition,
     },
 }
 
-/// What housekeeping did.
+/// The result of a housekeeping run.
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct RetentionDone {
     /// The oldest entry that the log still has.
     pub first_index: RaftIndex,
-    /// The disk had no room for the table of producers, so the next housekeeping must save it.
+    /// The disk had no room for the producer table, so the next housekeeping run must save it.
     pub is_table_unsaved: bool,
 }
 
@@ -79,7 +79,7 @@ mail!(Report);
 mail_named!("Tended", RetentionDone { first_index });
 
 impl Job {
-    /// The name in the recorder `flush`.
+    /// Returns the job's name in the `flush` recorder.
     const fn name(&self) -> &'static str {
         match self {
             Self::Append(_) => "Write",
@@ -114,7 +114,7 @@ pub(super) struct QueuedJob {
     job: Job,
     /// Counts the job as waiting.
     posted: Posted,
-    /// The end of a wait.
+    /// The deadline of a `Wait` job.
     pub not_before: Option<Instant>,
     /// Counts an append among those that could use the journal.
     pub counted: Option<Counted>,
@@ -145,7 +145,7 @@ impl QueuedJob {
         (job, handled)
     }
 
-    /// When it was queued (monotonic time).
+    /// Returns the monotonic time at which the job was queued.
     pub fn since(&self) -> Duration {
         self.stamp.sent_at
     }
@@ -154,7 +154,7 @@ impl QueuedJob {
         matches!(self.job, Job::Append(_))
     }
 
-    /// Whether requests may wait for it.
+    /// Whether client requests may be waiting for this job.
     pub fn is_awaited(&self) -> bool {
         matches!(self.job, Job::Append(_) | Job::Wait(_))
     }
@@ -164,7 +164,7 @@ impl QueuedJob {
         self.job.name() == job.name()
     }
 
-    /// Whether it waits for the disk in any case.
+    /// Whether this job always blocks on the disk.
     pub fn always_blocks(&self) -> bool {
         !matches!(self.job, Job::Append(_) | Job::Wait(_) | Job::AwaitSpace { .. })
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 pub(super) struct Measured {
     pub since: Duration,
-    /// It may have waited for other work of its log since then.
+    /// The time at which the append was queued. It may have waited for other work of its log since then.
     queued_at: Duration,
     records: u64,
     bytes: u64,

@@ -1,6 +1,6 @@
-//! The log actor. All changes of a partition's log go through it. It queues each message as a job for the node's
-//! pool of threads, which does everything that blocks, and reports to the raft actor what is written. It also
-//! runs the state machine for the partition's old records (`history/`).
+//! The log actor. All changes to a partition's log go through it. It queues each message as a job for the node's thread
+//! pool, which does all blocking work and reports completed writes to the raft actor. It also runs the state machine
+//! for the partition's old records (`history/`).
 
 mod append;
 mod background;
@@ -56,7 +56,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use worker::Reports;
 
-/// How often a requested pass that cannot start is considered again.
+/// The interval at which a requested compaction run that cannot start yet is reconsidered.
 const REQUEST_POLL: Duration = Duration::from_millis(250);
 
 /// Restart policy of the log actor: always, after a short wait, from the state on disk. If
@@ -73,29 +73,29 @@ pub fn spec() -> ChildSpec {
     }
 }
 
-/// Subscribes the partition's raft actor to all that the log
-/// completes. Answered by [`LogReady`] once the log is recovered.
+/// Subscribes the partition's raft actor to the log's completions. The reply is [`LogReady`], once the log is
+/// recovered.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Attach {
-    /// The raft actor that asks, and not its successor after a restart.
+    /// The incarnation of the raft actor that subscribes. Its successor after a restart must attach again.
     pub to: InstanceAddr<RaftActor>,
 }
 
 /// The attached raft actor. The open log reports to it directly.
 pub(super) type ToRaft = Arc<ArcSwapOption<InstanceAddr<RaftActor>>>;
 
-/// Makes a hard state and entries durable, in this order. Answered by [`super::raft::Persisted`].
+/// Makes a hard state and entries durable, in this order. The reply is [`super::raft::Persisted`].
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Append {
-    /// Returned in the answer.
+    /// An id that is echoed in the reply.
     pub number: u64,
-    /// Written first.
+    /// The new hard state, which is written first.
     pub hard_state: Option<HardState>,
     /// Resets the log before the entries are written.
     pub install: Option<Box<Install>>,
-    /// Contiguous. If the log already has the first index, it is truncated there first.
+    /// Contiguous entries. If the log already has the first index, it is truncated there first.
     pub entries: Vec<Entry>,
     /// The trace spans that the flush belongs to, if any.
     pub traces: Vec<TraceContext>,
@@ -104,24 +104,25 @@ pub struct Append {
 /// A new start for the log of a follower that lacks entries which its leader no longer has.
 #[derive(Debug)]
 pub struct Install {
-    /// Where the log starts.
+    /// The new start of the log.
     pub start: ResetTo,
     /// The state of idempotent producers at that point, or later.
     pub producers: ProducerTable,
     /// The cold files with the records before that point. They are in the log's directory already.
     pub cold: ColdList,
-    /// Set by the log actor: a copy of other files is still running.
+    /// Whether a copy of other cold files is still running. Set by the log actor.
     pub is_copying: bool,
 }
 
-/// Asks for [`super::raft::WaitOver`] after a short time. The runtime has no timer finer than a millisecond.
+/// Requests [`super::raft::WaitOver`] after a short delay. This is needed because the runtime has no timer finer than a
+/// millisecond.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct WaitAwhile {
     pub wait: Duration,
 }
 
-/// Asks for [`super::raft::SpaceReturned`] when there is room for appends again.
+/// Requests [`super::raft::SpaceReturned`] when there is room for appends again.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct AwaitSpace {
@@ -139,7 +140,7 @@ pub(crate) struct SyncSegment;
 #[rtype(result = "()")]
 pub struct RunRetention;
 
-/// From the raft actor: what to save before retention removes anything.
+/// From the raft actor: the state to save before retention removes anything.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct SaveAndRetain {
@@ -152,24 +153,24 @@ pub struct SaveAndRetain {
 pub struct LogActor {
     pub(crate) env: ActorEnv<Self>,
     pub(crate) plan: Arc<LogPlan>,
-    /// The version by which it decides.
+    /// The version of the configuration that the actor has adopted.
     pub(crate) config: Arc<LogConfig>,
     jobs: Option<Jobs>,
     raft: ToRaft,
     ready: Option<Box<LogReady>>,
     /// Housekeeping is in progress.
     is_retaining: bool,
-    /// It was asked for again meanwhile, perhaps for something that the one in progress does not see.
+    /// Housekeeping was requested again meanwhile, perhaps for a change that the current run does not see.
     is_retention_due: bool,
-    /// The timer for a requested pass that waits.
+    /// The timer for reconsidering a requested compaction run that cannot start yet.
     request_poll: Option<SpawnHandle>,
-    /// Ends this generation's pass or copy of cold files.
+    /// Cancels this incarnation's compaction run or copy of cold files.
     pub(crate) is_over: Arc<AtomicBool>,
     pub(crate) history: Runner,
 }
 
 impl LogActor {
-    /// The factory. Starts to open the log.
+    /// Creates the actor, and starts opening the log.
     pub fn new(context: &mut Context<Self>, env: ActorEnv<Self>, plan: Arc<LogPlan>) -> Self {
         let raft = ToRaft::default();
         let (log, is_over) = (env.addr(context), Arc::<AtomicBool>::default());
@@ -192,8 +193,9 @@ impl LogActor {
         }
     }
 
-    /// Starts housekeeping. One runs at a time, or reminders would accumulate while a disk call hangs. None runs
-    /// before the log is open and the raft actor attached: the state machine decides by what these publish.
+    /// Starts housekeeping. Only one run is active at a time, or reminders would pile up while a disk call hangs. No
+    /// run starts before the log is open and the raft actor is attached, because the state machine depends on the state
+    /// that they publish.
     pub(crate) fn run_retention(&mut self) {
         let raft = self.raft.load();
         let raft = raft.as_ref().filter(|_| !self.is_retaining && self.history.is_open());
@@ -204,7 +206,7 @@ impl LogActor {
         }
     }
 
-    /// The log is open, and the raft actor attached.
+    /// Starts serving, once the log is open and the raft actor is attached.
     fn serve(&mut self, raft: &InstanceAddr<RaftActor>, ready: LogReady) {
         raft.complete(ready);
         if self.is_retention_due {
@@ -228,13 +230,13 @@ impl LogActor {
     }
 
     pub(crate) fn send(&self, job: Job) {
-        // There is no queue only after a failure, and then this actor is about to end.
+        // The queue is missing only after a failure, when this actor is about to stop.
         if let Some(jobs) = &self.jobs {
             jobs.send(job);
         }
     }
 
-    /// Ends this actor as the error's disposition demands.
+    /// Stops this actor with a failure of the given disposition.
     fn fail(&mut self, reason: String, disposition: Disposition, context: &mut Context<Self>) {
         self.plan.published.not_serving(&reason);
         self.env.fail(reason, disposition);
@@ -245,7 +247,7 @@ impl LogActor {
 }
 
 impl Drop for LogActor {
-    /// Before its queue is dropped, which closes the log.
+    /// Sets `is_over` before the queue is dropped, which closes the log.
     fn drop(&mut self) {
         self.is_over.store(true, Ordering::SeqCst);
     }

@@ -1,7 +1,7 @@
-//! An open log, and all that blocks on its disk. Jobs in, reports out.
+//! An open log, and all operations that block on its disk. It executes jobs and sends reports.
 //!
-//! One thread of the pool ([`super::IoPool`]) at a time has the log, and does its jobs in order. In between the log is
-//! parked in its queue, or waits for a round of the journal.
+//! Only one thread of the pool ([`super::IoPool`]) owns the log at a time, and executes its jobs in order. In between,
+//! the log is parked in its queue, or waits for a journal round.
 //!
 //! Every change of the disk is made inside the fence, so that a hung thread that was replaced can no longer write.
 
@@ -27,42 +27,42 @@ use slog::{info, warn};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a new generation waits for the writes of the one before it.
+/// The maximum time that a new incarnation waits for the writes of its predecessor.
 const FENCE_WAIT: Duration = Duration::from_secs(5);
-/// The free space at which a log resumes that may use the whole reserve.
+/// The extra free space needed to resume a log that may use the whole reserve.
 const FREEING_RESUME_BYTES: u64 = 64 << 10;
 
 /// An open log and its state.
 pub(crate) struct OpenLog {
     pub worker: Arc<Worker>,
     pub plan: Arc<LogPlan>,
-    /// The version under which the actor decided the job in hand.
+    /// The version of the configuration under which the actor scheduled the current job.
     pub config: Arc<LogConfig>,
     pub fence: FencePass,
     pub log: Log,
     pub cold: Arc<Session>,
     /// The append that waits for a round of the journal. No other job begins before it is reported.
     pub(super) staged: Option<Staged>,
-    /// Since when written data is not synced, if the durability is `interval`.
+    /// The time of the oldest unsynced write, if the durability is `interval`.
     pub dirty_since: Option<Duration>,
-    /// Set while the disk is full: the free bytes that appends need, and since when they are waited for.
+    /// Set while the disk is full: the free bytes that appends need, and the time at which the wait began.
     pub awaiting_space: Option<(u64, Duration)>,
     /// Set from an append of records until the log has been idle for a while.
     pub(super) in_use: Option<(IdleStep, Counted)>,
-    /// When a slow flush was last logged.
+    /// Throttles log messages about slow flushes.
     pub last_slow_logged: LogThrottle,
     _open: Counted,
 }
 
 impl OpenLog {
-    /// Works on a log that was parked. `is_idle`: it was called by its alarm.
+    /// Resumes a parked log. `is_idle` means that its idle alarm woke it.
     pub(super) fn resume(
         mut self: Box<Self>,
         queue: &Arc<Queue>,
         is_idle: bool,
         slot: &mut PoolSlot<'_>,
     ) {
-        let _at_work = self.plan.thread(); // dropped after all that the thread has in hand
+        let _at_work = self.plan.thread(); // dropped after everything else that the thread holds
         Arc::clone(&self.worker).run(move || {
             if self.staged.is_some() {
                 slot.may_block();
@@ -109,7 +109,7 @@ impl OpenLog {
             return queue.park(self, Some(Duration::ZERO));
         }
         match self.awaiting_space {
-            // The wait keeps its beginning, even after other work in between.
+            // Keep the original start time of the wait, even if other work ran in between.
             Some((free_bytes, since)) => {
                 self.plan.published.flush_wait().resume(Wait::Space { free_bytes }, since);
             }
@@ -141,7 +141,7 @@ impl OpenLog {
         let Self { fence, mut log, plan, _open, .. } = *self;
         let close = || -> Result<(), Stop> {
             let _fenced = fence.enter()?;
-            // Thousands of first checkpoints would fill the reserve, and the next start can do without them.
+            // Thousands of first checkpoints would fill the reserve, and recovery works without them.
             let has_room = log.space().has_room(Priority::Upkeep);
             let closed = if has_room { log.close() } else { log.sync().map(drop) };
             Ok(closed?)
@@ -182,7 +182,7 @@ impl OpenLog {
         info!(plan.logger, "log recovered"; "clean" => recovered.clean,
             "records" => recovered.next_offset.0, "cut_bytes" => recovered.cut_bytes,
             "scanned_bytes" => recovered.scanned_bytes, "replayed_entries" => replayed);
-        // Readers see nothing of it until the raft actor has published how much is committed.
+        // Readers see none of the recovered records until the raft actor has published how much is committed.
         plan.published.recovered(log.view());
         let Recovered { terms, last_index, previous_term, next_offset, .. } = recovered;
         let ready = Box::new(LogReady {
@@ -213,7 +213,8 @@ impl OpenLog {
         self.plan.published.flush_wait().set(wait, &*self.plan.clock);
     }
 
-    /// Does a job. `is_overtaken`: the next one is an append, which makes the answer to a wait superfluous.
+    /// Executes a job. `is_overtaken` means that the next job is an append, which makes the reply to a wait
+    /// unnecessary.
     fn take(
         &mut self,
         mut queued: QueuedJob,

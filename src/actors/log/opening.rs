@@ -1,4 +1,4 @@
-//! Opens a log for one generation of its actor, as soon as the process may open the files and the disk has room.
+//! Opens a log for one incarnation of its actor, as soon as file descriptors and disk space allow it.
 
 use super::open_log::OpenLog;
 use super::plan::{Counted, LogPlan};
@@ -13,11 +13,11 @@ use duramen_supervision::{ActorEnv, FencePass};
 use slog::warn;
 use std::sync::Arc;
 
-/// Why a log is not open yet. The limit itself is logged once, at the start.
+/// The reason shown for a log that waits for file descriptors. The limit itself is logged once, at startup.
 const OUT_OF_FILES: &str = "the process has as many files open as it may: the log is opened when some are \
     closed; raise the limit (ulimit -n, LimitNOFILE=), or lower rpc.connections_max";
 
-/// Starts to open the log for this generation of its actor.
+/// Starts opening the log for this incarnation of its actor.
 pub(super) fn start(
     plan: Arc<LogPlan>,
     config: Arc<LogConfig>,
@@ -44,9 +44,9 @@ pub(super) struct Opening {
     at_work: Counted,
     worker: Worker,
     jobs: Arc<Queue>,
-    /// A generation gets its pass only once, so it is kept for the next attempt.
+    /// An incarnation obtains its fence token only once, so the token is kept for the next attempt.
     fence: Option<FencePass>,
-    /// Why the last attempt has failed.
+    /// The resource that the last attempt lacked.
     shortage: Option<Shortage>,
 }
 
@@ -56,7 +56,7 @@ impl Opening {
         self.worker.plan.is_urgent
     }
 
-    /// Whether its last attempt has met the limit of open files.
+    /// Whether the last attempt hit the limit of open files.
     pub fn is_short_of_files(&self) -> bool {
         self.shortage == Some(Shortage::Files)
     }

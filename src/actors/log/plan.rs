@@ -1,4 +1,4 @@
-//! What is needed to open a partition's log, at the start and after each restart.
+//! The inputs for opening a partition's log, at startup and after each restart.
 
 use super::background::{Running, Work};
 use super::config::LogConfig;
@@ -21,20 +21,20 @@ use std::time::Duration;
 
 #[derive(Debug)]
 pub struct LogPlan {
-    /// Where the files are.
+    /// The disk that holds the log's files.
     pub disk: Arc<dyn Disk>,
-    /// Time for timestamps and ages.
+    /// The clock for timestamps and ages.
     pub clock: Arc<dyn Clock>,
     /// The replica that the log belongs to.
     pub me: ReplicaId,
     pub directory: PathBuf,
-    /// Limits of the log when its replica started. A topic can change those of segments and retention later.
+    /// The log's options when its replica started. Topic settings can later change the segment and retention limits.
     pub options: LogOptions,
-    /// When an append counts as done, at that time. A topic can change this too.
+    /// The log's durability when its replica started. Topic settings can change this too.
     pub durability: Durability,
     /// How often [`Durability::Interval`] syncs.
     pub sync_interval: Duration,
-    /// What readers see.
+    /// The state that is published to readers.
     pub published: Arc<Published>,
     pub logger: Logger,
     /// Metrics and traces of the node.
@@ -44,27 +44,27 @@ pub struct LogPlan {
     pub io_pool: Arc<IoPool>,
     /// Whether it is opened before other logs that wait.
     pub is_urgent: bool,
-    /// Shared by all generations of the log; new at first.
+    /// The state shared by all incarnations of the log. It starts out empty.
     pub shared: SharedLogState,
 }
 
-/// State that outlives a generation of the log.
+/// State that outlives an incarnation of the log.
 #[derive(Debug, Default)]
 pub struct SharedLogState {
-    /// Keeps threads of earlier generations from writing.
+    /// Keeps threads of earlier incarnations from writing.
     pub(crate) fence: Arc<Fence>,
     /// The node's account of free space; `None` if the log keeps its own.
     pub(super) space: Option<Arc<SpaceAccount>>,
-    /// How much of the reserve its records may use.
+    /// Determines how much of the disk reserve the log's records may use.
     pub(super) priority: Priority,
-    /// Records its jobs.
+    /// Records the log's jobs.
     recorder: OnceLock<Arc<Recorder>>,
     threads: Arc<AtomicUsize>,
     open: Arc<AtomicUsize>,
     in_use: Arc<AtomicUsize>,
-    /// Its name in the journal; `None` if it never uses that.
+    /// The log's key in the journal, or `None` if it never uses the journal.
     pub(super) journal_key: Option<LogKey>,
-    /// What the old records of all replicas of the node share.
+    /// The resources for handling old records, which all replicas on the node share.
     pub(crate) history: Arc<HistoryContext>,
     /// See [`LogPlan::config`].
     pub(crate) config: OnceLock<ArcSwap<LogConfig>>,
@@ -101,12 +101,13 @@ impl Drop for Counted {
 }
 
 impl LogPlan {
-    /// The recorder of the log's jobs, which lies below that of the actor.
+    /// Returns the recorder of the log's jobs, which is a child of the actor's recorder.
     pub(super) fn flush_recorder(&self, above: &Recorder) -> Arc<Recorder> {
         Arc::clone(self.shared.recorder.get_or_init(|| above.below("flush")))
     }
 
-    /// Counts a thread as working on the log until the returned value is dropped, after all else of the log.
+    /// Counts a thread as working on the log until the returned guard is dropped. Drop the guard after everything else
+    /// that belongs to the log.
     pub(super) fn thread(&self) -> Counted {
         Counted::among(&self.shared.threads)
     }
@@ -139,7 +140,7 @@ impl LogPlan {
 
     /// True when no thread works on the log and it is closed.
     pub fn is_closed(&self) -> bool {
-        // In this order, because a thread that ends may leave the log open.
+        // Check in this order, because a thread that finishes may leave the log open.
         self.has_no_thread() && self.shared.open.load(Ordering::Acquire) == 0
     }
 }

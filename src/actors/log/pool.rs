@@ -18,7 +18,7 @@ use std::thread::Thread;
 
 type PoolState = Scheduler<IoTask, InRound, Thread>;
 
-/// One for each node.
+/// The thread pool for the disk work of logs. There is one per node.
 #[derive(Default)]
 pub struct IoPool {
     state: Mutex<PoolState>,
@@ -56,12 +56,12 @@ pub(super) struct PoolSlot<'a> {
 }
 
 impl PoolSlot<'_> {
-    /// Says that this thread may wait for the disk, so that other logs do not wait for it.
+    /// Declares that this thread may block on the disk, so that other logs do not wait for it.
     pub fn may_block(&mut self) {
         if self.counted.is_running() {
             let mut state = self.pool.state.lock();
             let action = state.may_block(&mut self.counted, timers::now());
-            // The pool has a thread, which is this one.
+            // This cannot fail, because the pool has at least the current thread.
             let _ = self.pool.act(state, action);
         }
     }
@@ -81,7 +81,7 @@ impl Drop for IoPool {
 }
 
 impl IoPool {
-    /// Opens logs only while the process may open more files.
+    /// Creates a pool that opens logs only while the process may open more files.
     pub fn new(files: Arc<OpenFiles>, journal: Arc<Journal>) -> Self {
         let (state, background, timers) = Default::default();
         Self { state, files, background, timers, rounds: Rounds::of(journal) }
@@ -102,7 +102,7 @@ impl IoPool {
         self.rounds.journal.as_ref()
     }
 
-    /// Sets where rounds are recorded. The actor removes it when it ends.
+    /// Sets the host that records journal rounds. The journal actor removes it when it stops.
     pub(crate) fn set_journal_host(&self, host: &Arc<JournalHost>) {
         self.rounds.host.store(Some(Arc::clone(host)));
         self.rounds.resume();
@@ -112,13 +112,13 @@ impl IoPool {
         drop(self.rounds.host.compare_and_swap(&Some(Arc::clone(host)), None));
     }
 
-    /// How many logs wait until the process has fewer files open.
+    /// Returns the number of logs that are waiting for file descriptors.
     pub fn short_of_files(&self) -> usize {
         let is_short = |task: &&IoTask| matches!(task, IoTask::Open(it) if it.is_short_of_files());
         self.state.lock().put_off_tasks().filter(is_short).count()
     }
 
-    /// How many threads it has.
+    /// Returns the current number of threads.
     pub fn threads(&self) -> usize {
         self.state.lock().threads()
     }
@@ -139,7 +139,7 @@ impl IoPool {
         self.state.lock().join_round(log, timers::now);
     }
 
-    /// The time of an [`Action::Alarm`] has come.
+    /// Handles the expiry of an [`Action::Alarm`].
     pub(super) fn alarm(self: &Arc<Self>) {
         let mut state = self.state.lock();
         let action = state.alarm(timers::now());
@@ -147,7 +147,7 @@ impl IoPool {
         let _ = self.act(state, action);
     }
 
-    /// Fails if the pool has no thread, and none can be started.
+    /// Executes a scheduler action. Fails if the pool has no thread, and none can be started.
     fn act(
         self: &Arc<Self>,
         mut state: MutexGuard<'_, PoolState>,
@@ -201,13 +201,13 @@ impl IoPool {
         }
     }
 
-    /// The next work; `None` ends the thread.
+    /// Waits for the next unit of work. Returns `None` if the thread should exit.
     fn next(self: &Arc<Self>, counted: &mut Counted) -> Option<Work<IoTask, InRound>> {
         let mut state = self.state.lock();
         loop {
             let mut now = timers::now();
             if let Some((work, action)) = state.next(counted, std::thread::current, now) {
-                // The pool has a thread, which is this one.
+                // This cannot fail, because the pool has at least the current thread.
                 let _ = self.act(state, action);
                 return Some(work);
             }

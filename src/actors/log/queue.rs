@@ -37,21 +37,21 @@ struct State {
     is_over: bool,
     /// The log, while it is neither with a thread nor in a round of the journal.
     parked: Option<Box<OpenLog>>,
-    /// Whether the pool has a task of [`Rank::Awaited`] for the log, and one of [`Rank::Other`].
+    /// Whether the pool already has a task for the log, for [`Rank::Awaited`] and [`Rank::Other`] respectively.
     is_called: [bool; 2],
-    /// When the parked log wants a thread without a job.
+    /// The time at which the parked log needs a thread for its idle work.
     idle_until: Option<Instant>,
-    /// The earliest alarm that is set. It is not withdrawn: when it rings too early, the next one is set.
+    /// The earliest pending alarm. Alarms are never cancelled: if one fires too early, the next one is set.
     alarm_at: Option<Instant>,
 }
 
-/// What a log does next.
+/// The next step of a log.
 #[allow(
     clippy::large_enum_variant,
     reason = "it is never stored, and a box would cost each append an allocation"
 )]
 pub(super) enum Next {
-    /// With a wait: whether an append has made its answer superfluous.
+    /// A job, and whether an append follows it, which makes the reply to a wait unnecessary.
     Job(QueuedJob, bool),
     Nothing,
     /// The actor is gone, and all its jobs are done.
@@ -65,7 +65,7 @@ impl fmt::Debug for Queue {
     }
 }
 
-/// The two ends of a new queue, for a log with this recorder.
+/// Creates both ends of a queue for a log with this recorder.
 pub(super) fn channel(
     recorder: &Arc<Recorder>,
     plan: &LogPlan,
@@ -80,7 +80,7 @@ pub(super) fn channel(
 }
 
 impl State {
-    /// The end of a wait that no other job has overtaken.
+    /// Returns the deadline of a pending wait that no other job has overtaken.
     fn waits_until(&self) -> Option<Instant> {
         let only = self.jobs.front().filter(|_| self.jobs.len() == 1 && !self.is_over)?;
         only.not_before.filter(|until| *until > timers::now())
@@ -107,7 +107,7 @@ impl Queue {
         self.state.lock().is_over
     }
 
-    /// Works on the parked log, if a task of another rank has left something to do.
+    /// Resumes the parked log, unless a task of another rank has already done all its work.
     pub fn run(self: Arc<Self>, rank: Rank, slot: &mut PoolSlot<'_>) {
         let mut state = self.state.lock();
         state.is_called[usize::from(rank == Rank::Other)] = false;
@@ -118,7 +118,7 @@ impl Queue {
                 drop(state);
                 parked.resume(&self, is_idle, slot);
             }
-            // The pool has a thread, which is this one.
+            // This cannot fail, because the pool has at least the current thread.
             None => _ = self.schedule(state, false),
         }
     }
@@ -131,16 +131,16 @@ impl Queue {
         }
         state.parked = Some(log);
         state.idle_until = idle.map(|idle| timers::now() + idle);
-        // The pool has a thread, which is this one.
+        // This cannot fail, because the pool has at least the current thread.
         let _ = self.schedule(state, false);
     }
 
-    /// The alarm for `at` has rung.
+    /// Handles the alarm that was set for `at`.
     pub fn alarm(self: &Arc<Self>, at: Instant) {
         let mut state = self.state.lock();
         state.alarm_at.take_if(|earliest| *earliest == at);
         let is_due = state.jobs.is_empty() && state.idle_until.is_some_and(|until| until <= at);
-        // The pool tries again by itself.
+        // The pool retries by itself.
         let _ = self.schedule(state, is_due);
     }
 
@@ -177,7 +177,7 @@ impl Jobs {
         self.may_share_syncs = plan.shared.journal_key.is_some() && durability == Durability::Fsync;
     }
 
-    /// Queues a job. If the last queued job is of its kind, that one is dropped.
+    /// Queues a job, replacing the last queued job if that is of the same kind.
     pub fn send_replacing(&self, job: Job) {
         let replaced = self.queue.state.lock().jobs.pop_back_if(|last| last.is_like(&job));
         drop(replaced);
@@ -196,7 +196,7 @@ impl Jobs {
         let counted = is_counted.then(|| self.queue.io_pool.rounds.count_append());
         let queued = QueuedJob::new(job, &self.mailbox, counted);
         let mut state = self.queue.state.lock();
-        // If the log has failed, the job is lost; but then its report ends this actor.
+        // If the log has failed, the job is lost, but then the failure report stops this actor.
         state.jobs.push_back(queued);
         if let Err(error) = self.queue.schedule(state, false) {
             // A handler that panics counts as a crash, with backoff: threads may be available later.

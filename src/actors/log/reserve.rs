@@ -12,7 +12,7 @@ use duramen_model::RaftIndex;
 use std::sync::Arc;
 
 impl OpenLog {
-    /// Appends entries; on a full disk, into the reserve if they help to free space.
+    /// Appends entries. On a full disk, uses the reserve if the entries help to free space.
     pub fn append_entries(&mut self, entries: &[Entry]) -> Result<Appended, LogError> {
         let appended = self.log.append(entries);
         if !appended.as_ref().is_err_and(LogError::is_disk_full) {
@@ -58,7 +58,8 @@ impl OpenLog {
         space.using_ballast(priority, || self.save_producers(upto, table)).map(|()| true)
     }
 
-    /// Partitions that can free space come first, so that they get through however many others there are.
+    /// Returns the space priority of writes that are needed to commit. Partitions that can free space come first, so
+    /// that they make progress however many other partitions there are.
     fn priority_of_commits(&self) -> Priority {
         let settled = self.plan.published.settled();
         let has_open_transaction = settled.stable < settled.high_watermark;
@@ -77,7 +78,8 @@ impl OpenLog {
     }
 }
 
-/// False for Raft's own entries, and for markers: an open transaction holds retention back.
+/// Returns `false` for Raft's own entries and for transaction markers. Markers are exempt because an open transaction
+/// holds back retention.
 fn has_client_records(entry: &Entry) -> bool {
     match &entry.payload {
         EntryPayload::Internal(_) => false,

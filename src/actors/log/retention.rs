@@ -12,8 +12,8 @@ use duramen_model::{Disposition, Offset, RaftIndex, with_causes};
 use duramen_observe::Wait;
 use slog::{info, warn};
 
-/// When a service needs none of its records any more, a log of at least so many is removed as a whole. Otherwise its
-/// open segment would be read again at each start.
+/// The minimum number of records at which a log is emptied completely once its service needs none of them. Otherwise
+/// its open segment would be read again at each startup.
 const UNNEEDED_RECORDS_MIN: u64 = 1_000;
 
 impl OpenLog {
@@ -26,7 +26,7 @@ impl OpenLog {
         let _fenced = fence.enter()?;
         let _running = self.plan.begin(Work::Checkpoint);
         self.waits(Wait::Tend);
-        // Saved first: what producers sent cannot be learnt from records that retention has removed.
+        // Save the producer table first, because it cannot be rebuilt from records that retention has removed.
         let mut is_table_unsaved = false;
         if let Some((upto, table)) = producers {
             let saved = self.save_producers_if_room(upto, &table);
@@ -61,7 +61,8 @@ impl OpenLog {
         Ok(())
     }
 
-    /// In a tiered replica, returns up to where retention would remove records if the store had them.
+    /// Removes old records. In a tiered replica, returns the offset up to which retention would remove records if the
+    /// store had them.
     fn remove_old(&mut self, mut removal: Removal) -> Result<Option<Offset>, LogError> {
         // A node with a full disk may be unable to learn newer settings until retention has made room.
         removal.applies_limits = removal.applies_limits || self.is_short_of_space();
@@ -81,7 +82,7 @@ impl OpenLog {
             let closed = self.log.close_segment();
             self.unless_fatal(closed, "records that no service needs stay on disk")?;
         }
-        // Else `Log::retain` would leave a gap behind the cold files.
+        // With cold files, `Log::retain` would leave a gap between them and the log.
         let has_cold = removal.is_passing || !self.cold.store.view().is_empty();
         let retained = match needed_from.min(committed) {
             _ if has_cold => self.release_to_cold(committed),
@@ -108,13 +109,13 @@ impl OpenLog {
         Ok(wanted)
     }
 
-    /// Whether less than twice the reserve is free, at which a backup's hold ends too.
+    /// Whether less than twice the reserve is free. A backup's hold is released at the same threshold.
     fn is_short_of_space(&self) -> bool {
         let free_bytes_min = self.plan.options.reserve_free_bytes.saturating_mul(2);
         self.plan.disk.free_bytes(&self.plan.directory).is_ok_and(|free| free <= free_bytes_min)
     }
 
-    /// As `Log::retain`. A tiered replica removes only what the store is known to have.
+    /// Like `Log::retain`, but a tiered replica removes only records that the store is known to have.
     fn retain_segments(
         &mut self,
         committed: Offset,
@@ -130,7 +131,8 @@ impl OpenLog {
         Ok(removed)
     }
 
-    /// A harmless failure of housekeeping is logged, and tried again next time.
+    /// Logs a harmless housekeeping failure and returns `None`, so that the next run retries. Other errors are passed
+    /// on.
     pub fn unless_fatal<T>(
         &self,
         outcome: Result<T, LogError>,

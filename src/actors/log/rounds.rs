@@ -15,13 +15,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// A larger append syncs its segment: writing it twice would cost more than the sync.
+/// The size limit for appends that use the journal. A larger append syncs its segment, because writing it twice would
+/// cost more than the sync.
 pub(super) const JOURNAL_BYTES_MAX: u64 = 256 << 10;
-/// After two logs have had appends at the same time, this many more use the journal, even alone. A segment's first
-/// sync after a time in the journal is a slow one.
+/// The number of further appends that use the journal, even without concurrency, after two logs have appended at the
+/// same time. A segment's first sync after a period in the journal is slow.
 const STAY_APPENDS: u32 = 32;
 
-/// Where rounds are recorded, and who tells logs to sync their segments.
+/// The recorder for journal rounds, and the actor that tells logs to sync their segments.
 #[derive(Debug)]
 pub(crate) struct JournalHost {
     pub actor: InstanceAddr<JournalActor>,
@@ -32,7 +33,7 @@ pub(crate) struct JournalHost {
 pub(super) struct Rounds {
     pub journal: Option<Arc<Journal>>,
     pub host: ArcSwapOption<JournalHost>,
-    /// The appends of all logs that are queued or under way, and could use the journal.
+    /// The number of queued or running appends, across all logs, that could use the journal.
     appends: Arc<AtomicUsize>,
     stay: AtomicU32,
     /// A round has panicked. No append uses the journal until its actor has started again.
@@ -54,7 +55,7 @@ impl Rounds {
         Counted::among(&self.appends)
     }
 
-    /// Whether a counted append should use the journal. One busy partition never does.
+    /// Whether a counted append should use the journal. A single busy partition never does.
     pub fn is_worthwhile(&self) -> bool {
         if self.has_panicked.load(Ordering::Relaxed) {
             return false;
@@ -92,7 +93,7 @@ impl Rounds {
         }
     }
 
-    /// Has the journal actor crash with the panic of a round. If it is down, the panic is only logged.
+    /// Makes the journal actor crash with the panic of a round. If the actor is down, the panic is only logged.
     fn report_panic(&self, exit: ExitReason, logs: &[InRound]) {
         self.has_panicked.store(true, Ordering::SeqCst);
         if let Some(host) = self.host.load_full() {

@@ -10,11 +10,11 @@ use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardSta
 use duramen_model::{Disposition, with_causes};
 use slog::warn;
 
-/// How much is read at a time of the entries after the saved table of producers.
+/// The limits for one read of the entries after the saved producer table.
 const CATCH_UP_ENTRIES: u64 = 4096;
 const CATCH_UP_BYTES: u64 = 4 << 20;
 
-/// The state of idempotent producers: the saved table, and the batches in the entries after it.
+/// Recovers the state of idempotent producers from the saved table and the batches in the entries after it.
 pub(super) fn find_producers(
     plan: &LogPlan,
     view: &LogView,
@@ -38,7 +38,7 @@ pub(super) fn find_producers(
                     }
                 }
             }
-            // Readers of this entry get the same error; what follows it is served all the same.
+            // Readers of this entry get the same error. Later entries are still served.
             Err(error @ LogError::Corrupt { .. }) => {
                 plan.published.damage().note(&error);
                 warn!(plan.logger, "the batches of idempotent producers in an entry are lost";

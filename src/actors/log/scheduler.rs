@@ -1,21 +1,21 @@
-//! Decides which work a thread of the pool takes, and when a thread is woken, added or ended. Pure.
+//! Decides which work a pool thread takes, and when a thread is woken, started or stopped. Does no I/O.
 //!
-//! One thread takes log after log without sleeping. Small appends only reach the page cache and the journal's next
-//! round; when no log is left, the same thread syncs that round. A thread that is about to wait for the disk by itself
-//! says so, and another one takes over. So does one when a task has waited [`WAIT_MAX`]: a log that hangs holds up only
-//! itself.
+//! One thread works through log after log without sleeping. Small appends only reach the page cache and the journal's
+//! next round. When no log is left, the same thread syncs that round. A thread that is about to block on the disk
+//! declares that, and another thread takes over. Another thread also takes over when a task has waited for
+//! [`WAIT_MAX`], so a log that hangs delays only itself.
 
 use duramen_metadata::injected;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// How many logs are worked on at a time.
+/// The maximum number of threads, and so of logs that are worked on concurrently.
 pub(super) const THREADS_MAX: usize = 32;
-/// How long an idle thread stays, and how often a log is tried again that could not be opened.
+/// The time after which an idle thread exits. Also the retry interval for a log that could not be opened.
 pub(super) const LINGER: Duration = Duration::from_millis(250);
-/// How long a task waits for a thread that is at work before another one is added.
+/// The maximum time that a task waits for a busy thread before another thread is added.
 pub(super) const WAIT_MAX: Duration = Duration::from_millis(10);
-/// With so many logs a round is synced although other tasks wait.
+/// The number of waiting logs at which a round is synced even though other tasks are queued.
 const ROUND_LOGS_ENOUGH: usize = 256;
 
 /// The order in which tasks are done.
@@ -23,7 +23,8 @@ const ROUND_LOGS_ENOUGH: usize = 256;
 pub(super) enum Rank {
     /// The whole cluster waits for the controller's log.
     Controller,
-    /// A raft actor waits for it. So open partitions elect their leaders while others are still being opened.
+    /// A raft actor is waiting for the task. This lets open partitions elect leaders while others are still being
+    /// opened.
     Awaited,
     /// Opening, closing and housekeeping, which come for hundreds of logs at once.
     Other,
@@ -31,21 +32,21 @@ pub(super) enum Rank {
 
 /// `T` is a task, `L` a log that waits for a round, and `W` what wakes a thread.
 pub(super) struct Scheduler<T, L, W> {
-    /// For each [`Rank`], with the times of their arrival.
+    /// One queue per [`Rank`], with each task's arrival time.
     tasks: [VecDeque<(Instant, T)>; 3],
-    /// Logs that could not be opened, and when they are tried again.
+    /// The logs that could not be opened. They are retried at `retry_at`.
     put_off: Vec<(Rank, T)>,
     retry_at: Option<Instant>,
-    /// Logs that wait for the journal's next round, and since when the first one does.
+    /// The logs that wait for the journal's next round. The first has waited since `round_since`.
     round: Vec<L>,
     round_since: Option<Instant>,
     is_round_running: bool,
     threads: usize,
-    /// The one that slept last is woken first, so that spare threads end.
+    /// The sleeping threads. The last to fall asleep is woken first, so that spare threads exit.
     idle: Vec<W>,
-    /// Threads that are awake, and expected to come for a task soon.
+    /// The number of threads that are awake and expected to take a task soon.
     running: usize,
-    /// Raised when the threads that were running are no longer counted, because they took too long.
+    /// Incremented when the running threads have taken too long, and are no longer counted.
     epoch: u64,
     has_alarm: bool,
 }
@@ -59,7 +60,7 @@ pub(super) enum Work<T, L> {
     Round(Vec<L>),
 }
 
-/// What the caller must do so that a thread comes for the work that waits.
+/// The action that the caller must take so that a thread picks up the waiting work.
 #[must_use]
 pub(super) enum Action<W> {
     Nothing,
@@ -70,7 +71,7 @@ pub(super) enum Action<W> {
     Alarm(Instant),
 }
 
-/// What a thread does that has slept.
+/// The next step of a thread that has woken up.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum AfterSleep {
     Sleep,
@@ -120,14 +121,14 @@ impl<T, L, W> Scheduler<T, L, W> {
         self.dispatch(now)
     }
 
-    /// A thread gives back a task, to be tried again after [`LINGER`].
+    /// Takes back a task from a thread, to be retried after [`LINGER`].
     pub fn put_off(&mut self, rank: Rank, task: T, now: Instant) {
         self.put_off.push((rank, task));
         self.retry_at.get_or_insert(now + LINGER);
         self.check();
     }
 
-    /// A thread lets a log wait for the journal's next round.
+    /// Adds a log to the journal's next round.
     pub fn join_round(&mut self, log: L, now: impl FnOnce() -> Instant) {
         self.round_since.get_or_insert_with(now);
         self.round.push(log);
@@ -139,13 +140,13 @@ impl<T, L, W> Scheduler<T, L, W> {
         self.check();
     }
 
-    /// A thread may wait for the disk.
+    /// Records that a thread may block on the disk.
     pub fn may_block(&mut self, thread: &mut Counted, now: Instant) -> Action<W> {
         self.leave(thread);
         self.dispatch(now)
     }
 
-    /// Adds a thread if work has waited too long for those that run.
+    /// Adds a thread if work has waited too long for the running threads.
     pub fn alarm(&mut self, now: Instant) -> Action<W> {
         self.has_alarm = false;
         if self.waiting_since().is_some_and(|since| since + WAIT_MAX <= now) {
@@ -154,7 +155,7 @@ impl<T, L, W> Scheduler<T, L, W> {
         self.dispatch(now)
     }
 
-    /// The thread of an [`Action::Start`] could not be started. Nothing else was called in between.
+    /// Records that the thread of an [`Action::Start`] could not be spawned. No other method may be called in between.
     pub fn not_started(&mut self, now: Instant) -> Action<W> {
         (self.threads, self.running) = (self.threads - 1, 0);
         let action = self.set_alarm(now);
@@ -162,7 +163,7 @@ impl<T, L, W> Scheduler<T, L, W> {
         action
     }
 
-    /// The next work of a thread. Without any, it counts as asleep.
+    /// Returns the next work for a thread. If there is none, the thread counts as asleep.
     pub fn next(
         &mut self,
         thread: &mut Counted,
@@ -184,7 +185,8 @@ impl<T, L, W> Scheduler<T, L, W> {
         Some((work, self.dispatch(now)))
     }
 
-    /// A thread that counts as asleep has woken, perhaps without a reason. `has_lingered`: it slept for [`LINGER`].
+    /// Handles the wakeup, possibly spurious, of a thread that counts as asleep. `has_lingered` means that it slept for
+    /// [`LINGER`].
     pub fn woke(
         &mut self,
         thread: &mut Counted,
@@ -215,7 +217,7 @@ impl<T, L, W> Scheduler<T, L, W> {
         }
     }
 
-    /// Since when the oldest work waits that a thread could take.
+    /// Returns the arrival time of the oldest work that a thread could take.
     fn waiting_since(&self) -> Option<Instant> {
         let oldest = self.tasks.iter().filter_map(|tasks| Some(tasks.front()?.0));
         oldest.chain(self.round_since.filter(|_| !self.is_round_running)).min()
@@ -264,7 +266,7 @@ impl<T, L, W> Scheduler<T, L, W> {
         }
     }
 
-    /// The invariants of the pool.
+    /// Checks the invariants of the pool.
     fn check(&self) {
         injected::check_invariants(|| {
             let awake = self.threads.saturating_sub(self.idle.len());

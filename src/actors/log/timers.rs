@@ -8,22 +8,22 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-/// How long the thread stays without an alarm.
+/// The time after which the thread exits if no alarm is set.
 const LINGER: Duration = Duration::from_millis(250);
 
-/// Real time: these waits decide nothing, and must end also where a test holds the node's clock.
+/// Returns the real time. These waits affect no decisions, and must expire even if a test has stopped the node's clock.
 #[allow(clippy::disallowed_methods, reason = "threads wait in real time")]
 pub(super) fn now() -> Instant {
     Instant::now()
 }
 
-/// Who is told that a time has come.
+/// The recipient of an alarm.
 pub(super) enum Alarm {
     Log(Weak<Queue>),
     Pool(Weak<IoPool>),
 }
 
-/// Has a thread only while alarms are set.
+/// The timer of all logs. Its thread runs only while alarms are set.
 #[derive(Default)]
 pub(super) struct Timers {
     state: Mutex<State>,
@@ -32,11 +32,11 @@ pub(super) struct Timers {
 
 #[derive(Default)]
 struct State {
-    /// A log sets an alarm only if it has no earlier one, which bounds this.
+    /// The pending alarms. A log sets an alarm only if it has no earlier one, which bounds their number.
     alarms: BTreeMap<(Instant, u64), Alarm>,
     count: u64,
     has_thread: bool,
-    /// When the thread wakes by itself.
+    /// The time at which the thread wakes without being notified.
     wakes_at: Option<Instant>,
     is_over: bool,
 }
@@ -57,7 +57,7 @@ impl Timers {
         }
     }
 
-    /// Ends the thread.
+    /// Stops the thread.
     pub fn end(&self) {
         self.state.lock().is_over = true;
         self.changed.notify_one();

@@ -1,4 +1,4 @@
-//! Work for a log actor on other threads: where its results are reported, and why it ends.
+//! Runs work for a log actor on other threads, and reports its results and failures.
 
 use super::jobs::Report;
 use super::plan::LogPlan;
@@ -28,26 +28,26 @@ impl Worker {
     }
 }
 
-/// Why a thread ended before its actor.
+/// The failure that stopped a log's work on a thread.
 pub(crate) struct Stop {
     pub reason: String,
     pub disposition: Disposition,
     pub shortage: Option<Shortage>,
 }
 
-/// A reason that can pass.
+/// A temporary lack of a resource.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Shortage {
     /// The process is at its limit of open files.
     Files,
-    /// The disk has fewer free bytes than these.
+    /// The disk has less than this many free bytes.
     Space(u64),
 }
 
 impl From<LogError> for Stop {
     fn from(error: LogError) -> Self {
         let disposition = match error.disposition() {
-            // No caller waits for an answer here: the log itself cannot go on.
+            // No caller waits for a response here, so the log itself cannot continue.
             Disposition::TellCaller => Disposition::RebuildActor,
             other => other,
         };
@@ -71,18 +71,18 @@ impl From<FenceError> for Stop {
     }
 }
 
-/// What the successive threads of one generation share.
+/// The state shared by the threads that successively work for one incarnation of the log actor.
 #[derive(Clone)]
 pub(crate) struct Worker {
     pub plan: Arc<LogPlan>,
-    /// The version with which this generation opens the log.
+    /// The version of the configuration with which this incarnation opens the log.
     pub first_config: Arc<LogConfig>,
     pub env: ActorEnv<LogActor>,
     pub reports: Reports,
     pub recorder: Arc<Recorder>,
 }
 
-/// Where a thread reports: to the raft actor what it has written, to the log actor everything else.
+/// The recipients of a thread's reports: completed writes go to the raft actor, and everything else to the log actor.
 #[derive(Clone)]
 pub(crate) struct Reports {
     pub log: InstanceAddr<LogActor>,
@@ -91,7 +91,7 @@ pub(crate) struct Reports {
 }
 
 impl Reports {
-    /// Whether the log actor has ended.
+    /// Whether the log actor has stopped.
     pub fn is_over(&self) -> bool {
         self.is_over.load(Ordering::SeqCst)
     }

@@ -7,10 +7,10 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use tokio::net::UdpSocket;
 
 const GREETING: &str = "duramen/1";
-/// The longest announcement, which is a single line.
+/// The maximum size of an announcement, which is a single line.
 pub const BYTES_MAX: usize = 160;
 
-/// A node that looks for others.
+/// A node that has announced itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
     /// The identity of its data directory.
@@ -18,12 +18,12 @@ pub struct Found {
     pub gossip_addr: SocketAddr,
 }
 
-/// The announcement of a node that looks for others.
+/// Formats the announcement of a node that is searching for peers.
 pub fn announcement(found: &Found) -> String {
     format!("{GREETING} {} {}", found.gossip_addr, found.uuid)
 }
 
-/// Reads an announcement. `None` if it is invalid, or gives another address than its sender's.
+/// Parses an announcement. Returns `None` if it is invalid, or names an address other than its sender's.
 pub fn heard(bytes: &[u8], from: SocketAddr) -> Option<Found> {
     let text = std::str::from_utf8(bytes).ok().filter(|text| text.len() < BYTES_MAX)?;
     let mut parts = text.split(' ');
@@ -35,10 +35,10 @@ pub fn heard(bytes: &[u8], from: SocketAddr) -> Option<Found> {
         .then(|| Found { uuid: uuid.to_owned(), gossip_addr })
 }
 
-/// A socket that sends to the group and receives from it, on the interface of `gossip_addr`.
+/// Opens a socket that sends to and receives from the multicast group, on the interface of `gossip_addr`.
 ///
 /// # Errors
-/// The system does not allow it, or the group is not one of IPv4.
+/// Fails if the system does not allow it, or if the group is not an IPv4 address.
 pub fn open(group: SocketAddr, gossip_addr: SocketAddr) -> io::Result<UdpSocket> {
     let IpAddr::V4(group_ip) = group.ip() else {
         return Err(io::Error::new(io::ErrorKind::Unsupported, "only groups of IPv4"));

@@ -1,7 +1,7 @@
 //! Finds nodes that run twice, on a data directory and on a copy of it.
 //!
-//! Gossip also reports a node at two addresses when it has restarted at a new one. So a conflict counts only once
-//! the node answers probes at both.
+//! Gossip also reports a node at two addresses when it has restarted at a new one. So a conflict counts only once the
+//! node responds to probes at both.
 
 use super::gossip::Gossip;
 use duramen_api::presence::{Duplicate, PresenceBoard};
@@ -12,22 +12,22 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Conflicts that are probed at a time. Gossip reports further ones again.
+/// The maximum number of conflicts that are probed at a time. Gossip reports any others again later.
 pub const CONFLICTS_MAX: usize = 16;
-/// A conflict is over after so many rounds in a row in which one address did not answer.
+/// The number of consecutive rounds with an unreachable address after which a conflict is dropped.
 const MISSES_MAX: u32 = 10;
-/// A duplicate is logged again after so many rounds in which both answered.
+/// The number of rounds with both addresses reachable after which a duplicate is logged again.
 const REPEAT_AFTER: u32 = 60;
 
 /// A node that gossip has reported at two addresses.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Conflict {
     pub uuid: String,
-    /// Sorted.
+    /// The two addresses, sorted.
     pub gossip_addrs: [SocketAddr; 2],
 }
 
-/// How the rounds of probes of a conflict went.
+/// The results of probing a conflict.
 #[derive(Debug, Default)]
 struct Rounds {
     answered: u32,
@@ -80,7 +80,8 @@ async fn both_answer(
     join(gossip.answers(uuid, *one), gossip.answers(uuid, *other)).await == (true, true)
 }
 
-/// If this node is one of the two, lets the other one know: other nodes do not pass on the second address.
+/// If this node is one of the two copies, notifies the other copy, because other nodes do not pass on the second
+/// address.
 async fn notify_duplicate(gossip: &Gossip, conflict: &Conflict) {
     let me = gossip.addr();
     let duplicate = match conflict.gossip_addrs {
@@ -88,6 +89,6 @@ async fn notify_duplicate(gossip: &Gossip, conflict: &Conflict) {
         [one, other] if other == me => one,
         _ => return,
     };
-    // If that fails, it is tried again with the next line in the log.
+    // A failure is retried the next time that the duplicate is logged.
     let _ = gossip.reach(&duplicate.to_string()).await;
 }

@@ -1,5 +1,5 @@
-//! Reads the length of a message on a gossip connection from its first bytes.
-//! memberlist's own reader would allocate that much at once, up to 4 GiB. Pure.
+//! Reads the length of a message on a gossip connection from its first bytes, without any I/O. memberlist's own reader
+//! would allocate the claimed length at once, up to 4 GiB.
 //!
 //! A message is a label with an encrypted or a plain message in it. Compressed
 //! and compound messages are for packets; no node sends them on a connection.
@@ -10,22 +10,22 @@ const LABELED: u8 = 12;
 const ENCRYPTED: u8 = 15;
 /// The tags of plain messages, from a ping to an error response.
 const PLAIN: std::ops::RangeInclusive<u8> = 2..=11;
-/// Tag, algorithm and length.
+/// The length of the header: tag, algorithm and length.
 const ENCRYPTED_HEADER: usize = 6;
 
-/// Why a message is not read.
+/// The reason why a message is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FrameError {
-    /// It does not begin like a message of this program.
+    /// The message does not begin like a duramen gossip message.
     Foreign,
-    /// It is longer than allowed.
+    /// The message exceeds the size limit.
     TooLong,
 }
 
 /// The length of the message that begins with `bytes`, including its label; `None` if more bytes are needed.
 ///
 /// # Errors
-/// It is not a message of this program, or it is too long.
+/// Fails if the message is not a duramen gossip message, or is too long.
 pub fn len(bytes: &[u8], len_max: usize) -> Result<Option<usize>, FrameError> {
     let Some(&tag) = bytes.first() else { return Ok(None) };
     if tag != LABELED {

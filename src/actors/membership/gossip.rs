@@ -1,9 +1,9 @@
-//! How this program uses memberlist: its settings with their reasons, and the few operations that are needed.
+//! A wrapper around memberlist: its settings with their reasons, and the few operations that duramen needs.
 //!
-//! Three things are workarounds. Entries of dead nodes are kept for a day, because purging them
-//! leaves memberlist with a wrong index, on which it panics. The name of a dead node can be taken
-//! over at once; otherwise a node that comes back on another port would be refused for half a
-//! minute. And nobody sees panics in memberlist's tasks, so [`super::panics`] counts them.
+//! It contains three workarounds. Entries of dead nodes are kept for a day, because purging them leaves memberlist with
+//! a wrong index, on which it panics. The name of a dead node can be reclaimed at once, because otherwise a node that
+//! comes back on another port would be refused for half a minute. And panics in memberlist's tasks would go unnoticed,
+//! so [`super::panics`] counts them.
 
 use super::MembershipOptions;
 use super::duplicates::{CONFLICTS_MAX, Conflict};
@@ -28,19 +28,19 @@ use std::time::Duration;
 
 const KEEP_THE_DEAD: Duration = Duration::from_secs(24 * 3600);
 const RECLAIM_AFTER: Duration = Duration::from_millis(1);
-/// After this many probes everything is exchanged with another node, which repairs what was lost.
+/// The number of probe intervals between full state exchanges with another node, which make up for lost messages.
 const EXCHANGE_EVERY: u32 = 10;
-/// How long it may take to send a change.
+/// The timeout for sending a change.
 const SEND_WITHIN: Duration = Duration::from_secs(2);
 const REACH_WITHIN: Duration = Duration::from_secs(3);
 const LEAVE_WITHIN: Duration = Duration::from_millis(500);
 
-/// How fast a node gossips, and how soon it notices that another one is gone.
+/// The timing of gossip, which determines how soon a node notices that another one is gone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pace {
     /// The time between two probes, each of one node.
     pub probe: Duration,
-    /// How long a probe may take.
+    /// The timeout of a probe.
     pub probe_timeout: Duration,
     /// The time between two rounds of gossip.
     pub gossip: Duration,
@@ -49,7 +49,7 @@ pub struct Pace {
 }
 
 impl Pace {
-    /// For a network, or for the loopback interface, where probes are more frequent.
+    /// Returns the timing for `addr`. Probes are more frequent on the loopback interface.
     pub fn of(addr: SocketAddr) -> Self {
         let ms = Duration::from_millis;
         let (probe, look) = if addr.ip().is_loopback() { (500, 500) } else { (1000, 1000) };
@@ -74,7 +74,7 @@ struct Shared {
     meta: Mutex<Vec<u8>>,
     /// The newest generation of this node that others know, perhaps from before this start.
     generation_heard: AtomicU64,
-    /// Those heard of since they were last taken.
+    /// The conflicts reported since they were last taken.
     conflicts: Mutex<BTreeSet<Conflict>>,
     /// Called when anything has changed.
     noticed: Box<dyn Fn() + Send + Sync>,
@@ -133,7 +133,8 @@ impl MergeDelegate for Callbacks {
     type Id = Id;
     type Address = SocketAddr;
 
-    /// Even if the clock was set back, this start must look newer than the last one that other nodes know.
+    /// Records the newest generation of this node that peers know. This start must appear newer than that, even if the
+    /// clock was set back.
     async fn notify_merge(&self, peers: Arc<[Node]>) -> Result<(), Infallible> {
         for peer in peers.iter().filter(|peer| peer.id().as_str() == self.0.uuid) {
             if let Ok(meta) = Meta::decode_checked(peer.meta().as_bytes()) {
@@ -152,11 +153,11 @@ pub struct Sighting {
     pub gossip_addr: SocketAddr,
     /// Its report about itself, encoded.
     pub meta: Vec<u8>,
-    /// Whether it answers.
+    /// Whether it is reachable.
     pub is_alive: bool,
 }
 
-/// Running gossip; ends when it is dropped.
+/// A running gossip instance. It shuts down when dropped.
 pub struct Gossip {
     list: List,
     shared: Arc<Shared>,
@@ -208,7 +209,7 @@ impl Gossip {
         std::mem::take(&mut self.shared.conflicts.lock())
     }
 
-    /// Whether this node, and no other one, answers a probe at this address.
+    /// Whether the node `uuid`, and not some other node, responds to a probe at this address.
     pub async fn answers(&self, uuid: &str, address: SocketAddr) -> bool {
         let Ok(id) = Id::new(uuid) else { return false };
         let is_me = uuid == self.shared.uuid && address == self.addr();
@@ -252,7 +253,7 @@ impl Gossip {
         self.list.update_node(SEND_WITHIN).await.map_err(|error| error.to_string())
     }
 
-    /// Announces leaving, with a last report of this node about itself, within a second.
+    /// Announces that this node leaves, together with its last report. Takes at most a second.
     pub async fn leave(&self, last: Vec<u8>) -> Result<(), String> {
         // If no other node is alive, memberlist does not wait and reports no error.
         let announced = tokio::time::timeout(LEAVE_WITHIN, self.tell(last)).await;
@@ -272,9 +273,9 @@ impl fmt::Debug for Gossip {
     }
 }
 
-/// memberlist is kept alive by its own tasks and, while it suspects a node, by itself.
-/// It releases the port only when it is asked to shut down. The runtime may be ending, so
-/// nothing could wait for the rest of the shutdown; the request itself needs no waiting.
+/// memberlist is kept alive by its own tasks and, while it suspects a node, by itself. It releases the port only when
+/// it is told to shut down. The runtime may be shutting down too, so nothing could await the rest of the shutdown. The
+/// request itself needs no waiting.
 impl Drop for Gossip {
     fn drop(&mut self) {
         // During a drop there is nobody to report a failure to.

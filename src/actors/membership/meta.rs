@@ -4,7 +4,7 @@
 use duramen_api::presence::ReportVersion;
 use std::collections::BTreeMap;
 
-/// The most that memberlist carries.
+/// The maximum size of node metadata in memberlist.
 pub const META_BYTES_MAX: usize = 512;
 const FORMAT: u8 = 1;
 const TEXT_BYTES_MAX: usize = 255;
@@ -15,24 +15,24 @@ pub struct Meta {
     /// Its cluster; empty if it is not a member of one.
     #[prost(string, tag = "1")]
     pub cluster_id: String,
-    /// Its number; 0 if it is not a member of a cluster.
+    /// The node's id, or 0 if it is not a member of a cluster.
     #[prost(uint32, tag = "2")]
     pub node: u32,
     #[prost(string, tag = "3")]
     pub name: String,
-    /// Where clients and nodes reach it.
+    /// The address at which clients and other nodes reach the node.
     #[prost(string, tag = "4")]
     pub rpc_addr: String,
     /// The newest protocol that it speaks.
     #[prost(uint32, tag = "5")]
     pub protocol_max: u32,
-    /// Grows at each start.
+    /// Increases at each start of the node.
     #[prost(uint64, tag = "6")]
     pub generation: u64,
-    /// Grows at each change within it.
+    /// Increases at each change within a generation.
     #[prost(uint64, tag = "7")]
     pub version: u64,
-    /// It is about to leave, so that its end will not count as a failure.
+    /// Whether the node is about to leave, so that its exit does not count as a failure.
     #[prost(bool, tag = "8")]
     pub leaves: bool,
     /// Its labels, for example `rack`.
@@ -40,13 +40,13 @@ pub struct Meta {
     pub labels: BTreeMap<String, String>,
 }
 
-/// Why a node's report about itself is ignored.
+/// The reason why a node's report about itself is ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum MetaError {
-    /// It is no such report, or has a later format.
+    /// The bytes are not a report, or have a newer format.
     #[error("it is in no format that this program knows")]
     Format,
-    /// It cannot be read.
+    /// The report cannot be decoded.
     #[error("it cannot be read")]
     Unreadable,
     /// A text is empty, too long, or has characters that a name or an address cannot have.
@@ -60,7 +60,7 @@ impl Meta {
         !own.is_empty() && !self.cluster_id.is_empty() && self.cluster_id != own
     }
 
-    /// The log message about such a node.
+    /// Returns the log message about a node of another cluster.
     pub fn foreign(&self, own: &str) -> String {
         let Self { name, cluster_id, .. } = self;
         format!(
@@ -70,7 +70,7 @@ impl Meta {
         )
     }
 
-    /// The encoded report. If there is too little room, labels are left out and the name is cut.
+    /// Encodes the report. If it does not fit, the labels are omitted and the name is truncated.
     pub fn encode_bounded(&self) -> Vec<u8> {
         let encode = |meta: &Self| {
             let mut bytes = vec![FORMAT];
@@ -90,7 +90,7 @@ impl Meta {
     /// Decodes and checks a report.
     ///
     /// # Errors
-    /// Why the report is ignored.
+    /// Returns the reason why the report must be ignored.
     pub fn decode_checked(bytes: &[u8]) -> Result<Self, MetaError> {
         let Some((&FORMAT, rest)) = bytes.split_first() else { return Err(MetaError::Format) };
         let meta: Self = prost::Message::decode(rest).map_err(|_| MetaError::Unreadable)?;

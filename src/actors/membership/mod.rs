@@ -1,9 +1,9 @@
 //! The membership actor: gossips with the other nodes, and publishes what it sees on
 //! the [`PresenceBoard`]. This is only a hint: the catalogue decides who is a member.
 //!
-//! The actor keeps trying to reach nodes that it does not see: those in its settings, members in the
-//! catalogue, and nodes that announce themselves in the local network. Failures (a port that is taken, a
-//! peer that does not answer) are retried after growing pauses. A node serves its records without gossip.
+//! The actor keeps trying to reach nodes that it does not see: those in its settings, members in the catalogue, and
+//! nodes that announce themselves in the local network. Failures, such as a port in use or an unreachable peer, are
+//! retried with backoff. A node can serve its records without gossip.
 
 mod discovery;
 mod duplicates;
@@ -39,7 +39,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How long gossip waits at the start, so that it does not delay the first records.
+/// The delay before gossip starts, so that it does not slow down the first records.
 const BEGIN_AFTER: Duration = Duration::from_millis(20);
 const FOUND_MAX: usize = 8;
 
@@ -84,7 +84,7 @@ pub struct MembershipActor {
     is_alone: Arc<AtomicBool>,
     found: Vec<Found>,
     attempt: Attempt,
-    /// Nodes whose ignored reports were logged.
+    /// The nodes whose ignored reports have already been logged.
     ignored: BTreeSet<String>,
     panics_before: u64,
     ending: Ending,
@@ -98,7 +98,7 @@ struct Attempt {
     not_before: Duration,
     /// The number of attempts that have failed since the last success.
     failures: u32,
-    /// The number of attempts, so that addresses take turns.
+    /// The total number of attempts, used to rotate through the addresses.
     count: usize,
 }
 
@@ -110,7 +110,7 @@ enum Ending {
 }
 
 impl MembershipActor {
-    /// The factory. The generation of this start is the wall clock's time, or higher if others know of a later one.
+    /// Creates the actor. Its generation is the wall clock time, or higher if other nodes know of a later generation.
     pub fn new(
         env: ActorEnv<Self>,
         options: Arc<MembershipOptions>,
@@ -149,7 +149,7 @@ impl MembershipActor {
         self.env.clock().monotonic()
     }
 
-    /// The callback for changes. It sends one message, however many changes there are.
+    /// Returns the callback for changes, which coalesces any number of changes into one message.
     fn noticing(&self, context: &Context<Self>) -> Box<dyn Fn() + Send + Sync> {
         let (to_me, is_noticed) = (self.env.addr(context), Arc::clone(&self.is_noticed));
         Box::new(move || {
@@ -159,7 +159,7 @@ impl MembershipActor {
         })
     }
 
-    /// Updates this node's report about itself. True if it has changed.
+    /// Updates this node's report about itself. Returns `true` if it has changed.
     fn renew(&mut self) -> bool {
         let heard = self.gossip.as_ref().map_or(0, |gossip| gossip.generation_heard());
         let catalogue = self.catalogue.borrow_and_update().clone();
@@ -168,8 +168,8 @@ impl MembershipActor {
             .iter()
             .find(|(_, node)| node.uuid == self.me.uuid && node.state != NodeState::Removed);
         let mine = mine.map(|(number, _)| (catalogue.cluster_id.clone(), *number));
-        // The other nodes must see this one as a member before it can get the catalogue from them. The beginning
-        // of the catalogue, which it may have by itself, can end before its own entry.
+        // The other nodes must see this node as a member before it can get the catalogue from them. Its local prefix of
+        // the catalogue may end before its own entry.
         let known = self.me.known.clone().filter(|(_, node)| !catalogue.nodes.contains_key(node));
         let mut new = self.own_meta.clone();
         (new.cluster_id, new.node) =
@@ -304,7 +304,7 @@ impl Handler<Announced> for MembershipActor {
     fn handle(&mut self, Announced(found): Announced, context: &mut Self::Context) {
         let present = self.board.now();
         let is_here = |uuid: &str| present.get(uuid).is_some_and(|p| p.seen == Seen::Alive);
-        // Nodes that gossip sees by now need not be looked for.
+        // Stop searching for nodes that gossip sees by now.
         self.found.retain(|known| !is_here(&known.uuid));
         let is_here = is_here(&found.uuid);
         let is_known = self.found.iter().any(|known| known.gossip_addr == found.gossip_addr);

@@ -1,4 +1,4 @@
-//! What the membership actor is started with.
+//! The options of the membership actor.
 
 use super::Pace;
 use duramen_model::NodeId;
@@ -8,36 +8,36 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How a node gossips.
+/// The gossip settings of a node.
 #[derive(Clone)]
 pub struct MembershipOptions {
-    /// Where it listens, by TCP and UDP; port 0 takes a free one.
+    /// The TCP and UDP listen address. Port 0 picks a free port.
     pub addr: SocketAddr,
-    /// The address that it gives to others; `None` for the one where it listens.
+    /// The address advertised to other nodes, or `None` to use the listen address.
     pub advertise: Option<SocketAddr>,
     /// `host:port` of nodes that may know others.
     pub join: Vec<String>,
     /// Encrypts gossip, and keeps out nodes without the key.
     pub key: Option<[u8; 32]>,
-    /// The multicast group where it looks for others while it sees none.
+    /// The multicast group in which the node searches for peers while it sees none.
     pub multicast: Option<SocketAddr>,
-    /// The multicast group that gets its rounds; `None`: single nodes get them.
+    /// The multicast group for gossip rounds. With `None`, rounds are sent to individual nodes.
     pub multicast_rounds: Option<SocketAddr>,
-    /// How fast it gossips.
+    /// The timing of gossip.
     pub pace: Pace,
-    /// How many connections are read at a time, and how many are answered.
+    /// The maximum number of connections being read, and separately of those being responded to.
     pub connections_max: usize,
-    /// Largest message on a connection (unit: bytes).
+    /// The maximum size of a message on a connection, in bytes.
     pub message_bytes_max: usize,
-    /// How long a message on a connection may take.
+    /// The timeout for a message on a connection.
     pub message_timeout: Duration,
-    /// Where refusals are counted.
+    /// The metrics that count refusals.
     pub metrics: Arc<Metrics>,
-    /// Counts panics in the library's own tasks. A new one restarts this actor.
+    /// Returns the number of panics in memberlist's own tasks. An increase restarts this actor.
     pub panics: fn() -> u64,
 }
 
-/// Without the key.
+/// Omits the key.
 impl std::fmt::Debug for MembershipOptions {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { addr, join, key, .. } = self;
@@ -45,19 +45,19 @@ impl std::fmt::Debug for MembershipOptions {
     }
 }
 
-/// The part of a node's report about itself that does not change
-/// while it runs. Its number and its cluster are in the catalogue.
+/// The part of a node's report about itself that does not change while it runs. Its node id and cluster id come from
+/// the catalogue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Me {
     /// The identity of its data directory.
     pub uuid: String,
     pub name: String,
-    /// Where clients and nodes reach it.
+    /// The address at which clients and other nodes reach the node.
     pub rpc_addr: String,
     /// The newest protocol that it speaks.
     pub protocol_max: u32,
     /// Its labels, for example `rack`.
     pub labels: BTreeMap<String, String>,
-    /// Its cluster and number from its data directory. Used until the node has the catalogue.
+    /// The cluster id and node id from the data directory. Used until the node has the catalogue.
     pub known: Option<(String, NodeId)>,
 }

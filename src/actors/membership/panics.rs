@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 static COUNTED: AtomicU64 = AtomicU64::new(0);
 
-/// Panics in memberlist so far, in this process.
+/// Returns the number of panics in memberlist in this process so far.
 pub fn count() -> u64 {
     COUNTED.load(Ordering::Relaxed)
 }
 
-/// Starts to count, once in a process. Every panic still goes to the hook that was there before.
+/// Installs the counting panic hook, once per process. Every panic is still passed to the previous hook.
 pub fn watch() {
     static WATCHED: Once = Once::new();
     WATCHED.call_once(|| {

@@ -1,6 +1,6 @@
-//! Gossip rounds as one multicast datagram. A round carries only news about nodes, which is the same for every
-//! receiver. Probes and full exchanges still go to single nodes, so that a network that drops multicast makes news
-//! slower, and no node look dead.
+//! Sends each gossip round as one multicast datagram. A round carries only news about nodes, which is the same for
+//! every receiver. Probes and full exchanges still go to individual nodes, so a network that drops multicast only slows
+//! down news, and makes no node appear dead.
 
 use super::discovery;
 use super::gate::PACKET_BYTES_MAX;
@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::net::UdpSocket;
 use tokio::time::Instant;
 
-/// How long receiving pauses after an error of the socket.
+/// The pause after a socket error before receiving again.
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
 
 /// This node's socket in the multicast group.
@@ -35,7 +35,7 @@ impl Rounds {
         self.socket.send_to(packet, self.group).await
     }
 
-    /// The next packet, unchecked. Cancel safe.
+    /// Receives the next packet, without validating it. Cancel safe.
     pub async fn receive(&self) -> Packet<SocketAddr, Instant> {
         // One byte more, so that the gate notices a packet that is too long.
         let mut buffer = [0; PACKET_BYTES_MAX + 1];

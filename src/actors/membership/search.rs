@@ -1,4 +1,4 @@
-//! Looks for the nodes that gossip does not see, with growing pauses.
+//! Searches for the nodes that gossip does not see, with backoff.
 
 use super::discovery::Found;
 use super::{Announced, Attempt, Ending, MembershipActor, discovery};
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Addresses tried in one attempt; the others follow in the next ones.
+/// The number of addresses tried in one attempt. Later attempts try the others.
 const TRIED_AT_ONCE: usize = 3;
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 const ANNOUNCE_EVERY: Duration = Duration::from_secs(2);
@@ -67,7 +67,7 @@ impl MembershipActor {
         context.spawn(looking.into_actor(self));
     }
 
-    /// The addresses to try, each once.
+    /// Returns the addresses to try, without duplicates.
     fn missing(&self) -> Vec<String> {
         let presence = self.board.now();
         let is_here = |uuid: &str| presence.get(uuid).is_some_and(|p| p.seen == Seen::Alive);

@@ -10,13 +10,13 @@ use slog::{info, warn};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// The most nodes that are published; larger clusters are not supported.
+/// The maximum number of published nodes. Larger clusters are not supported.
 const PRESENT_MAX: usize = 1024;
 
 impl MembershipActor {
     /// Reads which nodes gossip sees, and their reports.
     pub(super) fn survey(&mut self, context: &mut Context<Self>) {
-        // To a node that leaves, the others look as if they were leaving.
+        // Skip this while leaving, because the other nodes then appear to be leaving too.
         let gossip = self.gossip.clone().filter(|_| self.ending == Ending::Not);
         let Some(gossip) = gossip else { return };
         let surveying = async move { gossip.survey().await };
@@ -82,7 +82,7 @@ impl MembershipActor {
     }
 }
 
-/// The new state of a node, given what was known of it.
+/// Returns the new state of a node, given its previous state.
 fn present(sighting: Sighting, meta: Meta, old: Option<&Present>, now: Duration) -> Present {
     let seen = match (sighting.is_alive, meta.leaves) {
         (true, _) => Seen::Alive,
@@ -90,7 +90,7 @@ fn present(sighting: Sighting, meta: Meta, old: Option<&Present>, now: Duration)
         (false, false) => Seen::Dead,
     };
     let claim: ReportVersion = meta.report_version();
-    // An older report can arrive late, by a detour. The newer one is kept while its node is alive.
+    // An older report can arrive late, through other nodes. Keep the newer report while its node is alive.
     if let Some(old) = old.filter(|old| old.seen == Seen::Alive && !old.told.yields_to(claim)) {
         return Present { seen, ..old.clone() };
     }

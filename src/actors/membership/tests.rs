@@ -102,7 +102,7 @@ struct Running {
     board: PresenceBoard,
     catalogue: watch::Sender<Arc<Catalogue>>,
     lines: LoggedMessages,
-    /// Sent: the node announces that it leaves. Dropped: it does not.
+    /// Sending makes the node announce that it leaves. Dropping stops it without an announcement.
     end: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -240,7 +240,7 @@ async fn a_node_is_a_duplicate_only_while_it_answers_at_two_addresses() {
     let join = [seed.addr().await];
     let lost = start(plan("b", &join));
     seed.sees_alive(&["a", "b"]).await;
-    // It comes back at a new address before it is missed.
+    // The node comes back at a new address before its absence is noticed.
     let old = lost.addr().await;
     lost.kill();
     let _not_reused = UdpSocket::bind(old);
@@ -333,7 +333,7 @@ async fn a_node_that_ends_while_it_suspects_a_peer_releases_its_port() {
     let two = start(slowly(plan("b", std::slice::from_ref(&port))));
     one.sees_alive(&["a", "b"]).await;
     two.kill();
-    // It is suspected after half a second, and given up two seconds later.
+    // The node is suspected after half a second, and declared dead two seconds later.
     tokio::time::sleep(Duration::from_millis(1200)).await;
     one.kill();
     for taken in [TcpListener::bind(&port).err(), UdpSocket::bind(&port).err()] {
@@ -409,7 +409,7 @@ async fn news_travels_by_multicast_alone_and_only_to_nodes_with_the_key() {
         (plan.options.multicast_rounds, plan.options.key) = (Some(group), Some([key; 32]));
         start(plan)
     };
-    // No node has the address of these two, and they have none.
+    // No node knows the addresses of these two, and they know no addresses themselves.
     let (listener, stranger) = (in_group("l", &[], 7), in_group("x", &[], 8));
     listener.addr().await;
     stranger.addr().await;

@@ -1,5 +1,5 @@
-//! memberlist's own UDP and TCP behind the gate. A packet is passed on after
-//! the check, a connection once its only message has arrived completely.
+//! Wraps memberlist's UDP and TCP transport with the gate. A packet is passed on once it has been checked, and a
+//! connection once its only message has arrived completely.
 //!
 //! Reading is limited in bytes, time and connections. At the limit the oldest connection is closed. That
 //! harms no real node: it sends its message within milliseconds, however many other connections are idle.
@@ -28,7 +28,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
-/// How many packets may wait for the check, and how many for memberlist.
+/// The capacity of each packet queue, before and after the gate.
 const PACKETS_WAITING_MAX: usize = 64;
 /// How many bytes are read at a time.
 const READ_BYTES: usize = 8 << 10;
@@ -39,7 +39,7 @@ type Inner = NetTransport<Id, Resolver, Layer, TokioRuntime>;
 type InnerStream = TcpStream<TokioRuntime>;
 type Failure = NetTransportError<Resolver>;
 
-/// What to open, and the gate.
+/// The options of the gated transport: the sockets to open, and the gate.
 pub struct GatedOptions {
     net: NetTransportOptions<Id, Resolver, Layer>,
     rounds: Option<SocketAddr>,
@@ -47,7 +47,7 @@ pub struct GatedOptions {
 }
 
 impl GatedOptions {
-    /// For the node `id`.
+    /// Creates the options for the node `id`.
     pub fn new(id: Id, options: &MembershipOptions, gate: Arc<Gate>) -> Self {
         let mut net = NetTransportOptions::new(id).with_packet_buffer_size(PACKETS_WAITING_MAX);
         net.add_bind_address(options.addr);
@@ -128,7 +128,7 @@ async fn pass_streams(
             match permit {
                 Ok(permit) => {
                     stream.writer.permit = Some(permit);
-                    // An error says that gossip has ended.
+                    // An error means that gossip has shut down.
                     drop(go.send(from, stream).await);
                 }
                 Err(Unread::Refused(why)) => gate.refuse(why, from),
@@ -156,7 +156,7 @@ impl Transport for Gated {
         let rounds = rounds.transpose()?.map(Arc::new);
         let (packets_in, packets) = packet_stream::<Self>(PACKETS_WAITING_MAX);
         let (streams_in, streams) = promised_stream::<Self>();
-        // Both end with the inner transport.
+        // Both tasks exit with the inner transport.
         tokio::spawn(pass_packets(Arc::clone(&gate), inner.packet(), rounds.clone(), packets_in));
         tokio::spawn(pass_streams(Arc::clone(&gate), inner.stream(), streams_in));
         Ok(Self { inner, rounds, gate, packets, streams })
@@ -213,7 +213,7 @@ impl Transport for Gated {
             return Ok((rounds.send(packet.as_slice()).await?, Instant::now()));
         }
         if !self.gate.may_answer(*addr, packet.as_slice().len()) {
-            // It counts as lost, as packets may be.
+            // Treat the packet as lost, which gossip must tolerate anyway.
             return Ok((0, Instant::now()));
         }
         self.inner.send_to(addr, packet).await
@@ -248,7 +248,7 @@ impl Transport for Gated {
     }
 }
 
-/// Why there is no message.
+/// The reason why no message was read.
 enum Unread {
     Refused(GossipRefused),
     Lost(io::Error),
@@ -274,7 +274,7 @@ impl GatedStream {
     }
 }
 
-/// Holds the message. It can be read only when it is complete, and nothing follows it.
+/// The read half of a connection. It yields the message only once it is complete, and nothing after it.
 pub struct Reader {
     inner: <InnerStream as Connection>::Reader,
     message: Bytes,
@@ -335,7 +335,8 @@ impl ProtoReader for Reader {
     }
 }
 
-/// Counts as a connection that is being answered, until it is closed or dropped.
+/// The write half of a connection. It counts against the limit of connections being responded to until it is closed or
+/// dropped.
 pub struct Writer {
     inner: <InnerStream as Connection>::Writer,
     permit: Option<OwnedSemaphorePermit>,

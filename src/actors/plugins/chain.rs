@@ -18,9 +18,10 @@ use tokio::time::Instant;
 /// After a failure, requests that wait or arrive within this time do not call the plugin. So they do not each wait for
 /// a plugin that hangs, and do not overtake the request that its producer will send again.
 pub(super) const PAUSE: Duration = Duration::from_millis(100);
-/// For how long `explain` reports a failure, unless a call succeeds.
+/// The time for which `explain` reports a failure, unless a call succeeds in the meantime.
 const FAILURE_RECENT: Duration = Duration::from_secs(60);
-/// The most records of a request. A record can take a few bytes in a batch, and hundreds once it is decoded.
+/// The maximum number of records in a request. A record can take a few bytes in a batch, and hundreds once it is
+/// decoded.
 const RECORDS_MAX: u32 = 200_000;
 
 /// The plugins of one partition.
@@ -28,11 +29,11 @@ const RECORDS_MAX: u32 = 200_000;
 pub struct Chain {
     /// All plugins of the node.
     pub plugins: Arc<Plugins>,
-    /// Those that the topic names.
+    /// The names of the topic's plugins.
     pub names: Vec<String>,
     /// Topic and partition.
     pub place: (TopicName, u32),
-    /// How long each plugin may take.
+    /// The timeout for each plugin.
     pub deadline: Duration,
     /// Whether records are stored without a plugin that is unavailable.
     pub skips: bool,
@@ -52,7 +53,7 @@ pub struct Failure {
 }
 
 impl Chain {
-    /// What to store for a request. Batches that no plugin changes keep their bytes.
+    /// Runs the plugins on a request, and returns the body to store. Batches that no plugin changes keep their bytes.
     pub(super) async fn apply(&self, body: Body, arrived: Instant) -> Result<Body, ProduceError> {
         if self.names.is_empty() {
             return Ok(body);
@@ -147,7 +148,7 @@ impl Chain {
         verdict
     }
 
-    /// What happens to records, and why, if a plugin has failed lately.
+    /// If a plugin has failed recently, describes the failure and its effect on records.
     pub fn trouble(&self) -> Option<String> {
         let failures = self.failures();
         let Failure { error, .. } =
@@ -169,7 +170,8 @@ fn count(plugin: &Plugin, verdict: &Result<Verdict, PluginError>) {
     }
 }
 
-/// The same batches with other records. Each keeps its codec, transaction, producer and sequence, so a retry is still recognised.
+/// Rebuilds the batches with other records. Each batch keeps its codec, transaction, producer and sequence, so a retry
+/// is still recognised.
 fn rebuild(
     batches: &ValidBatches,
     records: &[Record],

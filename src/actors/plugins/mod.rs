@@ -40,7 +40,7 @@ struct Server {
     pid: Option<u32>,
 }
 
-/// Calls reach the plugin until this is dropped.
+/// A guard that routes calls to the plugin's process until it is dropped.
 #[derive(Debug)]
 pub struct Attachment<'p>(&'p Plugin);
 
@@ -93,7 +93,7 @@ pub struct Plugins {
 }
 
 impl Plugins {
-    /// No plugins. `call_deadline` limits the calls of operators.
+    /// Creates an empty set of plugins. `call_deadline` is the timeout for operators' calls.
     pub fn new(call_deadline: Duration) -> Self {
         Self { by_name: BTreeMap::new(), call_deadline }
     }

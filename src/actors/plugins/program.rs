@@ -1,4 +1,4 @@
-//! The process of a plugin, for one life of its actor: started, logged, stopped.
+//! Starts and stops the process of a plugin, and logs its output, for one incarnation of its actor.
 //!
 //! The process prints the address on which it listens. It has a process group of its own, so that Ctrl-C reaches only
 //! the node, which still needs the plugin while it drains. Its standard input is a pipe that closes when the node dies.
@@ -23,16 +23,16 @@ const STOP_GRACE: Duration = Duration::from_secs(2);
 /// Longer lines of output are logged in parts.
 const LINE_BYTES_MAX: u64 = 4096;
 
-/// How to run a plugin.
+/// The configuration for running a plugin's process.
 #[derive(Debug, Clone)]
 pub struct Program {
     /// The plugin that the process serves.
     pub plugin: Arc<Plugin>,
     /// The program and its arguments.
     pub command: Vec<String>,
-    /// How long the process may take to print its address.
+    /// The time within which the process must print its address.
     pub start_timeout: Duration,
-    /// Gets the output of the process.
+    /// The logger for the output of the process.
     pub logger: Logger,
 }
 
@@ -46,7 +46,7 @@ impl ProcessGroup {
 
     fn signal(&self, signal: Signal) {
         if let Some(group) = self.0 {
-            // Fails if all of them have ended.
+            // This fails if all processes in the group have exited.
             let _ = kill_process_group(group, signal);
         }
     }
@@ -67,7 +67,7 @@ impl Program {
     /// Runs the process until the actor is stopped.
     ///
     /// # Errors
-    /// The process does not start, or has ended by itself.
+    /// Fails if the process does not start, or exits by itself.
     pub async fn run(self, mut draining: Draining) -> Result<(), String> {
         let mut child = self.spawn()?;
         let (group, pid, input) = (ProcessGroup::of(&child), child.id(), child.stdin.take());

@@ -17,11 +17,11 @@ pub struct PluginQueue {
     pub chain: Chain,
     /// Takes the place of `chain` once the topic's settings have changed.
     replacement: ArcSwapOption<Chain>,
-    /// See [`PluginQueue::open_early`].
+    /// The receiver of requests that arrive before the actor starts. See [`PluginQueue::open_early`].
     early_requests: Mutex<Option<mpsc::Receiver<Request>>>,
     limits: Admission,
     free_bytes: Arc<Semaphore>,
-    /// Leads to the latest life of the actor.
+    /// The channel to the latest incarnation of the actor.
     requests: ArcSwapOption<mpsc::Sender<Request>>,
 }
 
@@ -33,7 +33,7 @@ struct Request {
 }
 
 impl PluginQueue {
-    /// A queue that accepts requests while [`PluginQueue::serve`] runs.
+    /// Creates a queue that accepts requests while [`PluginQueue::serve`] runs.
     pub fn new(chain: Chain, limits: Admission) -> Self {
         let free_bytes = Arc::new(Semaphore::new(limits.bytes_max));
         Self {
@@ -46,7 +46,8 @@ impl PluginQueue {
         }
     }
 
-    /// Accepts requests before the actor has started, so that a partition which serves already rejects none.
+    /// Starts accepting requests before the actor has started, so that a partition that is already serving rejects
+    /// none.
     pub(crate) fn open_early(&self) {
         *self.early_requests.lock() = Some(self.open());
     }
@@ -71,7 +72,7 @@ impl PluginQueue {
         self.replacement.load().as_deref().unwrap_or(&self.chain).trouble()
     }
 
-    /// Queues a request; `None` while the actor does not run.
+    /// Queues a request. Returns `None` while the actor is not running.
     pub(crate) fn push(
         &self,
         body: Body,
@@ -93,13 +94,13 @@ impl PluginQueue {
         Some(Ok(pending))
     }
 
-    /// The work of the actor. The plugins get the next request while the one before it is being flushed.
+    /// Runs the actor's loop. The plugins get the next request while the previous one is being flushed.
     pub async fn serve(self: Arc<Self>, partition: PartitionHandle) {
         let early_requests = self.early_requests.lock().take();
         let mut requests = early_requests.unwrap_or_else(|| self.open());
         let mut refused: Option<(Instant, ProduceError)> = None;
         while let Some(Request { body, arrived, answer, _bytes }) = requests.recv().await {
-            // These must not overtake a request that the partition could not take, and that is sent again.
+            // These requests must not overtake one that the partition refused, and that its producer will retry.
             if let Some((_, error)) = refused.as_ref().filter(|(until, _)| arrived < *until) {
                 answer.send(Err(error.clone()));
                 continue;

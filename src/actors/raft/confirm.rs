@@ -1,4 +1,4 @@
-//! Answers that store nothing, and so wait until a majority has confirmed the leader.
+//! Responses that store nothing, and so must wait until a majority has confirmed the leader.
 
 use super::reads::ReadAnswer;
 use super::{RaftActor, ReadIndex};
@@ -7,16 +7,16 @@ use duramen_api::partition::ProduceError;
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use tokio::sync::oneshot;
 
-/// After how many election timeouts a confirmation is given up.
+/// The timeout of a confirmation, in election timeouts.
 const PATIENCE_ELECTIONS: usize = 4;
 
 impl RaftActor {
-    /// Sends the high watermark to `answer` once it covers all that any leader has acknowledged by now.
+    /// Sends the high watermark to `answer` once it covers everything that any leader has acknowledged so far.
     fn confirm(&mut self, answer: ReadAnswer) {
         let is_trusted =
             is_injected(InjectedBug::LeaderNotConfirmed) && self.plan.published.leads().is_some();
         if self.is_alone() || is_trusted {
-            // Nobody else can have acknowledged anything. A reader that has gone is no error.
+            // No other replica can have acknowledged anything. The reader may be gone, which is not an error.
             let _ = answer.send(Ok(self.plan.published.high_watermark()));
             return;
         }
@@ -29,7 +29,7 @@ impl RaftActor {
         self.drive();
     }
 
-    /// Answers reads whose entry is committed here.
+    /// Responds to reads whose entry is committed on this replica.
     pub(super) fn answer_reads(&mut self) {
         if self.reads.is_empty() {
             return;
@@ -37,8 +37,8 @@ impl RaftActor {
         self.reads.answer(self.applied, self.plan.published.high_watermark());
     }
 
-    /// Rejects the batches that were found out of sequence. That ends most producers for good, and
-    /// a replica that was deposed without knowing it lacks their latest batches: so it is confirmed first.
+    /// Rejects the batches that were found out of sequence. That error is fatal for most producers, and a leader that
+    /// was deposed without knowing it lacks their latest batches, so leadership is confirmed first.
     pub(super) fn reject_out_of_sequence(&mut self, context: &mut Context<Self>) {
         let rejected = self.proposals.take_out_of_sequence();
         if rejected.is_empty() {

@@ -7,13 +7,13 @@ use crate::raft::Role;
 use duramen_model::{PeerEntry, PeerKind, PeerMessage, PeerPayload, ReplicaId};
 use slog::info;
 
-/// How many times longer than the others a full replica waits before it stands for election.
+/// The factor by which a full replica's election timeout is longer than that of the others.
 const ELECTION_SLOWDOWN: u64 = 4;
-/// The time between two attempts of a full leader to hand over (unit: election timeouts).
+/// The interval between a full leader's attempts to transfer leadership, in election timeouts.
 const HAND_OVER_ELECTIONS: u64 = 2;
 
 impl RaftActor {
-    /// Whether the state machine gets this tick, as far as the disk is concerned.
+    /// Whether the state of the disk allows this tick to reach the state machine.
     pub(super) fn ticks_with_full_disk(&self) -> bool {
         if self.full.is_none() {
             return true;
@@ -22,8 +22,8 @@ impl RaftActor {
         !self.needs_rebuild && (leads || self.ticks.is_multiple_of(ELECTION_SLOWDOWN))
     }
 
-    /// As the leader: returns why no record can be committed, if too many followers have a full disk. They drop what
-    /// they cannot store, so producers would only time out.
+    /// On the leader, returns the reason why no record can be committed if too many followers have a full disk. Such
+    /// followers drop entries that they cannot store, so producers would otherwise just time out.
     pub(super) fn why_no_majority_has_room(&self) -> Option<String> {
         let conditions = self.plan.leadership.conditions();
         if !conditions.is_any_disk_full() || self.plan.published.uses_reserve() {
@@ -45,7 +45,8 @@ impl RaftActor {
         ))
     }
 
-    /// At each tick: a full leader hands over to a replica that has all entries, and room for more.
+    /// Transfers leadership from a full leader to a replica that has all entries and room for more. Called at each
+    /// tick.
     pub(super) fn hand_over_if_full(&mut self) {
         let pause_ticks = HAND_OVER_ELECTIONS * self.plan.options.election_ticks as u64;
         if self.full.is_none() || !self.ticks.is_multiple_of(pause_ticks) {
@@ -105,7 +106,8 @@ mod tests {
         PeerMessage::new(GroupId::LOG, kind, from, to, Term(2))
     }
 
-    /// How many entries are taken from a leader of term 2. Each is a term, and whether it has records.
+    /// Returns how many entries are accepted from a leader of term 2. Each entry is given as its term and whether it
+    /// has records.
     fn taken(entries: &[(u64, bool)], commit: u64) -> Option<usize> {
         let entries = (1..).zip(entries).map(|(index, (term, has_records))| {
             let payload = if *has_records {

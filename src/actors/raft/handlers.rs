@@ -17,7 +17,7 @@ use duramen_supervision::receives;
 use slog::info;
 use std::time::Duration;
 
-/// When to retry while the log is not open because the process has too many files open.
+/// The retry delay for producers while the log cannot be opened because the process has too many files open.
 const LOOK_FOR_FILES_AFTER: Duration = Duration::from_millis(250);
 
 receives!(
@@ -35,7 +35,7 @@ impl actix::Handler<Propose> for RaftActor {
 }
 
 impl RaftActor {
-    /// A proposal was queued.
+    /// Reacts to a newly queued proposal.
     pub(super) fn proposed(&mut self, context: &mut actix::Context<Self>) {
         // The log checks for room only a few times a second, and a client may already have seen the space come free.
         if self.full.is_some() && self.plan.published.has_awaited_space() {
@@ -54,7 +54,8 @@ impl RaftActor {
                 self.proposals.refuse_pending(&ProduceError::Restarting { message, retry_after });
             return self.record_answers(answers);
         }
-        // Collecting the rest of the mailbox saves no sync where the journal serves many partitions with one.
+        // Draining the rest of the mailbox first saves no sync when the journal already shares one sync among many
+        // partitions.
         match self.plan.published.shares_syncs() && !self.pump_queued {
             true => self.pump_now(context),
             false => self.queue_pump(context),
@@ -75,7 +76,7 @@ impl RaftActor {
     pub(super) fn pump_now(&mut self, context: &mut actix::Context<Self>) {
         let conditions = self.proposals.conditions();
         let result = self.pump();
-        // Some were put off for an entry that did not come about.
+        // Some conditional writes were deferred for an entry that was never created.
         if self.appending.is_none() && (1..conditions).contains(&self.proposals.conditions()) {
             self.queue_pump(context);
         }
@@ -162,7 +163,7 @@ impl actix::Handler<WaitOver> for RaftActor {
     type Result = ();
 
     fn handle(&mut self, _: WaitOver, context: &mut Self::Context) {
-        // A wait that ends during a flush says nothing about the proposals that are pending now.
+        // A wait that expires during a flush does not count for the proposals that are pending now.
         self.waited = self.appending.is_none();
         self.wait_asked = false;
         self.queue_pump(context);

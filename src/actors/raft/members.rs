@@ -1,5 +1,5 @@
-//! Reacts to peers that are lost or found, and, as the leader, brings the group
-//! to the replicas and the leader that it should have.
+//! Reacts to peers that are lost or found. On the leader, moves the group towards its target replicas and its preferred
+//! leader.
 
 use super::{PeerFound, PeerLost, RaftActor, TargetMembersChanged, Transfer};
 use crate::raft::MemberStep::{self, AddLearner, AddVoter, Remove};
@@ -9,11 +9,12 @@ use slog::{debug, info, warn};
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering;
 
-/// How long the preferred leader must have been able to lead before leadership goes back to it
-/// (unit: election timeouts). After a restart it may still read its log, or soon fail again.
+/// The time, in election timeouts, for which the preferred leader must have been able to lead before leadership returns
+/// to it. After a restart it may still be reading its log, or fail again soon.
 const HAND_BACK_AFTER_ELECTIONS: u64 = 2;
-/// The partitions of a topic go back in so many turns, and so many ticks apart. A client's first request to a restarted
-/// node fails on its old connection, and franz-go's consumer then waits for a second, or until its next partition moves.
+/// The number of waves in which a topic's partitions return to their preferred leader, and the ticks between waves. A
+/// client's first request to a restarted node fails on its old connection, and franz-go's consumer then waits for a
+/// second, or until its next partition moves.
 const HAND_BACK_TURNS: u32 = 7;
 const HAND_BACK_APART_TICKS: u64 = 2;
 
@@ -32,14 +33,13 @@ impl RaftActor {
         let (_, since) = *self.successor.insert(known.unwrap_or((to, self.ticks)));
         let is_time = !is_to_stay || self.ticks.saturating_sub(since) >= least;
         if is_time {
-            self.successor = None; // should nothing come of it, there is as much time before the next try
+            self.successor = None; // if the transfer fails, wait just as long before retrying
         }
         is_time
     }
 
-    /// The voters that should stand for election, one after another, when the leader on node
-    /// `lost` is gone. Preferred ones come first. This replica is left out while its disk is full, and so are
-    /// those on sick nodes.
+    /// Returns the voters that should stand for election, in order, when the leader on node `lost` is gone. Preferred
+    /// voters come first. Voters on sick nodes are excluded, and so is this replica while its disk is full.
     fn candidates(&self, lost: NodeId) -> Vec<ReplicaId> {
         let Some(raft) = &self.raft else { return Vec::new() };
         let (members, wanted) = (raft.membership(), self.plan.wanted.load());
@@ -52,7 +52,7 @@ impl RaftActor {
         wanted.iter().chain(rest).filter(may_stand).copied().collect()
     }
 
-    /// As the leader: the next step towards the replicas that the group should have, if one is possible now.
+    /// On the leader, returns the next step towards the group's target replicas, if one is possible now.
     pub(super) fn next_step(&self) -> Option<Step> {
         let raft = self.raft.as_ref().filter(|raft| raft.role() == Role::Leader)?;
         // This node's catalogue may be behind, as after a start. A member that it does not know yet is not surplus.
@@ -106,7 +106,7 @@ impl RaftActor {
                     info!(self.env.logger(), "membership change"; "change" => ?change,
                         "nodes" => nodes.join(", "));
                 }
-                // One change at a time: the next tick tries again.
+                // Only one change can be in progress at a time. A later tick retries.
                 Err(error) => debug!(self.env.logger(), "no change now"; "reason" => %error),
             },
             Some(Step::Transfer(to)) => {

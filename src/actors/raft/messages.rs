@@ -18,19 +18,19 @@ use std::fmt;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-/// What a request appends, already checked.
+/// The validated content of an append request.
 pub enum Body {
     /// Records that share a batch with those of other producers.
     Records(Vec<Record>),
     /// Whole batches, kept as they are.
     Batches(ValidBatches),
-    /// The same, from an idempotent producer that may go on at any sequence if it is not known.
+    /// Whole batches from an idempotent producer that may resume at any sequence number if it is unknown.
     Resumed(ValidBatches),
     /// Whole batches of another cluster, which has already checked the sequences of idempotent producers.
     Copied(ValidBatches),
     /// One batch of a transaction.
     Transactional(ValidBatches, Claim),
-    /// One marker.
+    /// One transaction marker.
     Marker(ValidBatches),
 }
 
@@ -38,13 +38,13 @@ pub enum Body {
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Propose {
-    /// What to append.
+    /// The records to append.
     pub body: Body,
-    /// About how many bytes it holds.
+    /// The approximate size of `body` in bytes.
     pub bytes: usize,
-    /// Where the answer goes.
+    /// The channel for the response.
     pub answer: AckSender,
-    /// Held until the answer is sent.
+    /// The admission permit, which is held until the response is sent.
     pub permit: Permit,
 }
 
@@ -59,14 +59,14 @@ pub(crate) struct ProposeIf {
 pub(crate) struct Precondition {
     pub key: KeyHash,
     pub condition: Condition,
-    /// Dropped if the answer is that of the [`Propose`].
+    /// Notified if the condition is not met. Dropped if the response goes through the [`Propose`] instead.
     pub unmet: oneshot::Sender<ConditionUnmet>,
 }
 
-/// A condition was not found to hold. No majority has confirmed the leader.
+/// The condition of a write was not found to hold. Leadership has not been confirmed by a majority for this result.
 #[derive(Debug)]
 pub(crate) struct ConditionUnmet {
-    /// `None` without an index.
+    /// The state of the key, or `None` if there is no index.
     pub found: Option<Lookup>,
     pub term: Term,
 }
@@ -81,7 +81,7 @@ pub(crate) struct IndexChanged;
 #[rtype(result = "()")]
 pub struct FromPeer(pub PeerMessage);
 
-/// From the group's leader: what is committed.
+/// From the group's leader: the latest commit index.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Committed(pub CommitNotice);
@@ -100,7 +100,7 @@ pub struct PeerFound {
     pub node: NodeId,
 }
 
-/// The replicas that the group should have were changed. Its leader carries that out.
+/// The group's target replicas have changed. The leader carries out the change.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct TargetMembersChanged;
@@ -118,19 +118,19 @@ pub struct Transfer {
     pub to: Option<ReplicaId>,
 }
 
-/// Asks for the offset up to which a read sees all that was acknowledged before this request.
+/// Requests the offset up to which a read sees everything that was acknowledged before this request.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct ReadIndex {
-    /// Where the answer goes.
+    /// The channel for the response.
     pub answer: oneshot::Sender<Result<Offset, ReadError>>,
 }
 
-/// Asks for the producers in the committed table.
+/// Requests the producers in the committed producer table.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct ListProducers {
-    /// Dropped if the log is not recovered yet.
+    /// The channel for the response. It is dropped if the log is not recovered yet.
     pub answer: oneshot::Sender<Vec<ProducerState>>,
 }
 
@@ -138,11 +138,11 @@ pub struct ListProducers {
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct LogReady {
-    /// The vote file.
+    /// The content of the vote file.
     pub hard_state: Option<HardState>,
     /// Terms of the entries in the log.
     pub terms: TermRuns,
-    /// Where the next record goes.
+    /// The offset of the next record.
     pub next_offset: Offset,
     /// The state of idempotent producers.
     pub producers: ProducersFound,
@@ -159,14 +159,14 @@ pub struct Persisted(pub Flushed);
 #[derive(Debug)]
 pub struct Flushed {
     pub number: u64,
-    /// Where its entries are, or why nothing of them was kept.
+    /// The positions of the entries, or the reason why none of them was stored.
     pub outcome: Result<AppendResult, AppendRefused>,
 }
 
-/// Why nothing of an append was kept.
+/// The reason why nothing of an append was stored.
 #[derive(Debug)]
 pub struct AppendRefused {
-    /// The reason, for people.
+    /// The human-readable reason.
     pub reason: String,
     /// Set if the disk was full: the bytes that the append needed.
     pub needed_bytes: Option<u64>,
@@ -175,13 +175,13 @@ pub struct AppendRefused {
 /// The result of a successful append.
 #[derive(Debug)]
 pub struct AppendResult {
-    /// How safe the entries are. Only a synced log can say [`Durability::Fsync`].
+    /// The durability that the entries have reached. Only a synced log can report [`Durability::Fsync`].
     pub durability: Durability,
-    /// Where each entry's records are.
+    /// The position of each entry's records.
     pub entries: Vec<Placed>,
 }
 
-/// From the log actor: the wait asked for is over.
+/// From the log actor: the requested wait has elapsed.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct WaitOver;
@@ -191,12 +191,12 @@ pub struct WaitOver;
 #[rtype(result = "()")]
 pub struct SpaceReturned;
 
-/// From the log actor: housekeeping is due. Answered by [`super::super::log::SaveAndRetain`].
+/// From the log actor: housekeeping is due. The reply is [`super::super::log::SaveAndRetain`].
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct RetentionDue;
 
-/// To itself: the mailbox is drained, so handle the pending proposals.
+/// Sent by the actor to itself, to handle the pending proposals once the mailbox is drained.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(super) struct Pump;
@@ -265,7 +265,7 @@ impl Body {
     }
 }
 
-/// Payloads by count, length and checksum: user bytes are never printed.
+/// Shows payloads by count, length and checksum. User bytes are never printed.
 impl fmt::Debug for Body {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (mut bytes, mut crc) = (0, 0);

@@ -1,10 +1,10 @@
-//! The raft actor: one replica of a group. Proposals gather in it while a flush is in
-//! flight. Each step of the state machine becomes messages to the log actor and to the
-//! replica's peers. Committed entries are published, and their producers answered.
+//! The raft actor: one replica of a group. Proposals accumulate in it while a flush is in flight. Each step of the
+//! state machine becomes messages to the log actor and to the replica's peers. Committed entries are published, and
+//! then acknowledged to their producers.
 //!
-//! The path of a proposal: `Propose` → pending → one entry with all that is pending → `Append` to the
-//! log actor, and to the peers → `Persisted`, and the peers' answers → committed → published → answered.
-//! One flush is in flight at a time, so a producer waits for at most the current flush and its own.
+//! The path of a proposal: `Propose` → pending → one entry with all pending proposals → `Append` to the log actor, and
+//! to the peers → `Persisted`, and the peers' responses → committed → published → acknowledged. One flush is in flight
+//! at a time, so a producer waits for at most the current flush and its own.
 
 mod confirm;
 mod full_disk;
@@ -113,19 +113,19 @@ pub struct RaftActor {
     hard_state: Option<HardState>,
     /// The newest entry known to be in the log.
     last_persisted: RaftIndex,
-    /// Set while the disk is full.
+    /// The reason why writes are refused, while the disk is full.
     full: Option<String>,
     /// The disk is full and this replica is alone: its state machine has entries that the log refused.
     pub(crate) needs_rebuild: bool,
     /// The role of this replica, as last published.
     published_role: PublishedRole,
     ticking: Option<SpawnHandle>,
-    /// When it ticked last.
+    /// The time of the last tick.
     ticked: Option<Instant>,
     ticks: u64,
-    /// If this replica leads: the preferred leader, and the tick since which that one has been able to lead.
+    /// On the leader: the preferred leader, and the tick since which it has been able to lead.
     successor: Option<(ReplicaId, u64)>,
-    /// For how many ticks the group has been idle, and its newest entry then.
+    /// The number of ticks for which the group has been idle. `idle_at` is its last index during that time.
     idle_ticks: usize,
     idle_at: RaftIndex,
     /// Permission to stand for election, and the tick at which it was given.
@@ -134,7 +134,7 @@ pub struct RaftActor {
     is_quiet: bool,
     hand_over: Option<Box<send::HeldHandOver>>,
     hand_over_attempts: sick_node::HandOverAttempts,
-    /// Noted only while the replica has cold files, or makes them.
+    /// The progress of followers, tracked only while the replica has or creates cold files.
     followers: Followers,
     pump_queued: bool,
     wait_asked: bool,
@@ -142,10 +142,10 @@ pub struct RaftActor {
 }
 
 impl RaftActor {
-    /// The factory. The actor asks the log for its state and accepts proposals meanwhile.
+    /// Creates the actor. It accepts proposals while it waits for the log's recovered state.
     pub fn new(env: ActorEnv<Self>, log: ActorRef<LogActor>, plan: Arc<RaftPlan>) -> Self {
         let published = &plan.published;
-        // An earlier generation may have published that it serves. This one does not serve yet.
+        // An earlier incarnation may have published that it is serving. This one is not serving yet.
         published.enter(Phase::Recovering { done_bytes: 0, total_bytes: 0 });
         published.raft_wait().set(Wait::Recovery, &**env.clock());
         env.recorder().waits_by(published.raft_wait());
@@ -196,7 +196,7 @@ impl RaftActor {
         }
     }
 
-    /// What the next entry waits for.
+    /// Returns the reason why the next entry is waiting.
     fn waits(&self) -> Wait {
         match () {
             () if self.raft.is_none() && self.full.is_none() => Wait::Recovery,
@@ -226,7 +226,7 @@ impl RaftActor {
         if self.waits_for_index() {
             return Ok(());
         }
-        // Waiting saves no sync where the journal serves many partitions with one.
+        // Waiting saves no sync when the journal already shares one sync among many partitions.
         match self.proposals.decide(self.waited || self.plan.published.shares_syncs()) {
             Verdict::Wait => {
                 if !self.wait_asked {
@@ -252,7 +252,7 @@ impl RaftActor {
         Ok(())
     }
 
-    /// Carries out all that the state machine asks for.
+    /// Executes all pending effects of the state machine.
     fn drive(&mut self) {
         while let Some(effects) = self.raft.as_mut().and_then(PartitionRaft::step) {
             self.carry_out(effects);
@@ -322,8 +322,8 @@ impl RaftActor {
         Entry { term, index, payload }
     }
 
-    /// Forgets entries from `index` on, because others replace them.
-    /// Their producers are answered when this replica steps down.
+    /// Forgets entries from `index` on, because other entries replace them. Their producers get a response when this
+    /// replica steps down.
     fn forget_from(&mut self, index: RaftIndex) {
         while self.persisted_entries.back().is_some_and(|entry| entry.placed.index >= index) {
             self.persisted_entries.pop_back();
@@ -348,7 +348,7 @@ impl RaftActor {
         self.tell_log(Append { number, hard_state, install, entries, traces });
     }
 
-    /// Publishes and answers all entries up to `index`, in this order, so that every acknowledged record can be read.
+    /// Publishes all entries up to `index` and then acknowledges them, so that every acknowledged record can be read.
     fn commit(&mut self, index: RaftIndex) {
         self.applied = index;
         self.plan.published.set_committed_index(index);
@@ -376,7 +376,7 @@ impl RaftActor {
         self.env.recorder().answered(self.env.clock().monotonic(), answers);
     }
 
-    /// An append is done.
+    /// Handles a completed append.
     fn persisted(&mut self, number: u64, kept: AppendResult) {
         let AppendResult { durability, entries } = kept;
         self.proposals.tracing.persisted();
@@ -407,8 +407,9 @@ impl RaftActor {
         self.drive();
     }
 
-    /// The log kept nothing of the append in flight. If this replica is alone in its group, the producers learn
-    /// that their records are not stored. Otherwise other replicas may store them, so the outcome is unknown.
+    /// Handles a refusal of the append in flight, of which the log stored nothing. If this replica is alone in its
+    /// group, the producers learn that their records are not stored. Otherwise other replicas may store them, so the
+    /// outcome is unknown.
     fn refuse(&mut self, refusal: AppendRefused) -> Result<(), RaftError> {
         let AppendRefused { reason, needed_bytes } = refusal;
         let refused = match needed_bytes {
@@ -449,7 +450,8 @@ impl RaftActor {
         if self.needs_rebuild { Ok(()) } else { self.rebuild_raft() }
     }
 
-    /// The log actor restarts together with this one, so a refusal means that both are about to end.
+    /// Sends a message to the log actor. The two actors restart together, so a refusal means that both are about to
+    /// stop.
     fn tell_log<M: Mail>(&self, message: M)
     where
         LogActor: Receives<M>,
@@ -478,11 +480,11 @@ impl RaftActor {
 }
 
 impl Drop for RaftActor {
-    /// Records the requests that are not answered, and never will be.
+    /// Records the requests that will never get a response.
     fn drop(&mut self) {
         self.record_answers(self.proposals.unanswered());
         let RaftPlan { leadership, group, me, .. } = &*self.plan;
-        // An actor on a thread that has hung ends long after its successor has begun to lead.
+        // An actor on a hung thread may be dropped long after its successor has become the leader.
         if leadership.of(*group).is_some_and(|known| known.term <= self.published_role.term) {
             leadership.leads_no_more(*group, *me);
         }

@@ -1,4 +1,4 @@
-//! What a replica is built from, at the start and after each restart.
+//! The inputs for building a replica, at startup and after each restart.
 
 use crate::log::batch::BatchLimits;
 use crate::partition::gather::GatherOptions;
@@ -16,29 +16,29 @@ use std::time::Duration;
 /// Settings of the actor.
 #[derive(Debug, Clone, Copy)]
 pub struct RaftOptions {
-    /// When to start a flush.
+    /// The policy for when to start a flush.
     pub gather: GatherOptions,
     /// An entry accepts no further proposal beyond this many bytes.
     pub entry_bytes_max: usize,
-    /// The most that the log stores in one entry (unit: bytes of batches).
+    /// The maximum size of the batches that the log stores in one entry, in bytes.
     pub payload_bytes_max: usize,
     /// The limits that proposals were checked against.
     pub limits: BatchLimits,
-    /// How safe committed records are.
+    /// The durability of committed records.
     pub durability: Durability,
-    /// The unit of the two below.
+    /// The duration of a tick, which is the unit of `election_ticks` and `heartbeat_ticks`.
     pub tick: Duration,
     /// The election timeout: a follower that hears no leader for one to two times this long stands for election.
     pub election_ticks: usize,
-    /// How often a leader sends heartbeats.
+    /// The interval between a leader's heartbeats.
     pub heartbeat_ticks: usize,
-    /// About how much a message to a peer may hold (unit: bytes of entries).
+    /// The approximate maximum size of the entries in one message to a peer, in bytes.
     pub message_bytes_max: u64,
-    /// How many messages with entries may be in flight to one peer.
+    /// The maximum number of messages with entries in flight to one peer.
     pub inflight_max: usize,
-    /// Entries kept in memory for peers, beyond those that are not in the log yet (unit: bytes).
+    /// The maximum size in bytes of the entries kept in memory for peers, beyond those that are not in the log yet.
     pub tail_bytes_max: u64,
-    /// The seed of its random choices.
+    /// The seed for the replica's random choices.
     pub seed: u64,
 }
 
@@ -57,23 +57,24 @@ impl EntryLimits {
     }
 }
 
-/// What a replica is built from; the same for every generation.
+/// The inputs for building a replica, which are the same for every incarnation of its actor.
 #[derive(Debug)]
 pub struct RaftPlan {
     pub group: GroupId,
-    /// Which replica it is.
+    /// The id of this replica.
     pub me: ReplicaId,
     /// The voters that the group begins with. Used only while there is no vote file.
     pub founders: Vec<ReplicaId>,
-    /// The state that it publishes.
+    /// The state that the replica publishes.
     pub published: Arc<Published>,
-    /// Where it reports its leader, and asks for permission to stand for election.
+    /// The node's registry of leaders, which also grants permission to stand for election.
     pub leadership: Arc<Leadership>,
     /// The replicas that the group should have.
     pub wanted: Wanted,
-    /// A partition's replica with a higher incarnation is newer than `wanted`.
+    /// The newest replica incarnation in the catalogue that `wanted` comes from. A partition's replica with a higher
+    /// incarnation is newer than `wanted`.
     pub planned_incarnation: Arc<AtomicU32>,
-    /// Sends messages to its peers.
+    /// Sends messages to the replica's peers.
     pub post: Arc<dyn PeerPost>,
     pub options: RaftOptions,
     /// Metrics and traces of the node.
@@ -87,7 +88,7 @@ impl RaftPlan {
         self.published.entry_limits().unwrap_or_else(|| EntryLimits::of(&self.options))
     }
 
-    /// A node, for people.
+    /// Returns the human-readable name of a node.
     pub(super) fn name_of(&self, node: NodeId) -> String {
         self.leadership.names().of(node)
     }

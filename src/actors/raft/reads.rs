@@ -8,34 +8,34 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// How many reads may wait at a time; further ones are rejected.
+/// The maximum number of waiting reads. Further reads are rejected.
 const READS_MAX: usize = 1_024;
-/// When to retry a read that was rejected or timed out.
+/// The retry delay for a read that was rejected or timed out.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
-/// Where the answer goes.
+/// The channel for the response to a read.
 pub(super) type ReadAnswer = oneshot::Sender<Result<Offset, ReadError>>;
 
-/// A confirmation is valid for every read that arrived before it was requested.
+/// The reads that wait for a confirmation. A confirmation is valid for every read that arrived before it was requested.
 #[derive(Debug, Default)]
 pub(super) struct Reads {
-    /// By the number of the first confirmation that was requested for each.
+    /// The waiting reads, keyed by the id of the first confirmation requested for each.
     waiting: BTreeMap<u64, Waiting>,
-    /// The number of the confirmation that was requested last.
+    /// The id of the confirmation that was requested last.
     last: u64,
 }
 
 #[derive(Debug)]
 struct Waiting {
     answer: ReadAnswer,
-    /// Ticks left until it is given up.
+    /// The ticks left until the read times out.
     patience: usize,
     /// The entry that must be applied before the read; `None` until the leader has confirmed.
     at: Option<RaftIndex>,
 }
 
 impl Reads {
-    /// Adds a read. Returns the number of the confirmation to request, or `None` if the read was rejected.
+    /// Adds a read. Returns the id of the confirmation to request, or `None` if the read was rejected.
     pub fn take(&mut self, answer: ReadAnswer, patience_ticks: usize) -> Option<u64> {
         if self.waiting.len() >= READS_MAX {
             refuse(answer, "too many linearizable reads wait on this partition");
@@ -53,19 +53,19 @@ impl Reads {
         }
     }
 
-    /// Answers the reads whose entry is committed here, with the high watermark.
+    /// Sends the high watermark to the reads whose entry is committed on this replica.
     pub fn answer(&mut self, committed: RaftIndex, high_watermark: Offset) {
         let is_ready =
             |_: &u64, waiting: &mut Waiting| waiting.at.is_some_and(|at| at <= committed);
         for (_, waiting) in self.waiting.extract_if(.., is_ready) {
-            // A reader that has gone is no error.
+            // The reader may be gone, which is not an error.
             let _ = waiting.answer.send(Ok(high_watermark));
         }
     }
 
-    /// Counts a tick, and rejects reads that have waited too long. While reads are unconfirmed, returns
-    /// the number of another confirmation to request, because the last request may have found no leader. A
-    /// late confirmation of an earlier request still counts: the round trip may take longer than a tick.
+    /// Counts a tick, and rejects reads that have timed out. While reads are unconfirmed, returns the id of another
+    /// confirmation to request, because the last request may have found no leader. A late confirmation of an earlier
+    /// request still counts, because the round trip may take longer than a tick.
     pub fn tick(&mut self) -> Option<u64> {
         for (_, waiting) in self.waiting.extract_if(.., |_, waiting| waiting.patience == 0) {
             refuse(waiting.answer, "no leader confirmed in time that it still leads");

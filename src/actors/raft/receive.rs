@@ -13,7 +13,7 @@ impl RaftActor {
         if message.kind == PeerKind::Quiesce {
             return self.quiesce(&message);
         }
-        // A late answer to the last heartbeat must not wake a leader that has become quiet.
+        // A late response to the last heartbeat must not wake a leader that has become quiet.
         if message.kind != PeerKind::HeartbeatAnswer {
             self.wake();
         }
@@ -41,8 +41,9 @@ impl RaftActor {
         self.staged.clear();
     }
 
-    /// The leader repeats its entries, so they need not pile up in memory behind a write that hangs. And an election of
-    /// this replica would only take it out of its group until its vote is written.
+    /// Whether a replica with a stalled disk ignores this message. The leader resends its entries, so they need not
+    /// pile up in memory behind a hung write. Standing for election would only take this replica out of its group until
+    /// its vote is written.
     fn ignores_while_stalled(&self, message: &PeerMessage) -> bool {
         message.kind == PeerKind::TimeoutNow
             || !message.entries.is_empty() && !self.writes.is_empty()

@@ -98,7 +98,7 @@ impl RaftActor {
         }
         self.publish_progress();
         self.publish_left_behind();
-        // Last, because whoever gets an answer looks for the next leader.
+        // Do this last, because clients that get the error immediately look for the next leader.
         if was_leader && role != Role::Leader {
             self.step_down(leader);
         }
@@ -131,7 +131,7 @@ impl RaftActor {
         self.plan.published.replica_is(term, view);
     }
 
-    /// Answers all producers. The next leader may or may not store what was proposed here.
+    /// Fails all outstanding proposals. The next leader may or may not store the entries that were proposed here.
     fn step_down(&mut self, leader: Option<ReplicaId>) {
         info!(self.env.logger(), "no longer leads";
             "leader" => leader.map_or("nobody yet".into(), |leader| leader.to_string()),

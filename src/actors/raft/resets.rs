@@ -1,5 +1,6 @@
-//! A snapshot resets the state machine at once, and the log only with the next append. If a full disk refuses that, the
-//! replica goes on with its old log. So what it knew of that log is kept until the reset is on disk.
+//! A snapshot resets the state machine at once, but the log only with the next append. If a full disk refuses that
+//! append, the replica continues with its old log. This module therefore keeps the state of the old log until the reset
+//! is on disk.
 
 use crate::log::Placed;
 use crate::raft::TermRuns;
@@ -11,7 +12,8 @@ use std::collections::VecDeque;
 pub(super) struct Resets {
     /// The terms of the log before the newest snapshot was received.
     offered: TermRuns,
-    /// Oldest first. There is more than one only if snapshots arrive during an append.
+    /// The resets that are not on disk yet, oldest first. There is more than one only if snapshots arrive during an
+    /// append.
     unpersisted: VecDeque<Reset>,
     /// The terms of the log that a refused append has left in place.
     restored: Option<TermRuns>,
@@ -26,18 +28,18 @@ struct Reset {
 }
 
 impl Resets {
-    /// Call it before the state machine gets a snapshot.
+    /// Saves the log's current terms. Must be called before the state machine gets a snapshot.
     pub fn offer(&mut self, terms: TermRuns) {
         self.offered = terms;
     }
 
-    /// The state machine has accepted that snapshot.
+    /// Records that the state machine has accepted the offered snapshot.
     pub fn begin(&mut self, index: RaftIndex, old_sequences: Sequences) {
         let old_terms = std::mem::take(&mut self.offered);
         self.unpersisted.push_back(Reset { index, old_terms, old_sequences });
     }
 
-    /// An append is done, which has reset the log to `installed` and then added these entries.
+    /// Records a completed append, which reset the log to `installed` and then added `entries`.
     pub fn persisted(&mut self, installed: Option<RaftIndex>, entries: &[Placed]) {
         self.unpersisted.retain(|reset| Some(reset.index) > installed);
         if let Some(next) = self.unpersisted.front_mut() {
@@ -45,15 +47,15 @@ impl Resets {
         }
     }
 
-    /// An append was refused, and all later ones are dropped. Returns the producers of the log on disk, if one of them
-    /// was to reset it.
+    /// Handles a refused append, after which all later appends are dropped too. If any of them would have reset the
+    /// log, returns the producer state of the log on disk.
     pub fn undo(&mut self) -> Option<Sequences> {
         let oldest = std::mem::take(&mut self.unpersisted).pop_front()?;
         self.restored = Some(oldest.old_terms);
         Some(oldest.old_sequences)
     }
 
-    /// The terms of the log on disk, once after [`Resets::undo`].
+    /// Takes the terms of the log on disk. They are available once after [`Resets::undo`].
     pub fn take_restored(&mut self) -> Option<TermRuns> {
         self.restored.take()
     }

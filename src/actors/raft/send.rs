@@ -5,11 +5,12 @@ use crate::log::producers::snapshot_state;
 use crate::partition::peers::Outgoing;
 use duramen_model::{PeerKind, PeerMessage};
 
-/// For how many ticks a hand-over waits for entries to be committed. A leader with a slow disk must still hand over.
+/// The maximum number of ticks that a leadership transfer waits for entries to be committed. A leader with a slow disk
+/// must still hand over.
 const SETTLE_TICKS_MAX: u64 = 2;
 
-/// The message that starts the successor's election, while it is held back: the producers of entries that this leader
-/// has not seen committed would get an unknown outcome.
+/// The message that starts the successor's election, while it is held back. Sending it at once would give an unknown
+/// outcome to the producers of entries that this leader has not yet seen committed.
 #[derive(Debug)]
 pub(super) struct HeldHandOver {
     message: PeerMessage,

@@ -1,4 +1,5 @@
-//! A replica on a sick node: as a leader it hands over, and as a follower it keeps its readers from waiting in vain.
+//! The behaviour of a replica on a sick node: a leader transfers leadership, and a follower keeps its readers from
+//! waiting in vain.
 //!
 //! None of this needs a write on the sick node, or changes a rule of Raft. The successor is elected by the other voters,
 //! and the old leader's votes and acknowledgements stay held back until its disk has them.
@@ -12,11 +13,13 @@ use slog::info;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-/// The time between two attempts to hand over (unit: election timeouts). An attempt that fails pauses writes for one.
+/// The interval between attempts to transfer leadership, in election timeouts. A failed attempt pauses writes for one
+/// election timeout.
 const ATTEMPT_ELECTIONS: u64 = 2;
 /// After this many attempts a leader with a stalled disk resigns. Its successor may lack entries that it cannot read.
 const ATTEMPTS_MAX: u32 = 3;
-/// Entries that a successor may lack while the leader still works. Writes pause until it has them.
+/// The maximum number of entries that a successor may lack while the leader still works. Writes pause until it has
+/// them.
 const SUCCESSOR_LAG_MAX: u64 = 64;
 
 /// The attempts of a sick leader to hand over.
@@ -77,7 +80,8 @@ impl SickGroup<'_> {
         best.map(|peer| peer.progress.replica)
     }
 
-    /// The controller goes on in the reserve of a full disk, and is needed to free that disk.
+    /// Whether a peer can store this group's entries. The controller keeps writing into the reserve of a full disk,
+    /// because it is needed to free that disk.
     fn can_write(&self, peer: &Peer) -> bool {
         let condition = &peer.condition;
         !condition.is_disk_stalled
@@ -103,7 +107,7 @@ impl RaftActor {
             && !self.is_alone()
     }
 
-    /// At each tick: hands leadership over if this node is sick, and the other replicas can do better.
+    /// Transfers leadership if this node is sick and another replica can do better. Called at each tick.
     pub(super) fn hand_over_if_sick(&mut self) {
         if !self.is_sick_leader() {
             self.hand_over_attempts = HandOverAttempts::default();

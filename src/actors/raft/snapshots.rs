@@ -11,16 +11,17 @@ use duramen_api::partition::ReplicaProgress;
 use duramen_model::{Offset, PeerMessage, PeerSnapshot};
 use std::sync::Arc;
 
-/// Begins a state with cold files: the length of their list (u32) and the list follow, then the CRC-32C of both, then
-/// the state as it is without cold files. Nodes that do not know cold files reject it.
+/// The magic bytes of a snapshot state with cold files. They are followed by the length of the file list (u32), the
+/// list, the CRC-32C of the list, and the state as it is without cold files. Nodes that do not support cold files
+/// reject such a state.
 const WITH_COLD_FILES: &[u8; 4] = b"DCST";
 
-/// Where the log starts, the producers, and the cold files before the start.
+/// The log's start offset, the producer table, and the cold files before the start.
 pub(crate) type SnapshotState = (Offset, ProducerTable, ColdList);
 
 impl RaftActor {
-    /// Adds the list of cold files to a snapshot's state. The log's start must have been read before: the list then
-    /// reaches it, because the log is released only after the list was replaced.
+    /// Adds the list of cold files to a snapshot's state. The caller must have read the log's start first. The list is
+    /// then guaranteed to reach that offset, because the log is released only after the list has been replaced.
     pub(super) fn with_cold_files(&self, state: Bytes, log_start: Offset) -> Bytes {
         match self.plan.published.history().view() {
             Some(view) if view.end() >= log_start => encode(view.list(), &state),
@@ -28,7 +29,7 @@ impl RaftActor {
         }
     }
 
-    /// Whether the state machine may have this snapshot. If not, its cold files are copied first.
+    /// Whether this snapshot may be passed to the state machine. If not, its cold files are copied first.
     pub(super) fn admits_snapshot(
         &self,
         message: &PeerMessage,
@@ -36,7 +37,7 @@ impl RaftActor {
     ) -> Result<bool, String> {
         let (_, _, list) = decode(snapshot.state.clone())?;
         let Some(raft) = self.raft.as_ref().filter(|_| !list.is_empty()) else { return Ok(true) };
-        // The state machine only answers these.
+        // The state machine responds to these snapshots without installing them.
         if message.term < raft.term()
             || snapshot.index < raft.commit()
             || raft.terms().term(snapshot.index) == Some(snapshot.term)

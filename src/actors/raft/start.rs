@@ -19,8 +19,8 @@ impl RaftActor {
         self.writes = Writes::default();
         self.staged.clear();
         *self.tail.borrow_mut() = Tail::new(self.plan.options.tail_bytes_max, self.last_persisted);
-        // The vote file's commit index is only a lower bound. Retention goes on removing what is applied, and a state
-        // machine that took those entries for uncommitted would neither find them nor send a snapshot instead.
+        // The vote file's commit index is only a lower bound. Retention keeps removing applied entries, and a state
+        // machine that considered them uncommitted would neither find them nor send a snapshot instead.
         let mut hard_state = self.hard_state.clone();
         if let Some(state) = &mut hard_state {
             state.commit = state.commit.max(self.applied.min(self.last_persisted));
@@ -62,7 +62,8 @@ impl RaftActor {
     }
 }
 
-/// The engine logs each step of an election at level info, which matters only when something is wrong.
+/// Returns a logger that hides the Raft engine's info messages unless debug logging is on. The engine logs each step of
+/// an election, which matters only when something is wrong.
 fn quiet(logger: &Logger) -> Logger {
     let wanted = if logger.is_debug_enabled() { Level::Debug } else { Level::Warning };
     Logger::root(LevelFilter::new(logger.clone(), wanted).ignore_res(), o!())

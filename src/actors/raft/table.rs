@@ -1,4 +1,4 @@
-//! The raft actor's part in a table: when the conditions of writes can be judged.
+//! The raft actor's support for tables: decides when the conditions of writes can be evaluated.
 
 use super::RaftActor;
 use super::messages::{IndexChanged, ProposeIf};
@@ -20,7 +20,8 @@ impl RaftActor {
             .is_some_and(|end| end < published.high_watermark() || !self.is_all_committed())
     }
 
-    /// A new leader has an entry of its own, so this also covers all that earlier leaders have stored.
+    /// Whether every entry is committed. A new leader appends an entry of its own, so this also covers everything that
+    /// earlier leaders have stored.
     fn is_all_committed(&self) -> bool {
         self.raft.as_ref().is_some_and(|raft| raft.last() == self.applied)
             || is_injected(InjectedBug::IgnoreProposalsInFlight) && self.sequences.is_complete()

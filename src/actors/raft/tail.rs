@@ -31,12 +31,12 @@ struct Newest {
 }
 
 impl Tail {
-    /// An empty tail. `persisted`: the newest entry in the log.
+    /// Creates an empty tail. `persisted` is the newest entry in the log.
     pub fn new(bytes_max: u64, persisted: RaftIndex) -> Self {
         Self { entries: VecDeque::new(), bytes: 0, bytes_max, persisted }
     }
 
-    /// Adds the entry that follows the last one; one of the same index or above is replaced.
+    /// Appends an entry, replacing any entries with the same or a higher index.
     pub fn push(&mut self, index: RaftIndex, term: Term, payload: EntryPayload) {
         self.truncate_from(index);
         if self.entries.back().is_some_and(|last| last.index.next() != index) {
@@ -84,7 +84,7 @@ impl Tail {
         usize::try_from(place).ok().filter(|place| *place < self.entries.len())
     }
 
-    /// Adds the payload to a message's entry, if it is here. False if it must be read from the log.
+    /// Adds the payload to a message's entry if it is in memory. Returns `false` if it must be read from the log.
     pub fn fill(&self, entry: &mut PeerEntry) -> bool {
         let Some(newest) = self.place(entry.index).and_then(|place| self.entries.get(place)) else {
             return false;
@@ -108,13 +108,13 @@ impl Tail {
         Some((fitting.count() as u64).max(1))
     }
 
-    /// The first entry here.
+    /// Returns the index of the first entry in memory.
     fn first(&self) -> Option<RaftIndex> {
         self.entries.front().map(|entry| entry.index)
     }
 }
 
-/// An entry's payload as it is sent.
+/// Converts an entry's payload to its wire form.
 fn to_peer(payload: &EntryPayload) -> PeerPayload {
     match payload {
         EntryPayload::Data(groups) => {
@@ -124,7 +124,7 @@ fn to_peer(payload: &EntryPayload) -> PeerPayload {
     }
 }
 
-/// How large entries are: from memory, else from the log's index.
+/// Provides the sizes of entries, from memory if possible, and otherwise from the log's index.
 pub struct Sizes {
     tail: Rc<RefCell<Tail>>,
     log: Arc<LogView>,

@@ -11,11 +11,11 @@ use tokio::time::Instant;
 
 /// Ticks between two checks that the group has the replicas it should have.
 const RECONCILE_TICKS: u64 = 4;
-/// After how many idle election timeouts a group becomes quiet.
+/// The number of idle election timeouts after which a group becomes quiet.
 const QUIET_AFTER_ELECTIONS: usize = 3;
-/// For how many election timeouts a node counts as starved after a late tick.
+/// The number of election timeouts for which a node counts as starved after a late tick.
 const STARVED_ELECTIONS: u32 = 2;
-/// For how many election timeouts only the first founder of a new group stands for election.
+/// The number of election timeouts during which only the first founder of a new group stands for election.
 const FOUNDING_ELECTIONS: u64 = 6;
 
 impl RaftActor {
@@ -75,13 +75,13 @@ impl RaftActor {
         self.grow_quiet();
         self.update_ticking(context);
         if !self.proposals.is_empty() {
-            self.queue_pump(context); // handing over may have come to nothing
+            self.queue_pump(context); // a leadership transfer may have failed
         }
     }
 
-    /// Lets a new group begin with its preferred leader, whose requests for votes are lost until the other replicas have
-    /// started. So it repeats them, and the others wait for it unless its node is gone or should not lead. Returns
-    /// whether this one ticks.
+    /// Lets a new group start with its preferred leader. That replica's vote requests are lost until the other replicas
+    /// have started, so it repeats them. The others wait for it, unless its node is gone or should not lead. Returns
+    /// whether this replica ticks.
     fn take_founding_turn(&mut self) -> bool {
         let RaftPlan { founders, me, options, post, .. } = &*self.plan;
         let is_early = self.ticks < FOUNDING_ELECTIONS * options.election_ticks as u64;
@@ -119,10 +119,12 @@ impl RaftActor {
         self.election_permit.is_some()
     }
 
-    /// An idle leader whose active followers have all entries stops ticking and asks them to do the same, so that
-    /// idle groups cost nothing. (CockroachDB's quiescence.) Every message wakes its receiver. A lost connection
-    /// wakes the replicas whose leader is on that node, and leaders that it leaves without a majority; a new one
-    /// wakes leaders if a follower there lacks entries or is the preferred leader.
+    /// Quiesces an idle group, as CockroachDB does. An idle leader whose active followers have all entries stops
+    /// ticking and asks them to do the same, so that idle groups cost nothing.
+    ///
+    /// Every message wakes its receiver. A lost connection wakes the replicas whose leader is on that node, and the
+    /// leaders that it leaves without a majority. A new connection wakes a leader if its follower on that node lacks
+    /// entries or is the preferred leader.
     fn grow_quiet(&mut self) {
         let Some(raft) = &self.raft else { return };
         let is_away = |replica: ReplicaId| !self.plan.post.reaches(replica.node());
@@ -148,7 +150,7 @@ impl RaftActor {
             return; // a follower that gets no message keeps ticking, and would wake the rest
         }
         if self.next_step().is_some() {
-            return; // it became possible since the last check, and only ticks take it
+            return; // a step became possible since the last check, and only ticks execute it
         }
         let (group, me, term) = (self.plan.group, self.plan.me, raft.term());
         let (last, commit) = (raft.last(), raft.commit());
@@ -170,13 +172,13 @@ impl RaftActor {
             && raft.term() == message.term
             && (raft.last(), raft.commit()) == (message.index, message.commit)
             && raft.role() != Role::Leader
-            // Only ticks repeat a read, or give it up.
+            // Only ticks retry a read or time it out.
             && self.reads.is_empty()
             && self.appending.is_none();
         self.is_quiet = agrees;
     }
 
-    /// Ends the quiet state, because something happens.
+    /// Leaves the quiet state.
     pub(super) fn wake(&mut self) {
         if !std::mem::take(&mut self.is_quiet) {
             return;
@@ -188,9 +190,9 @@ impl RaftActor {
     }
 }
 
-/// Whether a tick only makes up for a missed one. After a pause of this thread the timer fires
-/// for all missed ticks at once, before messages that came meanwhile are handled. A leader would
-/// mistake its own pause for silence of its followers, and a follower for silence of its leader.
+/// Whether a tick only makes up for a missed one. After this thread has paused, the timer fires for all missed ticks at
+/// once, before the messages that arrived meanwhile are handled. A leader would mistake its own pause for silence of
+/// its followers, and a follower for silence of its leader.
 fn is_made_up(last: Option<Instant>, now: Instant, tick: Duration) -> bool {
     last.is_some_and(|last| now.duration_since(last) < tick / 2)
 }

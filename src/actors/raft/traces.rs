@@ -1,6 +1,5 @@
-//! The spans of a proposal within this actor: `queue` until it becomes part of an
-//! entry, `append` until its entry is in the log, `commit` until it is answered. Only of requests
-//! that are sampled.
+//! The trace spans of a sampled proposal within this actor: `queue` until it becomes part of an entry, `append` until
+//! its entry is in the log, and `commit` until it is acknowledged.
 
 use super::proposals::InFlight;
 use duramen_model::Offset;
@@ -8,7 +7,7 @@ use duramen_observe::{TraceContext, Tracer, current};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How many requests of one flush get a span for it; further ones get none.
+/// The maximum number of requests that get a span for the same flush.
 const TRACES_PER_FLUSH_MAX: usize = 16;
 
 /// A sampled proposal that waits.
@@ -23,7 +22,7 @@ pub struct Queued {
 #[derive(Debug, Clone, Copy)]
 pub struct Appending {
     request: TraceContext,
-    /// The span of the append, above that of the flush.
+    /// The span of the append, which is the parent of the flush's span.
     append: TraceContext,
     since: Duration,
 }
@@ -31,7 +30,7 @@ pub struct Appending {
 #[derive(Debug)]
 pub struct Tracing {
     tracer: Arc<Tracer>,
-    /// When the entries that are now being committed were reported as written.
+    /// The time at which the entries now being committed were reported as written.
     persisted_at: Duration,
 }
 
@@ -40,13 +39,13 @@ impl Tracing {
         Self { tracer, persisted_at: Duration::ZERO }
     }
 
-    /// The current message begins to wait.
+    /// Starts the `queue` span of the current message, if it is sampled.
     pub fn queued(&self) -> Option<Queued> {
         let request = current().call.trace?;
         Some(Queued { request, since: self.tracer.now() })
     }
 
-    /// The proposal becomes part of an entry.
+    /// Records that the proposal has become part of an entry.
     pub fn gathered(&self, Queued { request, since }: Queued) -> Appending {
         let now = self.tracer.now();
         let place = self.tracer.below(request);
@@ -54,14 +53,14 @@ impl Tracing {
         Appending { request, append: self.tracer.below(request), since: now }
     }
 
-    /// The log has reported the entry as written.
+    /// Records that the log has reported the entry as written.
     pub fn persisted(&mut self) {
         if self.tracer.is_on() {
             self.persisted_at = self.tracer.now();
         }
     }
 
-    /// The proposal is committed, and answered now.
+    /// Records that the proposal is committed and is being acknowledged.
     pub fn committed(&self, appending: Appending, base: Offset, records: u32) {
         let Appending { request, append, since } = appending;
         let now = self.tracer.now();
@@ -74,7 +73,7 @@ impl Tracing {
         self.tracer.internal("commit", place, request.span_id, span, attributes, None);
     }
 
-    /// Nothing of the proposal was kept.
+    /// Records that the proposal has failed.
     pub fn refused(&self, appending: Appending, reason: &str) {
         let Appending { request, append, since } = appending;
         let (span, error) = ((since, self.tracer.now()), Some(reason.to_owned().into()));

@@ -1,4 +1,4 @@
-//! The writes of a replica that collect while an append is in flight. One flush covers them all. Pure.
+//! Collects a replica's writes while an append is in flight, so that one flush covers them all. Does no I/O.
 
 use crate::actors::log::Install;
 use crate::log::Entry;

@@ -23,12 +23,12 @@ pub(super) struct Unread {
     pub reason: String,
 }
 
-/// Messages that wait for the disk, and the one whose entries are being read. Appends of
-/// a group stay in order, so later ones wait as well. All other messages may overtake.
+/// The messages that wait for the disk, including the one whose entries are being read. Appends of a group stay in
+/// order, so later appends wait as well. All other messages may overtake.
 #[derive(Debug, Default)]
 pub(super) struct Filling {
     waiting: VecDeque<Held>,
-    /// How many appends of each group wait or are being read.
+    /// The number of appends per group that are waiting or being read.
     groups: BTreeMap<GroupId, usize>,
     reading: Option<Reading>,
 }
@@ -37,8 +37,8 @@ pub(super) struct Filling {
 struct Reading {
     group: GroupId,
     counted_bytes: u64,
-    /// The connection that it was read for is lost. The next read waits for this
-    /// one all the same, so that a hanging disk does not fill the blocking pool.
+    /// The connection that this read was for is lost. The next read still waits for it, so that a hung disk does not
+    /// fill the blocking pool.
     is_stale: bool,
     task: JoinHandle<Result<Held, String>>,
 }
@@ -49,8 +49,8 @@ fn is_stored(held: &Held) -> bool {
 }
 
 impl Filling {
-    /// The waiting append that `new` repeats. A leader repeats an unanswered one after each heartbeat. With many groups
-    /// the repetitions would come faster than they are read, and a follower would never catch up.
+    /// Returns the waiting append that `new` repeats. A leader repeats an unacknowledged append after each heartbeat.
+    /// With many groups, the repetitions would arrive faster than they are read, and a follower would never catch up.
     pub fn repeated_by(&mut self, new: &Held) -> Option<&mut Held> {
         let place = |held: &Held| {
             let message = &held.outgoing.message;
@@ -62,7 +62,7 @@ impl Filling {
         self.waiting.iter_mut().find(|old| place(old) == place(new) && is_stored(old))
     }
 
-    /// Returns a message that can be sent at once; keeps one that has to wait.
+    /// Returns the message if it can be sent at once, and otherwise queues it.
     pub fn sort(&mut self, held: Held) -> Option<Held> {
         let (group, kind) = (held.outgoing.message.group, held.outgoing.message.kind);
         let waits =
@@ -75,7 +75,7 @@ impl Filling {
         None
     }
 
-    /// The next complete message. Waits while there is none. It may be cancelled and called again.
+    /// Waits for the next complete message. Cancel safe.
     pub async fn next(&mut self) -> Result<Held, Unread> {
         loop {
             let Some(reading) = &mut self.reading else {

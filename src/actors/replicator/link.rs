@@ -25,7 +25,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-/// How often dropped messages are logged.
+/// The minimum interval between log messages about dropped messages.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Link {
@@ -37,7 +37,7 @@ pub(super) struct Link {
     pub logger: Logger,
 }
 
-/// Why an exchange is over.
+/// The reason why an exchange with the peer has stopped.
 enum Ended {
     /// The peer has another address now, or is no member any more.
     Moved,
@@ -62,7 +62,7 @@ impl From<ClientError> for Ended {
     }
 }
 
-/// What an exchange sends next.
+/// The data that an exchange sends next.
 #[derive(Default)]
 struct SendQueue {
     ready: VecDeque<Held>,
@@ -80,7 +80,7 @@ struct SendQueue {
 struct Leads(BTreeMap<GroupId, (Term, ReplicaId)>);
 
 impl Leads {
-    /// What has changed since the last report.
+    /// Returns the leadership changes since the last report.
     fn news(&mut self, leadership: &Leadership) -> Vec<pb::Leads> {
         let here = leadership.led_here().into_iter();
         let here = here.filter_map(|(group, known)| Some((group, (known.term, known.leader?))));
@@ -110,7 +110,7 @@ fn condition_to_pb(condition: &NodeCondition) -> pb::NodeCondition {
     }
 }
 
-/// The waits between attempts to connect: doubled each time, with jitter.
+/// The backoff between connection attempts, which doubles each time, with jitter.
 struct Waits {
     attempts: u32,
     chance: Chance,
@@ -179,7 +179,7 @@ impl Link {
         }
     }
 
-    /// Connects and exchanges frames until the connection ends. `taken`: how many frames the peer has accepted.
+    /// Connects and exchanges frames until the connection closes. `taken` counts the frames that the peer has accepted.
     async fn connect(
         &self,
         place: &NodeLocation,
@@ -257,7 +257,7 @@ impl Link {
                 }
                 permit = frames.reserve(), if has_work => {
                     let Ok(permit) = permit else {
-                        // The call is over; the answer says why.
+                        // The call has finished, and its response carries the reason.
                         let last = tokio::time::timeout(options.connect_timeout, notices.next());
                         if let Ok(notice) = last.await {
                             notice?;
@@ -302,7 +302,7 @@ impl Link {
         }
     }
 
-    /// The next frame: what fits, but at least one message.
+    /// Builds the next frame from as many messages as fit, but at least one.
     fn frame(
         &self,
         queue: &mut SendQueue,

@@ -1,9 +1,9 @@
-//! The replicator: sends the messages of all groups to one other node,
-//! over one connection. Raft repeats what is lost with the connection.
+//! The replicator: sends the messages of all groups to one other node, over one connection. Raft resends any messages
+//! that are lost with the connection.
 //!
-//! The path of a message: a raft actor posts it → [`Carry`] → the outbox, which is bounded → a frame
-//! with everything else that waits → the peer's front end → its [`Inbox`] → the raft actor of its group.
-//! The frequent kinds leave out the [`Carry`] unless somebody watches it.
+//! The path of a message: a raft actor posts it → [`Carry`] → the bounded outbox → a frame with all other waiting
+//! messages → the peer's front end → its [`Inbox`] → the raft actor of its group. Frequent kinds of message skip the
+//! [`Carry`] unless it is being observed.
 
 mod fill;
 mod link;
@@ -29,7 +29,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How many messages the `Debug` output of a [`Carry`] shows.
+/// The maximum number of messages in the `Debug` output of a [`Carry`].
 const SHOWN_MAX: usize = 16;
 
 /// Restart policy of a replicator: always. Raft repeats lost messages, so a crash costs only a connection.
@@ -55,20 +55,20 @@ impl Inbox for Groups {
     }
 }
 
-/// Limits and waits of a replicator.
+/// The limits and timeouts of a replicator.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ReplicatorOptions {
-    /// How much may wait for the peer.
+    /// The limits of the peer's outbox.
     pub outbox: OutboxLimits,
-    /// The size of a frame, unless a single message is larger (unit: bytes).
+    /// The maximum size of a frame in bytes, unless a single message is larger.
     pub frame_bytes: u64,
-    /// How long a connection may take to be made and accepted.
+    /// The timeout for establishing a connection and having it accepted.
     pub connect_timeout: Duration,
     /// The connection is closed when the peer accepts no frame for this long.
     pub silence_max: Duration,
     /// Proves to the peer that this is a node.
     pub proof: PeerProof,
-    /// The pause between attempts to connect. After a peer has rejected this node, it is the longest one.
+    /// The backoff between connection attempts. The maximum applies after a peer has rejected this node.
     pub backoff: Backoff,
 }
 
@@ -94,18 +94,18 @@ impl Default for ReplicatorOptions {
 #[rtype(result = "()")]
 pub struct Carry {
     pub messages: Vec<Outgoing>,
-    /// Their room in the outbox.
+    /// The space reserved for the messages in the outbox.
     pub room: OutboxReservation,
 }
 
-/// To itself: the peer has accepted this node's introduction.
+/// Sent by the actor to itself when the peer has accepted this node's introduction.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Connected {
     pub address: String,
 }
 
-/// To itself: there is no connection, or no longer.
+/// Sent by the actor to itself when a connection is lost or cannot be established.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct ConnectionLost {
@@ -126,7 +126,7 @@ impl Mail for Carry {
     }
 }
 
-/// Message by message, so that an election can be followed.
+/// Shows the individual messages, so that an election can be followed.
 impl fmt::Debug for Carry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Carry(")?;

@@ -11,14 +11,14 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-/// How long notices of commits wait for a frame with messages, before they get one of their own.
+/// The maximum time that commit notices wait for a frame with messages, before they get a frame of their own.
 const COMMITS_WAIT: Duration = Duration::from_millis(1);
 
-/// How much may wait for one peer.
+/// The limits on the messages that wait for one peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OutboxLimits {
     pub messages_max: usize,
-    /// Their bytes on the wire. A single message is accepted whatever its size.
+    /// The maximum total size on the wire. A single message is accepted whatever its size.
     pub bytes_max: u64,
 }
 
@@ -33,7 +33,7 @@ pub struct PeerCounters {
     pub connections: Counter,
 }
 
-/// Shared by the senders, the actor and its connection.
+/// The queue of messages for one peer, shared by the senders, the actor and its connection.
 #[derive(Debug)]
 pub struct Outbox {
     limits: OutboxLimits,
@@ -49,7 +49,7 @@ struct Waiting {
     /// The peer has accepted the connection.
     connected: bool,
     queue: VecDeque<Outgoing>,
-    /// The newest notice of each group, and when they must leave.
+    /// The newest commit notice of each group. They must be sent by `commits_due`.
     commits: BTreeMap<GroupId, CommitNotice>,
     commits_due: Option<Instant>,
     /// All messages that are not sent yet: before the queue, in it, and in the connection.
@@ -155,7 +155,7 @@ impl Outbox {
             return false;
         }
         if outgoing.message.kind == PeerKind::Append {
-            // It has the same news.
+            // The append carries the commit index, so the notice is redundant.
             waiting.commits.remove(&outgoing.message.group);
         }
         let is_first = waiting.queue.is_empty();
@@ -209,7 +209,8 @@ impl Outbox {
         std::mem::take(&mut self.waiting().queue)
     }
 
-    /// Stops counting messages that were taken, once they are sent or dropped. `bytes`: their size when they came.
+    /// Stops counting messages that were taken, once they are sent or dropped. `bytes` is their size when they were
+    /// queued.
     pub fn gone(&self, messages: usize, bytes: u64) {
         let mut waiting = self.waiting();
         waiting.load = waiting.load.minus(Load { messages, bytes });
@@ -246,7 +247,7 @@ impl Outbox {
         drop(before);
     }
 
-    /// The peer has accepted the connection.
+    /// Records that the peer has accepted the connection.
     pub fn connected(&self) {
         self.waiting().connected = true;
     }
@@ -261,7 +262,7 @@ impl Outbox {
         self.waiting().open
     }
 
-    /// Messages that wait, and their bytes.
+    /// Returns the number and total size of the waiting messages.
     pub fn depth(&self) -> (usize, u64) {
         let waiting = self.waiting();
         (waiting.load.messages, waiting.load.bytes)

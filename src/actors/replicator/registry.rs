@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-/// Is notified when a peer cannot be reached, so that messages to it may be lost, and when it can be again.
+/// A listener for lost and established connections to peers. Messages to an unreachable peer may be lost.
 pub trait PeerEvents: Send + Sync {
     /// The connection to the node was lost, or none can be made. Called once, until there is one again.
     fn unreachable(&self, node: NodeId);
@@ -25,16 +25,16 @@ pub trait PeerEvents: Send + Sync {
     fn reachable(&self, node: NodeId);
 }
 
-/// What all replicators of a node are built from, at the start and after each restart.
+/// The inputs for building a node's replicators, at startup and after each restart.
 #[derive(Clone)]
 pub struct PeersParts {
     pub me: LocalIdentity,
     pub addresses: Arc<Addresses>,
     /// The groups that this node leads. Sent to the peers.
     pub leadership: Arc<Leadership>,
-    /// Is notified of lost and new connections.
+    /// The listener for lost and new connections.
     pub events: Arc<dyn PeerEvents>,
-    /// Limits and waits.
+    /// The limits and timeouts.
     pub options: ReplicatorOptions,
     /// The TLS configuration; `None` for connections without TLS.
     pub tls: Option<ClientTls>,
@@ -42,7 +42,7 @@ pub struct PeersParts {
     pub seed: u64,
 }
 
-/// Shared; callable from any thread.
+/// The replicators of a node. Can be shared and called from any thread.
 #[derive(Default)]
 pub struct Peers {
     peers: RwLock<BTreeMap<NodeId, Peer>>,
@@ -61,8 +61,8 @@ impl Peers {
         self.peers.read().get(&node).cloned()
     }
 
-    /// For tests: drops all messages to a node from now on without
-    /// an error for the sender, like a faulty network. `false` ends it.
+    /// For tests: silently drops all messages to a node from now on, like a faulty network. Pass `false` to restore
+    /// delivery.
     pub fn cut(&self, node: NodeId, is_cut: bool) {
         let mut cut = self.cut.write();
         if is_cut {
@@ -92,11 +92,12 @@ impl Peers {
         self.of(node).map(|peer| peer.actor)
     }
 
-    /// Starts the missing replicators to `nodes` below `above`, and removes
-    /// those to other nodes. Returns when the removed ones have ended.
+    /// Starts the missing replicators to `nodes` under the supervisor `above`, and removes the replicators to other
+    /// nodes. Returns when the removed actors have stopped.
     ///
     /// # Errors
-    /// The tree has ended, or a replicator could not be started or removed. The others were.
+    /// Fails if the tree has stopped, or if a replicator could not be started or removed. The other changes are still
+    /// made.
     pub async fn set(
         &self,
         nodes: &BTreeSet<NodeId>,

@@ -1,4 +1,5 @@
-//! What the replicas of a node share for tiering: the reference to the actor, their turns, and the cache.
+//! The tiering resources that a node's replicas share: the reference to the actor, the concurrency limits, and the
+//! cache.
 
 use super::activities::Activities;
 use super::{TieringActor, UPLOADS_MAX};
@@ -10,7 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// The limit for replicas that list or delete objects at a time, beside those that upload.
 const UPKEEP_MAX: usize = 8;
 
-/// One for each node with a store. It outlives restarts of the tiering actor.
+/// Access to the object store. There is one per node with a store, and it outlives restarts of the tiering actor.
 #[derive(Debug)]
 pub(crate) struct StoreAccess {
     pub cache: Cache,
@@ -42,7 +43,7 @@ impl StoreAccess {
         self.actor.get()
     }
 
-    /// Waits for room for a replica's turn. Replicas get it in the order in which they ask.
+    /// Waits for a permit for a replica's turn at the store. Permits are granted in the order of the requests.
     pub fn room(
         &self,
         may_upload: bool,

@@ -4,7 +4,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// How many requests a summary names.
+/// The maximum number of requests that a summary names.
 const SHOWN_MAX: usize = 4;
 
 /// Descriptions of the requests in progress, the oldest first.

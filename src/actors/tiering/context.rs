@@ -1,4 +1,4 @@
-//! What the tiering actor needs from the node, and the work that it does without a request.
+//! The dependencies of the tiering actor, and its background work.
 
 use super::StoreAccess;
 use super::marking::Candidate;
@@ -12,9 +12,9 @@ use slog::Logger;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a listing or an upload may take.
+/// The timeout of a listing or an upload.
 pub(super) const LONG_REQUEST_MAX: Duration = Duration::from_secs(300);
-/// How long any other request may take.
+/// The timeout of any other request.
 pub(super) const REQUEST_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
@@ -50,7 +50,7 @@ impl Tiering {
     }
 }
 
-/// Makes a request to the store. The error is the end of a sentence for people.
+/// Makes a request to the store with a timeout. The error is a human-readable clause that can complete a sentence.
 pub(super) async fn request<T>(
     time: Duration,
     request: BoxFuture<'_, Result<T, StoreError>>,

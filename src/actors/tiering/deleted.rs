@@ -10,11 +10,11 @@ use slog::{info, warn};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// For how long the objects of a deleted topic stay.
+/// The time for which the objects of a deleted topic are kept.
 const KEPT_MS: i64 = 7 * 24 * 60 * 60 * 1000;
-/// How often the store is searched for them.
+/// The interval at which the store is searched for objects of deleted topics.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(3600);
-/// How often a node looks whether it leads the controller.
+/// The interval at which a node checks whether it leads the controller.
 const LOOK_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Tiering {
@@ -51,7 +51,7 @@ impl Tiering {
     }
 }
 
-/// Returns how many topics it has removed. The catalogue may be old: numbers of topics are never used again.
+/// Returns the number of topics removed. A stale catalogue is safe, because topic ids are never reused.
 async fn sweep(
     store: &Store,
     cluster: &str,

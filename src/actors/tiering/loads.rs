@@ -17,11 +17,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Loads at a time.
+/// The maximum number of concurrent loads.
 const LOADS_MAX: usize = 16;
-/// How often a load that waits looks for room in the cache.
+/// The interval at which a waiting load checks for room in the cache.
 const ROOM_INTERVAL: Duration = Duration::from_millis(10);
-/// How often unused parts are dropped.
+/// The interval at which unused parts are dropped.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 
 enum Failure {
@@ -66,7 +66,7 @@ impl Tiering {
             report(&published, &load, &outcome);
         }
         let outcome = outcome.map_err(|failure| match failure {
-            // Also for an object that is gone: the next listing shows whether retention has removed it.
+            // This includes a missing object: the next listing shows whether retention has removed it.
             Failure::Store(why) => Tier::not_now(&why),
             Failure::Damage(message) => ReadError::Corrupt { message },
         });

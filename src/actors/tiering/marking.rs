@@ -1,4 +1,5 @@
-//! Makes sure that `store.url` leads to the cluster's store: marks that once, and looks for the marker from then on.
+//! Makes sure that `store.url` points to the cluster's store. A marker is written to the store once, and checked from
+//! then on.
 //!
 //! The marker is stored before the catalogue learns its id. So a store that lacks it is never the right one.
 
@@ -14,9 +15,9 @@ use slog::{info, warn};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// How often a replica is looked at until it has recovered.
+/// The polling interval while waiting for a replica to recover.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
-/// Between the tries of a store that cannot be used.
+/// The backoff between checks of a store that cannot be used.
 const RETRIES: RetryPolicy = RetryPolicy::doubling(LOOK_INTERVAL, Duration::from_secs(16));
 
 /// The id that this node proposes for the marker. Locked while it does so.
@@ -30,14 +31,15 @@ impl Default for Candidate {
 }
 
 impl Tiering {
-    /// A catalogue that is older than the node's start may only seem to have no marker.
+    /// Waits until the catalogue has a marker or is current. A catalogue from before the node's start may lack a marker
+    /// that exists.
     pub(super) async fn until_marker_is_known(&self) {
         let control = &*self.control;
         until_catalogue(control, |known| control.is_current() || known.store_marker().is_some())
             .await;
     }
 
-    /// Fails unless the store is the cluster's. Before the upgrade is finished, any store counts as that.
+    /// Fails unless the store belongs to this cluster. Until the upgrade is finished, any store is accepted.
     pub(super) async fn check_store(&self, cluster: &str) -> Result<(), String> {
         let catalogue = self.control.catalogue();
         if catalogue.protocol < STORE_MARKER_SINCE {
@@ -54,7 +56,7 @@ impl Tiering {
         }
     }
 
-    /// Tries the store at the node's start and at the end of an upgrade, also if no topic needs it yet.
+    /// Checks the store at startup and when an upgrade finishes, even if no topic needs it yet.
     pub(super) async fn try_store(&self, cluster: &str) {
         let mut catalogues = self.control.watch();
         let mut tried = 0;
@@ -104,7 +106,7 @@ impl Tiering {
         )
     }
 
-    /// Stores a marker, unless another node is first. Returns the id of the one that counts.
+    /// Stores a marker, unless another node does so first. Returns the id of the marker that won.
     async fn mark(&self, cluster: &str) -> Result<String, String> {
         let own = self.candidate.0.lock().await;
         let kept = || self.control.catalogue().store_marker().map(str::to_owned);
@@ -124,14 +126,14 @@ impl Tiering {
         if id == *own {
             info!(self.logger, "the object store is marked as this cluster's"; "marker" => &id);
         } else {
-            // A marker that stays does no harm.
+            // A leftover marker does no harm.
             let _ = request(REQUEST_MAX, Box::pin(marker.delete(&self.store))).await;
         }
         Ok(id)
     }
 
-    /// Earlier versions stored no marker. If records have left this node, only a store with objects of such a
-    /// partition can be theirs.
+    /// Checks a store that an earlier version may have used without a marker. If records have been moved off this node,
+    /// the store must hold objects of one of the affected partitions.
     async fn check_earlier_objects(&self, cluster: &str) -> Result<(), String> {
         let mut lacking = None;
         for replica in (self.replicas)() {

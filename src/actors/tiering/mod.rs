@@ -1,8 +1,8 @@
 //! The tiering actor. It makes all requests of a node to its object store, on a thread of its own, and exists only on a
 //! node with a store. [`crate::tiering`] decides which requests a replica needs.
 //!
-//! Every `CallStore` ends exactly once for its replica: with a response, or with an error if the actor crashes or its
-//! thread is abandoned. The replica's state machine then decides when to try again.
+//! Every `CallStore` completes exactly once for its replica: with a response, or with an error if the actor crashes or
+//! its thread is abandoned. The replica's state machine then decides when to retry.
 
 mod access;
 mod activities;
@@ -73,12 +73,13 @@ pub(crate) struct TieringActor {
     state: Rc<GenerationState>,
 }
 
-/// The state that the futures of one generation share.
+/// The state that the futures of one incarnation share.
 struct GenerationState {
     tiering: Tiering,
     /// Set once requests may be made. `None` inside means that the node is stopping.
     cluster_id: OnceCell<Option<String>>,
-    /// The replicas' turns limit uploads too, but a log actor that ends gives up its turn while its upload goes on.
+    /// Limits concurrent uploads. The replicas' turns do so too, but a log actor that stops gives up its turn while its
+    /// upload continues.
     uploads: Semaphore,
 }
 

@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long the controller or a majority may take to confirm what this node knows.
+/// The timeout for a confirmation by the controller or by a majority.
 const CONFIRM_MAX: Duration = Duration::from_secs(2);
 
 impl Tiering {
@@ -90,7 +90,7 @@ impl Work<'_> {
     ) -> Result<Listing, String> {
         let listed = list_again(&self.node.store, self.cluster, self.tier.group, known, from);
         let listing = request(LONG_REQUEST_MAX, Box::pin(listed)).await?;
-        // Again, because records leave the node on this listing's word.
+        // Check the store again, because local records are removed on the strength of this listing.
         self.node.check_store(self.cluster).await?;
         if leads && listing.conflict().is_none() {
             self.check_not_ahead(&listing).await?;
@@ -98,9 +98,10 @@ impl Work<'_> {
         Ok(listing)
     }
 
-    /// A store that has more than was committed means that the nodes were started from an older copy of their
-    /// directories. Their new records would count as stored, and be removed. The conflict is noted in the store, because
-    /// followers cannot tell it from their own lag, and it no longer shows once the log has grown.
+    /// Fails if the store has more records than were committed, which means that the nodes were started from an older
+    /// copy of their directories. Their new records would count as stored, and be removed. The conflict is recorded in
+    /// the store, because followers cannot distinguish it from their own lag, and it is no longer visible once the log
+    /// has grown.
     async fn check_not_ahead(&self, listing: &Listing) -> Result<(), String> {
         if listing.end() <= self.published.high_watermark() {
             return Ok(());
@@ -134,7 +135,7 @@ impl Work<'_> {
     }
 
     async fn upload(&self, offsets: Range<Offset>) -> Result<StoreAnswer, String> {
-        // Taken before the log is read: it then knows how all transactions below its stable offset ended.
+        // Take this before reading the log, so that it has the outcome of all transactions below its stable offset.
         let aborted = self.published.settled().aborted;
         let Some(local) = self.published.local() else { return Ok(StoreAnswer::Unanswered) };
         let (end, bytes_max, now) =

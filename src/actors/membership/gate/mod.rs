@@ -1,9 +1,9 @@
-//! Filters gossip before memberlist gets it. memberlist itself decodes
-//! everything, keeps every node that it hears of, and answers every sender.
+//! Filters gossip before memberlist gets it. On its own, memberlist decodes everything, keeps every node that it hears
+//! of, and responds to every sender.
 //!
-//! All messages are decoded and checked here first. Known nodes and strangers have separate rate limits, so
-//! that strangers cannot use up what known nodes need. Without a key, an answer to a stranger is at most three
-//! times as long as the request from its address, so that a forged sender address gains an attacker little.
+//! All messages are decoded and checked here first. Known nodes and unknown senders have separate rate limits, so that
+//! unknown senders cannot starve known nodes. Without a key, a response to an unknown sender is at most three times as
+//! long as the request from its address, which limits amplification with a forged source address.
 
 use super::MembershipOptions;
 use super::frame::{self, FrameError};
@@ -27,25 +27,26 @@ use tokio::sync::watch;
 
 /// Keeps other programs' gossip apart, even without a key.
 pub const LABEL: &str = "duramen";
-/// A node's identity. None is longer; for longer ones memberlist would make packets that do not hold them.
+/// A node's identity, of at most 64 bytes. With longer ids, memberlist would build packets that cannot hold them.
 pub type Id = NodeId<64>;
 
-/// The most nodes that gossip knows. Beyond that, only members in the catalogue are admitted.
+/// The maximum number of nodes that gossip tracks. Beyond that, only members in the catalogue are admitted.
 const NODES_MAX: usize = 1024;
 /// memberlist fills packets up to 1400 bytes; label, checksum and encryption come on top.
 pub const PACKET_BYTES_MAX: usize = 2048;
-/// The highest incarnation in an accusation. Refutations go one higher, so a larger one is meant to overflow.
+/// The highest incarnation accepted in a suspect or dead message. A refutation adds one, so a larger value is an
+/// attempt to cause an overflow.
 const ACCUSED_MAX: u32 = 1 << 30;
-/// The highest incarnation of a node that is alive, so that it can refute even the highest accusation.
+/// The highest incarnation accepted for a live node. It leaves room to refute any accepted accusation.
 const ALIVE_MAX: u32 = 1 << 31;
-/// The rate limits, each for strangers and for known nodes. A node
-/// receives about twenty packets a second, however large its cluster is.
+/// The rate limits, which apply separately to unknown senders and to known nodes. A node receives about twenty packets
+/// a second, however large its cluster is.
 const PACKETS: TokenBucketOptions = TokenBucketOptions { capacity: 500, refill_per_second: 500 };
 const CONNECTIONS: TokenBucketOptions = TokenBucketOptions { capacity: 100, refill_per_second: 50 };
 const LINES: TokenBucketOptions = TokenBucketOptions { capacity: 5, refill_per_second: 1 };
-/// How many times longer than the request an answer to a stranger may be.
+/// The maximum size of a response to an unknown sender, as a multiple of the request's size.
 const ANSWER_TIMES_MAX: usize = 3;
-/// How many strangers are tracked for that.
+/// The maximum number of unknown senders whose response budget is tracked.
 const REQUESTERS_MAX: usize = 1024;
 
 /// How a message arrived.
@@ -53,18 +54,18 @@ const REQUESTERS_MAX: usize = 1024;
 pub enum Channel {
     /// By UDP.
     Packet,
-    /// By multicast: only news about nodes, which nobody answers.
+    /// By multicast, which carries only news about nodes and gets no response.
     Round,
     /// By TCP.
     Stream,
 }
 
 pub struct Gate {
-    /// Largest message on a connection.
+    /// The maximum size of a message on a connection.
     pub message_bytes_max: usize,
-    /// How long such a message may take.
+    /// The timeout for reading a message on a connection.
     pub message_timeout: Duration,
-    /// How many connections are read at a time, and how many are answered.
+    /// The maximum number of connections being read, and separately of those being responded to.
     pub connections_max: usize,
     is_open: bool,
     decoder: ProtoDecoder,
@@ -80,7 +81,7 @@ struct State {
     connections: [TokenBucket; 2],
     lines: TokenBucket,
     unlogged: u64,
-    /// The last two addresses of each node. One that runs twice is heard from both.
+    /// The last two addresses of each node. A node that runs twice sends from both.
     nodes: BTreeMap<Id, [SocketAddr; 2]>,
     requesters: BTreeMap<SocketAddr, usize>,
 }
@@ -91,7 +92,7 @@ struct State {
 pub struct TooMany;
 
 impl Gate {
-    /// For one start of gossip.
+    /// Creates the gate for one run of gossip.
     pub fn new(
         options: &MembershipOptions,
         catalogue: watch::Receiver<Arc<Catalogue>>,
@@ -131,7 +132,7 @@ impl Gate {
         self.state.lock()
     }
 
-    /// Counts a refusal and logs it. In a flood one a second is logged.
+    /// Counts a refusal and logs it. During a flood, only one per second is logged.
     pub fn refuse(&self, why: GossipRefused, from: impl fmt::Display) {
         self.metrics.gossip_refused(why).one();
         let now = self.clock.monotonic();
@@ -190,7 +191,7 @@ impl Gate {
         state.requesters.insert(from, len * ANSWER_TIMES_MAX);
     }
 
-    /// Whether an answer of `len` bytes may be sent to this address.
+    /// Whether a response of `len` bytes may be sent to this address.
     pub fn may_answer(&self, to: SocketAddr, len: usize) -> bool {
         if !self.is_open {
             return true;
@@ -209,10 +210,10 @@ impl Gate {
         false
     }
 
-    /// Whether gossip may know one more node, or this one at another address.
+    /// Admits a new node to gossip, or a known node at a new address.
     ///
     /// # Errors
-    /// There is no room for it.
+    /// Fails if there is no room for another node.
     pub fn admit(&self, id: &Id, address: SocketAddr) -> Result<(), TooMany> {
         let mut state = self.state();
         if let Some(known) = state.nodes.get_mut(id) {
@@ -240,7 +241,7 @@ impl Gate {
     /// Checks a message as it was received.
     ///
     /// # Errors
-    /// Why the message is refused.
+    /// Returns the reason why the message is refused.
     pub async fn look_through(&self, bytes: &[u8], channel: Channel) -> Result<(), GossipRefused> {
         let plain = self.decoder.decode::<TokioRuntime>(BytesMut::from(bytes)).await;
         let plain = plain.map_err(|_| GossipRefused::Unreadable)?;
@@ -262,7 +263,7 @@ type Seen<'a> = MessageRef<
     <SocketAddr as memberlist::proto::Data>::Ref<'a>,
 >;
 
-/// Whether a node of this program would send such a message in this way.
+/// Checks that a duramen node would send such a message over this channel.
 fn look_at(message: &Seen<'_>, channel: Channel) -> Result<(), GossipRefused> {
     let is_sound = match (message, channel) {
         (MessageRef::Ping(_) | MessageRef::Ack(_), Channel::Packet | Channel::Stream)
@@ -304,10 +305,10 @@ impl From<FrameError> for GossipRefused {
 }
 
 impl Gate {
-    /// As [`frame::len`], with the limit of this gate.
+    /// Like [`frame::len`], with this gate's size limit.
     ///
     /// # Errors
-    /// As there.
+    /// Fails if the message is not a duramen gossip message, or is too long.
     pub fn frame_len(&self, bytes: &[u8]) -> Result<Option<usize>, GossipRefused> {
         Ok(frame::len(bytes, self.message_bytes_max)?)
     }

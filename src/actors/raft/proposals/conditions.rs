@@ -1,5 +1,5 @@
-//! Conditional writes to a table. They are judged only while every entry is committed and in the index, and then go
-//! first in the next entry, one for each key. So no record can come between a condition and its write.
+//! Conditional writes to a table. Conditions are evaluated only while every entry is committed and indexed. The writes
+//! that pass go first in the next entry, at most one per key, so no record can come between a condition and its write.
 
 use super::{Answers, Pending, Proposals};
 use crate::actors::raft::messages::{ConditionUnmet, Precondition, ProposeIf};
@@ -17,13 +17,13 @@ impl Proposals {
         self.conditional.push_back((pending, precondition));
     }
 
-    /// How many conditional writes wait to be judged.
+    /// Returns the number of conditional writes that await evaluation.
     pub fn conditions(&self) -> usize {
         self.conditional.len()
     }
 
-    /// Puts the conditional writes that are to be stored before all other proposals, as many as one entry holds, and
-    /// answers those that are not. [`Proposals::gather`] must follow.
+    /// Evaluates the waiting conditions. Queues the writes that pass ahead of all other proposals, as many as fit in
+    /// one entry, and responds to those that fail. [`Proposals::gather`] must be called next.
     pub fn judge_conditions(
         &mut self,
         look_up: impl Fn(KeyHash) -> Option<Lookup>,
@@ -41,13 +41,13 @@ impl Proposals {
                 self.conditional.push_back((pending, precondition));
                 continue;
             }
-            // A write that is sent again would conflict with itself.
+            // A retried write would conflict with its own first attempt.
             if !is_stored(&pending, sequences) {
                 let found = look_up(key);
                 if !matches!(found, Some(Lookup::Known(current)) if condition.holds(current)) {
                     self.pending_bytes -= pending.bytes;
                     answers.push((pending.asked.receipt, Answer::Refused));
-                    // A client that has gone is no error.
+                    // The client may be gone, which is not an error.
                     let _ = precondition.unmet.send(ConditionUnmet { found, term });
                     continue;
                 }

@@ -1,4 +1,5 @@
-//! Unanswered proposals: those that wait to become part of an entry, and those whose entry is not committed yet.
+//! Proposals that await a response: those waiting to become part of an entry, and those whose entry is not committed
+//! yet.
 
 mod conditions;
 
@@ -38,7 +39,7 @@ struct PendingRequester {
 }
 
 impl PendingRequester {
-    /// Makes it the sender of `records` records at the beginning of an entry.
+    /// Converts this into the requester of `records` records at the beginning of an entry.
     fn part(
         self,
         tracing: &Tracing,
@@ -53,7 +54,7 @@ impl PendingRequester {
 }
 
 impl Pending {
-    /// The facts of an idempotent batch or a marker, which is always alone in its request.
+    /// Returns the producer information of an idempotent batch or a marker, which is always alone in its request.
     fn numbered(&self) -> Option<ProducerBatch> {
         match &self.body {
             Body::Records(_) | Body::Copied(_) => None,
@@ -80,7 +81,7 @@ pub(crate) struct Requester {
     _permit: Permit,
 }
 
-/// What the next entry is made of.
+/// The contents of the next entry.
 #[derive(Debug)]
 pub(super) struct Gathered {
     pub payload: EntryPayload,
@@ -95,7 +96,7 @@ pub(crate) struct InFlight {
     pub requesters: Vec<Requester>,
 }
 
-/// The answers to proposals, for the recorder.
+/// The outcomes of proposals, for the recorder.
 pub(super) type Answers = Vec<(Receipt, Answer)>;
 
 #[derive(Debug)]
@@ -104,12 +105,12 @@ pub(crate) struct Proposals {
     gather: Gather,
     builder: BatchBuilder,
     pending: VecDeque<Pending>,
-    /// They join `pending` when their condition holds.
+    /// The conditional writes, which join `pending` when their condition holds.
     conditional: VecDeque<(Pending, Precondition)>,
-    /// Of both queues.
+    /// The total size of `pending` and `conditional`.
     pending_bytes: usize,
     in_flight: VecDeque<InFlight>,
-    /// Idempotent batches that are rejected, but not answered yet.
+    /// Idempotent batches that were rejected, but whose responses have not been sent yet.
     out_of_sequence: Vec<(AckSender, AppendError)>,
     metrics: Arc<LogMetrics>,
     pub tracing: Tracing,
@@ -156,7 +157,7 @@ impl Proposals {
         self.pending.front().is_some_and(|next| next.numbered().is_some())
     }
 
-    /// Whether there are no unanswered proposals.
+    /// Whether no proposal awaits a response.
     pub fn is_idle(&self) -> bool {
         self.is_empty() && self.in_flight.is_empty()
     }
@@ -246,8 +247,8 @@ impl Proposals {
         ((relative > 0).then_some(Gathered { payload, requesters, handle }), answers)
     }
 
-    /// Returns an idempotent batch if it must be stored, else the answer that was sent.
-    /// There is none yet if the same batch is in progress: both are answered together.
+    /// Returns an idempotent batch if it must be stored, and otherwise its outcome. There is no outcome yet if the same
+    /// batch is already in flight, in which case both requests get their response together.
     fn judge(
         &mut self,
         pending: Pending,
@@ -307,12 +308,12 @@ impl Proposals {
         }
     }
 
-    /// The rejections that [`Proposals::gather`] has left to be sent.
+    /// Takes the rejections that [`Proposals::gather`] has left for the caller to send.
     pub fn take_out_of_sequence(&mut self) -> Vec<(AckSender, AppendError)> {
         std::mem::take(&mut self.out_of_sequence)
     }
 
-    /// Why a proposal does not fit into a segment even in an entry of its own, if it does not.
+    /// Returns an error if a proposal does not fit into a segment, even in an entry of its own.
     fn exceeds_segment(&self, pending: &Pending, limits: EntryLimits) -> Option<ProduceError> {
         let options = &self.plan.options;
         if pending.bytes <= limits.entry_bytes_max {
@@ -351,7 +352,7 @@ impl Proposals {
         super::traces::of_requesters(&self.in_flight)
     }
 
-    /// Answers the proposals of a committed entry.
+    /// Acknowledges the proposals of a committed entry.
     pub fn committed(&mut self, placed: Placed, durability: Durability) -> Answers {
         let Some(entry) = self.in_flight.pop_front_if(|entry| entry.index == placed.index) else {
             return Answers::new();
@@ -373,7 +374,7 @@ impl Proposals {
         answers
     }
 
-    /// Answers with this error all proposals whose entries are not committed.
+    /// Fails all proposals whose entries are not committed with this error.
     pub fn give_up_in_flight(&mut self, error: &ProduceError) -> Answers {
         let answer = if error.is_definite() { Answer::Refused } else { Answer::Unknown };
         let mut answers = Answers::new();
@@ -387,7 +388,7 @@ impl Proposals {
         answers
     }
 
-    /// Answers with this error all proposals that are not part of an entry yet, but for markers.
+    /// Fails all proposals that are not part of an entry yet with this error, except for markers.
     pub fn refuse_pending_records(&mut self, error: &ProduceError) -> Answers {
         let is_marker = |pending: &Pending| matches!(pending.body, Body::Marker(_));
         let (markers, records) = self.pending.drain(..).partition(is_marker);
@@ -398,7 +399,7 @@ impl Proposals {
         answers
     }
 
-    /// Answers with this error all proposals that are not part of an entry yet.
+    /// Fails all proposals that are not part of an entry yet with this error.
     pub fn refuse_pending(&mut self, error: &ProduceError) -> Answers {
         self.pending_bytes = 0;
         let mut answers = Answers::with_capacity(self.pending.len());
@@ -410,7 +411,7 @@ impl Proposals {
         answers
     }
 
-    /// The receipts of all unanswered proposals.
+    /// Returns the receipts of all proposals that still await a response.
     pub fn unanswered(&self) -> Answers {
         let pending = self.pending.iter().chain(self.conditional.iter().map(|(it, _)| it));
         let pending = pending.map(|pending| pending.asked.receipt);
@@ -423,7 +424,7 @@ impl Proposals {
 /// Adds a record to the batch that is being built, or to the next one.
 fn push(builder: &mut BatchBuilder, record: &Record, batches: &mut Vec<ValidBatches>) {
     if builder.push(record).is_err() {
-        // Full, by size or by a timestamp too far from the first one's.
+        // The batch is full, or the timestamp is too far from that of its first record.
         batches.extend(builder.finish());
         builder.push(record).expect("checked when it was proposed");
     }
