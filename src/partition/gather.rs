@@ -1,9 +1,9 @@
-//! When to start the next flush: the policy that turns many small proposals into one entry.
-//! Pure: counts in, a verdict out.
+//! Decides when to start the next flush, so that many small proposals become one entry. The policy is pure: it takes
+//! counts and returns a verdict.
 //!
-//! While a flush is in flight, proposals accumulate by themselves. Before a *small* flush it pays to wait briefly
-//! for the other producers that had requests outstanding recently. This halves the number of flushes; with 64
-//! producers it was the only measure that raised throughput. A lone producer never waits, and neither does bulk.
+//! While a flush is in flight, proposals accumulate by themselves. Before a *small* flush it pays to wait briefly for
+//! the other producers that had requests outstanding recently. This halves the number of flushes; with 64 producers it
+//! was the only measure that raised throughput. A lone producer never waits, and neither do bulk writes.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ pub struct GatherOptions {
     pub fraction: f32,
     /// Wait no longer than this.
     pub wait_max: Duration,
-    /// With this many bytes pending a flush is not small: never wait (unit: bytes).
+    /// The number of pending bytes at which a flush starts without waiting.
     pub bytes_enough: usize,
 }
 
@@ -24,12 +24,12 @@ impl Default for GatherOptions {
     }
 }
 
-/// What to do with the proposals that are pending.
+/// The decision about the pending proposals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     /// Make an entry of them.
     Go,
-    /// Ask again when another arrives, or after `wait_max`.
+    /// Decide again when another proposal arrives, or after `wait_max`.
     Wait,
 }
 
@@ -42,7 +42,7 @@ pub struct Gather {
 }
 
 impl Gather {
-    /// A policy that has seen nothing yet.
+    /// Creates a policy with no history.
     pub fn new(options: GatherOptions) -> Self {
         Self { options, peak: 0.0 }
     }
@@ -51,8 +51,8 @@ impl Gather {
         self.options.wait_max
     }
 
-    /// Decides on `pending` proposals of `bytes` in all, while `unanswered` earlier ones are on
-    /// their way; `waited` says that `wait_max` has passed since the first `Wait`.
+    /// Decides whether to flush `pending` proposals with a total of `bytes`, while `unanswered` earlier proposals are
+    /// in flight. `waited` means that `wait_max` has passed since the first `Wait`.
     pub fn decide(
         &mut self,
         pending: usize,

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 
-/// Shared; callable from any thread.
+/// The replicas of this node by group. Can be shared and called from any thread.
 #[derive(Debug, Default)]
 pub struct Groups {
     replicas: RwLock<BTreeMap<GroupId, LocalReplica>>,
@@ -23,7 +23,7 @@ pub struct Groups {
 #[derive(Debug, Clone)]
 pub struct LocalReplica {
     pub replica: ReplicaId,
-    /// Its actor. The reference stays valid over restarts.
+    /// The replica's raft actor. The reference stays valid across restarts.
     pub raft: ActorRef<RaftActor>,
     /// The replicas that the group should have.
     pub wanted: Wanted,
@@ -70,7 +70,7 @@ impl Groups {
     /// Delivers a peer's message to the replica that it is addressed to.
     ///
     /// # Errors
-    /// Why the message was not delivered. It is lost then, as any message between peers may be.
+    /// Returns the reason why the message was not delivered. It is then lost, as any message between peers may be.
     pub fn deliver(&self, message: PeerMessage) -> Result<(), Undelivered> {
         let replicas = self.replicas.read();
         let local = replicas.get(&message.group).ok_or(Undelivered::NoReplica)?;
@@ -80,7 +80,7 @@ impl Groups {
         local.raft.tell(FromPeer(message)).map_err(|_| Undelivered::Refused)
     }
 
-    /// The same for a notice. If it is lost, the next heartbeat has the news.
+    /// Delivers a commit notice. If it is lost, the next heartbeat carries the commit index.
     pub fn deliver_commit(&self, notice: CommitNotice) {
         if let Some(local) = self.replicas.read().get(&notice.group) {
             let _ = local.raft.tell(Committed(notice));

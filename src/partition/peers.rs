@@ -10,19 +10,19 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub struct Outgoing {
     pub message: PeerMessage,
-    /// The log with its stored entries; `None` if it has none.
+    /// The log that holds the message's stored entries, or `None` if it has none.
     pub log: Option<Arc<LogView>>,
 }
 
-/// Sends messages to other nodes. Never waits: messages that cannot be queued are dropped, and the caller learns it.
+/// Sends messages to other nodes without waiting. Messages that cannot be queued are dropped, and the caller is told.
 pub trait PeerPost: Connections {
-    /// Queues messages for a node, in order. False if none was queued, because
-    /// the node is unknown or cannot be reached, or too much is waiting for it.
+    /// Queues messages for a node, in order. Returns `false` if none was queued, because the node is unknown or
+    /// unreachable, or its queue is full.
     fn post(&self, to: NodeId, messages: Vec<Outgoing>) -> bool;
 
-    /// The same for one message. It may overtake those of [`PeerPost::post`].
+    /// Queues a single message, which may overtake those of [`PeerPost::post`]. Returns whether it was queued.
     fn post_one(&self, outgoing: Outgoing) -> bool;
 
-    /// Adds a notice to the next frame for its node, in place of an earlier one of its group.
+    /// Adds a commit notice to the next frame for its node, replacing an earlier notice of the same group.
     fn announce(&self, notice: CommitNotice);
 }

@@ -19,26 +19,26 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 
-/// What a partition is doing, as far as its own actors know.
+/// The phase of a partition, as far as its own actors know.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Phase {
-    /// Reads and checks its files after a start.
+    /// The partition is reading and checking its files after a start.
     Recovering {
         /// Bytes checked.
         done_bytes: u64,
         /// Bytes to check in all.
         total_bytes: u64,
     },
-    /// Takes writes and reads.
+    /// The partition accepts writes and reads.
     Serving,
     /// The disk is full: reads only, until space returns.
     Full {
-        /// What is missing.
+        /// A description of the missing space.
         reason: String,
     },
     /// Its log is not open yet: the process has too many files open, or the disk has no room for the recovery.
     Unopened {
-        /// Which of these, with advice.
+        /// The human-readable cause, with advice.
         reason: String,
     },
     /// Down for this reason. The supervisor decides what comes next.
@@ -51,7 +51,7 @@ pub struct ReplicaView {
     pub role: ReplicaRole,
     /// The leader, as far as this replica knows.
     pub leader: Option<ReplicaId>,
-    /// The group's members as it has applied them.
+    /// The group's members, as this replica has applied them.
     pub members: Arc<Membership>,
     /// The progress of each replica; empty unless this one leads.
     pub progress: Vec<ReplicaProgress>,
@@ -78,7 +78,7 @@ pub struct Published {
     uses_reserve: AtomicBool,
     /// Records below this offset are no longer needed; 0 if that is not known.
     needed_from: AtomicU64,
-    /// Records below this offset were deleted by a client.
+    /// The offset below which a client has deleted all records.
     deleted_before: AtomicU64,
     /// For a mirror: the end of the source's log. 0 if this is no mirror, or the end is not known yet.
     source_end: AtomicU64,
@@ -87,7 +87,7 @@ pub struct Published {
     readers: Arc<Readers>,
     history: PublishedHistory,
     tier: OnceLock<Box<Tier>>,
-    /// Kept while the topic is no table, because it can become one again.
+    /// The table state. It is kept when the topic stops being a table, because it can become one again.
     table: OnceLock<Arc<Table>>,
     is_table: AtomicBool,
     entry_limits: ArcSwapOption<EntryLimits>,
@@ -144,12 +144,12 @@ impl Published {
         self.is_bounded.load(Ordering::Acquire)
     }
 
-    /// Follows the high watermark.
+    /// Subscribes to the high watermark.
     pub fn watch(&self) -> watch::Receiver<Offset> {
         self.high_watermark.subscribe()
     }
 
-    /// What the partition is doing.
+    /// Returns the partition's current phase.
     pub fn phase(&self) -> Arc<Phase> {
         Arc::clone(&self.phase.read())
     }
@@ -175,7 +175,7 @@ impl Published {
 
     /// The term in which the replica leads; `None` while it does not.
     pub fn leads(&self) -> Option<Term> {
-        // Under the lock: another thread may publish the next term and role meanwhile.
+        // Read both under the lock, because another thread may publish the next term and role meanwhile.
         let replica = self.replica.read();
         (replica.role == ReplicaRole::Leader).then(|| self.term())
     }
@@ -196,13 +196,13 @@ impl Published {
         self.is_quiet.store(is_quiet, Ordering::Relaxed);
     }
 
-    /// Flushes since the node started.
+    /// Returns the number of flushes since the node started.
     pub fn flushes(&self) -> u64 {
         self.flushes.load(Ordering::Relaxed)
     }
 
-    /// Records below this offset are no longer needed, and may be removed
-    /// whatever the retention settings say. 0 if that is not known.
+    /// Returns the offset below which records are no longer needed, and may be removed regardless of the retention
+    /// settings. Returns 0 if that is not known.
     pub fn needed_from(&self) -> Offset {
         Offset(self.needed_from.load(Ordering::Relaxed))
     }
@@ -212,7 +212,8 @@ impl Published {
         self.shares_syncs.load(Ordering::Relaxed)
     }
 
-    /// Whether the group's records may use the disks' reserve, so that it goes on when others are refused.
+    /// Whether the group's records may use the disk reserve, so that it keeps accepting writes when other groups refuse
+    /// them.
     pub(crate) fn uses_reserve(&self) -> bool {
         self.uses_reserve.load(Ordering::Relaxed)
     }
@@ -225,12 +226,12 @@ impl Published {
         self.shares_syncs.store(does, Ordering::Relaxed);
     }
 
-    /// What the work on the log's disk waits for.
+    /// Returns the current wait reason of the log's disk work.
     pub fn flush_wait(&self) -> &Arc<WaitCell> {
         &self.flush_wait
     }
 
-    /// What the raft actor waits for before it makes its next entry.
+    /// Returns the reason why the raft actor is waiting before it creates its next entry.
     pub fn raft_wait(&self) -> &Arc<WaitCell> {
         &self.raft_wait
     }
@@ -248,12 +249,12 @@ impl Published {
         &self.history
     }
 
-    /// Where readers of the replica's files report damage.
+    /// Returns the sink to which readers of the replica's files report damage.
     pub(crate) fn damage(&self) -> &DamageSink {
         &self.damage
     }
 
-    /// `None` if its topic is not tiered.
+    /// Returns the replica's tiering, or `None` if its topic is not tiered.
     pub(crate) fn tier(&self) -> Option<&Tier> {
         self.tier.get().map(|tier| &**tier)
     }
@@ -264,24 +265,24 @@ impl Published {
         tier.config.store(Arc::clone(config));
     }
 
-    /// `None` if its topic is not a table.
+    /// Returns the replica's table state, or `None` if its topic is not a table.
     pub fn table(&self) -> Option<&Arc<Table>> {
         if self.is_table.load(Ordering::Acquire) { self.table.get() } else { None }
     }
 
-    /// Makes the replica a table's. `create` is called only the first time.
+    /// Marks the replica as part of a table. `create` is called only the first time.
     pub(crate) fn begin_table(&self, create: impl FnOnce() -> Arc<Table>) -> Arc<Table> {
         let table = Arc::clone(self.table.get_or_init(create));
         self.is_table.store(true, Ordering::Release);
         table
     }
 
-    /// Makes it an ordinary replica again.
+    /// Marks the replica as no longer part of a table.
     pub(crate) fn end_table(&self) {
         self.is_table.store(false, Ordering::Release);
     }
 
-    /// The limits by the topic's current settings, if any were set.
+    /// Returns the entry limits from the topic's current settings, if any were set.
     pub(crate) fn entry_limits(&self) -> Option<EntryLimits> {
         self.entry_limits.load().as_deref().copied()
     }
@@ -299,12 +300,12 @@ impl Published {
         self.space_wait.load().as_ref().is_some_and(|wait| wait.is_over())
     }
 
-    /// No pass of compaction may go beyond this offset.
+    /// Returns the offset beyond which compaction must not go.
     pub(crate) fn compactable(&self) -> Offset {
         self.table().map_or(Offset(u64::MAX), |table| table.compactable())
     }
 
-    /// Ends all readers, also those that wait for the next record.
+    /// Terminates all readers, including those that wait for the next record.
     pub fn end_readers(&self, gone: Gone) {
         self.readers.end(gone);
         // Wakes waiting readers without moving the high watermark.
@@ -337,7 +338,7 @@ impl Published {
     /// Publishes the state of the replica, and its term.
     pub(crate) fn replica_is(&self, term: Term, view: ReplicaView) {
         let (role, view) = (view.role, Arc::new(view));
-        // Both under the lock: see `leads`.
+        // Update term and role under the same lock: see `leads`.
         let mut replica = self.replica.write();
         let old_term = self.term.swap(term.0, Ordering::Relaxed);
         let old = std::mem::replace(&mut *replica, view);
@@ -347,7 +348,7 @@ impl Published {
         }
     }
 
-    /// Call it before [`Published::commit`].
+    /// Sets the committed index. Must be called before [`Published::commit`].
     pub(crate) fn set_committed_index(&self, index: RaftIndex) {
         self.committed_index.store(index.0, Ordering::Release);
     }
@@ -385,7 +386,7 @@ impl Published {
         self.needed_from.fetch_max(offset.0, Ordering::Relaxed);
     }
 
-    /// Records below this offset were deleted by a client. They cannot be read, but may still be on disk.
+    /// Returns the offset below which a client has deleted all records. They cannot be read, but may still be on disk.
     pub fn deleted_before(&self) -> Offset {
         Offset(self.deleted_before.load(Ordering::Relaxed))
     }

@@ -13,7 +13,7 @@ use slog::warn;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// How often requests that were refused for load are logged.
+/// The minimum interval between log messages about requests refused due to overload.
 const OVERLOAD_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 impl PartitionHandle {
@@ -35,7 +35,7 @@ impl PartitionHandle {
         self.inner.raft.tell(proposal).map_err(|refused| self.refuse(refused))
     }
 
-    /// The front end that forwards the request adds the leader's name and address.
+    /// Builds the `NotLeader` error. The front end that forwards the request adds the leader's name and address.
     pub(super) fn not_leader(&self) -> ProduceError {
         let (view, term) = (self.inner.published.replica(), self.inner.published.term());
         let node = view.leader.map(ReplicaId::node);
@@ -48,7 +48,7 @@ impl PartitionHandle {
     }
 
     fn refuse(&self, refused: Refused) -> ProduceError {
-        // These actors end for good, but others will serve the partition, so the producer should try again.
+        // These actors stop for good, but others will serve the partition, so the producer should retry.
         let is_replaced = self.inner.published.readers().gone() == Some(Gone::Replaced);
         let refused = match refused {
             Refused::Stopped { path } if is_replaced => {

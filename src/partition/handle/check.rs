@@ -6,7 +6,7 @@ use duramen_api::partition::ProduceError;
 use duramen_model::Record;
 use duramen_model::released_texts::RECORD_LIMIT;
 
-/// Returns the most bytes that the records can take in a batch.
+/// Validates the records, and returns an upper bound on their encoded size in a batch.
 pub(super) fn check_records(
     limits: &BatchLimits,
     records: &[Record],
@@ -57,7 +57,7 @@ pub(crate) fn check_request(limits: &BatchLimits, batch_bytes: usize) -> Result<
     Ok(())
 }
 
-/// The error for the producer of a batch.
+/// Converts a batch error into the error for its producer.
 pub(crate) fn invalid(error: BatchError) -> ProduceError {
     let message = match &error {
         BatchError::RecordTooLarge { .. } => {
@@ -77,7 +77,7 @@ pub(crate) fn invalid(error: BatchError) -> ProduceError {
     }
 }
 
-/// The most that a record can take in a batch: its bytes and the widest framing of each part.
+/// Returns an upper bound on a record's size in a batch: its bytes and the widest framing of each part.
 pub(super) fn encoded_bytes_max(record: &Record) -> usize {
     const FRAMING: usize = 48;
     const PART: usize = 10;

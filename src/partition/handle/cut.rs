@@ -7,13 +7,13 @@ use duramen_api::partition::{Chunk, PartitionApi, ReadError};
 use duramen_model::Offset;
 
 impl PartitionHandle {
-    /// The same partition, with the records that clients have deleted and that are still on disk.
+    /// Returns a handle that also reads records that clients have deleted but that are still on disk.
     #[must_use]
     pub(crate) fn with_deleted(&self) -> Self {
         Self { shows_deleted: true, ..self.clone() }
     }
 
-    /// Passes may have removed records below this offset.
+    /// Returns the offset below which compaction may have removed records.
     pub(crate) fn compacted(&self) -> Offset {
         self.inner
             .published
@@ -22,8 +22,8 @@ impl PartitionHandle {
             .map_or(Offset(0), |store| store.view().list().compacted)
     }
 
-    /// The committed batches from `from` to `end`, which this replica knows to be committed. Leaves out the
-    /// transactions that were `open` at `end`, by producer and first offset, whatever has become of them since.
+    /// Reads the batches from `from` to `end`, which this replica knows to be committed. Omits the transactions that
+    /// were `open` at `end`, given by producer id and first offset, regardless of their later outcome.
     pub(crate) async fn read_at_cut(
         &self,
         (from, end): (Offset, Offset),

@@ -6,7 +6,7 @@ use duramen_api::partition::{Chunk, Page, PartitionApi, ReadError};
 use duramen_model::{Header, Offset, Record};
 
 impl PartitionHandle {
-    /// Reads on over holes, until it finds a record or reaches the stable offset.
+    /// Reads past gaps until it finds a record or reaches the stable offset.
     pub(super) async fn next_records(
         &self,
         mut from: Offset,
@@ -53,7 +53,7 @@ pub(super) fn decode(
 
 fn payload_bytes(record: &Record) -> usize {
     let part = |payload: &Option<duramen_model::Payload>| payload.as_deref().map_or(0, <[u8]>::len);
-    // A header without content takes memory all the same.
+    // Even an empty header takes memory.
     let header = |h: &Header| size_of::<Header>() + h.key.len() + part(&h.value);
     let headers: usize = record.headers.iter().map(header).sum();
     part(&record.key) + part(&record.value) + headers

@@ -45,16 +45,16 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot, watch};
 
-/// When to retry while a partition is being recovered or restarted.
+/// The retry delay while a partition is being recovered or restarted.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// How many cold reads of one partition may run at a time; further ones wait.
+/// The maximum number of concurrent cold reads of one partition. Further reads wait.
 const COLD_READS_MAX: usize = 4;
 
-/// Cheap to clone.
+/// A handle for producing to and reading from a partition. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct PartitionHandle {
     pub(crate) inner: Arc<Inner>,
-    /// Why it only reads.
+    /// The reason why this handle is read-only, if it is.
     read_only: Option<Arc<str>>,
     shows_deleted: bool,
 }
@@ -70,17 +70,17 @@ pub(crate) struct Inner {
     refused: AtomicU64,
     service_failures: ServiceFailures,
     overload: Mutex<Overload>,
-    /// When readers first and last met damage, in the latest series.
+    /// The first and last time that readers hit damage in the latest series of errors.
     damage_met: Mutex<Option<(Duration, Duration)>>,
     logger: Logger,
     instruments: Instruments,
     plugins: OnceLock<Arc<PluginQueue>>,
-    /// Set only if the topic has any.
+    /// The topic's rules for records, if it has any.
     rules: ArcSwapOption<RecordRules>,
     expires_by_age: AtomicBool,
 }
 
-/// The latest refusals for load, and how many of them were not logged yet.
+/// The latest refusals due to overload, and the number of them not logged yet.
 #[derive(Debug, Default)]
 struct Overload {
     streak: Option<OverloadFacts>,
@@ -89,7 +89,7 @@ struct Overload {
 }
 
 impl PartitionHandle {
-    /// A handle to the partition behind `raft`.
+    /// Creates a handle to the partition behind `raft`.
     pub fn new(
         raft: ActorRef<RaftActor>,
         published: Arc<Published>,
@@ -122,17 +122,17 @@ impl PartitionHandle {
         Self { inner, read_only: None, shows_deleted: false }
     }
 
-    /// The same partition, for reading only. `reason` says where to append.
+    /// Returns a read-only handle to the same partition. `reason` tells producers where to append instead.
     #[must_use]
     pub fn read_only(self, reason: Arc<str>) -> Self {
         Self { read_only: Some(reason), ..self }
     }
 
-    /// As [`PartitionApi::propose_batches`], for batches that another cluster has
-    /// already checked and stored. Only damage from the transfer is checked for.
+    /// Like [`PartitionApi::propose_batches`], for batches that another cluster has already validated and stored. Only
+    /// checks for damage from the transfer.
     ///
     /// # Errors
-    /// As there.
+    /// Fails in the same cases as `propose_batches`.
     pub fn copy_batches(&self, raw: Bytes) -> Result<PendingAck, ProduceError> {
         let bytes = raw.len();
         check_request(&self.inner.limits, bytes)?;
@@ -140,10 +140,10 @@ impl PartitionHandle {
         Ok(self.propose(Body::Copied(whole), bytes)?)
     }
 
-    /// As [`PartitionApi::propose_records`], for one large record, which is compressed.
+    /// Like [`PartitionApi::propose_records`], for one large record, which is compressed.
     ///
     /// # Errors
-    /// As there.
+    /// Fails in the same cases as `propose_records`.
     pub(crate) fn propose_compressed(&self, record: &Record) -> Result<PendingAck, ProduceError> {
         let builder = BatchBuilder::new().with_limits(self.inner.limits);
         let mut builder = builder.with_compression(Compression::Zstd);
@@ -153,12 +153,13 @@ impl PartitionHandle {
         Ok(self.propose(Body::Batches(batch), bytes)?)
     }
 
-    /// From now on appends wait in this queue first. A partition gets at most one.
+    /// Routes all later appends through this plugin queue. A partition gets at most one.
     pub fn pass_through(&self, plugins: Arc<PluginQueue>) {
         self.inner.plugins.get_or_init(|| plugins);
     }
 
-    /// The queue that appends pass. It stays when the topic's plugins are removed, so that no append overtakes another.
+    /// Returns the plugin queue that appends go through. It remains when the topic's plugins are removed, so that no
+    /// append overtakes another.
     pub(crate) fn plugin_queue(&self) -> Option<&PluginQueue> {
         self.inner.plugins.get().map(|queue| &**queue)
     }
@@ -167,12 +168,12 @@ impl PartitionHandle {
         self.plugin_queue().is_some_and(PluginQueue::has_plugins)
     }
 
-    /// Requests that were refused since the replica was started.
+    /// Returns the number of requests refused since the replica was started.
     pub fn refused(&self) -> u64 {
         self.inner.refused.load(Ordering::Relaxed)
     }
 
-    /// Its restarts since then.
+    /// Returns the number of restarts since the replica was started.
     pub fn restarts(&self) -> u64 {
         self.inner.raft.restarts()
     }
@@ -218,7 +219,8 @@ impl PartitionHandle {
         Ok(pending)
     }
 
-    /// Proposes what plugins have made of a request, if that is within the limits. Else the producer gets the error too.
+    /// Proposes the plugins' output for a request, if it is within the limits. Otherwise the error is both returned and
+    /// sent to the producer.
     pub(crate) fn propose_transformed(
         &self,
         body: Body,
@@ -280,7 +282,7 @@ impl PartitionHandle {
         let Inner { raft, published, overload, .. } = &*self.inner;
         PartitionFacts {
             raft: raft.path().to_string(),
-            group: GroupFacts::default(), // others know who can be reached
+            group: GroupFacts::default(), // filled in by code that knows which nodes are reachable
             status: self.describe(),
             is_full: matches!(&*published.phase(), Phase::Full { .. }),
             flush: published.flush_wait().get(),
@@ -477,7 +479,7 @@ impl PartitionApi for PartitionHandle {
     }
 
     fn faults_in(&self, raw: &Bytes) -> Vec<RecordFault> {
-        // The rules are for the records that plugins make of these.
+        // With plugins, the topic's rules apply to their output, not to these records.
         self.faults(raw, !self.has_plugins())
     }
 
@@ -486,7 +488,7 @@ impl PartitionApi for PartitionHandle {
     }
 
     fn leads(&self) -> Option<Term> {
-        // What an actor published outlives it.
+        // The published role outlives the actor that published it.
         self.inner.published.leads().filter(|_| self.inner.raft.state() == State::Running)
     }
 

@@ -1,4 +1,4 @@
-//! What all reads share: the committed range, the blocking pool, and errors for readers.
+//! The code that all reads share: the committed range, the blocking pool, and errors for readers.
 
 use super::{PartitionHandle, RETRY_AFTER};
 use crate::log::{LogError, LogView};
@@ -8,9 +8,10 @@ use duramen_model::{Offset, with_causes};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// For how long readers of a damaged leader are told to retry. Most clients end at the error for damage.
+/// The time for which readers of a damaged leader are told to retry. Most clients treat the error for damage as fatal.
 const HAND_OVER_PATIENCE: Duration = Duration::from_secs(20);
-/// After this time without such a reader, the next one is told so again.
+/// The time without readers hitting damage after which a new series begins, so that the next reader is told to retry
+/// again.
 const DAMAGE_SERIES_GAP: Duration = Duration::from_secs(3600);
 
 impl PartitionHandle {
@@ -33,14 +34,14 @@ impl PartitionHandle {
     pub(crate) fn start_in(&self, view: &LogView) -> Offset {
         let published = &self.inner.published;
         let start = match published.tier() {
-            // Too low until the objects are listed. Reads there fail, but not with "out of range".
+            // This is too low until the objects are listed. Reads there fail, but not with "out of range".
             Some(tier) => tier.start().unwrap_or_default().min(published.high_watermark()),
             None => self.local_start(view),
         };
         if self.shows_deleted {
             return start;
         }
-        // This replica may not have all records yet that were deleted.
+        // This replica may not yet have all the records that were deleted.
         start.max(published.deleted_before().min(published.high_watermark()))
     }
 
@@ -73,7 +74,7 @@ impl PartitionHandle {
         }
     }
 
-    /// Whether a reader that has met damage should retry: this replica leads, and another may do so soon.
+    /// Whether a reader that has hit damage should retry, because this replica leads and another may take over soon.
     fn expects_hand_over(&self) -> bool {
         let published = &self.inner.published;
         if published.leads().is_none() || published.leads_alone() {

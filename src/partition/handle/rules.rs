@@ -16,9 +16,9 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// What Kafka's clients write for a record without a timestamp.
+/// The value that Kafka's clients write for a record without a timestamp.
 const NO_TIMESTAMP: Timestamp = Timestamp(-1);
-/// A timestamp that is further ahead is reported, if it holds retention back.
+/// A timestamp further in the future than this is reported, if it holds back retention.
 const AHEAD_MS_MAX: i64 = 3_600_000;
 
 impl PartitionHandle {
@@ -41,13 +41,13 @@ impl PartitionHandle {
         apply(&rules, body, self.inner.limits, self.inner.clock.wall())
     }
 
-    /// Set in a table of several partitions.
+    /// Returns the placement of keys, if the topic is a table with several partitions.
     fn placement(&self) -> Option<Placement> {
         self.inner.published.table().map(|table| table.placement).filter(|it| it.partitions > 1)
     }
 
-    /// The records that break the node's limit or, with `by_rules`, a rule of the topic. None if the batches are
-    /// damaged or too large as a whole.
+    /// Returns the records that exceed the node's size limit or, with `by_rules`, break a rule of the topic. The result
+    /// is empty if the batches are damaged or too large as a whole.
     pub(super) fn faults(&self, raw: &Bytes, by_rules: bool) -> Vec<RecordFault> {
         let rules =
             if by_rules { self.rules().unwrap_or_default() } else { RecordRules::default() };
@@ -91,7 +91,7 @@ impl PartitionHandle {
     }
 }
 
-/// What to store for a request that arrives at `now`.
+/// Applies the rules to a request that arrives at `now`, and returns the body to store.
 fn apply(
     rules: &RecordRules,
     body: Body,
@@ -141,7 +141,7 @@ fn to_batches(
         return Ok(batches.with_append_time(now));
     }
     check_time(rules, batches.max_timestamp(), now)?;
-    // No header has the oldest timestamp.
+    // A batch header lacks the oldest timestamp, so the records must be decoded.
     if rules.before_ms_max.is_some() {
         for decoded in batch::records(batches.bytes().clone(), limits) {
             check_time(rules, decoded.map_err(invalid)?.1.timestamp, now)?;
@@ -170,7 +170,7 @@ fn check_placement(placement: Placement, body: &Body) -> Result<(), ProduceError
     Err(ProduceError::Invalid { message })
 }
 
-/// The first records whose keys belong to another partition: the place of each, and that partition.
+/// Returns the first records whose keys belong to another partition, each as its index and that partition.
 fn misplaced(placement: Placement, batches: &Bytes) -> Result<Vec<(u32, u32)>, BatchError> {
     let (mut found, mut index) = (Vec::new(), 0);
     for one in batch::batches(batches) {
@@ -243,7 +243,7 @@ fn check_size(
     Err(ProduceError::TooLarge { message })
 }
 
-/// The side of `now` on which a timestamp is too far away, and the limit there.
+/// If a timestamp is too far from `now`, returns the direction ("before" or "after") and the limit that it exceeds.
 fn exceeded_limit(
     rules: &RecordRules,
     time: Timestamp,

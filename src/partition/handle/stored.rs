@@ -15,8 +15,8 @@ impl PartitionHandle {
         self.inner.published.history().status()
     }
 
-    /// The batches from the one that holds `from`, or from the next one after a hole. Empty only if there is none
-    /// before `until`, which must be committed, or at the end of an object in the store.
+    /// Reads batches, starting with the one that holds `from`, or with the next one after a gap. The result is empty
+    /// only if there is no batch before `until`, which must be committed, or at the end of an object in the store.
     pub(crate) async fn read_stored(
         &self,
         from: Offset,
@@ -70,7 +70,7 @@ impl PartitionHandle {
                 return Ok(found);
             }
             let found = Box::pin(self.find_local(at)).await?;
-            // Else records have left the disk between the two searches.
+            // If the start has moved, records have left the disk between the two searches.
             if self.local_start(&view) == local_start {
                 return Ok(found);
             }
@@ -120,7 +120,7 @@ impl PartitionHandle {
     }
 }
 
-/// "Out of range" would make consumers start anew.
+/// Returns a retriable error for reads during a reset. "Out of range" would make consumers reset their offsets.
 pub(super) fn being_replaced() -> ReadError {
     let message = "the replica replaces its records by those of its leader".into();
     ReadError::Unavailable { message, retry_after: RETRY_AFTER }

@@ -18,14 +18,14 @@ const UNAVAILABLE_BACKOFF: Backoff =
     Backoff::doubling(Duration::from_millis(5), Duration::from_secs(1));
 /// The pauses after an error. They are long, because each attempt reads from the start again.
 const ERROR_BACKOFF: Backoff = Backoff::doubling(Duration::from_secs(1), Duration::from_secs(300));
-/// How often an index that was given up looks for room.
+/// The interval at which an evicted index checks for free memory.
 const ROOM_INTERVAL: Duration = Duration::from_secs(1);
 /// An evicted index is also rebuilt without more room, because keys may have been deleted since. These are the pauses
 /// between such attempts.
 const NO_ROOM_BACKOFF: Backoff =
     Backoff::doubling(Duration::from_secs(15), Duration::from_secs(600));
 
-/// Never returns.
+/// Keeps the table's index up to date. Never returns.
 pub(crate) async fn follow(table: Arc<Table>, partition: PartitionHandle) {
     let mut moves = partition.watch();
     let mut while_unavailable = UNAVAILABLE_BACKOFF;
@@ -58,7 +58,7 @@ pub(crate) async fn follow(table: Arc<Table>, partition: PartitionHandle) {
         };
         match &outcome {
             Ok(_) => while_unavailable.reset(),
-            // Appends wait behind conditions, which must not wait for this.
+            // Appends queue behind conditional writes, so those must not wait for an index that cannot advance.
             Err(ReadError::Unavailable { .. } | ReadError::OutOfRange { .. }) => {
                 table.change(generation, |indexed| indexed.state = IndexState::Building);
             }
@@ -81,7 +81,7 @@ enum Progress {
     AtEnd,
 }
 
-/// Wakes all that wait for the index.
+/// Wakes everything that waits for the index.
 fn announce(table: &Table, partition: &PartitionHandle) {
     table.changes.send_replace(());
     if table.is_awaited.swap(false, Ordering::SeqCst) {
@@ -105,7 +105,7 @@ async fn step(
     partition: &PartitionHandle,
     generation: u64,
 ) -> Result<Progress, ReadError> {
-    // After the generation was read: a snapshot that begins later discards what is read here.
+    // Check this after the generation was read, so that a snapshot that begins later discards the records read here.
     partition.has_whole_history()?;
     let (settled, start) = (partition.published().settled(), partition.start_offset());
     let end_of = |part| table.indexed.read().index.end_of(part).max(start);
@@ -139,7 +139,7 @@ async fn step(
     Ok(if is_stable && is_at_end { Progress::AtEnd } else { Progress::Behind })
 }
 
-/// Returns the offset at which the part continues.
+/// Reads one chunk into a part of the index, and returns the offset at which that part continues.
 async fn read(
     table: &Arc<Table>,
     partition: &PartitionHandle,

@@ -1,4 +1,4 @@
-//! The keys of a table's replica, each with the offset of its newest record. Pure.
+//! The keys of a table's replica, each with the offset of its newest record. Does no I/O.
 //!
 //! It has two parts. One has the committed records below the stable offset. The other has all records from there on,
 //! so that an open transaction holds back only the keys that transactions have written.
@@ -10,10 +10,11 @@ use duramen_model::Offset;
 use std::collections::HashMap;
 use std::fmt;
 
-/// A map that grows copies all its keys. With so many maps, that takes 1 ms at ten million keys.
+/// The number of hash maps that the keys are spread over. A map copies all its keys when it grows, which with this many
+/// maps takes 1 ms at ten million keys.
 const MAPS: usize = 256;
 
-/// A key, as compaction knows it.
+/// The hash of a key, computed in the same way as in compaction.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct KeyHash([u32; 4]);
 
@@ -23,14 +24,14 @@ impl KeyHash {
     }
 }
 
-/// A hash would give away a key that can be guessed.
+/// Hides the hash, which would reveal a key that can be guessed.
 impl fmt::Debug for KeyHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("key")
     }
 }
 
-/// What the index needs of a record.
+/// The fields of a record that the index needs.
 #[derive(Debug, Clone, Copy)]
 pub struct KeyedRecord {
     key: KeyHash,
@@ -39,7 +40,7 @@ pub struct KeyedRecord {
     is_transactional: bool,
 }
 
-/// The records with keys in stored batches, from `from` on.
+/// Extracts the records with keys from stored batches, starting at `from`.
 pub fn keyed_records(batches: &Bytes, from: Offset) -> Result<Vec<KeyedRecord>, BatchError> {
     let mut all = Vec::new();
     for one in batch::batches(batches) {
@@ -59,18 +60,18 @@ pub fn keyed_records(batches: &Bytes, from: Offset) -> Result<Vec<KeyedRecord>, 
     Ok(all)
 }
 
-/// What an index knows of a key.
+/// The result of looking up a key in the index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lookup {
-    /// The offset of its value; `None`: there is no such key.
+    /// The offset of the key's value, or `None` if there is no such key.
     Known(Option<Offset>),
-    /// A transaction has written it at or after the stable offset.
+    /// A transaction has written the key at or after the stable offset.
     InTransaction,
     /// The index has not read far enough.
     Behind,
 }
 
-/// Which part of an index records are for.
+/// One of the two parts of an index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {
     Stable,
@@ -79,7 +80,7 @@ pub enum Part {
 
 #[derive(Debug, Default)]
 pub struct KeyIndex {
-    /// Empty until there is a key.
+    /// The keys below the stable offset, spread over `MAPS` maps. Empty until the first key is added.
     stable: Vec<HashMap<KeyHash, Offset>>,
     stable_end: Offset,
     /// The newest record of each key. Those below `stable_end` no longer count.
@@ -96,7 +97,7 @@ impl KeyIndex {
         }
     }
 
-    /// Adds the next records of a part. [`KeyIndex::advance`] follows.
+    /// Adds the next records of a part. [`KeyIndex::advance`] must be called afterwards.
     pub fn add(&mut self, part: Part, records: &[KeyedRecord]) {
         if part == Part::Unstable {
             return self.unstable.extend(records.iter().map(|record| (record.key, *record)));
@@ -112,7 +113,7 @@ impl KeyIndex {
         }
     }
 
-    /// All records of a part below `end` were added.
+    /// Records that all records of a part below `end` have been added.
     pub fn advance(&mut self, part: Part, end: Offset) {
         match part {
             Part::Stable => self.stable_end = end,
@@ -120,13 +121,13 @@ impl KeyIndex {
         }
     }
 
-    /// Frees what the stable part has overtaken. It looks at every key of the other part.
+    /// Frees the unstable entries that the stable part has overtaken. Visits every key of the unstable part.
     pub fn prune(&mut self) {
         self.unstable.retain(|_, record| record.offset >= self.stable_end);
         self.unstable.shrink_to(4 * self.unstable.len());
     }
 
-    /// A key's state at `wanted` or later.
+    /// Returns a key's state as of offset `wanted` or later.
     pub fn look_up(&self, key: KeyHash, wanted: Offset) -> Lookup {
         if self.end_of(Part::Unstable) < wanted {
             return Lookup::Behind;
@@ -140,12 +141,12 @@ impl KeyIndex {
         }
     }
 
-    /// How many keys have a value below the stable offset.
+    /// Returns the number of keys that have a value below the stable offset.
     pub fn keys(&self) -> usize {
         self.stable.iter().map(HashMap::len).sum()
     }
 
-    /// The memory that it takes.
+    /// Returns the memory usage in bytes.
     pub fn bytes(&self) -> usize {
         let stable = self.stable.iter().map(|map| size_of_val(map) + bytes_of(map));
         stable.sum::<usize>() + bytes_of(&self.unstable)
@@ -156,7 +157,8 @@ fn map_of(key: KeyHash) -> usize {
     key.0[0] as usize % MAPS
 }
 
-/// A map has a power of two of slots, of which it fills seven eighths, and one more byte for each.
+/// Estimates a map's memory usage. Its number of slots is a power of two, it fills up to seven eighths of them, and
+/// each has one extra byte.
 fn bytes_of<V>(map: &HashMap<KeyHash, V>) -> usize {
     match map.capacity() {
         0 => 0,

@@ -1,6 +1,6 @@
-//! The memory that the indexes of a node's tables share. Beyond the limit the largest is given up, so that one table
-//! does not take the index from all others. An index that is returning after an eviction goes first, whatever its size:
-//! otherwise tables that do not fit together would evict each other in turn.
+//! The memory budget that the indexes of a node's tables share. Beyond the limit, the largest index is evicted, so that
+//! one table does not cost all others their index. An index that is being rebuilt after an eviction is evicted first,
+//! whatever its size. Otherwise tables that do not fit together would evict each other in turn.
 
 use super::Table;
 use parking_lot::Mutex;
@@ -31,12 +31,12 @@ impl IndexMemory {
         self.bytes_max.saturating_sub(self.used.load(Ordering::Relaxed))
     }
 
-    /// An index has changed its size.
+    /// Records that an index has changed its size.
     pub(super) fn count(&self, before: usize, after: usize) {
         self.used.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
     }
 
-    /// Call it without the lock of any index.
+    /// Evicts indexes until the total is within the limit. Must be called without holding the lock of any index.
     pub(super) fn enforce(&self) {
         let is_over = || self.used.load(Ordering::Relaxed) > self.bytes_max;
         if !is_over() {

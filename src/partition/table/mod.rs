@@ -1,5 +1,5 @@
-//! A table's replica: its index of keys, which any thread can read, and the task that keeps the index current. Nothing
-//! of it is stored. The raft actor judges conditions by it, and no pass of compaction overtakes it.
+//! A table's replica: its index of keys, which any thread can read, and the task that keeps the index current. The
+//! index exists only in memory. The raft actor evaluates conditions against it, and compaction never overtakes it.
 
 pub(crate) mod follow;
 mod index;
@@ -16,10 +16,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{Notify, watch};
 
-/// Records that are added under one lock.
+/// The maximum number of records that are added per acquisition of the lock.
 const RECORDS_AT_ONCE: usize = 1024;
 
-/// Which partition of a table a replica has.
+/// A replica's partition, and the table's total number of partitions.
 #[derive(Debug, Clone, Copy)]
 pub struct Placement {
     pub partition: u32,
@@ -27,7 +27,7 @@ pub struct Placement {
 }
 
 impl Placement {
-    /// The partition of a key, if it is another one.
+    /// Returns the partition that a key belongs to, unless it is this one.
     pub fn elsewhere(self, key: &[u8]) -> Option<u32> {
         Some(partition_of_key(key, self.partitions)).filter(|own| *own != self.partition)
     }
@@ -35,11 +35,11 @@ impl Placement {
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum IndexState {
-    /// It has not reached the partition's end yet.
+    /// The index has not reached the partition's end yet.
     #[default]
     Building,
     Ready,
-    /// It was given up at this size, under this limit for all indexes.
+    /// The index was evicted at size `bytes`, under the limit `bytes_max` for all indexes.
     NoRoom {
         bytes: usize,
         bytes_max: usize,
@@ -49,7 +49,7 @@ pub enum IndexState {
 }
 
 impl IndexState {
-    /// Why there is no index, and what to do, if it does not come by itself.
+    /// Returns the reason why there is no index and advice for the operator, unless the index is ready or being built.
     pub fn trouble(&self) -> Option<(String, String)> {
         match self {
             Self::Building | Self::Ready => None,
@@ -69,13 +69,13 @@ impl IndexState {
     }
 }
 
-/// For metrics and explanations.
+/// The status of an index, for metrics and explanations.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IndexStatus {
     pub state: IndexState,
     pub keys: usize,
     pub bytes: usize,
-    /// The offset up to which it has read.
+    /// The offset up to which the index has read.
     pub end: Offset,
 }
 
@@ -85,7 +85,7 @@ struct Indexed {
     state: IndexState,
     /// Counts how often the index was discarded.
     generation: u64,
-    /// As [`IndexMemory`] has counted it.
+    /// The size that is accounted in [`IndexMemory`].
     bytes: usize,
     /// The size at which the index was evicted, until it is complete again.
     evicted_at_bytes: Option<usize>,
@@ -97,7 +97,7 @@ pub struct Table {
     indexed: RwLock<Indexed>,
     memory: Arc<IndexMemory>,
     changes: watch::Sender<()>,
-    /// Wakes the task.
+    /// Wakes the indexing task when the index is discarded.
     discarded: Notify,
     /// The raft actor waits for the next change.
     is_awaited: AtomicBool,
@@ -111,8 +111,8 @@ impl Table {
         table
     }
 
-    /// A key's state at `wanted` or later, in a partition whose records below `start` are deleted. `None` unless the
-    /// index is ready.
+    /// Returns a key's state as of offset `wanted` or later, treating records below `start` as deleted. Returns `None`
+    /// unless the index is ready.
     pub(crate) fn look_up(&self, key: KeyHash, wanted: Offset, start: Offset) -> Option<Lookup> {
         let indexed = self.indexed.read();
         (indexed.state == IndexState::Ready).then(|| match indexed.index.look_up(key, wanted) {
@@ -121,7 +121,8 @@ impl Table {
         })
     }
 
-    /// How far a ready index has read. The raft actor gets a message at the next change.
+    /// Returns the offset up to which a ready index has read, and arranges for the raft actor to be notified of the
+    /// next change.
     pub(crate) fn await_end(&self) -> Option<Offset> {
         self.is_awaited.store(true, Ordering::SeqCst);
         let indexed = self.indexed.read();
@@ -154,7 +155,7 @@ impl Table {
         IndexStatus { state, keys: index.keys(), bytes: *bytes, end: index.end_of(Part::Stable) }
     }
 
-    /// The replica's records are being replaced by those of its leader.
+    /// Discards the index, for example because the replica's records are being replaced by those of its leader.
     pub(crate) fn discard(&self) {
         self.replace(|old| match &old.state {
             no_room @ IndexState::NoRoom { .. } => no_room.clone(),
@@ -222,7 +223,7 @@ impl Table {
 }
 
 impl Indexed {
-    /// The index has reached the end of the partition.
+    /// Marks the index as ready, once it has reached the end of the partition.
     fn complete(&mut self) {
         self.state = IndexState::Ready;
         self.evicted_at_bytes = None;

@@ -14,9 +14,9 @@ use duramen_api::partition::{Chunk, Isolation, PartitionApi, ReadError};
 use duramen_model::{Header, Offset, Payload, Record};
 use std::time::Duration;
 
-/// How long a request waits for an index, or for a transaction that has written its key.
+/// The maximum time that a request waits for an index, or for a transaction that has written its key.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// How often a key is looked for, if compaction removes its record each time before it is read.
+/// The maximum number of lookups of a key whose record compaction keeps removing before it can be read.
 const ATTEMPTS_MAX: usize = 4;
 /// Larger batches, and compressed ones, are decoded on the blocking pool.
 const INLINE_BYTES_MAX: usize = 32 << 10;
@@ -53,7 +53,7 @@ impl PartitionHandle {
         Err(try_again("the key's record was replaced each time before it was read").into())
     }
 
-    /// The offset of each key's newest record, at `wanted` or later.
+    /// Returns the offset of each key's newest record, as of offset `wanted` or later.
     async fn locate(
         &self,
         keys: &[Bytes],
@@ -67,7 +67,7 @@ impl PartitionHandle {
         Box::pin(self.search(keys, wanted)).await
     }
 
-    /// `None` unless the index is ready.
+    /// Looks the keys up in the table's index. Returns `None` unless the index is ready.
     async fn in_index(
         &self,
         table: &Table,
@@ -99,7 +99,7 @@ impl PartitionHandle {
         Ok(Some(offsets))
     }
 
-    /// `None` if the record is no longer there.
+    /// Reads the record of `key` at `offset`. Returns `None` if it is no longer there.
     async fn record_at(&self, offset: Offset, key: Bytes) -> Result<Option<Record>, ReadError> {
         let chunk = match self.read_stored(offset, self.high_watermark(), 1).await {
             Err(ReadError::OutOfRange { .. }) => return Ok(None),
@@ -125,7 +125,7 @@ impl PartitionHandle {
         if is_behind || history.is_installing() { Err(being_replaced()) } else { Ok(()) }
     }
 
-    /// Reads at an offset below the end that the isolation sees.
+    /// Reads a chunk that advances past `from`, which must be below the end that `isolation` sees.
     pub(crate) async fn read_advancing(
         &self,
         from: Offset,
@@ -140,7 +140,8 @@ impl PartitionHandle {
         }
     }
 
-    /// Does work on the batches of a chunk: here if they are small, else on the blocking pool.
+    /// Runs `work` on the batches of a chunk: inline if they are small and uncompressed, and otherwise on the blocking
+    /// pool.
     pub(crate) async fn decoding<T: Send + 'static>(
         &self,
         Chunk { batches, base: offset, .. }: Chunk,
@@ -160,7 +161,7 @@ impl PartitionHandle {
     }
 }
 
-/// A decoded record keeps its whole batch in memory.
+/// Copies a record's bytes, because a decoded record keeps its whole batch in memory.
 fn copied(record: Record) -> Record {
     let copy = |part: Option<Payload>| part.map(|bytes| bytes.to_vec().into());
     let headers =

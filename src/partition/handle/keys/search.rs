@@ -19,7 +19,7 @@ struct Hit {
     is_transactional: bool,
 }
 
-/// Each wanted key with its place in [`Search::newest`].
+/// Maps each wanted key to its index in [`Search::newest`].
 type Places = HashMap<Bytes, usize>;
 
 struct Search<'p> {
@@ -29,7 +29,7 @@ struct Search<'p> {
 }
 
 impl PartitionHandle {
-    /// The offset of each key's newest record, at `wanted` or later.
+    /// Returns the offset of each key's newest record, as of offset `wanted` or later.
     pub(super) async fn search(
         &self,
         keys: &[Bytes],
@@ -72,7 +72,8 @@ impl Search<'_> {
     async fn backwards(&mut self, mut end: Offset) -> Result<(), ReadError> {
         let mut offsets = FIRST_RANGE_OFFSETS;
         while self.newest.contains(&None) {
-            // Recent records can be found while the object store is away.
+            // Use the possibly unknown start, so that recent records can be found while the object store is
+            // unreachable.
             let start = self.partition.start_offset();
             if end <= start {
                 return self.partition.known_start().map(drop);
@@ -84,7 +85,8 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// Compaction may have removed a record meanwhile, for a newer one. That one is in a closed segment, and stable.
+    /// Searches the records that became stable during the search. Compaction may have removed a record meanwhile in
+    /// favour of a newer one, which is then stable and in a closed segment.
     async fn since(&mut self, mut from: Offset) -> Result<(), ReadError> {
         loop {
             let published = self.partition.published();
@@ -103,7 +105,7 @@ impl Search<'_> {
         let mut from = range.start;
         while from < range.end {
             let chunk = match self.partition.read_advancing(from, READ_BYTES, isolation).await {
-                // Retention has removed them meanwhile.
+                // Retention has removed these records meanwhile.
                 Err(ReadError::OutOfRange { start, .. }) if start > from => {
                     from = start;
                     continue;
@@ -124,7 +126,7 @@ impl Search<'_> {
     }
 }
 
-/// The newest record of each key at these offsets.
+/// Returns the newest record of each key within `offsets`.
 fn hits(
     batches: &Bytes,
     places: &Places,

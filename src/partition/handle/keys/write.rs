@@ -1,4 +1,4 @@
-//! Writes by key. The raft actor judges a condition; a write waits here while that cannot be done.
+//! Writes by key. The raft actor evaluates a write's condition, and the write waits here while that is not possible.
 
 use super::{IN_TRANSACTION, PartitionHandle, RETRY_AFTER, WAIT_MAX};
 use crate::actors::raft::{Body, ConditionUnmet, IndexChanged, Precondition, Propose, ProposeIf};
@@ -49,9 +49,9 @@ impl PartitionHandle {
         }
     }
 
-    /// Tells the raft actor, which has asked for it.
+    /// Notifies the raft actor, which is waiting for the index to change.
     pub(crate) fn index_changed(&self) {
-        // If it is down, its proposals are gone.
+        // If the actor is down, its proposals are gone anyway.
         let _ = self.inner.raft.complete(IndexChanged);
     }
 
