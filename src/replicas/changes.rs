@@ -4,7 +4,7 @@ use duramen_metadata::cluster::{Catalogue, Hosted, Placement};
 use duramen_model::{GroupId, NodeId, ReplicaId, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a catalogue says of some topics.
+/// The replicas and placements that a catalogue plans for some topics.
 #[derive(Default)]
 pub(super) struct Planned<'c> {
     /// The replicas of one node.
@@ -30,14 +30,15 @@ impl<'c> Planned<'c> {
     }
 }
 
-/// The topics that were created, changed or deleted since `before`, which the node's replicas match. `None`: any
-/// replica may be affected. `seen_incarnation` is that of the node's record.
+/// Returns the topics that were created, changed or deleted since `before`, which the node's replicas match. Returns
+/// `None` if any replica may be affected. `seen_incarnation` comes from the node's record of its replicas.
 pub(super) fn changed_topics(
     before: &Catalogue,
     now: &Catalogue,
     seen_incarnation: u32,
 ) -> Option<BTreeSet<TopicName>> {
-    // Replicas that are newer than `before` were kept without being compared. The protocol decides about settings.
+    // Replicas that are newer than `before` were kept without being compared, and a new protocol may change the
+    // effective settings.
     if !before.is_founded()
         || before.last_incarnation < seen_incarnation
         || before.protocol != now.protocol

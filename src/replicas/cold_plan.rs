@@ -1,4 +1,5 @@
-//! What becomes of a replica's old records, and how large its files get, by the settings of its topic.
+//! Derives a replica's log configuration from its topic's settings: the handling of old records, and the sizes of
+//! files.
 
 use super::partition::{PartitionContext, PartitionPlan, frame_bytes_max, log_options};
 use crate::actors::log::LogConfig;
@@ -11,12 +12,13 @@ use duramen_ops::settings::LogSettings;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// At this age a segment is closed for its pass, unless the settings name another.
+/// The age at which a segment is closed for compaction, unless the settings specify another.
 const SEGMENT_AGE: Duration = Duration::from_secs(24 * 60 * 60);
-/// What a pass leaves free beyond the log's reserve, so that it stops before appends are rejected.
+/// The space that compaction leaves free beyond the log's reserve, so that it stops before appends are rejected.
 const SPARE_BYTES: u64 = 48 << 20;
 
-/// An idle replica with a time below this in its settings is looked at in every round of housekeeping.
+/// If any duration in a replica's settings is below this, the replica is checked in every housekeeping round even while
+/// idle.
 const SHORT: Duration = Duration::from_secs(600);
 
 /// The configuration of a replica's log. In a tiered topic, the limits of its retention are the local ones. If all
@@ -55,7 +57,8 @@ pub(super) fn log_config(
     }
 }
 
-/// The size at which new segments are closed for the sake of the topic's `retention_bytes`, if they are.
+/// Returns the size at which new segments are rolled early in order to enforce the topic's `retention_bytes`, if they
+/// are.
 fn early_roll_bytes(topic: &TopicSettings, options: &LogOptions) -> Option<u64> {
     let limit = options.retention_bytes_max?;
     topic.rolls_early().then(|| segment_bytes_for(limit).min(options.segment_bytes_max))

@@ -1,4 +1,4 @@
-//! Compaction between nodes: requests for passes and their status, and the copying of cold files.
+//! Compaction across nodes: requests for compaction runs and their status, and the copying of cold files.
 
 use super::topics::NodeTopics;
 use super::{LocalReplica, ReplicaSlot, tombstones};
@@ -18,9 +18,10 @@ use futures_util::future::{BoxFuture, join_all};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::Semaphore;
 
-/// How much of a cold file is sent at a time.
+/// The size of the parts in which a cold file is sent.
 const PART_BYTES: usize = 1 << 20;
-/// How many parts a node asks for at a time, and how many it reads for others.
+/// The maximum number of parts that a node requests concurrently, and separately of those that it reads for other
+/// nodes.
 const PARTS_MAX: usize = 4;
 
 #[derive(Debug)]
@@ -41,7 +42,7 @@ impl NodeCompaction {
         }
     }
 
-    /// What a node says of its replicas.
+    /// Queries a node for the compaction status of its replicas of a topic. With `start`, also requests a run.
     async fn ask(
         &self,
         node: NodeId,
@@ -55,7 +56,7 @@ impl NodeCompaction {
     }
 }
 
-/// The compaction of a replica, or why it is not known.
+/// Returns the replica's compaction status, or the error that prevented reading it. With `start`, requests a run first.
 fn report(local: &LocalReplica, start: bool) -> Result<Option<pb::Compaction>, String> {
     let (state, reason) = local.state();
     let (ReplicaSlot::Started(started), false) =
@@ -67,7 +68,7 @@ fn report(local: &LocalReplica, start: bool) -> Result<Option<pb::Compaction>, S
         if !started.handle.published().history().request_pass() {
             return Err("the replica does not have the topic's new settings yet; try again".into());
         }
-        // A log that is down finds the request at its first housekeeping.
+        // A log that is down sees the request at its first housekeeping run.
         let _ = started.log.tell(RunRetention);
     }
     let tombstones_due_before = Some(tombstones::due_before(started).0);

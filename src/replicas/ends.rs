@@ -1,4 +1,5 @@
-//! Where partitions begin and end, and how old a record is: from the replica here if it leads, otherwise from the node that does.
+//! Looks up the start and end offsets of partitions and the timestamps of records. Uses the local replica if it leads,
+//! and otherwise queries the leader's node.
 
 use super::topics::NodeTopics;
 use duramen_api::control::ControlApi;
@@ -18,12 +19,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// How long another node may take to answer.
+/// The timeout of a call to another node.
 const CALL_MAX: Duration = Duration::from_secs(2);
-/// How long one request may read records for their time: a slow disk must not keep the ends from being told.
+/// The maximum time that one request spends reading records for their timestamps. A slow disk must not delay the
+/// offsets in the response.
 const READING_MAX: Duration = Duration::from_millis(500);
 
-/// Clones share the connections to other nodes.
+/// Looks up partition offsets across the cluster. Clones share the connections to other nodes.
 #[derive(Debug, Clone)]
 pub(crate) struct NodeEnds {
     topics: Topics,
@@ -31,7 +33,7 @@ pub(crate) struct NodeEnds {
     links: NodeLinks,
 }
 
-/// Partitions that another node leads, and their positions among all that were asked for.
+/// The partitions that another node leads, each with its index in the original request.
 type Asked = Vec<(usize, Sought)>;
 
 impl NodeEnds {
@@ -53,11 +55,11 @@ impl NodeEnds {
         }
     }
 
-    /// What the replica here knows, whether it leads or not.
+    /// Returns the offsets that the local replica knows, whether it leads or not.
     fn extent_here(&self, at: &TopicPartition) -> Option<Extent> {
         let replica = self.replica(at)?;
         replica.readable().ok()?;
-        // In this order, so that an append in between is not taken for an open transaction.
+        // Read in this order, so that an append in between is not mistaken for an open transaction.
         let high_watermark = replica.high_watermark();
         let end = replica.stable_offset();
         let failing = replica.tiering().filter(|status| status.state.is_trouble());
@@ -77,7 +79,8 @@ impl NodeEnds {
         Some(records.first().map(|(_, record)| record.timestamp))
     }
 
-    /// The partitions that this node leads. One record is read at a time, so one batch is in memory.
+    /// Returns the offsets of the partitions that this node leads. Records are read one at a time, so only one batch is
+    /// in memory.
     async fn led_here(&self, sought: &[Sought]) -> Vec<Option<Extent>> {
         let led = |(at, _): &Sought| self.extent_here(at).filter(|extent| extent.is_led);
         let mut extents: Vec<_> = sought.iter().map(led).collect();
@@ -96,7 +99,7 @@ impl NodeEnds {
         extents
     }
 
-    /// `None` if the node does not answer.
+    /// Queries another node. Returns `None` if it does not respond.
     async fn ask(&self, node: NodeId, asked: &Asked) -> Option<Vec<Option<Extent>>> {
         let address = self.topics.address_of(node);
         let mut extents = Vec::with_capacity(asked.len());
@@ -161,7 +164,7 @@ impl EndsApi for NodeEnds {
                 if extents[position].is_some() {
                     continue;
                 }
-                // The end that a follower knows may be a moment old. It counts only if the leader cannot be asked.
+                // The end that a follower knows may be slightly stale. It is used only if the leader cannot be queried.
                 extents[position] = node.extent_here(&at);
                 let leader = node.topics.leader(at.topic.as_str(), at.partition);
                 let other = leader.filter(|known| Some(known.node) != node.control.node());
@@ -171,7 +174,7 @@ impl EndsApi for NodeEnds {
             }
             let asking = elsewhere.iter().map(|(leader, asked)| node.ask(*leader, asked));
             for (answer, asked) in join_all(asking).await.into_iter().zip(elsewhere.values()) {
-                // A node that is away, or too old to answer, leaves its partitions as they are.
+                // If a node is unreachable or too old to respond, its partitions keep the local values.
                 for (told, (position, _)) in answer.unwrap_or_default().into_iter().zip(asked) {
                     let Some(told) = told else { continue };
                     let start = told.start.or(extents[*position].and_then(|own| own.start));

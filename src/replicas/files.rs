@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::Path;
 
-/// Where a data directory keeps the log of the catalogue …
+/// The subdirectory of the data directory that holds the catalogue's log.
 pub const CONTROLLER: &str = "controller";
-/// … and those of the topics, each in `TOPIC/NUMBER`.
+/// The subdirectory that holds the topics' logs, each in `TOPIC/NUMBER`.
 pub const PARTITIONS: &str = "partitions";
 
 const MARK: &str = "replica";
@@ -21,7 +21,7 @@ const MARK_BYTES_MAX: u64 = 4096;
 /// The replica that a directory belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Mark {
-    /// By [`GroupId::raw`].
+    /// The group's id, as returned by [`GroupId::raw`].
     group: u64,
     replica: ReplicaId,
 }
@@ -95,8 +95,8 @@ pub(crate) fn names(disk: &dyn Disk, directory: &Path) -> io::Result<Vec<String>
     }
 }
 
-/// Removes the files of a replica that has left this node, but for its mark, which is renamed first. So a start can tell
-/// an interrupted removal from lost files. Blocks.
+/// Removes the files of a replica that has left this node, except for its mark. The mark is renamed first, so that
+/// startup can distinguish an interrupted removal from lost files. Blocks.
 pub(crate) fn drop_files(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
     let mut names = names(disk, directory)?;
     if names.iter().any(|name| name == MARK) {
@@ -106,7 +106,7 @@ pub(crate) fn drop_files(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
     if names.is_empty() {
         return Ok(());
     }
-    // Also if an earlier attempt has renamed it.
+    // Sync even if it was an earlier attempt that renamed the mark.
     disk.sync_dir(directory)?;
     for name in names {
         disk.remove(&directory.join(name))?;

@@ -1,5 +1,5 @@
-//! The state of the groups that have a replica on this node: which nodes vote, which of them can be
-//! reached, and since when there is no leader. Asks no actor.
+//! The health of the groups that have a replica on this node: which nodes vote, which of them are reachable, and how
+//! long there has been no leader. Sends no message to any actor.
 
 use crate::diagnosis::explain::{GroupFacts, GroupTrouble, group_trouble};
 use crate::partition::handle::PartitionHandle;
@@ -10,7 +10,7 @@ use duramen_model::{Clock, GroupId, NodeId, ReplicaId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
-/// Cheap to clone.
+/// Reports the health of this node's groups. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct GroupHealth {
     pub view: ClusterView,
@@ -38,7 +38,7 @@ impl GroupHealth {
         }
     }
 
-    /// Why a group that has a replica on this node stores nothing now; `None` if it does.
+    /// Returns the reason why a group with a replica on this node cannot store records now, or `None` if it can.
     pub fn trouble(&self, group: GroupId, replica: &PartitionHandle) -> Option<GroupTrouble> {
         let known = replica.published().replica();
         // A group with one voter does not depend on other nodes.
@@ -51,13 +51,13 @@ impl GroupHealth {
         group_trouble(known.role, leader, &facts, &name_of, self.clock.monotonic())
     }
 
-    /// As `trouble`, for the group of a replica in the registry.
+    /// Like `trouble`, for the group of a replica in the registry.
     pub fn trouble_of(&self, local: &LocalReplica) -> Option<GroupTrouble> {
         self.trouble(local.plan.group, &local.started()?.handle)
     }
 }
 
-/// A node's name, number and address, for people to read.
+/// Returns a node's name, id and address in human-readable form.
 pub(crate) fn name_of(catalogue: &Catalogue, node: NodeId) -> String {
     let known = catalogue.nodes.get(&node);
     known.map_or_else(|| node.named(""), |known| node.named_at(&known.name, &known.rpc_addr))

@@ -16,7 +16,7 @@ use std::cell::LazyCell;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// Reads what the journal holds for the recorded replicas. Blocks.
+/// Opens the journal, and reads its entries for the recorded replicas. Blocks.
 pub(crate) fn open(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
@@ -29,7 +29,7 @@ pub(crate) fn open(
         reserve_free_bytes: settings.log.reserve_free_bytes.bytes(),
         seed,
     };
-    // If the record cannot be read, the start ends a moment later.
+    // If the record of replicas cannot be read, startup fails a moment later.
     let recorded = LazyCell::new(|| {
         let known = data_dir.replicas().ok()?.replicas;
         Some(known.iter().map(|it| LogKey::new(it.group, it.replica)).collect::<HashSet<_>>())

@@ -55,17 +55,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// How long a replica may take to close its log before this is left to a later attempt.
+/// The time that a replica gets to close its log. After it, the removal is left to a later attempt.
 const CLOSE_MAX: Duration = Duration::from_secs(30);
-/// Directories of replicas that are made or removed at a time.
+/// The maximum number of replica directories that are created or removed in parallel.
 const CHANGED_AT_ONCE: usize = 16;
-/// Replicas that are stopped at a time.
+/// The maximum number of replicas that are stopped in parallel.
 const REMOVED_AT_ONCE: usize = 256;
-/// About what the files of a replica take before it has records.
+/// The approximate size of a replica's files before it has records.
 const NEW_REPLICA_BYTES: u64 = 16 << 10;
 const CLOSE_LOOK_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Why the node's replicas are not what the catalogue says.
+/// An error that keeps the node's replicas from matching the catalogue.
 #[derive(Debug, thiserror::Error)]
 pub enum ReconcileError {
     /// The record of replicas cannot be read or written.
@@ -74,24 +74,24 @@ pub enum ReconcileError {
     /// A replica's directory cannot be made or removed.
     #[error("the directory of {replica} cannot be changed")]
     Directory {
-        /// Which partition.
+        /// The name of the partition.
         replica: String,
-        /// What the system said.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// The tree has ended, or the name is taken.
+    /// The supervision tree has stopped, or the name is taken.
     #[error(transparent)]
     Tree(#[from] TreeError),
     /// A log was not closed in time. The remaining changes wait until it is closed.
     #[error("{replica} did not close its log within {}s", CLOSE_MAX.as_secs())]
     Closing {
-        /// Which partition.
+        /// The name of the partition.
         replica: String,
     },
 }
 
 impl ReconcileError {
-    /// Who must act: the node tries again by itself.
+    /// Returns how the supervisor treats the error. The node always retries by itself.
     pub fn disposition(&self) -> Disposition {
         Disposition::RebuildActor
     }
@@ -107,7 +107,8 @@ struct Inner {
     data_dir: Arc<DataDir>,
     parent: Supervisor,
     registry: Registry,
-    /// As recorded with the replicas. Locked during a change, so that changes run one after another.
+    /// The newest incarnation seen, as recorded with the replicas. Locked during a change, so that changes run one
+    /// after another.
     seen_incarnation: tokio::sync::Mutex<u32>,
     logger: Logger,
 }
@@ -116,7 +117,7 @@ impl Partitions {
     /// Starts the recorded replicas. Blocks: it is called before anything runs.
     ///
     /// # Errors
-    /// The record cannot be read.
+    /// Fails if the record of replicas cannot be read.
     pub(crate) fn start_recorded(
         root: &Supervisor,
         context: PartitionContext,
@@ -150,7 +151,7 @@ impl Partitions {
     /// there were clusters. Blocks: it is called before anything runs.
     ///
     /// # Errors
-    /// It cannot be recorded.
+    /// Fails if the replica cannot be recorded.
     pub(crate) fn found(&self) -> Result<(), DataDirError> {
         let mut seen = self.0.seen_incarnation.try_lock().expect("nothing runs yet");
         if *seen >= ReplicaId::FIRST.incarnation() {
@@ -207,8 +208,8 @@ impl Partitions {
         self.follow_since(None, catalogue, true, me).await
     }
 
-    /// As [`Partitions::follow`]. `before` is the catalogue of the last call, if that succeeded. Unless
-    /// `is_current`, existing replicas keep their settings: an old catalogue may have a retention that was raised since.
+    /// Like [`Partitions::follow`]. `before` is the catalogue of the last call, if that succeeded. Unless `is_current`,
+    /// existing replicas keep their settings, because an old catalogue may have a retention that was raised since.
     async fn follow_since(
         &self,
         before: Option<&Catalogue>,
@@ -242,7 +243,8 @@ impl Partitions {
             }
         }
         let dropped = self.drop_replicas(unlisted, &placements).await;
-        // After dropping, which makes room on a full disk, and before a setting is recorded that older programs ignore.
+        // Raise the format after dropping replicas, which makes room on a full disk, and before recording a setting
+        // that older versions ignore.
         if catalogue.protocol >= CLEANUP_SINCE {
             self.0.data_dir.raise_format(FORMAT_VERSION)?;
             self.0.context.io_pool.journal().inspect(|journal| journal.allow());
@@ -317,7 +319,7 @@ impl Partitions {
             let Some((topic, partition)) = plan.place.clone() else { continue };
             let inner = Arc::clone(&self.0);
             let local = match plan.is_filled_here() || twins::has_twin(&plan, &names) {
-                // Without its files it must not start empty, nor on those of another replica.
+                // Check the files first: the replica must not start empty, nor on the files of another replica.
                 true => blocking(move || recover(&inner.parent, &inner.context, plan)).await,
                 false => start(&inner.parent, &inner.context, plan),
             };
@@ -377,7 +379,7 @@ impl Partitions {
             });
             let _claim = claim.transpose()?;
             at_once(&new, |plan| plan.prepare(&context))?;
-            // New settings may lower a retention.
+            // This may use the ballast, because new settings may lower a retention and so free space.
             let write = || data_dir.change_replicas(recorded.clone());
             context.space.using_ballast(Priority::Freeing, write).map_err(ReconcileError::from)
         })
@@ -419,7 +421,7 @@ impl Partitions {
         readers::end(local, None);
         context.groups.remove(local.plan.group);
         match parent.handle().remove(path).await {
-            // Unknown: an earlier attempt removed it, but its log was not closed in time.
+            // `Unknown` means that an earlier attempt removed the replica, but its log was not closed in time.
             Ok(()) | Err(TreeError::Unknown { .. }) => {}
             Err(error) => return Err(error.into()),
         }
@@ -438,7 +440,7 @@ impl Partitions {
             vec![("the registry of partitions", Arc::downgrade(&self.0) as _)];
         for (_, _, local) in self.0.registry.all() {
             let Some(started) = local.started() else { continue };
-            // Held by a thread that works on the log as well.
+            // A thread that works on the log holds the plan too.
             let plan = Arc::downgrade(&started.plan);
             traces.push(("the log's plan, or a thread of the pool", plan as _));
             let published = Arc::downgrade(started.handle.published());
@@ -491,7 +493,7 @@ fn at_once(
 
 /// For tests: the tree that replicas are started in, and where partitions are on disk.
 impl Partitions {
-    /// The tree.
+    /// Returns the supervision tree that replicas are started in.
     pub fn tree(&self) -> TreeHandle {
         self.0.parent.handle()
     }
@@ -502,7 +504,7 @@ impl Partitions {
         local.is_some_and(|local| local.started().is_some_and(|one| one.plan.is_at_rest()))
     }
 
-    /// Where the files of a partition are.
+    /// Returns the directory that holds a partition's files.
     pub fn directory(&self, topic: &str, partition: u32) -> Option<PathBuf> {
         let local = self.0.registry.local(topic, partition)?;
         Some(local.plan.directory(&self.0.context.settings))

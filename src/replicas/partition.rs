@@ -53,12 +53,12 @@ const ENTRY_BYTES_MAX: usize = 8 << 20;
 
 /// Approximate size of one message to a peer (unit: bytes).
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
-/// Messages with entries in flight to one peer, per group.
+/// The maximum number of messages with entries in flight to one peer, per group.
 const MESSAGES_IN_FLIGHT_MAX: usize = 16;
-/// Persisted entries that are kept in memory for peers, per group.
+/// The maximum size of the persisted entries that are kept in memory for peers, per group.
 const TAIL_BYTES_MAX: u64 = 2 << 20;
 
-/// What all replicas of a node are built from.
+/// The dependencies that all replicas of a node share.
 #[derive(Debug, Clone)]
 pub(crate) struct PartitionContext {
     pub settings: Arc<Settings>,
@@ -67,7 +67,7 @@ pub(crate) struct PartitionContext {
     pub clock: Arc<dyn Clock>,
     pub logger: Logger,
     pub instruments: Instruments,
-    /// Shard 0, which runs what the node has only once.
+    /// Shard 0, which runs the node's singleton components.
     pub shard: ActorThread,
     pub shards: Arc<Shards>,
     pub io_pool: Arc<IoPool>,
@@ -81,12 +81,12 @@ pub(crate) struct PartitionContext {
     pub leadership: Arc<Leadership>,
     pub post: Arc<dyn PeerPost>,
     pub plugins: Arc<Plugins>,
-    /// What connections to other nodes are secured with.
+    /// The TLS configuration for connections to other nodes.
     pub tls: Option<ClientTls>,
     pub seed: u64,
 }
 
-/// What a replica is started from.
+/// The description from which a replica is started.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PartitionPlan {
     pub group: GroupId,
@@ -95,12 +95,12 @@ pub(crate) struct PartitionPlan {
     pub me: ReplicaId,
     /// The group's first voters. Empty if the replica learns them from the group's log.
     pub founders: Vec<ReplicaId>,
-    /// What differs from the node's own settings.
+    /// The topic's settings, which override the node's own.
     pub settings: TopicSettings,
 }
 
 impl PartitionPlan {
-    /// Its name below its parent in the tree.
+    /// Returns the replica's name under its parent in the supervision tree.
     pub fn name(&self) -> String {
         match &self.place {
             Some((topic, partition)) => format!("{topic}/{partition}"),
@@ -108,7 +108,7 @@ impl PartitionPlan {
         }
     }
 
-    /// Where its files are.
+    /// Returns the directory that holds the replica's files.
     pub fn directory(&self, settings: &Settings) -> PathBuf {
         match &self.place {
             Some((topic, partition)) => {
@@ -119,8 +119,8 @@ impl PartitionPlan {
         }
     }
 
-    /// How much of the disk's reserve its records may use. The controller's log has the commands that free space, and
-    /// the coordinator of transactions must end those that hold retention back.
+    /// Returns how much of the disk's reserve the replica's records may use. The controller's log holds the commands
+    /// that free space, and the transaction coordinator must be able to end transactions that hold back retention.
     fn priority(&self) -> Priority {
         match (&self.place, self.settings.0.get(INTERNAL)) {
             (None, _) => Priority::Freeing,
@@ -129,7 +129,8 @@ impl PartitionPlan {
         }
     }
 
-    /// The controller's log never uses the journal: the cluster must go on while that hangs.
+    /// Returns the log's key in the journal. The controller's log never uses the journal, because the cluster must keep
+    /// working while the journal hangs.
     fn journal_key(&self) -> Option<LogKey> {
         self.place.as_ref().map(|_| LogKey::new(self.group, self.me))
     }
@@ -173,7 +174,7 @@ impl PartitionPlan {
         Ok(())
     }
 
-    /// Deletes its directory, after that is recorded. A mark that remains does no harm. Blocks.
+    /// Deletes the replica's directory, after its removal is recorded. A leftover mark does no harm. Blocks.
     pub fn remove_directory(&self, context: &PartitionContext) {
         let directory = self.directory(&context.settings);
         let _ = files::wipe(&*context.disk, &directory);
@@ -198,7 +199,7 @@ pub(crate) struct Partition {
     pub plan: Arc<LogPlan>,
     pub metrics: Arc<LogMetrics>,
     supervisor: Supervisor,
-    /// The topic's settings that it runs with. They can be newer than the recorded ones.
+    /// The topic settings that the replica runs with. They can be newer than the recorded ones.
     settings: Arc<Mutex<TopicSettings>>,
 }
 
@@ -313,7 +314,8 @@ impl Partition {
         Ok(())
     }
 
-    /// Sets what an append passes on its way to the log: plugins, the topic's rules, a table's index and size limits.
+    /// Configures the steps of an append on its way to the log: plugins, the topic's rules, a table's index and size
+    /// limits.
     fn configure_appends(
         &self,
         context: &PartitionContext,
@@ -395,7 +397,7 @@ pub(crate) fn log_options(log: &LogSettings) -> LogOptions {
     }
 }
 
-/// The largest frame, whatever the size of a segment is.
+/// Returns the maximum frame size, regardless of the segment size.
 pub(super) fn frame_bytes_max(log: &LogSettings) -> u64 {
     // A frame holds one request or many small ones. It may need a batch for each record, if
     // their timestamps are too far apart to share one.

@@ -1,4 +1,4 @@
-//! The plugins in the tree: an actor for each one of the settings, and one in each partition that uses any.
+//! Adds plugins to the supervision tree: one actor for each configured plugin, and one in each partition that uses any.
 
 use super::partition::{PartitionContext, PartitionPlan, admission, batch_limits};
 use crate::actors::plugins::{Chain, PluginQueue, Plugins, Program};
@@ -50,8 +50,8 @@ pub(crate) fn spawn(root: &Supervisor, settings: &Settings, logger: &Logger) -> 
     Arc::new(plugins)
 }
 
-/// Makes a partition's appends pass the plugins of its topic. When it first has any, adds their actor below its
-/// supervisor.
+/// Routes a partition's appends through the plugins of its topic. When the topic first gets plugins, adds their actor
+/// under the partition's supervisor.
 pub(crate) fn guard(
     partition: &PartitionHandle,
     parent: &Supervisor,

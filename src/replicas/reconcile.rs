@@ -10,19 +10,20 @@ use slog::{Logger, warn};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Pause before failed changes are tried again.
+/// The pause before failed changes are retried.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
-/// How long the controller may take to confirm the catalogue, before it is asked again.
+/// The timeout for the controller to confirm the catalogue, after which the request is repeated.
 const CONFIRM_MAX: Duration = Duration::from_secs(2);
 
-/// Puts the task below `root`.
+/// Spawns the task under `root`.
 pub(crate) fn spawn(
     root: &Supervisor,
     partitions: Partitions,
     control: Arc<dyn ControlApi>,
     logger: Logger,
 ) {
-    // Without it the node would serve deleted topics, and never start the replicas that the cluster counts on.
+    // The task is vital: without it the node would serve deleted topics, and never start the replicas that the cluster
+    // counts on.
     task::spawn(&root.vital(), "planter", move || {
         follow(partitions.clone(), Arc::clone(&control), logger.clone())
     });
@@ -52,8 +53,9 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
             None => Ok(()),
         };
         step.end(followed.is_ok());
-        // Also after a failure: one replica's trouble must not stop the retention of all others. But if the data
-        // directory cannot be written, the node may not have given a replica all of its new settings.
+        // Settings count as current even after a failure, because one replica's problem must not stop the retention of
+        // all others. But if the data directory cannot be written, a replica may not have received all of its new
+        // settings.
         let has_settings = !matches!(followed, Err(ReconcileError::Record(_)));
         if has_settings && std::mem::take(&mut is_confirmed) {
             history.note_current_settings();

@@ -15,7 +15,8 @@ pub(super) struct SettingsChange {
 }
 
 impl SettingsChange {
-    /// `None` if the replica was not started, or if it runs with these settings and is recorded with them.
+    /// Returns `None` if the replica was not started, or if it already runs with these settings and is recorded with
+    /// them.
     pub fn of(local: &LocalReplica, settings: TopicSettings) -> Option<Self> {
         let replica = local.started()?;
         let is_known = settings == local.plan.settings && replica.has_settings(&settings);
@@ -28,8 +29,9 @@ impl SettingsChange {
         Some(Self { replica: replica.clone(), plan })
     }
 
-    /// The part of the change that is safe without a record. A replica must not move records to the store before its
-    /// next start knows of that: it would tell readers that they are gone.
+    /// Returns the part of the change that is safe to apply without recording it. A replica must not move records to
+    /// the store unless its next start will know that it is tiered, or it would tell readers that those records are
+    /// gone.
     fn unrecorded_plan(&self) -> PartitionPlan {
         let mut plan = self.plan.clone();
         if !self.replica.is_tiered() {
@@ -71,7 +73,7 @@ impl Partitions {
             // There may be thousands, and the controller runs on this thread too.
             tokio::task::yield_now().await;
         }
-        // The registry has the recorded settings, so that the next call tries again after a failure.
+        // The registry holds only recorded settings, so that the next call retries after a failure.
         if is_recorded {
             self.0
                 .registry

@@ -30,7 +30,7 @@ struct Shared {
     has_recovered: AtomicBool,
 }
 
-/// A copy shares the topics that do not change.
+/// The replicas by topic and partition. Clones share the topics that do not change.
 type Table = BTreeMap<TopicName, Arc<BTreeMap<u32, Arc<LocalReplica>>>>;
 
 /// A replica and where it is: topic and partition.
@@ -47,7 +47,7 @@ pub(crate) struct LocalReplica {
 #[derive(Debug)]
 pub(crate) enum ReplicaSlot {
     Started(Partition),
-    /// It was not started: its path in the tree, and the reason.
+    /// The replica was not started. Holds its path in the supervision tree, and the reason.
     Absent(ActorPath, String),
 }
 
@@ -101,8 +101,8 @@ impl Registry {
         local.started().map(|started| started.handle.clone())
     }
 
-    /// As [`Registry::get`], for clients: an internal topic can only be read, and one that is being restored is hidden.
-    /// `read_only` is the reason why this node accepts no records at all.
+    /// Like [`Registry::get`], for clients: an internal topic is read-only, and a topic that is being restored is
+    /// hidden. `read_only` is the reason why this node accepts no records at all.
     pub fn get_for_clients(
         &self,
         topic: &str,
@@ -151,9 +151,9 @@ impl Registry {
         here.map(|(n, local)| (*n, Arc::clone(local))).collect()
     }
 
-    /// Adds all at once, because each call copies the list of topics.
+    /// Adds replicas. Pass them in one batch, because each call copies the list of topics.
     pub fn put(&self, started: Vec<RegistryEntry>) {
-        // Noted now: afterwards the new replicas would look like an unfinished start of the node.
+        // Update the flag now, because afterwards the new replicas would look like an unfinished startup of the node.
         self.has_recovered();
         self.insert(&started);
     }
@@ -199,7 +199,8 @@ impl Registry {
         });
     }
 
-    /// Whether the node's start is over: at some time since then, no replica was under way.
+    /// Whether the node's startup is complete, meaning that at some point no replica was still recovering or
+    /// restarting.
     pub fn has_recovered(&self) -> bool {
         let flag = &self.0.has_recovered;
         if !flag.load(Ordering::Relaxed) && !self.all().iter().any(|here| here.2.is_under_way()) {
@@ -212,7 +213,7 @@ impl Registry {
     pub(crate) async fn settled(&self) {
         let is_under_way = |(_, _, local): &RegistryEntry| local.is_under_way();
         loop {
-            // Wait for each replica, then look again: others may have restarted meanwhile.
+            // Wait for each replica, then check again, because others may have restarted meanwhile.
             let under_way: Vec<_> = self.all().into_iter().filter(is_under_way).collect();
             if under_way.is_empty() {
                 self.0.has_recovered.store(true, Ordering::Relaxed);

@@ -18,14 +18,14 @@ use duramen_supervision::{
 use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
 
-/// How often a shard's actor runs within `supervision.hang_after`. The watchdog seldom checks an actor that is idle,
-/// and this one may be the only actor on its thread.
+/// The number of times that a shard's actor runs within `supervision.hang_after`. The watchdog seldom checks an idle
+/// actor, and this may be the only actor on its thread.
 const RUNS_PER_HANG: u32 = 8;
 
 /// All shards. Code that runs on a shard must not hold this: a thread would keep itself alive.
 #[derive(Debug)]
 pub(crate) struct Shards {
-    /// Each with whether it has its actor.
+    /// The shards, each with a guard that adds its actor only once.
     all: Vec<(Arc<Shard>, Once)>,
     /// Supervises the actors of shards 1 and up; `None` if there is only shard 0.
     parent: Option<Supervisor>,
@@ -33,7 +33,7 @@ pub(crate) struct Shards {
     pub view: ShardView,
 }
 
-/// What can be seen of the shards. It keeps no thread alive.
+/// A read-only view of the shards, which keeps no thread alive.
 #[derive(Debug, Clone)]
 pub(crate) struct ShardView {
     pub pool: Arc<ShardPool>,
@@ -41,7 +41,7 @@ pub(crate) struct ShardView {
 }
 
 impl Shards {
-    /// Call it before `root` gets other children, so that the shards' actors stop last.
+    /// Creates the shards. Must be called before `root` gets other children, so that the shards' actors stop last.
     pub fn new(root: &Supervisor, settings: &Settings) -> Arc<Self> {
         let count = settings.node.shard_count();
         let shard = |number| (Shard::numbered(thread_name(number), number as u32), Once::new());
@@ -94,7 +94,7 @@ impl Shards {
 }
 
 impl ShardView {
-    /// The load of each shard, by number. Asks no actor.
+    /// Returns the load of each shard, by number. Sends no message to any actor.
     pub fn report(&self, partitions: &Registry) -> Vec<ShardReport> {
         let threads = self.threads.system_ids().into_iter();
         let report = |(thread, connections): (Option<u32>, ShardConnections)| {
@@ -117,8 +117,9 @@ fn thread_name(number: usize) -> String {
     if number < 10 { format!("duramen-shard-{number}") } else { format!("duramen-shard{number}") }
 }
 
-/// A topic's partitions take the shards in turn, and each topic begins one shard later than the one before. The
-/// node's own groups stay on shard 0 with the services that use them, and so does `log/0`, which every node has.
+/// Returns the shard of a replica. A topic's partitions are assigned round-robin, and each topic starts one shard later
+/// than the previous one. The node's internal groups stay on shard 0 with the services that use them, and so does
+/// `log/0`, which every node has.
 fn shard_of(plan: &PartitionPlan, count: usize) -> usize {
     let is_audit = plan.place.as_ref().is_some_and(|(topic, _)| topic.as_str() == AUDIT_TOPIC);
     let is_own = is_audit || plan.settings.0.contains_key(INTERNAL);

@@ -17,12 +17,12 @@ use futures_util::StreamExt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long questions are collected, so that one call to each node serves all partitions of a topic.
+/// The time for which requests are collected, so that one call to each node serves all partitions of a topic.
 const GATHER: Duration = Duration::from_millis(20);
-/// Topics that are asked about at a time.
+/// The maximum number of topics that are queried concurrently.
 const TOPICS_MAX: usize = 8;
 
-/// Puts the task below `root`.
+/// Spawns the task under `root`.
 pub(crate) fn spawn(
     root: &Supervisor,
     topics: NodeTopics,
@@ -34,7 +34,8 @@ pub(crate) fn spawn(
     });
 }
 
-/// What a replica reports to the others: below this offset it needs no replica to keep a tombstone.
+/// Returns the offset that a replica reports to the others: below it, the replica needs no other replica to keep a
+/// tombstone.
 pub(super) fn due_before(replica: &Partition) -> Offset {
     let retention = replica.plan.config().rules.tombstone_retention;
     let now = replica.plan.clock.wall();
@@ -46,7 +47,7 @@ async fn run(topics: NodeTopics, compaction: Arc<dyn CompactionApi>, history: Ar
     let mut catalogues = topics.control().watch();
     loop {
         catalogues.mark_unchanged();
-        // Before the catalogue is taken, which may become current at any moment.
+        // Read this before the catalogue, which may become current at any moment.
         let is_current = topics.is_current();
         let catalogue = catalogues.borrow().clone();
         let compacted = catalogue.topics.iter().filter(|(_, it)| it.settings.asks_compaction());
@@ -63,7 +64,7 @@ async fn run(topics: NodeTopics, compaction: Arc<dyn CompactionApi>, history: Ar
     }
 }
 
-/// Answers the replicas of a topic that have asked.
+/// Responds to the replicas of a topic that have requested an expiry limit.
 async fn answer(
     topics: &NodeTopics,
     compaction: &dyn CompactionApi,
@@ -75,7 +76,7 @@ async fn answer(
         let placement = topic.partitions.get(number as usize);
         let (Some(placement), Some(started)) = (placement, local.started()) else { continue };
         let replicas: Vec<_> = placement.replicas.iter().map(|replica| replica.id).collect();
-        // Else it belongs to an earlier topic of this name, or has left.
+        // Otherwise the replica belongs to an earlier topic of this name, or has left.
         if replicas.contains(&local.plan.me) {
             let history = started.handle.published().history();
             let state = history.state();
@@ -95,12 +96,12 @@ async fn answer(
         let first = reports.partition_point(|one| one.partition < number);
         let same = reports[first..].iter().take_while(|one| one.partition == number);
         let limit = limit(catalogue, same.filter(|one| one.node != replica.plan.me.node().0));
-        // A log that is down asks again.
+        // A log that is down repeats its request.
         replica.handle.published().history().tell(Event::ExpiryAllowed(limit, replicas));
     }
 }
 
-/// What the strictest of the other replicas allows. One that does not say allows nothing.
+/// Returns the strictest limit of the other replicas. A replica that reports nothing allows no expiry.
 fn limit<'r>(
     catalogue: &Catalogue,
     others: impl Iterator<Item = &'r pb::ReplicaCompaction>,

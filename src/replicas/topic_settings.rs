@@ -18,18 +18,18 @@ fn declaration(name: &str) -> Option<&'static Field> {
     fields::find(&format!("log.{name}")).filter(|_| topic_setting_names().contains(&name))
 }
 
-/// A client's value as the catalogue stores it: unchanged if possible, else in the node's own spelling. Empty
-/// values and unknown names are left to the catalogue.
+/// Converts a client's value to the form that the catalogue stores: unchanged if possible, and otherwise in the node's
+/// own spelling. Empty values and unknown names are left for the catalogue to handle.
 ///
 /// # Errors
-/// The value is not of the setting's type or not within its limits; the text says which values are.
+/// Fails if the value is not of the setting's type or not within its limits. The message says which values are allowed.
 pub(crate) fn to_store(name: &str, value: &str) -> Result<String, String> {
     let local = LOCAL_RENAMED.iter().find(|(kafka, _)| *kafka == name).map(|(_, ours)| *ours);
     let local = local.or((name == REMOTE_STORAGE).then_some(LOCAL_RETENTION));
     if let Some(ours) = renamed(name).or(local.filter(|_| !value.is_empty())) {
         return Err(format!("{name} is Kafka's name: set {ours}, with a unit"));
     }
-    // The local limits are written as the limits for all records are.
+    // The local limits have the same syntax as the overall limits.
     for (local, all) in
         [(LOCAL_RETENTION, "retention_age"), (LOCAL_RETENTION_BYTES, "retention_bytes")]
     {
@@ -56,10 +56,10 @@ pub(crate) fn to_store(name: &str, value: &str) -> Result<String, String> {
     })
 }
 
-/// As [`to_store`], on a node without an object store.
+/// Like [`to_store`], on a node without an object store.
 ///
 /// # Errors
-/// As there, and for the settings of tiering.
+/// Fails in the same cases as `to_store`, and for tiering settings.
 pub(crate) fn without_store(name: &str, value: &str) -> Result<String, String> {
     if [LOCAL_RETENTION, LOCAL_RETENTION_BYTES].contains(&name) && !value.is_empty() {
         return Err(format!("{name}: {NO_STORE}"));

@@ -35,7 +35,7 @@ impl NodeTopics {
         &*self.groups.view.control
     }
 
-    /// For calls to another node.
+    /// Returns a client for calls to another node.
     pub(crate) fn other<'l>(&self, node: NodeId, links: &'l NodeLinks) -> OtherNode<'l> {
         let cluster_id = self.control().catalogue().cluster_id.clone();
         OtherNode { links, address: self.address_of(node), cluster_id }
@@ -66,14 +66,14 @@ impl NodeTopics {
 
     fn elsewhere(&self, topic: &str, partition: u32) -> Result<Elsewhere, TopicError> {
         let name = TopicName::new(topic)?;
-        // Before the catalogue is taken, which may become current at any moment.
+        // Read this before the catalogue, which may become current at any moment.
         let is_current = self.is_current();
         let catalogue = self.control().catalogue();
         let Some(known) = catalogue.topics.get(&name) else {
             if !is_current {
                 return Err(TopicError::NotKnownYet { topic: topic.into() });
             }
-            // The client may have no permission to see them.
+            // The client may have no permission to see the names of other topics.
             let is_open = self.groups.view.gate.is_open();
             let names = catalogue.topics.keys().map(TopicName::as_str).filter(|_| is_open);
             return Err(TopicError::unknown_topic(topic, names));
@@ -238,7 +238,7 @@ impl TopicsApi for NodeTopics {
 
     fn absent_for(&self, node: NodeId) -> Option<Duration> {
         let since = match self.groups.view.presence.of(node) {
-            // Only the connection to it is lost.
+            // The node is alive, and only the connection to it is lost.
             Some(present) if present.seen == Seen::Alive => return Some(Duration::ZERO),
             Some(present) => present.since,
             // Not heard of since this node started.
