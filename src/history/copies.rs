@@ -1,5 +1,5 @@
-//! When a follower copies the cold files that its leader's snapshot names. The raft actor drops the snapshot until all
-//! of them are here, and the leader sends it again and again.
+//! Decides when a follower copies the cold files that its leader's snapshot names. The raft actor drops the snapshot
+//! until all of them are here, and the leader keeps resending it.
 
 use super::{Command, Facts, History, Trouble};
 use crate::log::cold::ColdList;
@@ -21,7 +21,7 @@ pub struct ColdSource {
 }
 
 impl ColdSource {
-    /// In place of a position: asks the sender to check the file.
+    /// A sentinel for the read position, which asks the sender to check the file.
     pub const ARRIVED_DAMAGED: u64 = u64::MAX;
 }
 
@@ -36,7 +36,7 @@ pub enum CopyOutcome {
     /// All these files are here, and synced.
     Copied(Arc<ColdSource>),
     Cancelled,
-    /// Why the other node did not send a part.
+    /// The other node did not send a part, for the given reason.
     Unsent(String),
     Failed(Trouble),
 }
@@ -45,7 +45,7 @@ pub enum CopyOutcome {
 pub(super) struct Wanted {
     source: Arc<ColdSource>,
     pub is_copied: bool,
-    /// When a snapshot named the files last.
+    /// The last time that a snapshot named the files.
     offered_at: Duration,
 }
 
@@ -73,7 +73,7 @@ impl History {
             false => self.want(wanted, out),
         }
         self.wants_reminder = true;
-        // A cancelled pass or copy ends soon. The next snapshot starts this copy then.
+        // A cancelled compaction run or copy finishes soon. The next snapshot then starts this copy.
         if is_copied || self.is_copying || self.pass.is_some() || facts.now < self.retry_at {
             return;
         }
@@ -84,7 +84,7 @@ impl History {
         out.push(Command::Copy(source));
     }
 
-    /// Ends all work for the list of cold files that is about to be replaced.
+    /// Cancels all work on the list of cold files, which is about to be replaced.
     pub(super) fn want(&mut self, wanted: Option<Wanted>, out: &mut Vec<Command>) {
         self.wanted = wanted;
         self.cancel_pass(out);
@@ -109,8 +109,8 @@ impl History {
         }
     }
 
-    /// Gives up the copies for a snapshot that is no longer sent, as when another leader has the entries. Returns
-    /// whether they are to be removed.
+    /// Abandons the copies for a snapshot that is no longer being sent, for example because a new leader has the
+    /// entries. Returns whether the copies should be removed.
     pub(super) fn forget_stale_copies(&mut self, now: Duration) -> bool {
         let is_quiet = !self.is_copying && self.pass.is_none();
         let is_stale = |it: &mut Wanted| now.saturating_sub(it.offered_at) >= OFFER_PATIENCE;

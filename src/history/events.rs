@@ -1,4 +1,4 @@
-//! What the state machine is told, and what it asks for.
+//! The inputs and outputs of the state machine: events, facts and commands.
 
 use super::{ColdSource, CopyOutcome, ExpiryLimit, Housekept, PassOutcome, Policy};
 use crate::log::cold::ColdList;
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 #[derive(Debug)]
 pub enum Event {
-    /// The log is open. `floor`: a tiered replica had no record below it when it became tiered.
+    /// The log is open. `floor` is the offset below which a tiered replica had no records when it became tiered.
     Opened {
         floor: Option<Offset>,
     },
@@ -21,7 +21,7 @@ pub enum Event {
         policy: Policy,
         /// `None` if the topic is not tiered.
         tier: Option<TierSettings>,
-        /// Whether a pass would now keep or remove other records than before.
+        /// Whether compaction would now keep or remove different records than before.
         has_new_rules: bool,
     },
     /// The replica became tiered while its log was open. `floor`: see [`Event::Opened`].
@@ -36,32 +36,33 @@ pub enum Event {
     CopyEnded(CopyOutcome),
     /// The log is about to be reset to a snapshot.
     Resetting,
-    /// It was, and the snapshot's cold files are listed.
+    /// The log has been reset, and the snapshot's cold files are listed.
     Reset,
     /// A reader cannot serve a cold file. The reason names it.
     ColdFileDamaged(String),
     /// The catalogue lists these replicas.
     ReplicasAre(Vec<ReplicaId>),
-    /// The answer to [`Command::AskReplicas`], and who was asked: [`Event::ReplicasAre`] may have been lost.
+    /// The response to [`Command::AskReplicas`], with the replicas that were queried, because [`Event::ReplicasAre`]
+    /// may have been lost.
     ExpiryAllowed(ExpiryLimit, Vec<ReplicaId>),
-    /// The time of [`Command::LookIn`] has come.
+    /// The timer set by [`Command::LookIn`] has expired.
     Look,
-    /// The answer to [`Command::AwaitTurn`].
+    /// The response to [`Command::AwaitTurn`].
     StoreTurn {
         may_upload: bool,
     },
-    /// The answer to [`Command::Store`].
+    /// The response to [`Command::Store`].
     Store(StoreAnswer),
     /// A reader found no object for its offset.
     ObjectUnlisted,
-    /// A part of an object was fetched for a reader, or why not.
+    /// A part of an object was fetched for a reader. Holds the error if the fetch failed.
     ObjectLoaded(Option<String>),
-    /// A reader found the records at this offset whole, or why not.
+    /// A reader has checked the records at this offset. Holds a description of the damage, if any.
     ObjectRead(Offset, Option<String>),
 }
 
 impl Event {
-    /// Its name in taps.
+    /// Returns the event's name in taps.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Opened { .. } => "Opened",
@@ -89,53 +90,53 @@ impl Event {
 
 #[derive(Debug)]
 pub enum Command {
-    /// Start a housekeeping.
+    /// Start a housekeeping run.
     Housekeep,
     /// Ask the other replicas which tombstones may expire.
     AskReplicas,
-    /// Queue a pass. No transaction before `until` is open; no tombstone from `kept_from` on expires.
+    /// Queue a compaction run. No transaction before `until` is open, and no tombstone from `kept_from` on expires.
     Pass {
         until: Offset,
         kept_from: Offset,
     },
     Copy(Arc<ColdSource>),
-    /// End the pass or the copy. [`Event::PassEnded`] or [`Event::CopyEnded`] still follows.
+    /// Cancel the compaction run or the copy. [`Event::PassEnded`] or [`Event::CopyEnded`] still follows.
     Cancel,
     /// Send [`Event::Look`] after this time at the latest.
     LookIn(Duration),
-    /// Wait until the node has room for this replica's requests to the store.
+    /// Wait for a permit for this replica's requests to the store.
     AwaitTurn {
         may_upload: bool,
     },
     Store(StoreRequest),
-    /// Give that room back.
+    /// Release the permit.
     EndTurn,
-    /// Readers that wait for the store, or at the partition's start, should look again.
+    /// Wake the readers that wait for the store, or at the partition's start.
     WakeReaders,
     /// Write a line to the node's log.
     Note(Note),
 }
 
-/// What others own, at the time of an event.
+/// The external state at the time of an event.
 #[derive(Clone, Copy)]
 pub struct Facts<'f> {
-    /// By the node's clock, monotonic.
+    /// The node's monotonic time.
     pub now: Duration,
     pub wall: Timestamp,
-    /// Real time, which paces the requests to the store also where a test holds the node's clock.
+    /// Real time, which paces requests to the store even if a test has stopped the node's clock.
     pub instant: Instant,
-    /// A backup reads. Meanwhile no record is removed or compacted, or a key could lose its old value before the
-    /// backup's end, and have its new one after it.
+    /// A backup is reading. Meanwhile no record is removed or compacted. Otherwise a key could lose its old value
+    /// before the backup's end offset, while its new value lies after it.
     pub is_held: bool,
-    /// Of the other nodes, for reasons.
+    /// The names of the other nodes, for status messages.
     pub names: &'f Names,
-    /// The node may write cold files, and has caught up with the catalogue. Before, a replica may run with settings
-    /// that were replaced.
+    /// The node may write cold files, and has caught up with the catalogue. Until then, a replica may be running with
+    /// outdated settings.
     pub is_current: bool,
     /// The replica has got confirmed settings since the node started or was last cut off. Otherwise the
     /// cluster may have raised the retention, or turned compaction on or off.
     pub has_current_settings: bool,
-    /// How often clients have asked for a pass.
+    /// The number of times that clients have requested compaction.
     pub requests: u64,
     /// The log has too many aborted transactions.
     pub wants_purge: bool,
@@ -173,7 +174,7 @@ impl LocalRecords for Local {
     }
 }
 
-/// A failure of a pass or a copy, as the status shows it.
+/// A failure of a compaction run or a copy, as the status shows it.
 #[derive(Debug, Clone)]
 pub struct Trouble {
     pub(super) state: CompactionState,
@@ -186,7 +187,7 @@ impl Trouble {
         Self { state: CompactionState::Failed, reason }
     }
 
-    /// `what` has failed: "the pass".
+    /// Describes a failure. `what` names the operation that failed, such as "the pass".
     pub fn of(what: &str, error: &LogError) -> Self {
         let cause = with_causes(error);
         let (state, reason) = match error {
@@ -203,7 +204,7 @@ impl Trouble {
     }
 }
 
-/// The reason for a damaged file, with what to do about it.
+/// Appends repair advice to the description of a damaged file.
 pub(super) fn with_repair(damage: &str) -> String {
     format!(
         "{damage}; the damaged records are not served, and `duramen partition repair` replaces a \

@@ -1,22 +1,24 @@
-//! Which tombstones the other replicas let expire. A reader may begin at one replica and go on at another, so a
-//! tombstone stays until `delete.retention.ms` after every replica has removed the records that it deletes.
+//! Tracks which tombstones the other replicas allow to expire. A reader may start at one replica and continue at
+//! another, so a tombstone stays until `delete.retention.ms` after every replica has removed the records that it
+//! deletes.
 //!
-//! A replica asks when its own tombstones are old enough. A task of the node answers, from the others' reports.
+//! A replica makes a request when its own tombstones are old enough. A task of the node responds, based on the other
+//! replicas' reports.
 
 use duramen_model::{Offset, ReplicaId};
 use std::time::Duration;
 
-/// How long a replica waits for its answer. Then it goes on, and keeps all tombstones.
+/// The timeout for the response. After it, the replica continues and keeps all tombstones.
 const ANSWER_WAIT: Duration = Duration::from_secs(5);
-/// An older answer is not used.
+/// The maximum age of a response that is still used.
 const ANSWER_AGE_MAX: Duration = Duration::from_secs(30);
 
-/// What the other replicas allow.
+/// The limit that the other replicas place on tombstone expiry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExpiryLimit {
     /// No tombstone from this offset on expires.
     pub kept_from: Offset,
-    /// Why, for people: what follows "tombstones stay because".
+    /// The human-readable reason, which completes "tombstones stay because".
     pub reason: String,
 }
 
@@ -27,18 +29,18 @@ impl ExpiryLimit {
     }
 }
 
-/// The question of one replica, and its answer. Times are monotonic.
+/// One replica's request for an expiry limit, and the response. Times are monotonic.
 #[derive(Debug, Clone, Default)]
 pub struct Expiry {
     asked_at: Option<Duration>,
     answer: Option<(ExpiryLimit, Duration)>,
     replicas: Vec<ReplicaId>,
-    /// When a replica was last seen to leave the partition. Until then it may have served deleted keys.
+    /// The last time that a replica was seen to leave the partition. Until then it may have served deleted keys.
     left_at: Option<Duration>,
 }
 
 impl Expiry {
-    /// Whether the replica waits for an answer.
+    /// Whether the replica is waiting for a response.
     pub fn is_asked(&self) -> bool {
         self.asked_at.is_some()
     }
@@ -60,12 +62,12 @@ impl Expiry {
         self.replicas = replicas;
     }
 
-    /// The next [`Expiry::take`] asks again.
+    /// Discards the response, so that the next [`Expiry::take`] makes a new request.
     pub(super) fn forget_answer(&mut self) {
         self.answer = None;
     }
 
-    /// Takes the answer, which serves one decision. `None`: the question is open.
+    /// Takes the response, which is valid for one decision. Returns `None` while the request is pending.
     pub(super) fn take(&mut self, retention: Duration, now: Duration) -> Option<ExpiryLimit> {
         let age = |since: Duration| now.saturating_sub(since);
         if self.left_at.is_some_and(|at| age(at) < retention) {

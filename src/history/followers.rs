@@ -1,13 +1,14 @@
-//! How far a leader's followers are. What one of them lacks stays in the log, so that it needs no cold files.
+//! Tracks the progress of a leader's followers. Records that a follower lacks stay in the log, so that it does not need
+//! to copy cold files.
 
 use duramen_api::partition::ReplicaProgress;
 use duramen_model::{NodeId, RaftIndex, ReplicaId};
 use std::time::Duration;
 
-/// For how long after its last answer a follower holds passes back.
+/// The time after its last response for which a follower holds back compaction.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Those that have answered this leader.
+/// The followers that have responded to this leader.
 #[derive(Debug, Clone, Default)]
 pub struct Followers(Vec<Follower>);
 
@@ -20,7 +21,8 @@ struct Follower {
 }
 
 impl Followers {
-    /// Notes the progress of the other replicas, and whether each has a connection. It is empty unless this one leads.
+    /// Records the progress of the other replicas, and whether each is connected. `others` is empty unless this replica
+    /// leads.
     pub fn are(
         &mut self,
         others: &mut dyn Iterator<Item = (&ReplicaProgress, bool)>,
@@ -28,7 +30,7 @@ impl Followers {
     ) {
         let before = std::mem::take(&mut self.0);
         for (&ReplicaProgress { replica, matched, is_active, .. }, is_connected) in others {
-            // `is_active` is reset at every election timeout, also for a follower that answers.
+            // `is_active` is reset at every election timeout, even for a follower that responds.
             let earlier = before.iter().find(|known| known.replica == replica);
             let answered_at = if is_active { Some(now) } else { earlier.map(|it| it.answered_at) };
             let follower = |answered_at| Follower { replica, matched, answered_at, is_connected };
@@ -36,8 +38,8 @@ impl Followers {
         }
     }
 
-    /// The one that is furthest behind, and its last entry. A client's request does not wait for one without a
-    /// connection.
+    /// Returns the follower that is furthest behind, and its last entry. A compaction that a client has requested does
+    /// not wait for disconnected followers.
     pub(super) fn last(&self, is_requested: bool, now: Duration) -> Option<(NodeId, RaftIndex)> {
         let counts = |follower: &&Follower| {
             now.saturating_sub(follower.answered_at) < PATIENCE

@@ -1,9 +1,10 @@
-//! Decides what becomes of a replica's old records: passes, copies of a leader's cold files, uploads to the store,
-//! deletions there, and how they all wait for backups. Pure: events in, commands out.
+//! Decides what happens to a replica's old records: compaction runs, copies of a leader's cold files, uploads to the
+//! store, deletions there, and how all of these wait for backups. It is a pure state machine that turns events into
+//! commands. Start reading at `History::step`.
 //!
-//! The log actor runs it (`runner/`), because its commands need one order with the log's appends and resets. After each
-//! event the actor publishes a copy, from which readers and reports answer. The part that decides about the store is in
-//! [`crate::tiering`].
+//! The log actor runs it (`runner/`), because its commands must be ordered with the log's appends and resets. After
+//! each event the actor publishes a copy of the state, which readers and reports use. The decisions about the store are
+//! in [`crate::tiering`].
 
 mod copies;
 mod events;
@@ -28,17 +29,18 @@ use duramen_metadata::injected;
 use passes::{Measuring, PassState, Request};
 use std::time::Duration;
 
-/// How long after a failure no pass or copy starts by itself.
+/// The delay after a failure before a compaction run or copy starts automatically.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 
-/// What a topic's settings say about passes.
+/// The topic's settings that concern compaction.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Policy {
-    /// Whether all closed segments become cold files. Else there is a pass only for too many aborted transactions.
+    /// Whether all closed segments become cold files. Otherwise compaction runs only if there are too many aborted
+    /// transactions.
     pub has_passes: bool,
-    /// How long tombstones stay; `None` unless the topic is compacted by key.
+    /// The retention time of tombstones, or `None` unless the topic is compacted by key.
     pub tombstone_retention: Option<Duration>,
-    /// Whether time alone may soon make a pass due.
+    /// Whether the passage of time alone may soon make a compaction run due.
     pub has_short_times: bool,
 }
 
@@ -46,25 +48,27 @@ pub struct Policy {
 #[derive(Debug, Clone, Default)]
 pub struct History {
     policy: Policy,
-    /// Without what the list of cold files says.
+    /// The compaction status, without the fields that come from the list of cold files.
     status: CompactionStatus,
-    /// Set while a housekeeping measures the backlog, and the result will still hold.
+    /// Set while housekeeping measures the backlog, as long as the result will still be valid.
     measuring: Option<Measuring>,
     pass: Option<PassState>,
     request: Request,
-    /// How many of the clients' requests for a pass have been taken up.
+    /// The number of client requests for compaction that have been accepted.
     requests_taken: u64,
-    /// The leader's files that are wanted here. Meanwhile the own list stays as it is: it may name some of them.
+    /// The leader's files that this replica needs. Meanwhile its own list stays unchanged, because it may name some of
+    /// them.
     wanted: Option<Wanted>,
     is_copying: bool,
-    /// After a failure: when to try again.
+    /// The earliest time to retry after a failure.
     retry_at: Duration,
-    /// After a pass that changed nothing: when the next may start. Else one would follow another without end.
+    /// The earliest start of the next compaction run after one that changed nothing. Without this pause, such runs
+    /// would repeat endlessly.
     pause_until: Duration,
-    /// What a reader found wrong with a cold file. It names the file.
+    /// The damage that a reader found in a cold file. The text names the file.
     damage: Option<String>,
     wants_reminder: bool,
-    /// The last housekeeping left the limits of retention aside: see [`Facts::has_current_settings`].
+    /// The last housekeeping run did not apply the retention limits: see [`Facts::has_current_settings`].
     awaits_settings: bool,
     expiry: Expiry,
     tier: Option<TierState>,
@@ -75,7 +79,7 @@ impl History {
         Self { policy, tier, ..Self::default() }
     }
 
-    /// The state for a new generation of the log actor. No work of an earlier one goes on.
+    /// Returns the state for a new incarnation of the log actor. No work of an earlier incarnation continues.
     pub fn restarted(&self) -> Self {
         Self {
             status: self.status.clone(),
@@ -184,7 +188,7 @@ impl History {
         (self.status.state, self.status.reason) = (state, reason.into());
     }
 
-    /// Reports a failure, which has changed nothing, and puts off the next attempt.
+    /// Reports a failure, which has changed nothing, and delays the next attempt.
     fn failed(&mut self, Trouble { state, reason }: Trouble, now: Duration) {
         (self.retry_at, self.wants_reminder) = (now + RETRY_AFTER, true);
         self.enter(state, reason);
@@ -194,7 +198,7 @@ impl History {
         self.policy
     }
 
-    /// What the replica knows of its objects; `None` if its topic is not tiered.
+    /// Returns the replica's tiering state, or `None` if its topic is not tiered.
     pub fn tier(&self) -> Option<&TierState> {
         self.tier.as_ref()
     }
@@ -203,7 +207,7 @@ impl History {
         &self.expiry
     }
 
-    /// Whether housekeeping should come in every round, also without writes.
+    /// Whether housekeeping should run in every round, even without writes.
     pub fn wants_reminder(&self) -> bool {
         self.wants_reminder
     }
@@ -218,7 +222,8 @@ impl History {
         self.damage.as_deref() == Some(reason)
     }
 
-    /// `None` if the replica has no cold files, makes none and copies none. `requests`: see [`Facts::requests`].
+    /// Returns the compaction status, or `None` if the replica neither has, creates nor copies cold files. For
+    /// `requests`, see [`Facts::requests`].
     pub fn status(&self, list: Option<&ColdList>, requests: u64) -> Option<CompactionStatus> {
         let is_in_use = self.policy.has_passes || list.is_some_and(|list| !list.is_empty());
         if !is_in_use && matches!(self.status.state, CompactionState::Clean | CompactionState::Off)
@@ -230,7 +235,7 @@ impl History {
         if status.reason.is_empty() {
             status.reason = "the replica has not looked at its segments yet".into();
         }
-        // Also an empty list has the counters, which must not fall.
+        // Even an empty list carries the counters, which must not decrease.
         let Some(list) = list else { return Some(status) };
         let is_listed = |damage: &&String| list.files.iter().any(|it| damage.contains(&it.name()));
         if let Some(damage) = self.damage.as_ref().filter(is_listed) {

@@ -1,4 +1,4 @@
-//! What a housekeeping may remove, whether a replica needs a pass, and why it gets none.
+//! Decides what housekeeping may remove and whether a replica needs compaction, and records why compaction is waiting.
 
 use super::{Command, ExpiryLimit, Facts, Followers, History, Trouble};
 use crate::log::compact::{Backlog, Verdict, Wait};
@@ -7,13 +7,13 @@ use duramen_api::compaction::CompactionState as State;
 use duramen_model::{NodeId, Offset, RaftIndex};
 use std::time::Duration;
 
-/// The pause after a pass that changed nothing.
+/// The pause after a compaction run that changed nothing.
 const PAUSE: Duration = Duration::from_secs(10);
 /// The pause after the compactor has rejected a pass. It is short, because another try costs little, and because copies
 /// of cold files wait for it too.
 const RETRY_AFTER_REJECTION: Duration = Duration::from_secs(2);
 
-/// What the open log does at a housekeeping, in this order.
+/// The steps of one housekeeping run, which the open log executes in this order.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Housekeeping {
     /// Remove all cold files that are not listed.
@@ -25,22 +25,23 @@ pub struct Housekeeping {
     pub measure: Option<Measure>,
 }
 
-/// What limits the removal of old records.
+/// The constraints on the removal of old records.
 #[derive(Debug, Clone, Copy)]
 pub struct Removal {
     /// The list of cold files must stay as it is.
     pub keeps_list: bool,
-    /// Retention would leave a gap behind the files that a pass writes. It also removes no cold file meanwhile, or
-    /// the pass of a busy topic might never end. A queued pass counts too: it may begin during the housekeeping.
+    /// A compaction run is queued or active. Retention would then leave a gap behind the files that the run writes. It
+    /// also removes no cold file meanwhile, or the run of a busy topic might never finish. A queued run counts because
+    /// it may begin during housekeeping.
     pub is_passing: bool,
-    /// Whether records go for their age or for the partition's size. Those that a client has deleted, or that a service
-    /// has released, go in any case.
+    /// Whether records are removed because of their age or the partition's size. Records that a client has deleted, or
+    /// that a service has released, are removed in any case.
     pub applies_limits: bool,
     /// In a tiered replica: the store is known to have the records below this offset.
     pub granted: Option<Offset>,
 }
 
-/// How the backlog is measured.
+/// The parameters for measuring the compaction backlog.
 #[derive(Debug, Clone, Copy)]
 pub struct Measure {
     /// No tombstone from this offset on expires.
@@ -49,16 +50,16 @@ pub struct Measure {
     pub follower: Option<(NodeId, RaftIndex)>,
 }
 
-/// What a housekeeping has found.
+/// The result of a housekeeping run.
 #[derive(Debug, Default)]
 pub struct Housekept {
-    /// It removed nothing, because a backup reads.
+    /// Nothing was removed, because a backup is reading.
     pub is_held: bool,
     /// In a tiered replica: local retention would remove the records below this offset.
     pub wanted: Option<Offset>,
-    /// Where the log ended when the open segment was closed for a request.
+    /// The log's end offset when the open segment was closed for a request.
     pub closed_at: Option<Offset>,
-    /// `None` if the replica needs no pass at all.
+    /// The measured backlog, or `None` if the replica needs no compaction at all.
     pub measured: Option<Box<Measured>>,
     pub trouble: Option<Trouble>,
 }
@@ -80,7 +81,7 @@ pub enum PassOutcome {
         took: Duration,
         has_changed: bool,
     },
-    /// It was cancelled, a backup began, or the list had changed.
+    /// The run was cancelled, a backup began, or the list of cold files had changed.
     Abandoned {
         has_changed: bool,
     },
@@ -94,33 +95,33 @@ pub enum PassOutcome {
 #[derive(Debug, Clone)]
 pub(super) struct Measuring {
     kept_from: Offset,
-    /// Why tombstones stay that are old enough here.
+    /// The reason why tombstones stay even though they are old enough on this replica.
     held: Option<String>,
 }
 
-/// A pass that is queued or runs.
+/// A compaction run that is queued or active.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PassState {
-    /// Whether it is the one that a client asked for.
+    /// Whether a client requested this run.
     is_requested: bool,
     pub is_cancelled: bool,
 }
 
-/// A client's request for a pass.
+/// The state of a client's request for compaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Request {
     #[default]
     None,
     /// The open segment is not closed yet.
     New,
-    /// It was closed at this offset.
+    /// The open segment was closed at this offset.
     Upto(Offset),
-    /// Its pass has ended. The next housekeeping releases the log.
+    /// The compaction run has finished. The next housekeeping run releases the log.
     Passed,
 }
 
 impl History {
-    /// Plans a housekeeping. [`Event::Housekept`](super::Event::Housekept) comes before the next one.
+    /// Plans a housekeeping run. [`Event::Housekept`](super::Event::Housekept) arrives before the next call.
     pub fn housekeeping(
         &mut self,
         followers: &Followers,
@@ -147,12 +148,12 @@ impl History {
         (plan, commands)
     }
 
-    /// Whether the file that a pass has written may be listed.
+    /// Whether the file that a compaction run has written may be listed.
     pub fn may_list(&self) -> bool {
         self.pass.is_some_and(|pass| !pass.is_cancelled)
     }
 
-    /// Cancels the pass, and discards the measurement that could lead to one.
+    /// Cancels the compaction run, and discards any measurement that could lead to one.
     pub(super) fn cancel_pass(&mut self, out: &mut Vec<Command>) {
         self.measuring = None;
         if let Some(pass) = self.pass.as_mut().filter(|pass| !pass.is_cancelled) {
@@ -161,7 +162,7 @@ impl History {
         }
     }
 
-    /// Whether a requested pass is neither queued nor running.
+    /// Whether a requested compaction run is neither queued nor active.
     pub fn has_waiting_request(&self, requests: u64) -> bool {
         self.is_requested(requests) && !matches!(self.status.state, State::Queued | State::Running)
     }
@@ -174,13 +175,13 @@ impl History {
         self.pass.is_some() || self.wanted.is_some() || self.is_copying
     }
 
-    /// A request that comes during a pass gets a pass of its own.
+    /// Accepts new client requests. A request that arrives during a compaction run gets a run of its own.
     fn take_request(&mut self, requests: u64) {
         if requests > self.requests_taken {
             (self.request, self.requests_taken) = (Request::New, requests);
             self.expiry.forget_answer();
         } else if self.request == Request::Passed && self.status.state.is_trouble() {
-            // Its pass has failed. The status says so, and stays.
+            // The requested run has failed. The status keeps showing the failure.
             self.request = Request::None;
         }
     }
@@ -195,12 +196,12 @@ impl History {
             return None;
         }
         let Some(measuring) = self.tombstones_kept(facts, out) else {
-            // The answer starts another housekeeping.
+            // The response triggers another housekeeping run.
             self.wants_reminder = true;
             return None;
         };
         if !(self.policy.has_passes || facts.wants_purge) {
-            // Compaction may have been turned off after a client requested a pass.
+            // Compaction may have been turned off after a client requested it.
             self.request = Request::None;
             self.wait(not_compacted(), measuring.held);
             return None;
@@ -214,7 +215,7 @@ impl History {
         Some(Measure { kept_from: self.measuring.insert(measuring).kept_from, follower })
     }
 
-    /// `None` while the other replicas are asked.
+    /// Determines which tombstones must be kept. Returns `None` while waiting for the other replicas.
     fn tombstones_kept(&mut self, facts: &Facts<'_>, out: &mut Vec<Command>) -> Option<Measuring> {
         let due = |retention| Some((retention, facts.cold.oldest_due(retention, facts.wall)?));
         let Some((retention, due)) = self.policy.tombstone_retention.and_then(due) else {
@@ -256,7 +257,8 @@ impl History {
         }
     }
 
-    /// The offset up to which a pass is due, and whether it is the one that a client asked for; or why there is none.
+    /// Returns the offset up to which compaction is due and whether a client requested it, or the reason why it is not
+    /// due.
     fn decide(
         &mut self,
         it: &Measured,
@@ -297,7 +299,7 @@ impl History {
         })
     }
 
-    /// Notes why there is no pass, and why tombstones stay if other replicas hold them back.
+    /// Records why compaction is waiting, and why tombstones stay if other replicas hold them back.
     fn wait(&mut self, (state, reason): (State, String), held: Option<String>) {
         let is_soon = matches!(state, State::Follower | State::Transaction | State::Queued);
         self.wants_reminder = is_soon || self.policy.has_short_times;
@@ -313,7 +315,7 @@ impl History {
         self.end_request();
     }
 
-    /// Housekeeping was put off, so it comes again without new writes.
+    /// Records that a backup has deferred housekeeping, so that it runs again even without new writes.
     fn wait_for_backup(&mut self) {
         self.wants_reminder = true;
         if self.policy.has_passes && !self.status.state.is_trouble() {

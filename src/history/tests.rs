@@ -147,7 +147,7 @@ impl World {
         assert!(!self.history.may_list(), "a pass goes on with the old rules");
     }
 
-    /// What comes from outside.
+    /// Applies a random external event.
     fn disturb(&mut self) {
         match self.chance.below(40) {
             0 => self.is_held = self.chance.below(3) == 0,

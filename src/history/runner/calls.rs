@@ -1,5 +1,5 @@
-//! The log actor's requests to the compactor and to the tiering actor. Each ends with exactly one outcome, also if the
-//! other actor crashes or is quarantined.
+//! The log actor's requests to the compactor and to the tiering actor. Each completes with exactly one outcome, even if
+//! the other actor crashes or is quarantined.
 
 use super::pass::PassTask;
 use crate::actors::compactor::{CompactorActor, QueuePass};
@@ -11,11 +11,11 @@ use duramen_observe::Mail;
 use duramen_supervision::{ActorRef, AskError, Receives, Refused, Reply};
 use std::sync::Arc;
 
-/// Has the compactor run a pass.
+/// Asks the compactor to execute a compaction run.
 pub(super) async fn run_pass(compactor: ActorRef<CompactorActor>, task: PassTask) -> PassOutcome {
     match call(compactor, |reply| QueuePass { task, reply }).await {
         Ok(outcome) => outcome,
-        // The pass fails instead of waiting, because retention waits while a pass is queued.
+        // The run fails instead of waiting, because retention is blocked while a run is queued.
         Err(AskError::Refused(refused)) if refused.retry_after().is_none() => {
             PassOutcome::Rejected(Trouble::failed(format!("no pass can run: {refused}")))
         }
@@ -24,7 +24,7 @@ pub(super) async fn run_pass(compactor: ActorRef<CompactorActor>, task: PassTask
     }
 }
 
-/// Has the tiering actor make a request to the store.
+/// Asks the tiering actor to make a request to the store.
 pub(super) async fn call_store(
     tiering: ActorRef<TieringActor>,
     request: StoreRequest,

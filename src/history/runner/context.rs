@@ -1,4 +1,5 @@
-//! What the old records of all replicas of a node share: the compactor, backups' holds, and the way to other nodes.
+//! The resources for old records that all replicas of a node share: the compactor, the holds of backups, and access to
+//! other nodes.
 
 use crate::actors::compactor::Compactor;
 use bytes::Bytes;
@@ -10,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::Notify;
 
-/// What cold files need of the node's cluster.
+/// The cluster operations that cold files depend on.
 pub(crate) trait ColdPeers: Send + Sync {
     /// Whether the node has caught up with the catalogue.
     fn is_current(&self) -> bool;
@@ -18,7 +19,7 @@ pub(crate) trait ColdPeers: Send + Sync {
     /// Whether the other nodes could change the catalogue without this one.
     fn is_cut_off(&self) -> bool;
 
-    /// Bytes of a cold file of the group's replica on another node; none at the end of the file.
+    /// Reads bytes of a cold file from the group's replica on another node. Returns no bytes at the end of the file.
     fn read(
         &self,
         node: NodeId,
@@ -28,14 +29,14 @@ pub(crate) trait ColdPeers: Send + Sync {
     ) -> BoxFuture<'_, Result<Bytes, String>>;
 }
 
-/// One for each node.
+/// The node-wide context for handling old records.
 #[derive(Default)]
 pub(crate) struct HistoryContext {
-    /// `None` for a log outside a node. Such a log has no cluster either, and so never requests a pass.
+    /// `None` for a log outside a node. Such a log has no cluster either, and so never requests compaction.
     pub compactor: Option<Compactor>,
     pub holds: Holds,
     pub names: Names,
-    /// Weak, because the cluster's parts hold the replicas, which hold this.
+    /// Weak, because the cluster's components hold the replicas, which hold this context.
     peers: OnceLock<Weak<dyn ColdPeers>>,
     is_allowed: AtomicBool,
     /// The node has started or was cut off, and its replicas have not got confirmed settings since.
@@ -59,7 +60,7 @@ impl HistoryContext {
         self.peers.get_or_init(|| peers);
     }
 
-    /// The cluster's protocol and the format of the data directory allow cold files from now on.
+    /// Allows cold files from now on. Called once the cluster's protocol and the data directory's format support them.
     pub fn allow(&self) {
         self.is_allowed.store(true, Ordering::Release);
     }
@@ -71,13 +72,14 @@ impl HistoryContext {
         }
     }
 
-    /// Notes that they have got them.
+    /// Records that the replicas have received confirmed settings.
     pub fn note_current_settings(&self) {
         self.awaits_settings.store(false, Ordering::Release);
     }
 
-    /// False while a topic's settings may have been changed without this node. Once the node is found cut off, that
-    /// lasts until [`HistoryContext::note_current_settings`]: its connections return before its catalogue is current.
+    /// Returns `false` while a topic's settings may have changed without this node knowing. Once the node is found to
+    /// be cut off, that lasts until [`HistoryContext::note_current_settings`], because its connections return before
+    /// its catalogue is current.
     pub(super) fn has_current_settings(&self) -> bool {
         if self.peers.get().and_then(Weak::upgrade).is_some_and(|peers| peers.is_cut_off()) {
             self.awaits_settings.store(true, Ordering::Release);

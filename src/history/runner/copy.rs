@@ -1,4 +1,4 @@
-//! Copies the cold files that a leader's snapshot names. A copy that is interrupted goes on where it was.
+//! Copies the cold files that a leader's snapshot names. An interrupted copy resumes where it stopped.
 
 use super::{ColdPeers, Session};
 use crate::actors::log::Work;
@@ -27,9 +27,9 @@ impl fmt::Debug for CopyTask {
     }
 }
 
-/// Why a copy has ended early.
+/// The reason why a copy stopped early.
 enum Interrupted {
-    /// Other files are wanted, or none, or the log has ended.
+    /// The files are no longer wanted, or the log actor has stopped.
     Unwanted,
     /// The other node did not send a part.
     Unsent(String),
@@ -37,7 +37,7 @@ enum Interrupted {
 }
 
 impl CopyTask {
-    /// Runs as work of the log actor, which a panic in it crashes.
+    /// Runs the copy on behalf of the log actor. A panic in it crashes that actor.
     pub async fn run(self) {
         let mut task = pin!(self.copy());
         poll_fn(|context| {
@@ -70,7 +70,7 @@ impl CopyTask {
         let (source, wanted) = (&self.source, Arc::clone(&self.source));
         let missing = self.blocking(move |session| {
             session.store.discard_copies(&wanted.list)?;
-            // Own files of the same name are checked, and copied only if they are damaged.
+            // Local files of the same name are checked, and copied only if they are damaged.
             let (mut files, own) = (session.store.missing(&wanted.list)?, session.store.view());
             files.extend(own.list().files.iter().filter(|file| wanted.list.files.contains(file)));
             Ok(files)
@@ -110,7 +110,7 @@ impl CopyTask {
         }
         let finished = self.blocking(move |_| incoming.finish()).await;
         if matches!(finished, Err(Interrupted::Failed(LogError::Corrupt { .. }))) {
-            // The sender does not check what it sends. If it misses this, the next attempt tells it again.
+            // Tell the sender, which does not check what it sends. If it misses this, the next attempt tells it again.
             let _ = read(ColdSource::ARRIVED_DAMAGED).await;
         }
         finished
@@ -126,7 +126,7 @@ impl CopyTask {
         }
         let session = Arc::clone(&self.session);
         let done = tokio::task::spawn_blocking(move || {
-            // After a panic the log ends.
+            // This value remains after a panic, which stops the log.
             let mut done = Err(Interrupted::Unwanted);
             session.worker.run(|| {
                 if let Some(_inside) = session.enter() {
@@ -136,7 +136,7 @@ impl CopyTask {
             });
             done
         });
-        // An error means that the runtime is ending.
+        // An error means that the runtime is shutting down.
         done.await.unwrap_or(Err(Interrupted::Unwanted))
     }
 }

@@ -12,7 +12,7 @@ use slog::info;
 use std::sync::Arc;
 
 impl OpenLog {
-    /// Lists the file that a pass has written, unless a backup has begun.
+    /// Lists the file that a compaction run has written, unless a backup has begun.
     pub(crate) fn switch_cold(&self, written: &WrittenFile) -> Result<(), Stop> {
         let _fenced = self.fence.enter()?;
         self.waits(Wait::Tend);
@@ -21,15 +21,15 @@ impl OpenLog {
         match change.map_or(Ok(false), |change| self.cold.store.switch(change, start)) {
             Err(error) if error.disposition() != Disposition::TellCaller => Err(error.into()),
             outcome => {
-                // The pass stops waiting when the log ends.
+                // The compaction run stops waiting when the log actor stops.
                 let _ = written.answer.send(outcome);
                 Ok(())
             }
         }
     }
 
-    /// Removes the cold records below `deleted`, and those that retention no longer allows. Returns up to where
-    /// retention would remove them, if the store had them.
+    /// Removes the cold records below `deleted`, and those that have exceeded the retention limits. In a tiered
+    /// replica, returns the offset up to which retention would remove them if the store had them.
     pub(crate) fn trim_cold(
         &self,
         deleted: Offset,
@@ -70,7 +70,7 @@ impl OpenLog {
         Ok(())
     }
 
-    /// In place of `Log::retain`: removes the segments below `removable` that the cold files cover.
+    /// Removes the segments below `removable` that the cold files cover. Used instead of `Log::retain`.
     pub(crate) fn release_to_cold(&mut self, removable: Offset) -> Result<Removed, LogError> {
         if self.log.is_aged() {
             let closed = self.log.close_segment();

@@ -55,7 +55,7 @@ impl Handler<HistoryEvent> for LogActor {
     type Result = ();
 
     fn handle(&mut self, HistoryEvent(event): HistoryEvent, context: &mut Self::Context) {
-        // The leader sends its snapshot again.
+        // An offer can be ignored, because the leader resends its snapshot.
         if !matches!(event, Event::Offered(_)) || self.plan.shared.history.peers().is_some() {
             self.step(event, context);
         }
@@ -68,9 +68,9 @@ pub(crate) struct Runner {
     me: Arc<ActorRef<LogActor>>,
     /// Set once the log is open.
     session: Option<Arc<Session>>,
-    /// Ends the pass or the copy; there is one of them at most.
+    /// The cancel flag of the compaction run or the copy. At most one of them is active.
     cancel: Option<Arc<AtomicBool>>,
-    /// The room for requests to the store that the current turn has got.
+    /// The permit for requests to the store that the current turn holds.
     room: Vec<OwnedSemaphorePermit>,
     /// The timer for [`Event::Look`], and the time that it was set to.
     look: Option<(SpawnHandle, Duration)>,
@@ -112,12 +112,13 @@ impl LogActor {
         plan
     }
 
-    /// Called before an append is queued. Returns whether a copy of cold files still runs, if it resets the log.
+    /// Called before an append is queued. Returns whether the append resets the log while a copy of cold files is still
+    /// running.
     pub(crate) fn before_append(&mut self, resets: bool, context: &mut Context<Self>) -> bool {
         if resets {
             self.step(Event::Resetting, context);
         }
-        // It may close a segment, or be the first entry of a new leader.
+        // The append may close a segment, or be the first entry of a new leader.
         if self.history.look.is_some() {
             self.look_in(TierState::LOOK_SOON, context);
         }
@@ -129,7 +130,7 @@ impl LogActor {
     }
 
     pub(crate) fn cold_file_written(&mut self, written: WrittenFile) {
-        // Dropping it tells the pass that the file is not listed.
+        // Dropping `written` tells the compaction run that the file is not listed.
         if self.history.state.may_list() {
             self.send(Job::SwitchCold(written));
             // Saves the table of producers, and releases the segments that the file covers.
@@ -157,7 +158,7 @@ impl LogActor {
             stable: settled.stable,
             compactable: published.compactable(),
             deleted: published.deleted_before(),
-            // What an earlier raft actor has published outlives it.
+            // The leadership that an earlier raft actor published outlives that actor.
             led: published.leads().filter(|_| {
                 !matches!(*published.phase(), Phase::Recovering { .. } | Phase::Down { .. })
             }),
@@ -189,7 +190,7 @@ impl LogActor {
         }
     }
 
-    /// What a new pass or copy needs.
+    /// Prepares a new compaction run or copy, and returns its session and cancel flag.
     fn begin_work(&mut self) -> Option<(Arc<Session>, Arc<AtomicBool>)> {
         self.plan.published.history().progressed(Progress::default());
         let cancel = Arc::clone(self.history.cancel.insert(Arc::default()));
@@ -202,9 +203,9 @@ impl LogActor {
         else {
             return self.end_pass(context);
         };
-        // Taken before the pass reads the log: it knows how all transactions below `until` ended.
+        // Take this before the run reads the log. It has the outcome of all transactions below `until`.
         let aborted = self.plan.published.settled().aborted;
-        // An index may have begun since the pass was decided.
+        // An index may have started since the run was decided.
         let kept_from = kept_from.min(self.plan.published.compactable());
         let rules = self.config.rules.clone();
         let partition = self.partition_name().to_owned();
@@ -223,7 +224,8 @@ impl LogActor {
         path.split_once("/partitions/").map_or(path, |(_, name)| name)
     }
 
-    /// Delivers the outcome of a request through the mailbox, so after all that the work itself has reported.
+    /// Delivers the outcome of a request through the mailbox, so that it arrives after everything that the work itself
+    /// has reported.
     fn report_when_done<T: 'static>(
         &self,
         request: impl Future<Output = T> + 'static,
@@ -240,7 +242,7 @@ impl LogActor {
         self.env.notify(context, HistoryEvent(Event::PassEnded(outcome)));
     }
 
-    /// The copy begins as a job, so after all changes of the list that were decided before.
+    /// Queues the copy as a job, so that it begins after all earlier changes to the list of cold files.
     fn queue_copy(&mut self, source: Arc<ColdSource>, context: &mut Context<Self>) {
         match self.begin_work().zip(self.plan.shared.history.peers()) {
             Some(((session, cancel), peers)) => {
@@ -257,11 +259,11 @@ impl LogActor {
     fn cancel(&self) {
         let Some(cancel) = &self.history.cancel else { return };
         cancel.store(true, Ordering::SeqCst);
-        // A copy must not wait for the passes of other partitions.
+        // A copy must not wait for the compaction runs of other partitions.
         if !self.history.state.is_copying()
             && let Some(compactor) = self.compactor()
         {
-            // A compactor that rejects this has dropped its queue, or ends the pass when its turn comes.
+            // A compactor that rejects this has dropped its queue, or will cancel the run when its turn comes.
             let _ = compactor.tell(CancelPass { cancel: Arc::clone(cancel) });
         }
     }

@@ -1,4 +1,4 @@
-//! The part of a housekeeping that prepares a pass: it closes the open segment where needed, and measures the backlog.
+//! The housekeeping step that prepares compaction: it closes the open segment if needed, and measures the backlog.
 
 use crate::actors::log::open_log::OpenLog;
 use crate::history::{Housekeeping, Housekept, Measure, Measured};
@@ -8,7 +8,7 @@ use duramen_model::Offset;
 
 impl OpenLog {
     /// # Errors
-    /// The log cannot go on.
+    /// Fails only if the log cannot continue.
     pub(crate) fn prepare_pass(
         &mut self,
         plan: &Housekeeping,
@@ -46,7 +46,7 @@ impl OpenLog {
         let (log, cold, now) = (self.log.view(), self.cold.store.view(), self.plan.clock.wall());
         // A follower may have written an entry before its leader has.
         let follower = follower.map(|(node, last)| (node, log.end_of(last.min(log.last_index()))));
-        // What a follower lacks stays in the log. While it copies the cold files, they stay too.
+        // Records that a follower lacks stay in the log. While it copies the cold files, those stay too.
         let needed = follower.map_or(committed, |(_, end)| end.unwrap_or(Offset(0)));
         let bound = stable.min(needed).max(log.start());
         let due = cold.list().oldest_due(config.rules.tombstone_retention, now);

@@ -1,10 +1,11 @@
 //! Carries out what [`crate::history`] decides about a replica's old records.
 //!
 //! Start with [`log_actor`], where the log actor runs the state machine. It calls two other actors ([`calls`]):
-//! [`crate::actors::compactor`] runs passes ([`pass`]), and [`crate::actors::tiering`] makes the requests to the store.
+//! [`crate::actors::compactor`] executes compaction runs ([`pass`]), and [`crate::actors::tiering`] makes the requests
+//! to the store.
 //!
-//! Passes and copies ([`copy`]) only write files that are not listed. The list changes in jobs of the log alone
-//! ([`list`]), so in one order with the log's own changes.
+//! Compaction runs and copies ([`copy`]) only write files that are not listed yet. The list of cold files changes only
+//! in jobs of the log ([`list`]), so those changes are ordered with the log's own.
 
 mod calls;
 mod context;

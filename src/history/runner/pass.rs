@@ -1,4 +1,4 @@
-//! Runs one pass of a replica, on a thread that the compactor starts.
+//! Executes one compaction run of a replica, on a thread that the compactor starts.
 
 use super::Session;
 use crate::actors::log::Work;
@@ -18,28 +18,30 @@ use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 use std::{fmt, io};
 
-/// How often a pass that waits for its job checks whether the log has ended. A thread that hangs keeps the job.
+/// The interval at which a compaction run that waits for its job checks whether the log actor has stopped. A hung
+/// thread would never drop the job.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A pass waits until this change is listed, or this is dropped.
+/// A change to the list of cold files. The compaction run waits until it is listed, or until this value is dropped.
 #[derive(Debug)]
 pub(crate) struct WrittenFile {
-    /// The pass takes back what is left here: dropping a change removes its file, which must happen inside the fence.
+    /// The change to apply. The compaction run takes back an unapplied change, because dropping it removes its file,
+    /// which must happen inside the fence.
     pub(super) change: Arc<Mutex<Option<Change>>>,
-    /// Whether it was listed.
+    /// Receives whether the change was listed.
     pub(super) answer: SyncSender<Result<bool, LogError>>,
 }
 
-/// A pass that waits for the compactor.
+/// A compaction run that waits for the compactor.
 pub(crate) struct PassTask {
-    /// As `TOPIC/N`.
+    /// The partition's name, as `TOPIC/N`.
     pub partition: String,
     pub session: Arc<Session>,
     pub cancel: Arc<AtomicBool>,
     pub log: Arc<LogView>,
-    /// The pass is cancelled if they change.
+    /// The compaction rules. The run is cancelled if they change.
     pub rules: Rules,
-    /// It reads the log up to here. No transaction before this offset is open.
+    /// The offset up to which the run reads the log. No transaction before it is open.
     pub until: Offset,
     /// No tombstone from this offset on expires.
     pub kept_from: Offset,
@@ -53,8 +55,8 @@ impl fmt::Debug for PassTask {
 }
 
 impl PassTask {
-    /// Runs the pass inside the replica's fence. Blocks. A pass writes only files that are not listed, so a panic in it
-    /// leaves the replica intact.
+    /// Runs the compaction inside the replica's fence. Blocks. A run writes only files that are not listed, so a panic
+    /// in it leaves the replica intact.
     pub fn run(&self) -> PassOutcome {
         match self.session.enter() {
             Some(_inside) => self.run_inside(),
@@ -62,14 +64,14 @@ impl PassTask {
         }
     }
 
-    /// Logs that the thread of the pass could not be started, and returns the outcome for the replica.
+    /// Logs that the compaction thread could not be started, and returns the outcome for the replica.
     pub fn not_started(&self, source: io::Error) -> PassOutcome {
         let file = self.session.worker.plan.directory.display().to_string();
         let error = LogError::WriteFailed { action: "start of a thread", file, source };
         PassOutcome::Failed(self.session.trouble("the pass", &error))
     }
 
-    /// Logs a panic of the pass, and returns the outcome for the replica.
+    /// Logs a panic of the compaction run, and returns the outcome for the replica.
     pub fn panicked(&self, exit: &ExitReason) -> PassOutcome {
         error!(self.session.worker.plan.logger, "the pass panicked"; "error" => %exit);
         PassOutcome::Failed(Trouble::failed(format!(
@@ -95,7 +97,7 @@ impl PassTask {
         }
     }
 
-    /// What every pass with an effect changes.
+    /// Returns a summary of the cold files, which changes with every run that has an effect.
     fn extent(&self) -> (Offset, Offset, u64) {
         let view = self.session.store.view();
         (view.end(), view.list().compacted, view.size_bytes())
@@ -105,7 +107,7 @@ impl PassTask {
         !(self.session.is_over() || self.session.is_held() || self.cancel.load(Ordering::SeqCst))
     }
 
-    /// Returns whether the pass has reached its end.
+    /// Executes the steps of the run. Returns whether it ran to completion.
     fn steps(&self) -> Result<bool, LogError> {
         let session = &*self.session;
         session.report(Event::PassBegan);
@@ -131,7 +133,7 @@ impl PassTask {
         }
     }
 
-    /// Has the open log list a change. Returns whether it did.
+    /// Asks the open log to list a change. Returns whether it did.
     fn switch(&self, change: Change) -> Result<bool, LogError> {
         let (change, (answer, answered)) = (Arc::new(Mutex::new(Some(change))), sync_channel(1));
         let written = WrittenFile { change: Arc::clone(&change), answer };

@@ -1,4 +1,4 @@
-//! What a replica publishes about its old records. It outlives restarts of the replica's actors.
+//! The state that a replica publishes about its old records. It outlives restarts of the replica's actors.
 
 use super::HistoryEvent;
 use crate::actors::log::{LogActor, LogConfig};
@@ -21,16 +21,17 @@ pub(crate) struct PublishedHistory {
     has_passes: AtomicBool,
     /// The log is being reset, so its start and the list may not fit together.
     is_installing: AtomicBool,
-    /// How often clients have asked for a pass. A log that is down finds the request at its first housekeeping.
+    /// The number of times that clients have requested compaction. A log that is down sees the request at its first
+    /// housekeeping run.
     requests: AtomicU64,
-    /// The bytes that the running pass or copy has done, and all of them.
+    /// The completed and total bytes of the active compaction run or copy.
     progress: [AtomicU64; 2],
-    /// The state after the newest event, and the actor that alone replaces it.
+    /// The state after the newest event, and the only actor that may replace it.
     current: RwLock<(Arc<History>, Weak<ActorRef<LogActor>>)>,
 }
 
 impl PublishedHistory {
-    /// Called once, before the log is opened.
+    /// Sets the initial state. Called once, before the log is opened.
     pub fn begin(&self, history: History) {
         self.current.write().0 = Arc::new(history);
     }
@@ -43,7 +44,7 @@ impl PublishedHistory {
         Arc::clone(&self.current.read().0)
     }
 
-    /// Sends the log actor an event. It is lost if that is down or overloaded.
+    /// Sends an event to the log actor. The event is lost if the actor is down or overloaded.
     pub fn tell(&self, event: Event) {
         let actor = self.current.read().1.upgrade();
         let _ = actor.map(|actor| actor.tell(HistoryEvent(event)));
@@ -79,16 +80,16 @@ impl PublishedHistory {
         self.has_passes.load(Ordering::Relaxed) || self.view().is_some()
     }
 
-    /// Asks for a pass at the next housekeeping. False if the replica has no passes.
+    /// Requests compaction at the next housekeeping run. Returns `false` if the replica is not compacted.
     pub fn request_pass(&self) -> bool {
         let has_passes = self.has_passes.load(Ordering::Relaxed);
         self.requests.fetch_add(u64::from(has_passes), Ordering::SeqCst);
         has_passes
     }
 
-    /// `None` if the replica has no cold files, makes none and copies none.
+    /// Returns the compaction status, or `None` if the replica neither has, creates nor copies cold files.
     pub fn status(&self) -> Option<CompactionStatus> {
-        // In this order, so that the list is at least as new as a state that calls a pass ended.
+        // Read in this order, so that the list is at least as new as a state that shows a run as finished.
         let (requests, state) = (self.requests(), self.state());
         let view = self.store().map(|store| store.view());
         let mut status = state.status(view.as_ref().map(|view| view.list()), requests)?;
@@ -103,7 +104,7 @@ impl PublishedHistory {
         self.requests.load(Ordering::SeqCst)
     }
 
-    /// Gives the state to a new generation of the log actor.
+    /// Hands the state to a new incarnation of the log actor.
     pub(super) fn take_over(
         &self,
         actor: &Arc<ActorRef<LogActor>>,
@@ -116,7 +117,7 @@ impl PublishedHistory {
         Arc::clone(&current.0)
     }
 
-    /// Ignores an actor on a thread that has hung, and was replaced.
+    /// Publishes a new state, unless it comes from an actor whose thread has hung and was replaced.
     pub(super) fn publish(&self, actor: &Arc<ActorRef<LogActor>>, state: &Arc<History>) {
         let mut current = self.current.write();
         if current.1.as_ptr() == Arc::as_ptr(actor) {
@@ -124,7 +125,7 @@ impl PublishedHistory {
         }
     }
 
-    /// A new generation of the log has opened the files.
+    /// Publishes the cold files that a new incarnation of the log has opened.
     pub(super) fn opened(&self, store: Arc<ColdStore>) {
         self.store.store(Some(store));
         self.set_installing(false);

@@ -1,4 +1,4 @@
-//! What one generation of an open log gives the passes and copies that work on its directory.
+//! The context that one incarnation of an open log gives to the compaction runs and copies that work on its directory.
 
 use super::{HistoryContext, HistoryEvent, PublishedHistory};
 use crate::actors::log::plan::{Counted, LogPlan};
@@ -42,12 +42,13 @@ impl Session {
         Ok(Arc::new(Self { worker: worker.clone(), fence: fence.clone(), store, floor }))
     }
 
-    /// Whether a backup reads. The state machine knew when it decided; work asks again before it removes anything.
+    /// Whether a backup is reading. The state machine checked this when it decided, but work checks again before it
+    /// removes anything.
     pub fn is_held(&self) -> bool {
         self.node().holds.is_held()
     }
 
-    /// Saves where the records of a replica begin that has just become tiered, and reports it. Blocks; call it inside
+    /// Saves and reports the start offset of a replica that has just become tiered. Blocks, and must be called inside
     /// the fence.
     pub(crate) fn begin_tiering(&self, log_start: Offset) {
         let floor = load_floor(&self.worker.plan, self.store.view().start_with(log_start));
@@ -66,21 +67,21 @@ impl Session {
         self.worker.reports.log.complete(HistoryEvent(event));
     }
 
-    /// Whether the log's actor has ended.
+    /// Whether the log actor has stopped.
     pub(super) fn is_over(&self) -> bool {
         self.worker.reports.is_over()
     }
 
-    /// Permits writing to the replica's directory; `None` if this generation has ended. The log counts as open
-    /// meanwhile, so that the directory is neither deleted nor given to a replica with another fence.
+    /// Permits writing to the replica's directory, or returns `None` if this incarnation has stopped. The log counts as
+    /// open meanwhile, so that the directory is neither deleted nor given to a replica with another fence.
     pub(super) fn enter(&self) -> Option<(FenceGuard<'_>, Counted)> {
-        // Counted first: the log is closed only after its actor has ended.
+        // Count first, because the log is closed only after its actor has stopped.
         let open = self.worker.plan.opened();
         let fenced = self.fence.enter().ok().filter(|_| !self.is_over())?;
         Some((fenced, open))
     }
 
-    /// Logs a failure of `what`, and has damaged files checked.
+    /// Logs a failure of `what`, and schedules a check of any damaged files.
     pub(super) fn trouble(&self, what: &str, error: &LogError) -> Trouble {
         self.worker.plan.published.damage().note(error);
         warn!(self.worker.plan.logger, "{what} failed"; "error" => with_causes(error));
@@ -88,8 +89,8 @@ impl Session {
     }
 }
 
-/// The floor of a tiered replica, which is `local_start` when it becomes tiered. A failure does not stop the
-/// replica: tiering may be what frees its full disk.
+/// Loads the floor of a tiered replica, or saves `local_start` as the floor if it has none yet. A failure does not stop
+/// the replica, because tiering may be the only way to free its full disk.
 fn load_floor(plan: &LogPlan, local_start: Offset) -> Option<Offset> {
     plan.published.tier()?;
     let (disk, directory, mut found) = (&*plan.disk, &plan.directory, None);
