@@ -1,4 +1,4 @@
-//! The node's one cache of parts of objects, and the queue of those that readers wait for.
+//! The node-wide cache of object parts, and the queue of the parts that readers wait for.
 
 use crate::log::cold::{ColdIndex, ColdPart, ColdReader};
 use crate::partition::published::Published;
@@ -12,18 +12,18 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// How much of an object is fetched at a time. The last block of a part may reach further.
+/// The number of bytes of an object that are fetched at a time. The last block of a part may extend further.
 pub(crate) const PART_BYTES: u64 = 4 << 20;
-/// The size of all parts, with those that are being fetched.
+/// The maximum total size of all parts, including those being fetched.
 const CACHE_BYTES_MAX: u64 = 64 << 20;
-/// What a part counts at least, which bounds their number.
+/// The minimum size that a part is accounted with, which bounds the number of parts.
 const PART_BYTES_MIN: u64 = 256 << 10;
-/// Loads that wait for their turn. A reader beyond these asks again later.
+/// The maximum number of queued loads. A reader that finds the queue full retries later.
 const WAITING_MAX: usize = 256;
-/// For how long a part that is not read to its end is safe from eviction. Else the loads of many readers would evict
-/// each other's parts before they are read.
+/// The time for which a part that has not been read to its end is protected from eviction. Otherwise the loads of many
+/// readers would evict each other's parts before they are read.
 const GRACE: Duration = Duration::from_secs(1);
-/// For how long readers get the error of a load, before it is tried again.
+/// The time for which readers get the error of a failed load, before the load is retried.
 const FAILURE_KEPT: Duration = Duration::from_secs(1);
 /// An unused part is dropped after this time.
 const UNUSED_MAX: Duration = Duration::from_secs(60);
@@ -49,7 +49,7 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    /// The offset at which the reader goes on.
+    /// Returns the offset at which the reader continues.
     pub fn offset(&self, index: &ColdIndex) -> Offset {
         self.at.map_or(self.from, |at| index.skip_older(at, self.from))
     }
@@ -70,7 +70,7 @@ struct Entry {
     key: Key,
     piece: Arc<Piece>,
     used_at: Instant,
-    /// Its last reader has reached its end.
+    /// Whether the last reader has reached the end of the part.
     is_spent: bool,
 }
 
@@ -83,7 +83,7 @@ impl Entry {
 #[derive(Debug, Default)]
 struct Content {
     entries: Vec<Entry>,
-    /// One load of an object at a time.
+    /// The queued loads. Each object has at most one queued or running load.
     waiting: VecDeque<Load>,
     running: Vec<Load>,
     failures: VecDeque<(Key, Instant, ReadError)>,
@@ -94,12 +94,12 @@ pub(crate) struct Cache {
     content: Mutex<Content>,
     /// Wakes the tiering actor.
     pub asked: Notify,
-    /// Wakes all readers that wait, when a load has ended.
+    /// Wakes all waiting readers when a load has completed.
     pub loaded: Notify,
 }
 
 impl Cache {
-    /// The part, and where to read in it. `None`: it is being fetched.
+    /// Returns the part and the offset at which to read in it, or `None` while it is being fetched.
     pub fn get(&self, wanted: Load) -> Result<Option<(Arc<Piece>, Offset)>, ReadError> {
         let (mut content, key, now) = (self.content.lock(), wanted.key(), Instant::now());
         for entry in content.entries.iter_mut().filter(|entry| entry.key == key) {
@@ -135,7 +135,7 @@ impl Cache {
         content.fail((group, object), error.clone());
     }
 
-    /// The next load for which there is room, with the index of its object if that is known.
+    /// Starts the next load if there is room for it. Returns it with the index of its object, if that is known.
     pub fn begin(&self) -> Option<(Load, Option<Arc<ColdIndex>>)> {
         let (mut content, now) = (self.content.lock(), Instant::now());
         content.entries.retain(|entry| now - entry.used_at < UNUSED_MAX);
@@ -154,7 +154,7 @@ impl Cache {
         Some((load, index))
     }
 
-    /// Ends a load, and wakes its readers.
+    /// Completes a load, and wakes its readers.
     pub fn end(&self, load: &Load, outcome: Result<Piece, ReadError>) {
         let (mut content, key) = (self.content.lock(), load.key());
         content.running.retain(|running| running.key() != key);
@@ -181,7 +181,7 @@ impl Cache {
         !self.content.lock().waiting.is_empty()
     }
 
-    /// Forgets the loads of an earlier generation of the tiering actor.
+    /// Forgets the running loads of an earlier incarnation of the tiering actor.
     pub fn restart(&self) {
         self.content.lock().running.clear();
     }

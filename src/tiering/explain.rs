@@ -23,7 +23,7 @@ pub(crate) fn quarantined(known: &PartitionFacts, facts: &Facts) -> Option<Expla
     })
 }
 
-/// The reason is a good one unless an operator must act.
+/// Explains a partition's tiering status. It counts as normal housekeeping unless an operator must act.
 pub(crate) fn tiering(known: &PartitionFacts) -> Option<Explanation> {
     let status = known.tiering.as_ref()?;
     let (next, advice) = match status.state {

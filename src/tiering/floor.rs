@@ -1,5 +1,5 @@
-//! The file `tiered`: where a replica's records began when its topic became tiered. Only with it can records that
-//! retention had removed before be told from records that the store has lost.
+//! The file `tiered`, which holds the floor: a replica's start offset when its topic became tiered. It is needed to
+//! distinguish records that retention had already removed from records that the store has lost.
 
 use crate::log::disk::Disk;
 use crate::log::{LogError, stable};
@@ -13,7 +13,7 @@ const VERSION: u32 = 1;
 /// The floor of the replica in `directory`; `None` if none was saved. Blocks.
 ///
 /// # Errors
-/// As [`stable::read`].
+/// Fails in the same cases as [`stable::read`].
 pub fn floor(disk: &dyn Disk, directory: &Path) -> Result<Option<Offset>, LogError> {
     stable::read_optional(disk, &directory.join(NAME), (MAGIC, VERSION), |_, content| {
         let bytes = content.try_into().map_err(|_| "it holds no offset")?;
@@ -24,7 +24,7 @@ pub fn floor(disk: &dyn Disk, directory: &Path) -> Result<Option<Offset>, LogErr
 /// Saves the floor, durably. Blocks.
 ///
 /// # Errors
-/// As [`stable::write`].
+/// Fails in the same cases as [`stable::write`].
 pub fn save_floor(disk: &dyn Disk, directory: &Path, floor: Offset) -> Result<(), LogError> {
     stable::write(disk, &directory.join(NAME), MAGIC, VERSION, &floor.0.to_be_bytes())
 }

@@ -1,4 +1,5 @@
-//! What the store has of a partition. There is no manifest: the names of the objects say everything.
+//! The objects that the store has of a partition. There is no manifest, because the object names carry all the
+//! information.
 
 use super::object::{Object, conflict_name, parse_conflict, parse_start, start_name};
 use crate::log::cold::is_older;
@@ -8,12 +9,12 @@ use std::cmp::Reverse;
 use std::ops::Range;
 use std::time::Duration;
 
-/// How much of a partition is kept, in the store and locally together.
+/// The retention limits of a partition, for the store and the local disk together.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Retention {
-    /// For how long after its timestamp a record stays.
+    /// The maximum age of a record, measured from its timestamp.
     pub age_max: Option<Duration>,
-    /// How many bytes stay.
+    /// The maximum total size.
     pub bytes_max: Option<u64>,
 }
 
@@ -21,18 +22,18 @@ pub struct Retention {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Listing {
     all: Vec<Object>,
-    /// Ascending. The last one counts.
+    /// The stored start offsets in ascending order. The last one is in effect.
     starts: Vec<Offset>,
-    /// Those that end after the start and lie within no other. Bases and ends ascend.
+    /// The objects that end after the start and lie within no other object. Their bases and ends ascend.
     needed: Vec<Object>,
-    /// The offsets that these cover. Between two ranges is a gap.
+    /// The offset ranges that `needed` covers. There is a gap between any two ranges.
     covered: Vec<Range<Offset>>,
     bytes: u64,
     conflict: Option<Offset>,
 }
 
 impl Listing {
-    /// From the names and lengths of the objects. Other names are ignored.
+    /// Builds a listing from the names and lengths of the objects. Unknown names are ignored.
     pub fn new(entries: &mut dyn Iterator<Item = (&str, u64)>) -> Self {
         let (mut all, mut starts, mut conflict) = (Vec::new(), Vec::new(), None);
         for (name, bytes) in entries {
@@ -65,13 +66,13 @@ impl Listing {
         Self { all, ..listing }
     }
 
-    /// The same after an upload.
+    /// Returns this listing with an uploaded object added.
     #[must_use]
     pub fn with(&self, object: Object) -> Self {
         Self::of([&self.all[..], &[object]].concat(), self.starts.clone())
     }
 
-    /// A listing that began at an offset, with the objects of an earlier one that begin below it.
+    /// Completes a listing that began at `from` with the objects of an earlier listing that begin below it.
     #[must_use]
     pub fn continuing(self, earlier: &Self, from: Offset) -> Self {
         let older = earlier.all.iter().filter(|object| object.base < from);
@@ -79,7 +80,8 @@ impl Listing {
         Self { conflict: self.conflict, ..Self::of(all, self.starts) }
     }
 
-    /// The name of an object that an earlier listing had and this one lacks, although nothing has made it needless.
+    /// Returns the name of an object that an earlier listing had and this one lacks, although nothing has made it
+    /// obsolete.
     pub fn lacks(&self, earlier: &Self) -> Option<String> {
         if let Some(end) = earlier.conflict.filter(|_| self.conflict.is_none()) {
             return Some(conflict_name(end));
@@ -90,13 +92,13 @@ impl Listing {
         earlier.needed.iter().find(is_lacking).map(Object::name)
     }
 
-    /// The same after a higher start was stored.
+    /// Returns this listing with a higher start offset.
     #[must_use]
     pub fn starting_at(&self, start: Offset) -> Self {
         Self::of(self.all.clone(), [&self.starts[..], &[start]].concat())
     }
 
-    /// The same after objects were deleted.
+    /// Returns this listing without the deleted objects.
     #[must_use]
     pub fn without(&self, names: &[String]) -> Self {
         let (mut all, mut starts) = (self.all.clone(), self.starts.clone());
@@ -105,7 +107,7 @@ impl Listing {
         Self::of(all, starts)
     }
 
-    /// The records before this offset were removed on purpose.
+    /// Returns the offset before which records were removed on purpose.
     pub fn start(&self) -> Offset {
         self.starts.last().copied().unwrap_or_default()
     }
@@ -115,7 +117,8 @@ impl Listing {
         self.needed.last().map_or(self.start(), |newest| newest.end)
     }
 
-    /// The offset from which the store has other records than the nodes. Nothing may be changed then.
+    /// Returns the offset from which the store's records differ from those of the nodes, if any. The store must not be
+    /// changed in that case.
     pub fn conflict(&self) -> Option<Offset> {
         self.conflict
     }
@@ -125,7 +128,7 @@ impl Listing {
         &self.needed
     }
 
-    /// The size of these.
+    /// Returns the total size of the objects that readers need.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -136,20 +139,21 @@ impl Listing {
         self.needed.get(at).copied().filter(|object| object.base <= offset)
     }
 
-    /// How far the objects reach from an offset without a gap; that offset, if none covers it.
+    /// Returns the end of the contiguous range that the objects cover from `from` on, or `from` if no object covers it.
     pub fn reach(&self, from: Offset) -> Offset {
         let at = self.covered.partition_point(|run| run.end <= from);
         self.covered.get(at).filter(|run| run.start <= from).map_or(from, |run| run.end)
     }
 
-    /// The first of these offsets that no object covers, up to the next object.
+    /// Returns the first range within `offsets` that no object covers.
     pub fn gap(&self, offsets: Range<Offset>) -> Option<Range<Offset>> {
         let from = self.reach(offsets.start);
         let next = self.covered.iter().map(|run| run.start).find(|start| *start > from);
         (from < offsets.end).then(|| from..next.unwrap_or(offsets.end).min(offsets.end))
     }
 
-    /// The start that retention asks for. `local_bytes` are not in the store yet.
+    /// Returns the start offset that retention requires. `local_bytes` is the size of the records that are not in the
+    /// store yet.
     pub fn retained(&self, limits: Retention, local_bytes: u64, now: Timestamp) -> Offset {
         let (mut size, mut start) = (self.bytes.saturating_add(local_bytes), self.start());
         for object in &self.needed {
@@ -163,7 +167,7 @@ impl Listing {
         start
     }
 
-    /// The names of up to `count` objects that the start has made needless.
+    /// Returns the names of up to `count` objects that the start offset has made obsolete.
     pub fn needless(&self, count: usize) -> Vec<String> {
         let below = self.all.iter().take_while(|object| object.base < self.start());
         let objects = below.filter(|object| object.end <= self.start()).map(Object::name);
@@ -172,8 +176,9 @@ impl Listing {
     }
 }
 
-/// Whether size retention removes the oldest object of a partition that has `size` bytes. An object that is larger than the
-/// segments made for this limit, as restored records give, goes only if the whole limit remains without it.
+/// Whether size retention removes the oldest object of a partition that has `size` bytes. An object that is larger than
+/// the segments made for this limit, which restored records can produce, is removed only if at least `limit` bytes
+/// remain without it.
 fn is_surplus(oldest: &Object, size: u64, limit: u64) -> bool {
     if oldest.bytes <= segment_bytes_for(limit) {
         size > limit

@@ -1,9 +1,9 @@
-//! The object by which a cluster tells its store from an empty one, such as the mount point of a missing disk.
+//! The object by which a cluster distinguishes its store from an empty one, such as the mount point of a missing disk.
 
 use bytes::Bytes;
 use duramen_store::{Store, StoreError};
 
-/// A marker. It is empty: its name says everything.
+/// A store's marker. The object is empty, and its name carries all the information.
 #[derive(Debug)]
 pub(crate) struct Marker {
     key: String,
@@ -14,7 +14,8 @@ impl Marker {
         Self { key: format!("{cluster_id}/marker-{id}") }
     }
 
-    /// Whether the store has it. It is read, which a process of another user may be unable to do.
+    /// Whether the store has the marker. This reads the object, because a process of another user may be unable to do
+    /// that.
     pub async fn is_in(&self, store: &Store) -> Result<bool, StoreError> {
         match store.get(&self.key).await {
             Err(error) if error.is_not_found() => Ok(false),
@@ -30,7 +31,7 @@ impl Marker {
         store.delete(&self.key).await
     }
 
-    /// What it means that the store lacks it, and what to do.
+    /// Returns the error message for a store that lacks the marker, with advice.
     pub fn missing_from(&self, store: &Store) -> String {
         format!(
             "the marker {} is missing, so this is not the cluster's store: mount its disk, or \

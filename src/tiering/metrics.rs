@@ -6,7 +6,7 @@ use duramen_api::tiering::TieringStatus;
 use duramen_observe::metrics::Snapshot;
 use duramen_observe::metrics::catalogue as of;
 
-/// Adds the sums over these replicas.
+/// Adds the tiering metrics, summed over these replicas, to a snapshot.
 pub(crate) fn read(snapshot: &mut Snapshot, place: [&str; 2], handles: &[&PartitionHandle]) {
     let all: Vec<_> = handles.iter().filter_map(|handle| handle.tiering()).collect();
     if all.is_empty() {

@@ -1,8 +1,9 @@
 //! Tiering: old records leave the disk as objects in a store. `docs/formats/tiered.md` has their layout.
 //!
-//! Start with `state.rs`, what a replica knows of its objects. It is pure, and a part of [`crate::history`]: `plan.rs`
-//! says when a turn is due, and `turn.rs` which requests the turn needs. [`crate::actors::tiering`] makes them.
-//! `object.rs` and `listing.rs` give the names in the store their meaning. Readers come through `read.rs`, and share
+//! Start with `state.rs`, which holds a replica's knowledge of its objects. It is a pure state machine, and a part of
+//! [`crate::history`]. A replica works on the store in *turns*, each a short sequence of requests: `plan.rs` decides
+//! when a turn is due, and `turn.rs` which requests it needs. [`crate::actors::tiering`] makes those requests.
+//! `object.rs` and `listing.rs` interpret the names in the store. Readers enter through `read.rs`, and share
 //! `cache.rs`.
 
 mod cache;

@@ -6,7 +6,7 @@ use duramen_model::{GroupId, Offset, Timestamp};
 const START: &str = "start-";
 const CONFLICT: &str = "conflict-";
 
-/// A cold file in the store, as far as a listing tells.
+/// A cold file in the store, as described by a listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Object {
     /// The first offset that it covers; it need not hold a record there.
@@ -15,13 +15,13 @@ pub struct Object {
     pub end: Offset,
     /// Its newest timestamp.
     pub newest: Timestamp,
-    /// Its length.
+    /// The size in bytes.
     pub bytes: u64,
     crc: u32,
 }
 
 impl Object {
-    /// The object of this name; `None` if no cold file is called so.
+    /// Parses an object's name. Returns `None` if it is not the name of a cold file.
     pub fn parse(name: &str, bytes: u64) -> Option<Self> {
         let mut parts = name.strip_suffix(".cold")?.split('-');
         let (base, end) = (offset(parts.next()?)?, offset(parts.next()?)?);
@@ -30,7 +30,8 @@ impl Object {
         Some(Self { base, end, newest, bytes, crc }).filter(|it| base < end && it.name() == name)
     }
 
-    /// The object that holds this file; `None` if its newest timestamp is negative, which no writer leaves so.
+    /// Returns the object that holds this file, or `None` if its newest timestamp is negative, which no writer
+    /// produces.
     pub fn of(file: &ColdFile) -> Option<Self> {
         Self::parse(&file.name(), file.bytes)
     }
@@ -41,7 +42,7 @@ impl Object {
     }
 }
 
-/// Where the objects of a partition are, without a slash at the end.
+/// Returns the key prefix of a partition's objects, without a trailing slash.
 pub fn partition_prefix(cluster_id: &str, group: GroupId) -> String {
     let (topic, partition) = group.partition().map_or((0, 0), |(topic, number)| (topic.0, number));
     format!("{cluster_id}/{topic}/{partition}")
@@ -65,7 +66,7 @@ pub(super) fn parse_conflict(name: &str) -> Option<Offset> {
     offset(name.strip_prefix(CONFLICT)?).filter(|end| conflict_name(*end) == name)
 }
 
-/// Offsets fit Kafka's signed numbers.
+/// Parses an offset, which must fit Kafka's signed 64-bit integers.
 fn offset(digits: &str) -> Option<Offset> {
     u64::try_from(digits.parse::<i64>().ok()?).ok().map(Offset)
 }

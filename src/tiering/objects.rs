@@ -5,10 +5,10 @@ use bytes::Bytes;
 use duramen_model::{GroupId, Offset};
 use duramen_store::{Store, StoreError};
 
-/// What the store has of a partition.
+/// Lists the objects of a partition.
 ///
 /// # Errors
-/// Those of the store.
+/// Fails if a request to the store fails.
 pub async fn list_objects(
     store: &Store,
     cluster_id: &str,
@@ -18,10 +18,10 @@ pub async fn list_objects(
     Ok(listing_of(&prefix, &store.list(&prefix).await?))
 }
 
-/// What the store has of a partition now. With `from`, the objects that begin below it are taken from `known`.
+/// Lists the objects of a partition again. With `from`, the objects that begin below it are taken from `known`.
 ///
 /// # Errors
-/// Those of the store; also if it leaves out a known object that it has.
+/// Fails if a request to the store fails, or if the listing omits a known object that the store still has.
 pub async fn list_again(
     store: &Store,
     cluster_id: &str,
@@ -52,7 +52,7 @@ fn listing_of(prefix: &str, listed: &[duramen_store::Object]) -> Listing {
     Listing::new(&mut entries)
 }
 
-/// The second of two listings, if it lacks nothing of the first.
+/// Lists twice, and returns the second listing after checking it against the first.
 async fn list_twice(
     store: &Store,
     cluster_id: &str,
@@ -65,7 +65,7 @@ async fn list_twice(
 /// The offset after the newest record that the store has or had of a partition; 0 if there is none.
 ///
 /// # Errors
-/// Those of the store.
+/// Fails if a request to the store fails.
 pub async fn stored_end(
     store: &Store,
     cluster_id: &str,
@@ -77,7 +77,7 @@ pub async fn stored_end(
 /// Copies a partition's objects to another cluster, inside the store. Returns their [`stored_end`].
 ///
 /// # Errors
-/// Those of the store.
+/// Fails if a request to the store fails.
 pub async fn copy_partition(
     store: &Store,
     from_cluster: &str,

@@ -7,22 +7,22 @@ use duramen_model::Offset;
 use std::ops::Range;
 use std::time::Duration;
 
-/// How often the objects are listed without a reason, which finds those that are lost.
+/// The interval between routine listings, which detect lost objects.
 const REFRESH: Duration = Duration::from_secs(600);
-/// How often they are listed while some are missing.
+/// The interval between listings while objects are missing.
 const REFRESH_WITH_GAP: Duration = Duration::from_secs(15);
-/// So many objects fill a page of a listing. With more, only the newest are listed between two refreshes.
+/// The number of objects in one page of a listing. With more objects, only the newest are listed between two refreshes.
 const PAGE_OBJECTS: usize = 1000;
-/// How often a replica at rest looks for work.
+/// The interval at which an idle replica checks for work.
 const LOOK_AT_REST: Duration = Duration::from_secs(5);
 
-/// What is to be done. A listing comes first, and may change the rest. Only a leader changes the store.
+/// The work that is due. A listing comes first, and may change the rest. Only a leader changes the store.
 #[derive(Debug, Default)]
 pub(super) struct Due {
     pub lists: bool,
-    /// The start to store because the records before it were gone when tiering began.
+    /// The start offset to store because the records before it were already gone when tiering began.
     pub begins_at: Option<Offset>,
-    /// The start that retention or a client asks for.
+    /// The start offset that retention or a client requires.
     pub starts_at: Option<Offset>,
     /// Whether objects lie before the start.
     pub deletes: bool,
@@ -40,10 +40,11 @@ impl Due {
 }
 
 impl TierState {
-    /// How soon after an append, and how often while work is near, a replica looks for work.
+    /// The delay after an append before a replica checks for work, and the interval between checks while work is
+    /// imminent.
     pub const LOOK_SOON: Duration = Duration::from_millis(500);
 
-    /// Asks for the turns that the replica needs.
+    /// Requests the turns that the replica needs, and schedules the next check.
     pub(crate) fn look(&mut self, facts: &Facts<'_>, out: &mut Vec<Command>) {
         if !self.has_store || !self.is_open {
             return;
@@ -60,8 +61,8 @@ impl TierState {
         out.push(Command::LookIn(if is_at_rest { LOOK_AT_REST } else { Self::LOOK_SOON }));
     }
 
-    /// The offset at which the next listing begins: that of the oldest object whose records are also local. `None` if
-    /// it must show all objects.
+    /// Returns the offset at which the next listing begins, which is that of the oldest object whose records are also
+    /// local. Returns `None` if all objects must be listed.
     pub(super) fn begin_listing(&mut self, local: Offset, facts: &Facts<'_>) -> Option<Offset> {
         let is_routine = self.listed_whole.is_some_and(|at| facts.instant - at < REFRESH)
             && self.listed.is_some_and(|(_, listed_as)| listed_as == facts.led)
@@ -112,9 +113,9 @@ impl TierState {
         }
     }
 
-    /// How long after the last listing the next one is due.
+    /// Returns the time between the last listing and the next.
     fn pause(&self, covered: Offset, local_start: Offset, awaits_leader: bool) -> Duration {
-        // Local records go only by a new listing, so none goes while the store is away.
+        // Local records are removed only after a new listing, so none is removed while the store is unreachable.
         let may_release = self.wanted.min(covered) > self.granted.max(local_start);
         let is_behind = covered < local_start && self.gap.is_none();
         if may_release || is_behind || self.is_doubted || self.failure.is_some() {

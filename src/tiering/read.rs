@@ -1,4 +1,4 @@
-//! Reads the records of a tiered partition that lie before this replica's own.
+//! Reads the records of a tiered partition that lie before this replica's local records.
 
 use crate::history::Event;
 use crate::log::cold::first_since;
@@ -14,21 +14,21 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// How long a read waits for the store: less than a client waits before it takes the node for silent. The load goes
-/// on, so the client's next try may find it done.
+/// The maximum time that a read waits for the store. It is shorter than a client waits before it considers the node
+/// unresponsive. The load continues, so the client's retry may find it complete.
 const WAIT_MAX: Duration = Duration::from_secs(4);
-/// How much a search for a time reads at once.
+/// The size of each read in a search by timestamp.
 const STEP_BYTES: usize = 256 << 10;
 
 impl PartitionHandle {
     /// The first offset on this replica's disk.
     pub(crate) fn local_start(&self, view: &LogView) -> Offset {
-        // In this order: the log is released only after the list of cold files was replaced.
+        // Read in this order, because the log is released only after the list of cold files was replaced.
         let log_start = view.start();
         self.inner.published.history().start_with(log_start)
     }
 
-    /// The replica's tiering, if only the store can have this offset.
+    /// Returns the replica's tiering if this offset can only be in the store.
     pub(crate) fn tier_for(&self, offset: Offset) -> Option<&Tier> {
         let tier = self.inner.published.tier()?;
         (offset < self.local_start(&*self.inner.published.view()?)).then_some(tier)
@@ -38,7 +38,7 @@ impl PartitionHandle {
         let start = self.start_in(&*self.view()?);
         match self.tier_for(start) {
             Some(tier) if tier.start().is_none() => Err(self.inner.published.not_listed()),
-            // A listing may have ended meanwhile.
+            // A listing may have completed meanwhile.
             Some(_) => Ok(self.start_offset()),
             None => Ok(start),
         }
@@ -56,7 +56,7 @@ impl PartitionHandle {
         }
     }
 
-    /// Reads from one part of one object. The chunk is empty at a hole.
+    /// Reads from one part of one object. The chunk is empty at a gap in the offsets.
     pub(crate) async fn read_tiered(
         &self,
         tier: &Tier,

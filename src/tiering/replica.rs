@@ -14,19 +14,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The size at which an object ends, unless segments are smaller. An upload holds its object in memory.
+/// The maximum size of an object, unless segments are smaller. An upload holds its object in memory.
 const OBJECT_BYTES_MAX: u64 = 32 << 20;
-/// When readers should try again.
+/// The retry delay for readers.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 const UNKNOWN: u64 = u64::MAX;
 
-/// What a replica needs for tiering, by one version of its topic's settings.
+/// A replica's tiering configuration, for one version of its topic's settings.
 #[derive(Debug)]
 pub(crate) struct TierConfig {
     pub group: GroupId,
     pub topic: TopicName,
     pub partition: u32,
-    /// That version, which the controller must confirm before records leave the store.
+    /// The topic's settings, which the controller must confirm before records are deleted from the store.
     pub settings: TopicSettings,
     pub retention: Retention,
     pub segment_bytes_max: u64,
@@ -43,15 +43,15 @@ impl TierConfig {
 #[derive(Debug)]
 pub(crate) struct Tier {
     pub group: GroupId,
-    /// As `TOPIC/N`.
+    /// The partition's name, as `TOPIC/N`.
     pub name: String,
-    /// The version by which the log actor decides.
+    /// The version of the configuration that the log actor has adopted.
     pub config: ArcSwap<TierConfig>,
     /// `None` on a node without a store.
     pub access: Option<Arc<StoreAccess>>,
     pub(crate) uploaded_bytes: AtomicU64,
     pub(crate) downloaded_bytes: AtomicU64,
-    /// A copy from the published state, because every read needs it.
+    /// The start offset, copied from the published state because every read needs it.
     start: AtomicU64,
 }
 
@@ -68,7 +68,7 @@ impl Tier {
         }
     }
 
-    /// Where the partition starts, apart from what clients have deleted; `None` before the first listing.
+    /// Returns the partition's start offset, ignoring deletions by clients, or `None` before the first listing.
     pub fn start(&self) -> Option<Offset> {
         Some(self.start.load(Ordering::Acquire)).filter(|start| *start != UNKNOWN).map(Offset)
     }
@@ -77,7 +77,7 @@ impl Tier {
         self.start.store(start.0, Ordering::Release);
     }
 
-    /// The error for old records that clients retry.
+    /// Returns the retriable error for old records that cannot be read now.
     pub fn not_now(why: &str) -> ReadError {
         let message = format!("{IN_OBJECT_STORE}, and {why}");
         ReadError::Unavailable { message, retry_after: RETRY_AFTER }
@@ -96,7 +96,7 @@ impl Published {
         Some(status)
     }
 
-    /// The object with an offset that is below the local start, and not below the partition's.
+    /// Returns the object that holds `offset`, which must be below the local start and not below the partition's start.
     pub(crate) fn object_holding(&self, offset: Offset) -> Result<Object, ReadError> {
         let state = self.history().state();
         if let Some(object) = state.tier().and_then(|tier| tier.holding(offset)) {
@@ -107,12 +107,12 @@ impl Published {
         Err(lost.map_or_else(|| self.not_listed(), |message| ReadError::Corrupt { message }))
     }
 
-    /// Why a reader cannot be told where the old records are.
+    /// Returns the error for a reader of old records whose object is not listed.
     pub(crate) fn not_listed(&self) -> ReadError {
         Tier::not_now(self.history().state().tier().map_or("", |tier| tier.why_unlisted()))
     }
 
-    /// Tells the log actor what a reader has found, unless it knows.
+    /// Reports a reader's observation to the log actor, unless it is already known.
     pub(crate) fn report_of_store(&self, event: Event) {
         if self.history().state().tier().is_some_and(|tier| tier.is_news(&event)) {
             self.history().tell(event);

@@ -1,5 +1,5 @@
-//! What a tiered replica knows of its objects. `plan` says which requests to the store it needs, and `turn` makes them
-//! one after another.
+//! A tiered replica's knowledge of its objects. `plan` decides which requests to the store it needs, and `turn` issues
+//! them one after another.
 
 use super::turn::Turn;
 use crate::history::{Command, Facts};
@@ -14,7 +14,7 @@ pub(super) const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The longest time between two listings of a follower that waits for its leader's uploads or deletions.
 const POLL_MAX: Duration = Duration::from_secs(60);
 
-/// What an operator should learn from the node's log.
+/// An event that is written to the node's log for operators.
 #[derive(Debug)]
 pub enum Note {
     /// Requests to the store have begun to fail.
@@ -24,11 +24,11 @@ pub enum Note {
     Damaged(String),
     LoadFailed(String),
     ObjectDamaged(String),
-    /// The records in the store start here now.
+    /// The records in the store now start at this offset.
     Starts(Offset),
 }
 
-/// What the settings of a tiered topic and of its node say about the store.
+/// The tiering settings of a topic and its node.
 #[derive(Debug, Clone, Copy)]
 pub struct TierSettings {
     pub retention: Retention,
@@ -39,44 +39,44 @@ pub struct TierSettings {
 pub struct TierState {
     pub(super) retention: Retention,
     pub(super) has_store: bool,
-    /// Whether this generation's log is open.
+    /// Whether this incarnation's log is open.
     pub(super) is_open: bool,
     /// The replica had no record below this offset when it became tiered.
     floor: Offset,
-    /// Where the partition starts, apart from what clients have deleted; `None` before the first listing.
+    /// The partition's start offset, ignoring deletions by clients, or `None` before the first listing.
     pub(super) start: Option<Offset>,
     pub(super) listing: Arc<Listing>,
-    /// When the last listing ended, and the term in which the replica led when it began.
+    /// The time at which the last listing completed, and the term in which the replica led when it began.
     pub(super) listed: Option<(Instant, Option<Term>)>,
-    /// When the last listing of all objects began.
+    /// The time at which the last full listing began.
     pub(super) listed_whole: Option<Instant>,
-    /// Grows while listings show nothing new.
+    /// A follower's interval between listings, which grows while they show nothing new.
     pub(super) poll: Duration,
     /// A reader found the listing outdated.
     pub(super) is_doubted: bool,
-    /// Local retention would remove the records below this offset …
+    /// The offset below which local retention wants to remove records.
     pub(super) wanted: Offset,
-    /// … and may remove those below this one.
+    /// The offset below which local retention may remove records.
     pub(super) granted: Offset,
-    /// Up to here there was nothing to upload but aborted records.
+    /// The offset up to which there was nothing to upload except aborted records.
     pub(super) searched: Offset,
-    /// What the last listing lacked below the local start.
+    /// The range below the local start that the last listing lacked.
     pub(super) suspected: Option<Range<Offset>>,
-    /// The same, if the listing before lacked it too. One alone may have run beside retention.
+    /// The missing range, once two listings in a row have lacked it. A single listing may have raced with retention.
     pub(super) gap: Option<Range<Offset>>,
-    /// The local start before the last listing. With a gap, later ones up to here are damage too.
+    /// The local start before the last listing. If there is a gap, later gaps up to this offset count as damage too.
     pub(super) judged_end: Offset,
-    /// Whether it waits for a turn without an upload, and for one with.
+    /// Whether the replica waits for a turn without an upload, and for a turn with one, respectively.
     pub(super) awaited: [bool; 2],
     pub(super) turn: Option<Turn>,
-    /// Why the last turn failed.
+    /// The error of the last turn, if it failed.
     pub(super) failure: Option<String>,
-    /// How many turns have failed in a row.
+    /// The number of consecutive failed turns.
     pub(super) failures: u32,
     pub(super) retry_at: Option<Instant>,
-    /// Why the last load failed, and when.
+    /// The time and error of the last load, if it failed.
     pub(super) load_failure: Option<(Instant, String)>,
-    /// Where a reader found an object damaged.
+    /// The offset at which a reader found an object damaged, and a description.
     pub(super) damage: Option<(Offset, String)>,
 }
 
@@ -100,7 +100,7 @@ impl TierState {
         self.is_open
     }
 
-    /// Where the partition starts, apart from what clients have deleted; `None` before the first listing.
+    /// Returns the partition's start offset, ignoring deletions by clients, or `None` before the first listing.
     pub fn start(&self) -> Option<Offset> {
         self.start
     }
@@ -137,8 +137,8 @@ impl TierState {
         self.look(facts, out);
     }
 
-    /// Takes a listing that began when the local records started at `local_start`. Returns whether more of them may
-    /// be removed now.
+    /// Adopts a listing that began when the local records started at `local_start`. Returns whether more local records
+    /// may be removed now.
     pub(super) fn take_listing(
         &mut self,
         listing: Listing,
@@ -158,9 +158,10 @@ impl TierState {
         self.granted > before.max(local_start)
     }
 
-    /// Returns the partition's start.
+    /// Replaces the listing, and returns the partition's start offset.
     pub(super) fn set_listing(&mut self, listing: Listing) -> Offset {
-        // What retention removed here before tiering began is not lost, even if another replica still had it.
+        // Records that retention removed here before tiering began do not count as lost, even if another replica still
+        // had them.
         let is_below_floor = listing.reach(listing.start()) < self.floor;
         let start = if is_below_floor { self.floor } else { listing.start() };
         (self.listing, self.start) = (Arc::new(listing), Some(start));

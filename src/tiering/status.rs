@@ -1,4 +1,4 @@
-//! What readers, `describe`, `explain` and metrics learn of a replica's objects.
+//! The status of a replica's objects, for readers, `describe`, `explain` and metrics.
 
 use super::TierState;
 use crate::history::{Event, LocalRecords};
@@ -8,7 +8,7 @@ use duramen_model::Offset;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-/// For how long a failed load is reported, if no other follows.
+/// The time for which a failed load is reported, if no other load follows.
 const LOAD_FAILURE_SHOWN: Duration = Duration::from_secs(30);
 const REPAIR: &str = "docs/runbooks.md (\"An object is missing or damaged\") says what to do";
 
@@ -22,19 +22,19 @@ fn lacks(gap: &Range<Offset>) -> String {
 }
 
 impl TierState {
-    /// The object with an offset that is below the local start, and not below the partition's.
+    /// Returns the object that holds `offset`, which must be below the local start and not below the partition's start.
     pub fn holding(&self, offset: Offset) -> Option<Object> {
         self.listing.holding(offset)
     }
 
-    /// The error for an offset without an object, if that is surely lost.
+    /// Returns the error message for an offset without an object, if the object is certainly lost.
     pub fn lost(&self, offset: Offset) -> Option<String> {
         // The last listings before a failure may have been incomplete.
         let is_sure = self.gap.is_some() && self.failure.is_none();
         self.listing.gap(offset..self.judged_end).filter(|_| is_sure).map(|gap| lacks(&gap))
     }
 
-    /// Why a reader cannot be told where the old records are.
+    /// Returns the reason why the objects of old records are not listed.
     pub fn why_unlisted(&self) -> &str {
         match &self.failure {
             _ if !self.has_store => "this node has no store.url",
@@ -54,7 +54,7 @@ impl TierState {
         }
     }
 
-    /// What the listings show to be wrong with the store.
+    /// Describes the damage in the store that the listings show, if any.
     pub(super) fn damage_in_store(&self, deleted: Offset) -> Option<String> {
         if let Some(end) = self.listing.conflict() {
             return Some(format!(
@@ -67,7 +67,7 @@ impl TierState {
         self.gap.as_ref().filter(|gap| gap.end > first).map(lacks)
     }
 
-    /// Without the counters of bytes that were moved.
+    /// Returns the tiering status, without the counters of uploaded and downloaded bytes.
     pub fn status(
         &self,
         local: Option<&dyn LocalRecords>,

@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Objects that one turn deletes.
+/// The maximum number of objects that one turn deletes.
 const DELETIONS_MAX: usize = 64;
 const RETRIES: RetryPolicy = RetryPolicy::doubling(PAUSE_MIN, Duration::from_secs(16));
 
@@ -36,7 +36,7 @@ pub enum StoreRequest {
     /// Have the controller confirm the topic's settings. The store has the only copy, so a node that may have missed a
     /// longer retention removes nothing.
     Confirm,
-    /// Store a new start. This comes before any deletion, so that no listing takes that for a loss.
+    /// Store a new start offset. This precedes any deletion, so that no listing mistakes the deletion for a loss.
     StartAt(Offset),
     Delete(Vec<String>),
     /// Upload the first of these records as one object.
@@ -52,14 +52,15 @@ pub enum StoreAnswer {
     Uploaded(Object),
     /// Only aborted records wait for an upload, up to this offset.
     Searched(Offset),
-    /// The end of a sentence for people.
+    /// The request failed. Holds a human-readable clause that can complete a sentence.
     Failed(String),
-    /// It says nothing about the store: the tiering actor has ended, or a backup has begun.
+    /// The request has no result, which says nothing about the store: the tiering actor has stopped, or a backup has
+    /// begun.
     Unanswered,
 }
 
 impl StoreRequest {
-    /// Its name in taps.
+    /// Returns the request's name in taps.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Check => "CheckStore",
@@ -85,7 +86,7 @@ impl fmt::Debug for StoreRequest {
 }
 
 impl StoreAnswer {
-    /// Its name in taps.
+    /// Returns the response's name in taps.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Checked => "StoreChecked",
@@ -154,14 +155,14 @@ impl TierState {
             Err(why) => Some(why),
         };
         self.end_turn(failure, facts, out);
-        // Without a pause, upkeep that stays due would ask the store without end.
+        // Without a pause, upkeep that stays due would call the store in a tight loop.
         match has_uploaded {
             true => self.look(facts, out),
             false => out.push(Command::LookIn(Self::LOOK_SOON)),
         }
     }
 
-    /// `None` ends the turn.
+    /// Applies a response, and returns the next request, or `None` to end the turn.
     fn next_request(
         &mut self,
         answer: StoreAnswer,
@@ -214,7 +215,7 @@ impl TierState {
         facts: &Facts<'_>,
         out: &mut Vec<Command>,
     ) -> Result<(), String> {
-        // SeaweedFS lists nothing while it shuts down. Taken for damage, that would end consumers.
+        // SeaweedFS lists nothing while it shuts down. Treating that as damage would make consumers fail.
         if listing == Listing::default() && self.expects_objects(turn.before.0, facts.deleted) {
             let why = "the store lists no object of this partition: it is starting or stopping, \
                        has lost them, or store.url is wrong";
