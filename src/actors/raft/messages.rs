@@ -114,7 +114,8 @@ pub(crate) struct ConditionsChanged;
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Transfer {
-    /// The new leader; `None` for the active voter with the most entries.
+    /// The new leader. With `None`, the leader picks the active voter whose node is in the best condition, and among
+    /// equals the one with the most entries.
     pub to: Option<ReplicaId>,
 }
 
