@@ -1,4 +1,4 @@
-//! What a kind of store must provide. Keys arrive checked, and with the store's prefix.
+//! The traits that each kind of store implements. Keys arrive validated and include the store's prefix.
 
 use crate::error::Cause;
 use crate::{Object, Patience};
@@ -9,36 +9,38 @@ use std::sync::Arc;
 
 #[async_trait]
 pub(crate) trait Backend: Send + Sync {
-    /// Makes the store itself, where that is duramen's job.
+    /// Creates the store itself, for the kinds of store where that is duramen's job.
     async fn create(&self) -> Result<(), Cause> {
         Ok(())
     }
 
-    /// For stores that repeat requests.
+    /// Sets the retry budget. Backends that do not retry requests ignore it.
     fn set_patience(&self, _: Patience) {}
 
-    /// Whether a deletion has shown that deleted objects stay as older versions.
+    /// Returns whether a deletion has shown that the store keeps deleted objects as older versions.
     fn keeps_versions(&self) -> bool {
         false
     }
 
-    /// Starts an object, without a request.
+    /// Returns a writer for a new object. Sends no request.
     fn writer(self: Arc<Self>, key: String) -> Box<dyn Writer>;
 
-    /// Without a range, the whole object. A range is not empty, and may be answered in part.
+    /// Reads a range of an object, or the whole object if `range` is `None`. The range is never empty. The result may
+    /// cover only a part of it.
     async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, Cause>;
 
     async fn size(&self, key: &str) -> Result<u64, Cause>;
 
-    /// `prefix` is empty or ends with a slash. Any order will do.
+    /// Lists the objects below `prefix`, in any order. `prefix` is empty or ends with a slash.
     async fn list(&self, prefix: &str) -> Result<Vec<Object>, Cause>;
 
-    /// Like `list`. It may leave out `key` and all that sort before it.
+    /// Like `list`, but may omit `key` and all keys that sort before it.
     async fn list_after(&self, prefix: &str, _key: &str) -> Result<Vec<Object>, Cause> {
         self.list(prefix).await
     }
 
-    /// Like `list`. The results end without a slash, and may repeat.
+    /// Lists the prefixes directly below `prefix`, in any order. The results have no trailing slash and may contain
+    /// duplicates.
     async fn list_prefixes(&self, prefix: &str) -> Result<Vec<String>, Cause>;
 
     async fn delete(&self, key: &str) -> Result<(), Cause>;

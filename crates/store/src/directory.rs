@@ -1,8 +1,8 @@
 //! A store in a directory: one file for each object.
 //!
-//! An upload is a locked file in `.uploads`, which is flushed and then renamed. A killed process
-//! loses its locks, so the next upload or deletion recognises its files and removes them.
-//! `object_store`'s own directories would hide such files for ever.
+//! An upload is a locked file in `.uploads`, which is flushed and then renamed. A killed process loses its locks, so
+//! the next upload or deletion recognises its files and removes them. The directory backend of `object_store` would
+//! hide such files forever.
 //!
 //! Only the owner may read the files, because a backup holds all records and the users.
 #![expect(clippy::disallowed_methods, reason = "these files are not part of a log")]
@@ -24,11 +24,12 @@ use std::time::Duration;
 
 pub(crate) const UPLOADS: &str = ".uploads";
 const PART_BYTES: usize = 1 << 20;
-/// How long one step may take, as on a network file system whose server is gone.
+/// The timeout of one file system operation, which can hang on a network file system whose server is gone.
 const STEP_MAX: Duration = Duration::from_secs(300);
-/// An upload that was not written to for this long is abandoned, whatever its lock says.
+/// An upload that has not been written to for this long counts as abandoned, even if it is locked.
 const UPLOAD_IDLE_MAX: Duration = Duration::from_secs(24 * 3600);
-/// A deletion may remove an empty folder just when an upload is moved into it.
+/// The maximum number of attempts to rename an upload. A concurrent deletion may remove an empty folder just as the
+/// upload is moved into it.
 const RENAME_TRIES_MAX: usize = 5;
 
 pub(crate) struct Directory {
@@ -40,14 +41,14 @@ impl Directory {
         Self { root: Path::new(root).into() }
     }
 
-    /// Runs `step` where it may block.
+    /// Runs `step` on a thread that may block, with a timeout of `STEP_MAX`.
     async fn run<T: Send + 'static>(
         &self,
         step: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
     ) -> Result<T, Cause> {
         let (root, (done, result)) = (Arc::clone(&self.root), tokio::sync::oneshot::channel());
         let task = move || drop(done.send(step(&root).map_err(|error| cause(&root, &error))));
-        // Boxed, so that the binary has tokio's code for a task only once.
+        // The task is boxed so that tokio's generic task code is instantiated only once.
         tokio::task::spawn_blocking(Box::new(task) as Box<dyn FnOnce() + Send>);
         match tokio::time::timeout(STEP_MAX, result).await {
             Ok(Ok(result)) => result,
@@ -59,7 +60,7 @@ impl Directory {
 #[async_trait]
 impl Backend for Directory {
     async fn create(&self) -> Result<(), Cause> {
-        // A missing parent is no missing object.
+        // A missing parent directory must not be reported as a missing object.
         let named = |error| if is_absent(&error) { io::Error::other(error) } else { error };
         self.run(move |root| create_root(root).map_err(named)).await
     }
@@ -84,7 +85,8 @@ impl Backend for Directory {
             let mut objects = Vec::new();
             while let Some(folder) = folders.pop() {
                 let below = match read_folder(root, &folder, &mut objects) {
-                    // Somebody else's. If it is ours, a request for one of its objects says so.
+                    // Skip a folder that probably belongs to another user. If it is ours, a request for one of its
+                    // objects reports the error.
                     Err(error)
                         if error.kind() == ErrorKind::PermissionDenied && folder != prefix =>
                     {
@@ -145,7 +147,7 @@ impl Writer for FileWriter {
     }
 }
 
-/// A locked file in `.uploads`. Dropping it removes it from there.
+/// A locked file in `.uploads`. Dropping the value removes the file from that folder.
 struct UploadFile {
     file: File,
     path: PathBuf,
@@ -155,7 +157,7 @@ impl UploadFile {
     fn create(root: &Path) -> io::Result<Self> {
         create_folder(&root.join(UPLOADS))?;
         remove_abandoned_uploads(root);
-        // Random, because processes of several machines may share the directory.
+        // The name is random because processes on several machines may share the directory.
         let path = root.join(format!("{UPLOADS}/{:016x}", RandomState::new().hash_one(0)));
         let file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
         // On a file system without locks, `UPLOAD_IDLE_MAX` alone applies.
@@ -173,7 +175,7 @@ impl UploadFile {
         let is_final = |result: &io::Result<()>| !result.as_ref().is_err_and(is_absent);
         let renamed = (0..RENAME_TRIES_MAX).map(|_| rename()).find(is_final);
         renamed.unwrap_or_else(|| Err(io::Error::other("the unfinished upload was removed")))?;
-        // All of them: another process may have made a folder and not flushed its parent yet.
+        // Sync every ancestor: another process may have created a folder without having synced its parent yet.
         folders.iter().try_for_each(|folder| sync_folder(&File::open(folder)?))
     }
 }
@@ -193,7 +195,8 @@ fn append(root: &Path, upload: Option<UploadFile>, part: &[Bytes]) -> io::Result
     Ok(upload)
 }
 
-/// A wrong guess costs no data: the upload whose file was removed fails.
+/// Removes the files of uploads that appear to be abandoned. Removing a live upload by mistake loses no data, because
+/// that upload then fails.
 fn remove_abandoned_uploads(root: &Path) {
     for entry in fs::read_dir(root.join(UPLOADS)).into_iter().flatten().flatten() {
         let Ok(metadata) = entry.metadata() else { continue };
@@ -228,7 +231,7 @@ fn create_folder(path: &Path) -> io::Result<()> {
     }
 }
 
-/// None if it is too large.
+/// Reads a range of a file. Returns `None` if the result would exceed `READ_BYTES_MAX`.
 fn read(path: &Path, range: Option<Range<u64>>) -> io::Result<Option<Bytes>> {
     let mut file = File::open(path)?;
     let size = file_size(&file.metadata()?)?;
@@ -247,7 +250,7 @@ fn file_size(metadata: &fs::Metadata) -> io::Result<u64> {
     if metadata.is_file() { Ok(metadata.len()) } else { Err(ErrorKind::NotFound.into()) }
 }
 
-/// Adds the folder's files to `objects`, and returns its folders.
+/// Adds the folder's files to `objects`, and returns its subfolders.
 fn read_folder(root: &Path, prefix: &str, objects: &mut Vec<Object>) -> io::Result<Vec<String>> {
     let mut folders = Vec::new();
     let entries = match fs::read_dir(root.join(prefix)) {
@@ -260,7 +263,7 @@ fn read_folder(root: &Path, prefix: &str, objects: &mut Vec<Object>) -> io::Resu
         // Only root may read `lost+found`, which is at the top of most volumes.
         let is_ours = |name: &&str| ![UPLOADS, "lost+found"].contains(name);
         let Some(name) = name.to_str().filter(is_ours) else { continue };
-        // Follows links as reading does, except those that lead nowhere or back.
+        // Follow symbolic links as a read does, but skip dangling links and cycles.
         let is_link = entry.file_type().is_ok_and(|kind| kind.is_symlink());
         let metadata = match fs::metadata(entry.path()) {
             Err(error) if is_absent(&error) || is_link => continue,
@@ -281,14 +284,15 @@ fn read_folder(root: &Path, prefix: &str, objects: &mut Vec<Object>) -> io::Resu
     Ok(folders)
 }
 
-/// Whether a link leads to a folder that a listing has passed on its way to the link.
+/// Returns whether a link leads to a folder that a listing has passed on its way to the link.
 fn leads_back(link: &Path) -> bool {
     let Ok(target) = link.canonicalize() else { return true };
     let mut passed = link.ancestors().skip(1).filter_map(|folder| folder.canonicalize().ok());
     passed.any(|folder| folder.starts_with(&target))
 }
 
-/// Durable, so that a manifest never returns after the files that it names were deleted.
+/// Deletes an object and any folders that become empty. The deletion is durable, so that a manifest never reappears
+/// after the files that it names were deleted.
 fn delete(root: &Path, key: &str) -> io::Result<()> {
     remove_abandoned_uploads(root);
     fs::remove_file(root.join(key))?;
@@ -332,7 +336,7 @@ mod tests {
 
     #[test]
     fn a_file_system_without_a_sync_of_folders_is_excused_and_a_denial_names_no_keys() {
-        // A pipe answers as such a folder does.
+        // Syncing a pipe fails with the same error as syncing a folder on such a file system.
         let pipe = File::from(std::os::fd::OwnedFd::from(io::pipe().unwrap().0));
         assert!(pipe.sync_all().is_err() && sync_folder(&pipe).is_ok());
         let denied = cause(Path::new("."), &ErrorKind::PermissionDenied.into());

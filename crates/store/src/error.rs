@@ -1,4 +1,4 @@
-//! What can go wrong with a store, sorted by what the caller can do about it.
+//! The errors of a store, classified by what the caller can do about them.
 
 use object_store::client::{HttpError, HttpErrorKind};
 use std::error::Error;
@@ -21,28 +21,29 @@ impl fmt::Display for StoreError {
 }
 
 impl StoreError {
-    /// What to do about this very cause, if that is known. The message then no longer has it.
+    /// Returns the advice for this specific failure, if there is any, and removes it from the error's message.
     pub fn take_advice(&mut self) -> Option<String> {
         self.advice.take()
     }
 
-    /// The store answered that it has no such object.
+    /// Returns whether the store responded that the object does not exist.
     pub fn is_not_found(&self) -> bool {
         self.kind == Kind::NotFound
     }
 
-    /// The store denies the request: because of the keys, a permission, a lock or the clock.
+    /// Returns whether the store denied the request because of the credentials, a permission, an object lock or clock
+    /// skew.
     pub fn is_denied(&self) -> bool {
         matches!(self.kind, Kind::Denied | Kind::Forbidden)
     }
 
-    /// There is no such object, or none for these keys: Amazon denies the request for a missing
-    /// object if the keys may list only a part of the bucket.
+    /// Returns whether the object is missing or not accessible with these credentials. Amazon denies the request for a
+    /// missing object if the credentials may list only a part of the bucket.
     pub fn may_be_absent(&self) -> bool {
         matches!(self.kind, Kind::NotFound | Kind::Forbidden)
     }
 
-    /// Nothing is known about the object. The same call may succeed later.
+    /// Returns whether the request failed without revealing anything about the object. The same call may succeed later.
     pub fn is_unavailable(&self) -> bool {
         matches!(
             self.kind,
@@ -50,33 +51,34 @@ impl StoreError {
         )
     }
 
-    /// The region, the endpoint, a certificate or the source of the keys is wrong. Waiting does not help.
+    /// Returns whether the region, the endpoint, a certificate or the source of the credentials is wrong. Retrying does
+    /// not help.
     pub fn is_misconfigured(&self) -> bool {
         self.kind == Kind::Misconfigured
     }
 
-    /// The object exists, but cannot be read until its owner brings it back from an archive.
+    /// Returns whether the object exists, but cannot be read until its owner restores it from an archive.
     pub fn is_archived(&self) -> bool {
         self.kind == Kind::Archived
     }
 
-    /// The bucket or the directory does not exist. This also counts as unavailable, because a disk
-    /// that is not mounted must not be taken for an empty store.
+    /// Returns whether the bucket or the directory does not exist. This also counts as unavailable, because an
+    /// unmounted disk must not be mistaken for an empty store.
     pub fn is_missing_store(&self) -> bool {
         self.kind == Kind::MissingStore
     }
 
-    /// The object ends before the requested range does.
+    /// Returns whether the object ends before the requested range does.
     pub fn is_too_short(&self) -> bool {
         self.kind == Kind::TooShort
     }
 
-    /// A URL, a key or an option is wrong; no request was made.
+    /// Creates the error for an invalid URL, key or option, for which no request was sent.
     pub fn invalid(subject: impl Into<String>, reason: impl Into<String>) -> Self {
         Cause::new(Kind::Invalid, reason).about(subject.into())
     }
 
-    /// A listing lacked this object, although it exists.
+    /// Creates the error for an object that exists but was missing from a listing.
     pub fn unlisted(object: impl Into<String>) -> Self {
         Cause::new(
             Kind::Unavailable,
@@ -93,9 +95,9 @@ pub(crate) enum Kind {
     Denied,
     /// Denied for lack of a permission in a bucket.
     Forbidden,
-    /// Passes with time, so a bucket repeats the request.
+    /// A transient failure. The S3 backend retries the request.
     Unavailable,
-    /// Would be answered in the same way for now.
+    /// An immediate retry would get the same response.
     Rejected,
     /// The server demands a checksum header in uploads, or cannot handle one.
     ChecksumHeader,
@@ -132,7 +134,7 @@ impl Cause {
         Self { reason: reword(&self.reason), ..self }
     }
 
-    /// Ours, if it has passed through `object_store`.
+    /// Recovers a `Cause` of this crate that `object_store` has wrapped in its own error.
     pub fn within(error: &object_store::Error) -> Option<Self> {
         sources(error).find_map(|error| error.downcast_ref::<Self>()).cloned()
     }
@@ -167,20 +169,20 @@ impl From<Cause> for HttpError {
 }
 
 impl From<object_store::Error> for Cause {
-    /// Failed requests carry the transport's cause. The rest are answers that make no sense.
+    /// A failed request carries the transport's cause. Any other error means that the response was malformed.
     fn from(error: object_store::Error) -> Self {
         Self::within(&error).unwrap_or_else(|| Self::invalid(format!("unexpected answer: {error}")))
     }
 }
 
-/// An error and its causes.
+/// Returns an iterator over an error and its sources.
 pub(crate) fn sources<'a>(
     error: &'a (dyn Error + 'static),
 ) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
     iter::successors(Some(error), |&error| error.source())
 }
 
-/// Keys and servers' messages end up in terminals and logs.
+/// Replaces control characters, because object keys and messages from servers end up in terminals and logs.
 fn printable(text: &str) -> String {
     text.replace(char::is_control, "\u{fffd}")
 }

@@ -1,4 +1,4 @@
-//! One request to a bucket: follows redirects, and passes on only an answer that is the bucket's own.
+//! Sends one request to a bucket, follows redirects, and checks that the response really comes from the bucket.
 
 use crate::error::{Cause, Kind};
 use crate::rejection::{header, rejection, unexpected};
@@ -20,7 +20,7 @@ pub(crate) struct Exchange {
     pub transport: Transport,
     pub keys: AwsCredentialProvider,
     pub region: String,
-    /// A deletion was answered with a delete marker.
+    /// Set once the response to a deletion has reported a delete marker.
     pub keeps_versions: Arc<AtomicBool>,
 }
 
@@ -41,7 +41,7 @@ impl Exchange {
                 }
                 return checked(&request, answer);
             }
-            // Amazon sends these for the first hours of a new bucket.
+            // Amazon sends redirects during the first hours of a new bucket.
             match header(&answer, "location")
                 .filter(|_| matches!(answer.status().as_u16(), 307 | 308))
             {
@@ -53,7 +53,7 @@ impl Exchange {
         Err(cause.advice("check the bucket's region and the endpoint"))
     }
 
-    /// The signature covers the host, so it is made anew.
+    /// Points the request at `location` and signs it again, because the signature covers the host.
     async fn redirect(&self, request: &mut HttpRequest, location: &str) -> Result<(), Cause> {
         *request.uri_mut() = target(request.uri(), location).ok_or_else(|| {
             let place = location.split('?').next().unwrap_or_default();
@@ -72,14 +72,14 @@ impl Exchange {
     }
 }
 
-/// Where a redirect leads, unless it gives up TLS or leaves the server's domain.
+/// Returns the target of a redirect, or `None` if the redirect drops TLS or leaves the server's domain.
 fn target(from: &Uri, location: &str) -> Option<Uri> {
     let to: Uri = match location.starts_with('/') {
         true => format!("{}://{}{location}", from.scheme()?, from.authority()?).parse().ok()?,
         false => location.parse().ok()?,
     };
     let (old, new) = (from.host()?, to.host()?);
-    // `s3.example.com` may send to `eu.example.com`, and any host to one below it.
+    // `s3.example.com` may redirect to `eu.example.com`, and any host to its subdomains.
     let parent = old.split_once('.').map(|(_, rest)| rest).filter(|rest| rest.contains('.'));
     let domain =
         if old.ends_with(".amazonaws.com") { "amazonaws.com" } else { parent.unwrap_or(old) };
@@ -90,7 +90,8 @@ fn target(from: &Uri, location: &str) -> Option<Uri> {
     (is_near && keeps_tls && is_valid).then_some(to)
 }
 
-/// Proxies answer any request with a page and status 200, and S3 itself sends some errors so.
+/// Checks that a successful response has the expected content. Proxies may respond to any request with a page and
+/// status 200, and S3 itself sends some errors with that status.
 fn checked(request: &HttpRequest, answer: Response<Bytes>) -> Result<Response<Bytes>, Cause> {
     let text = || String::from_utf8_lossy(answer.body());
     let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type="));
@@ -102,7 +103,7 @@ fn checked(request: &HttpRequest, answer: Response<Bytes>) -> Result<Response<By
             return Ok(answer.map(|_| page.into()));
         }
         Method::GET => {
-            // No object of ours is markup, but somebody may have overwritten one.
+            // duramen stores no markup, but someone else may have overwritten an object.
             let is_markup = answer.body().trim_ascii_start().starts_with(b"<")
                 || header(&answer, "content-type").is_some_and(|it| it.starts_with("text/html"));
             let is_object = match is_markup {

@@ -1,7 +1,7 @@
-//! The keys that sign requests: given ones, or those of the machine's or pod's role.
+//! The credentials that sign requests: either configured keys, or those of the machine's or pod's role.
 //!
-//! `object_store` fetches and caches a role's keys. It panics on text that cannot be in a header or a
-//! URL, so all that it gets from the environment and from servers is checked here.
+//! `object_store` fetches and caches a role's credentials. It panics on text that is invalid in a header or a URL, so
+//! this module validates everything that it gets from the environment and from servers.
 
 use crate::error::{Cause, Kind, sources};
 use crate::rejection::{rejection, unexpected};
@@ -24,10 +24,11 @@ const WEB_TOKEN_FILE: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
 const RELATIVE_URI: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
 const FULL_URI: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
 
-/// Reads the environment.
+/// A function that looks up an environment variable.
 pub(crate) type Variables<'v> = &'v dyn Fn(&str) -> Option<String>;
 
-/// Makes no request. `builder` has the bucket and the region.
+/// Returns the credential provider for `options`, without sending a request. `builder` must already have the bucket and
+/// the region.
 pub(crate) fn keys(
     options: &StoreOptions,
     variables: Variables<'_>,
@@ -63,8 +64,8 @@ fn can_sign(keys: &AwsCredential) -> bool {
     texts.all(|text| text.chars().all(|c| c.is_ascii_graphic()))
 }
 
-/// Chooses the source in the order of AWS' SDKs. One that is named never gives way to the next,
-/// whose role may have other permissions.
+/// Chooses the source of a role's credentials, in the same order as the AWS SDKs. A configured source never falls back
+/// to the next one, whose role may have different permissions.
 fn role(
     variables: Variables<'_>,
     mut builder: AmazonS3Builder,
@@ -99,7 +100,8 @@ fn role(
         ));
     }
     if let Some(url) = url(FULL_URI, "")? {
-        // Without a file, `object_store` would ask the metadata address. `KeyRequests` adds the token.
+        // Without a token file, `object_store` would query the metadata address instead. `KeyRequests` adds the real
+        // token.
         let builder = builder.with_config(Key::ContainerAuthorizationTokenFile, "/dev/null");
         return Ok((builder.with_config(Key::ContainerCredentialsFullUri, url), container, token));
     }
@@ -122,11 +124,11 @@ fn is_url(text: &str) -> bool {
     })
 }
 
-/// What a container shows to its credentials endpoint.
+/// The authorization token that a container sends to its credentials endpoint.
 #[derive(Debug)]
 enum Token {
     Text(Secret),
-    /// Read for each request, because the platform replaces it.
+    /// A file that is read for each request, because the platform rotates the token.
     File(PathBuf),
 }
 
@@ -145,7 +147,7 @@ impl Token {
     }
 }
 
-/// Sends the requests for a role's keys.
+/// The HTTP service that sends the requests for a role's credentials.
 #[derive(Debug)]
 struct KeyRequests {
     transport: Transport,
@@ -166,7 +168,7 @@ impl HttpService for KeyRequests {
             return Err(refusal(&answer).into());
         }
         let answer = answer.map(|body| Bytes::copy_from_slice(body.trim_ascii()));
-        // The metadata address answers with words that go into the next header and URL.
+        // These responses of the metadata address end up in the next request's header or URL.
         let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"+=,.@_-/".contains(byte);
         if is_word && !answer.body().iter().all(is_plain) {
             return Err(unexpected(&answer, "a token or the name of a role").into());
@@ -183,7 +185,8 @@ fn refusal(answer: &Response<Bytes>) -> Cause {
     }
 }
 
-/// The keys of a role. Its errors name their source, so that they are not taken for the bucket's.
+/// The credential provider for a role. Its errors name their source, so that they are not mistaken for errors of the
+/// bucket.
 struct Role {
     keys: AwsCredentialProvider,
     source: &'static str,
@@ -199,7 +202,7 @@ impl CredentialProvider for Role {
             Ok(keys) if can_sign(&keys) => return Ok(keys),
             Ok(_) => unusable(),
             Err(error) => Cause::within(&error).unwrap_or_else(|| {
-                // A parser's error may quote the keys.
+                // A parse error may quote the credentials, so only errors from reading a file are shown.
                 let deepest = sources(&error).last().map(ToString::to_string);
                 let of_file = deepest.filter(|text| text.starts_with("Failed to read"));
                 of_file.map_or_else(unusable, |text| Cause::new(Kind::Misconfigured, text))

@@ -1,8 +1,9 @@
-//! Object storage for backups and tiered topics: a directory, or S3 and what speaks its protocol.
+//! Object storage for backups and tiered topics, in a directory or an S3-compatible bucket. Start reading at `Store` in
+//! `store.rs`; `backend.rs` has the trait that each kind of store implements.
 //!
-//! An object appears whole and durable, or not at all. Every request has a time limit, and is repeated
-//! for a bounded time. A store that cannot answer is never taken for an empty one. But a server may
-//! list too little: that an object is absent is known only from a request for it.
+//! An object appears whole and durable, or not at all. Every request has a timeout and is retried for a bounded time.
+//! An unreachable store is never mistaken for an empty one. However, a server may return an incomplete listing, so only
+//! a request for an object proves that it is absent.
 
 mod backend;
 mod directory;
@@ -34,7 +35,7 @@ pub use tls::{REISSUE_ADVICE, Trusted, outdated_certificate};
 pub use upload::Upload;
 pub use xml::listing_page;
 
-/// The most that one call reads into memory. Larger objects are read by ranges.
+/// The maximum number of bytes that one call reads into memory. Larger objects are read by ranges.
 pub const READ_BYTES_MAX: u64 = 256 << 20;
-/// The most objects that one listing returns.
+/// The maximum number of objects that one listing returns.
 pub const LISTED_OBJECTS_MAX: usize = 10_000_000;

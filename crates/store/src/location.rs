@@ -1,10 +1,11 @@
-//! Where a store is, as users write it.
+//! Parses the location of a store from the path or URL that users write.
 
 use crate::{StoreError, directory, memory};
 use std::fmt;
 use std::str::FromStr;
 
-/// S3's limit, which directories keep too, so that a store can be copied from one to the other.
+/// S3's limit on the length of a key. Directories enforce it too, so that a store can be copied between a directory and
+/// a bucket.
 const KEY_BYTES_MAX: usize = 1024;
 const BUCKET_BYTES_MAX: usize = 255;
 
@@ -20,15 +21,15 @@ pub(crate) enum Place {
 }
 
 impl Location {
-    /// Reads a path, `file:///PATH` or `s3://BUCKET/PREFIX`. Percent signs are taken literally.
+    /// Parses a path, `file:///PATH` or `s3://BUCKET/PREFIX`. Percent signs are taken literally.
     ///
     /// # Errors
-    /// It is none of those. The error does not repeat the text, which may contain a password.
+    /// Fails if the text has none of these forms. The error does not quote the text, which may contain a password.
     pub fn parse(text: &str) -> Result<Self, StoreError> {
         place(text).map(Self).map_err(|reason| StoreError::invalid("the store's URL", reason))
     }
 
-    /// Whether it is in this machine's file system.
+    /// Returns whether the location is in this machine's file system.
     pub fn is_directory(&self) -> bool {
         matches!(self.0, Place::Directory(_))
     }
@@ -60,7 +61,7 @@ fn place(text: &str) -> Result<Place, &'static str> {
         return Err(FORMS);
     }
     match text.split_once("://") {
-        // A slash too few would put a backup into a local directory named `s3:`.
+        // Otherwise a missing slash would put a backup into a local directory named `s3:`.
         None if text.to_ascii_lowercase().starts_with("s3:") || text.starts_with("file:") => {
             Err(FORMS)
         }
@@ -95,7 +96,7 @@ fn bucket(text: &str) -> Result<Place, &'static str> {
     Ok(Place::S3 { bucket: bucket.to_owned(), prefix: prefix.to_owned() })
 }
 
-/// Keys also come from manifests, and must not lead out of a directory.
+/// Validates an object key. Keys also come from manifests, and must not escape the store's directory.
 pub(crate) fn check_key(key: &str) -> Result<(), &'static str> {
     let is_reserved = |part| matches!(part, "" | "." | ".." | directory::UPLOADS);
     if key.len() > KEY_BYTES_MAX {

@@ -1,4 +1,4 @@
-//! A store in memory for tests, with faults and counters.
+//! An in-memory store for tests, with fault injection and counters.
 
 use crate::Object;
 use crate::backend::{Backend, Writer};
@@ -13,14 +13,14 @@ use std::time::UNIX_EPOCH;
 use std::{fmt, mem};
 use tokio::sync::watch;
 
-/// The stores of this process; the index is the name. Only tests add any.
+/// The in-memory stores of this process. A store's name is its index. Only tests add stores.
 static STORES: Mutex<Vec<Weak<dyn Backend>>> = Mutex::new(Vec::new());
 
 pub(crate) fn find(name: &str) -> Option<Arc<dyn Backend>> {
     STORES.lock().get(name.parse::<usize>().ok()?)?.upgrade()
 }
 
-/// Disturbs and watches a store of [`crate::Store::in_memory`].
+/// A handle that injects faults into a store of [`crate::Store::in_memory`] and counts its requests.
 #[derive(Clone)]
 pub struct Faults {
     memory: Arc<Memory>,
@@ -40,22 +40,22 @@ impl Faults {
         self.memory.clone()
     }
 
-    /// A location by which nodes in this process reach the store.
+    /// Returns the URL by which nodes in this process reach the store.
     pub fn url(&self) -> String {
         format!("memory://{}", self.name)
     }
 
-    /// While the store is away, every request fails as unavailable.
+    /// Simulates an outage. While `is_away` is set, every request fails as unavailable.
     pub fn set_away(&self, is_away: bool) {
         self.memory.state.lock().is_away = is_away;
     }
 
-    /// While requests are held, they wait.
+    /// Blocks all requests while `is_holding` is set, and releases them when it is cleared.
     pub fn hold(&self, is_holding: bool) {
         self.memory.is_holding.send_replace(is_holding);
     }
 
-    /// The requests that are waiting now.
+    /// Returns the number of requests that are currently blocked by `hold`.
     pub fn held(&self) -> u64 {
         self.memory.is_holding.receiver_count() as u64
     }
@@ -65,17 +65,17 @@ impl Faults {
         self.memory.state.lock().changes_to_failure = n;
     }
 
-    /// All requests so far, including those that failed or wait.
+    /// Returns the number of requests so far, including failed and blocked ones.
     pub fn requests(&self) -> u64 {
         self.memory.state.lock().requests
     }
 
-    /// The bytes of objects that were read.
+    /// Returns the number of object bytes read so far.
     pub fn bytes_read(&self) -> u64 {
         self.memory.state.lock().bytes_read
     }
 
-    /// The bytes of finished uploads.
+    /// Returns the total size of all finished uploads, in bytes.
     pub fn bytes_written(&self) -> u64 {
         self.memory.state.lock().bytes_written
     }
@@ -95,7 +95,7 @@ struct Memory {
 
 #[derive(Default)]
 struct State {
-    /// With the time of writing.
+    /// The content and the modification time of each object, by key.
     objects: BTreeMap<String, (Bytes, i64)>,
     is_away: bool,
     changes_to_failure: u64,

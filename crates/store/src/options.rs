@@ -1,4 +1,4 @@
-//! How a bucket is reached: its server, region and keys.
+//! The options for connecting to a bucket: its endpoint, region and credentials.
 
 use crate::StoreError;
 use std::fmt;
@@ -10,27 +10,28 @@ const SECRET_BYTES_MAX: u64 = 16 << 10;
 /// Options for S3. A directory needs none of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StoreOptions {
-    /// The server, such as `https://s3.example.com`; without it, Amazon's. Only an endpoint that
-    /// begins with `http://` is spoken to without TLS. It is not shown before it has been checked.
+    /// The server's URL, such as `https://s3.example.com`. Defaults to Amazon's. TLS is used unless the endpoint begins
+    /// with `http://`. The value is not displayed until it has been validated.
     pub endpoint: Option<Secret>,
-    /// Without it, `us-east-1`.
+    /// The bucket's region. Defaults to `us-east-1`.
     pub region: Option<String>,
-    /// Names the bucket in the host and not in the path.
+    /// Whether the bucket's name goes into the host instead of the path.
     pub virtual_hosted: bool,
-    /// The CAs of the server's certificate, in PEM; without it, those that this machine trusts.
+    /// A PEM file with the CAs for the server's certificate. Defaults to the CAs that this machine trusts.
     pub ca_file: Option<PathBuf>,
-    /// The name of the key.
+    /// The access key id.
     pub access_key_id: Option<Secret>,
-    /// The key.
+    /// The secret access key.
     pub secret_access_key: Option<Secret>,
-    /// Belongs to temporary keys.
+    /// The session token of temporary credentials.
     pub session_token: Option<Secret>,
-    /// Without keys, allows asking STS, the container's endpoint or the cloud's metadata address.
+    /// Whether credentials may be requested from STS, the container's endpoint or the cloud's metadata address if no
+    /// keys are configured.
     pub cloud_role: bool,
 }
 
 impl StoreOptions {
-    /// What the usual `AWS_*` variables say. None of them turns on `cloud_role`.
+    /// Reads the options from the usual `AWS_*` variables. None of them turns on `cloud_role`.
     pub fn from_environment() -> Self {
         let first = |names: &[&str]| names.iter().find_map(|name| variable(name));
         Self {
@@ -44,8 +45,8 @@ impl StoreOptions {
         }
     }
 
-    /// These options, with those of `fallback` where they say nothing. The keys and the session
-    /// token belong together, so a token is only taken with both keys.
+    /// Fills unset options from `fallback`. The keys and the session token belong together, so the fallback's token is
+    /// used only if both keys come from the fallback too.
     #[must_use]
     pub fn or(self, fallback: Self) -> Self {
         let has_key = self.access_key_id.is_some() || self.secret_access_key.is_some();
@@ -72,12 +73,12 @@ pub(crate) fn variable(name: &str) -> Option<String> {
 pub struct Secret(pub(crate) String);
 
 impl Secret {
-    /// The text itself, which must not reach any output.
+    /// Returns the secret text, which must not reach any output.
     pub fn expose(&self) -> &str {
         &self.0
     }
 
-    /// The content of a file, without the white space around it.
+    /// Reads a secret from a file, and trims the surrounding whitespace.
     ///
     /// # Errors
     /// The file cannot be read, is empty or is too large to be a key.

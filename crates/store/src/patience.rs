@@ -1,4 +1,4 @@
-//! Repeats the requests to a bucket, by time. All of them may be sent twice.
+//! Retries requests to a bucket within a time budget. Every request is safe to send twice.
 
 use crate::error::{Cause, Kind};
 use parking_lot::Mutex;
@@ -9,44 +9,47 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long a server may be silent at the first try. After a silence it is twice this.
+/// The idle timeout of the first attempt. It is doubled after an attempt has timed out.
 const SILENCE: Duration = Duration::from_secs(30);
-/// For how long a node and a command repeat a request. A node has its own schedule beyond that.
+/// The retry budgets of a node and of a command. A node has its own retry schedule on top of this.
 const NODE_SPAN: Duration = Duration::from_secs(3);
 const COMMAND_SPAN: Duration = Duration::from_secs(5 * 60);
-/// While a person waits for a first result: all tries together, and the silence at the first.
+/// The limits while a user waits for a first result: the total time of all attempts, and the idle timeout of the first
+/// attempt.
 const PROMPT_MAX: Duration = Duration::from_secs(25);
 const PROMPT_SILENCE: Duration = Duration::from_secs(10);
-/// No try begins with less time than this, because its silence would hide the true cause.
+/// The minimum time that must be left to start an attempt. A shorter attempt could time out and hide the real cause of
+/// the failure.
 const TRY_MIN: Duration = Duration::from_secs(3);
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(8);
-/// The shortest time between two lines about repeated requests.
+/// The minimum interval between two messages about retries.
 const NOTE_INTERVAL: Duration = Duration::from_secs(15);
 
 tokio::task_local! {
-    /// Passes `object_store`, which lies between the retries and the transport.
+    /// The idle timeout of the current attempt. It is task-local because `object_store` sits between the retry loop and
+    /// the transport.
     static SILENCE_MAX: Duration;
 }
 
-/// How long the server may be silent in the present try.
+/// Returns the idle timeout of the current attempt.
 pub(crate) fn silence_max() -> Duration {
     SILENCE_MAX.try_with(|silence| *silence).unwrap_or(SILENCE)
 }
 
 type OnRetry = Arc<dyn Fn(&str) + Send + Sync>;
 
-/// For how long a failed request to a bucket is repeated. The default is a few seconds.
+/// The time budget for retrying a failed request to a bucket. The default is a few seconds.
 #[derive(Clone)]
 pub struct Patience {
-    /// From a request's first failure on.
+    /// The time to keep retrying, counted from a request's first failure.
     span: Duration,
     silence: Duration,
     prompt: Prompt,
     on_retry: Option<OnRetry>,
 }
 
-/// Which requests end within [`PROMPT_MAX`].
+/// Selects the requests that must complete within [`PROMPT_MAX`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Prompt {
     None,
@@ -61,19 +64,19 @@ impl Default for Patience {
 }
 
 impl Patience {
-    /// Five minutes, once the store has answered; until then less than 30 seconds. `on_retry` gets a
-    /// line for people at the first repetition, and now and then afterwards.
+    /// Returns a budget of five minutes per request once the store has responded, and of less than 30 seconds until
+    /// then. `on_retry` receives a human-readable message at the first retry, and periodically afterwards.
     pub fn long(on_retry: impl Fn(&str) + Send + Sync + 'static) -> Self {
         let (prompt, on_retry) = (Prompt::UntilFirstAnswer, Some(Arc::new(on_retry) as OnRetry));
         Self { span: COMMAND_SPAN, silence: SILENCE, prompt, on_retry }
     }
 
-    /// Less than 30 seconds for each request.
+    /// Returns a budget of less than 30 seconds for each request.
     pub fn short(on_retry: impl Fn(&str) + Send + Sync + 'static) -> Self {
         Self { prompt: Prompt::All, ..Self::long(on_retry) }
     }
 
-    /// The same with other times: for how long a request is repeated, and a server may be silent.
+    /// Overrides the time to keep retrying (`span`) and the idle timeout (`silence`).
     #[must_use]
     pub fn with_times(self, span: Duration, silence: Duration) -> Self {
         Self { span, silence, ..self }
@@ -86,7 +89,7 @@ impl fmt::Debug for Patience {
     }
 }
 
-/// What the requests to one bucket share.
+/// The retry state that all requests to one bucket share.
 #[derive(Default)]
 pub(crate) struct Retries {
     pub patience: Mutex<Patience>,
@@ -95,7 +98,7 @@ pub(crate) struct Retries {
 }
 
 impl Retries {
-    /// Tries until the store answers, or the time is up.
+    /// Runs `attempt` until the store gives a definite response or the budget is spent.
     pub async fn run<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, Cause>
     where
         F: Future<Output = Result<T, Cause>>,
@@ -133,7 +136,7 @@ impl Retries {
     }
 }
 
-/// The times of one request.
+/// The retry schedule of one request.
 struct Schedule {
     patience: Patience,
     begun: Instant,
@@ -166,7 +169,7 @@ impl Schedule {
         self.deadline.map_or(self.silence, |end| self.silence.min(end - Instant::now()))
     }
 
-    /// The pause before the next try, and the time that is left; `None` if it is up.
+    /// Returns the backoff before the next attempt and the remaining budget, or `None` if the budget is spent.
     fn after_failure(&mut self) -> Option<(Duration, Duration)> {
         let now = Instant::now();
         let end = *self.failed_at.get_or_insert(now) + self.patience.span;
@@ -174,7 +177,7 @@ impl Schedule {
         if now - self.tried_at >= self.silence {
             self.silence = (2 * self.silence).min(2 * self.patience.silence);
         }
-        // Random, so that requests that failed together do not return together.
+        // Add jitter, so that requests that failed together do not retry together.
         let percent = 50 + (RandomState::new().hash_one(0) % 51) as u32;
         let pause = (self.pause * percent / 100).min(left);
         self.pause = (2 * self.pause).min(PAUSE_MAX);
@@ -186,7 +189,8 @@ impl Schedule {
 mod tests {
     use super::*;
 
-    /// A request to a store that fails for `bad`, by silence or at once. Returns the seconds it took.
+    /// Sends a request to a store that fails for `bad` seconds, either by timing out or immediately. Returns the
+    /// elapsed seconds.
     async fn request(retries: &Retries, bad: u64, is_silent: bool) -> Result<u64, u64> {
         let begun = Instant::now();
         let outcome = retries.run(|| async move {

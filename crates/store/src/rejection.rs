@@ -1,6 +1,6 @@
-//! Finds the cause in an answer that is no success.
+//! Turns an unsuccessful response into an error.
 //!
-//! S3's error documents can quote the signed request, session token included. They end here: only
+//! S3's error documents can quote the signed request, including the session token. They do not leave this module: only
 //! their code and message are passed on.
 
 use crate::error::{Cause, Kind};
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use http::Response;
 
 const MESSAGE_CHARS_MAX: usize = 300;
-/// Codes of failures that pass with time, whatever their status.
+/// The error codes that indicate a transient failure, whatever the HTTP status.
 const PASSING: [&str; 8] = [
     "InternalError",
     "ServiceUnavailable",
@@ -84,7 +84,7 @@ pub(crate) fn rejection(answer: &Response<Bytes>) -> Cause {
         (401 | 403, "") => (Kind::Denied, ENDPOINT),
         (_, "AccessDenied") => (Kind::Forbidden, PERMISSIONS),
         (401 | 403, _) => (Kind::Denied, PERMISSIONS),
-        // A proxy says this while its server starts.
+        // A proxy sends a 404 without an error code while its server is starting.
         (404, "") => (Kind::Unavailable, ENDPOINT),
         (200..=299, _) => (Kind::Unavailable, ENDPOINT),
         _ => (Kind::Rejected, ENDPOINT),
@@ -92,7 +92,8 @@ pub(crate) fn rejection(answer: &Response<Bytes>) -> Cause {
     Cause::new(kind, said).advice(advice)
 }
 
-/// A success that does not have what was asked for: an error with status 200, or another server's page.
+/// Returns the error for a successful response that lacks the requested content: an error document with status 200, or
+/// another server's page.
 pub(crate) fn unexpected(answer: &Response<Bytes>, wanted: &str) -> Cause {
     if !element(&String::from_utf8_lossy(answer.body()), "Code").is_empty() {
         return rejection(answer);

@@ -1,4 +1,5 @@
-//! A store in a bucket. `object_store` signs and parses, `patience` repeats, and `exchange` sends.
+//! A store in an S3 bucket. `object_store` signs requests and parses responses, the `patience` module retries them, and
+//! the `exchange` module sends them.
 
 use crate::backend::{Backend, Writer};
 use crate::error::{Cause, Kind};
@@ -22,12 +23,13 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// S3's limit for one PUT.
 const OBJECT_BYTES_MAX: usize = if usize::BITS > 32 { (5u64 << 30) as usize } else { usize::MAX };
-/// Also ends the listing of a server that sends empty pages for ever.
+/// The maximum number of pages in a listing. It also protects against a server that sends empty pages forever.
 const PAGES_MAX: usize = 100_000;
 
 pub(crate) struct Bucket {
     plain: AmazonS3,
-    /// The same, with a checksum header in uploads. Object Lock demands one; some servers reject it.
+    /// Like `plain`, but sends a checksum header in uploads. Object Lock requires the header, while some servers reject
+    /// it.
     checksummed: AmazonS3,
     sends_checksums: AtomicBool,
     keeps_versions: Arc<AtomicBool>,
@@ -61,9 +63,9 @@ impl Bucket {
             .with_region(region)
             .with_endpoint(endpoint)
             .with_virtual_hosted_style_request(options.virtual_hosted)
-            // Not every server has the request that deletes many objects.
+            // Not every server supports bulk deletion.
             .with_disable_bulk_delete(true)
-            // Its own retries would count tries, and keep a signature that grows old.
+            // The retries of `object_store` are limited by count, and reuse a signature that ages.
             .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() });
         let keys = keys(options, variables, builder.clone(), &transport)?;
         let keeps_versions = Arc::new(AtomicBool::new(false));
@@ -84,7 +86,7 @@ impl Bucket {
         })
     }
 
-    /// The objects below `prefix`; with a delimiter, only those directly below, and the prefixes.
+    /// Lists the objects below `prefix`. With a delimiter, returns only the objects and prefixes directly below it.
     async fn listing(
         &self,
         prefix: &str,
@@ -147,8 +149,8 @@ impl Backend for Bucket {
         Ok(self.read(key, range).await?.0)
     }
 
-    /// By GET: the answer to HEAD does not say whether the object or the bucket is missing, nor that
-    /// the object is archived.
+    /// Uses GET, because the response to HEAD does not say whether the object or the bucket is missing, nor that the
+    /// object is archived.
     async fn size(&self, key: &str) -> Result<u64, Cause> {
         match self.read(key, Some(0..1)).await {
             Ok((_, size)) => Ok(size),
@@ -185,8 +187,8 @@ impl Backend for Bucket {
     }
 }
 
-/// Sends an object as one PUT. The last request of a multipart upload could not be repeated after a
-/// lost answer.
+/// Uploads an object with a single PUT. The last request of a multipart upload could not be retried after a lost
+/// response.
 struct ObjectWriter {
     bucket: Arc<Bucket>,
     key: String,
@@ -216,12 +218,12 @@ impl Writer for ObjectWriter {
     }
 }
 
-/// Whether a text is the URL of a server. Such a URL contains no password.
+/// Returns whether `text` is a valid server URL. A valid URL contains no password.
 pub fn is_endpoint(text: &str) -> bool {
     endpoint(text, None).is_ok()
 }
 
-/// Checks a server's URL, and puts the bucket in front of its host if there is one.
+/// Validates a server's URL. If `bucket` is given, prepends it to the host.
 fn endpoint(text: &str, bucket: Option<&str>) -> Result<String, Cause> {
     let wrong = || {
         Cause::invalid(

@@ -1,4 +1,4 @@
-//! The calls that all kinds of store share: they check keys, add the prefix and name objects in errors.
+//! The operations that all kinds of store share. They validate keys, add the prefix and name the object in errors.
 
 use crate::backend::Backend;
 use crate::directory::Directory;
@@ -15,29 +15,29 @@ use std::sync::Arc;
 /// An entry of a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Object {
-    /// Relative to the store that was listed.
+    /// The object's key, relative to the store that was listed.
     pub key: String,
-    /// Its size.
+    /// The object's size.
     pub bytes: u64,
-    /// When it was written, since 1970, by the store's clock.
+    /// The time of the last write by the store's clock, in milliseconds since the Unix epoch.
     pub modified_ms: i64,
 }
 
-/// Objects by key. Clones share connections. Calls need a tokio runtime.
+/// A handle to an object store. Clones share connections. All calls need a tokio runtime.
 #[derive(Clone)]
 pub struct Store {
     backend: Arc<dyn Backend>,
     /// The URL of the backend, without a final slash.
     root: Arc<str>,
-    /// Empty, or ends with a slash.
+    /// The prefix of all keys. It is empty or ends with a slash.
     prefix: Arc<str>,
 }
 
 impl Store {
-    /// Makes no request.
+    /// Opens the store at `location`, without sending a request.
     ///
     /// # Errors
-    /// An option is wrong, or a bucket has no keys.
+    /// Fails if an option is invalid, or if there are no credentials for a bucket.
     pub fn open(location: &Location, options: &StoreOptions) -> Result<Self, StoreError> {
         let failed = |cause: Cause| cause.about(location.to_string());
         Ok(match &location.0 {
@@ -53,7 +53,7 @@ impl Store {
         })
     }
 
-    /// An empty store for tests, and the means to disturb it.
+    /// Creates an empty in-memory store for tests, and a handle to inject faults into it.
     pub fn in_memory() -> (Self, Faults) {
         let faults = Faults::new();
         (Self::new(faults.backend(), &faults.url()), faults)
@@ -63,19 +63,19 @@ impl Store {
         Self { backend, root: root.trim_end_matches('/').into(), prefix: "".into() }
     }
 
-    /// Sets for how long requests to a bucket are repeated, for all clones and children too.
+    /// Sets the retry budget for requests to a bucket. It also applies to all clones and children.
     #[must_use]
     pub fn with_patience(self, patience: Patience) -> Self {
         self.backend.set_patience(patience);
         self
     }
 
-    /// Whether a deletion has shown that the bucket keeps deleted objects as older versions.
+    /// Returns whether a deletion has shown that the bucket keeps deleted objects as older versions.
     pub fn keeps_versions(&self) -> bool {
         self.backend.keeps_versions()
     }
 
-    /// The store of the objects below `prefix`.
+    /// Returns a store that contains only the objects below `prefix`.
     #[must_use]
     pub fn child(&self, prefix: &str) -> Self {
         let prefix = prefix.trim_end_matches('/');
@@ -83,34 +83,34 @@ impl Store {
         Self { prefix: format!("{}{prefix}{slash}", self.prefix).into(), ..self.clone() }
     }
 
-    /// The URL of an object, for messages.
+    /// Returns the URL of an object, for use in messages.
     pub fn name(&self, key: &str) -> String {
         format!("{}/{}{key}", self.root, self.prefix)
     }
 
-    /// Makes the directory of a store that is one. A bucket is made by its owner.
+    /// Creates the store's directory. Does nothing for a bucket, which its owner must create.
     pub async fn create(&self) -> Result<(), StoreError> {
         self.backend.create().await.map_err(|cause| self.failed("", cause))
     }
 
-    /// Writes an object, in place of any other with this key.
+    /// Writes an object, replacing any existing object with this key.
     pub async fn put(&self, key: &str, bytes: Bytes) -> Result<(), StoreError> {
         let mut upload = self.upload(key).await?;
         upload.write(bytes).await?;
         upload.finish().await
     }
 
-    /// Starts an object that is written piece by piece.
+    /// Starts a streaming upload of an object.
     pub async fn upload(&self, key: &str) -> Result<Upload, StoreError> {
         Ok(Upload::new(Arc::clone(&self.backend).writer(self.full(key)?), self.name(key)))
     }
 
-    /// A whole object of at most [`READ_BYTES_MAX`].
+    /// Reads a whole object of at most [`READ_BYTES_MAX`] bytes.
     pub async fn get(&self, key: &str) -> Result<Bytes, StoreError> {
         self.backend.get(&self.full(key)?, None).await.map_err(|cause| self.failed(key, cause))
     }
 
-    /// Exactly these bytes of an object, at most [`READ_BYTES_MAX`]. An empty range makes no request.
+    /// Reads exactly the given range of an object, at most [`READ_BYTES_MAX`] bytes. An empty range sends no request.
     pub async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
         let (full, wanted) = (self.full(key)?, range.end.saturating_sub(range.start));
         let read = match wanted {
@@ -125,12 +125,12 @@ impl Store {
         }
     }
 
-    /// The size of an object.
+    /// Returns the size of an object in bytes.
     pub async fn size(&self, key: &str) -> Result<u64, StoreError> {
         self.backend.size(&self.full(key)?).await.map_err(|cause| self.failed(key, cause))
     }
 
-    /// Whether an object is there, archived or not. Unlike a listing, this can show that it is not.
+    /// Returns whether an object exists, archived or not. Unlike a listing, this can prove that an object is absent.
     pub async fn has(&self, key: &str) -> Result<bool, StoreError> {
         match self.size(key).await {
             Err(error) if error.may_be_absent() => Ok(false),
@@ -139,14 +139,14 @@ impl Store {
         }
     }
 
-    /// All objects below `prefix`, sorted by key. `a/1` covers `a/1/x`, but not `a/10/x`. Objects with
-    /// keys that [`Store::put`] rejects are left out.
+    /// Lists all objects below `prefix`, sorted by key. `a/1` covers `a/1/x`, but not `a/10/x`. Objects with keys that
+    /// [`Store::put`] rejects are omitted.
     pub async fn list(&self, prefix: &str) -> Result<Vec<Object>, StoreError> {
         let listed = self.backend.list(&self.full_prefix(prefix)?).await;
         Ok(self.sorted(listed.map_err(|cause| self.failed(prefix, cause))?))
     }
 
-    /// Those of [`Store::list`] that sort after `key`. A bucket sends no others.
+    /// Like [`Store::list`], but returns only the keys that sort after `key`. A bucket filters them on the server.
     pub async fn list_after(&self, prefix: &str, key: &str) -> Result<Vec<Object>, StoreError> {
         let listed = self.backend.list_after(&self.full_prefix(prefix)?, &self.full(key)?).await;
         let mut objects = self.sorted(listed.map_err(|cause| self.failed(prefix, cause))?);
@@ -160,7 +160,7 @@ impl Store {
         objects
     }
 
-    /// The prefixes directly below `prefix`, sorted: `a/x` and `a/y` for `a`.
+    /// Lists the prefixes directly below `prefix`, sorted. For `a`, these could be `a/x` and `a/y`.
     pub async fn list_prefixes(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
         let listed = self.backend.list_prefixes(&self.full_prefix(prefix)?).await;
         let mut prefixes = listed.map_err(|cause| self.failed(prefix, cause))?;
@@ -198,7 +198,8 @@ impl Store {
         Ok(full.to_string())
     }
 
-    /// False for what is not below the prefix, such as a console's marker for the folder itself.
+    /// Strips the store's prefix from `key`. Returns false if the key is invalid or not below the prefix, such as the
+    /// marker that a web console creates for the folder itself.
     fn make_relative(&self, key: &mut String) -> bool {
         let is_below = key.starts_with(&*self.prefix) && check_key(key).is_ok();
         if is_below {

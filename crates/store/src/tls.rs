@@ -1,4 +1,4 @@
-//! Which certificates of a store's server are trusted, and why one is not.
+//! Verifies the certificate of a store's server, and explains why a certificate is rejected.
 
 use crate::error::{Cause, Kind};
 use hyper_rustls::HttpsConnectorBuilder;
@@ -43,8 +43,9 @@ pub(crate) fn connector(
     Ok(builder.with_tls_config(config.with_no_client_auth()))
 }
 
-/// The certificates of a file. Each is a CA, and a server may also present one of them as its own:
-/// `openssl req -x509` marks a self-signed certificate as a CA, which webpki rejects in a server.
+/// A verifier that trusts the certificates of a file. Each certificate counts as a CA, and a server may also present
+/// one of them as its own. This is needed because `openssl req -x509` marks a self-signed certificate as a CA, which
+/// webpki rejects for a server.
 #[derive(Debug)]
 pub struct Trusted {
     certificates: Vec<CertificateDer<'static>>,
@@ -60,10 +61,10 @@ impl Trusted {
         trusted.map_err(|why| io::Error::other(format!("{}: {why}", file.display())))
     }
 
-    /// Trusts these certificates.
+    /// Creates a verifier that trusts `certificates`.
     ///
     /// # Errors
-    /// There is none, or one cannot be read.
+    /// Fails if the list is empty or a certificate cannot be parsed.
     pub fn new(certificates: Vec<CertificateDer<'static>>) -> Result<Self, String> {
         let mut roots = RootCertStore::empty();
         for certificate in &certificates {
@@ -92,7 +93,7 @@ impl ServerCertVerifier for Trusted {
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         match self.webpki.verify_server_cert(own, intermediates, name, ocsp, now) {
-            // webpki has checked the dates before it finds this.
+            // webpki reports this error only after it has checked the validity period.
             Err(rustls::Error::InvalidCertificate(error))
                 if is_ca(&error) && self.certificates.iter().any(|it| it[..] == own[..]) =>
             {
@@ -137,8 +138,8 @@ fn is_ca(error: &CertificateError) -> bool {
     matches!(error, CertificateError::Other(other) if format!("{other:?}").contains("CaUsedAsEndEntity"))
 }
 
-/// Names the defect of a server's certificate that older tools create and Java still accepts. The text follows the words
-/// "the certificate".
+/// Describes a certificate defect that older tools produce and Java still accepts. The text is meant to follow the
+/// words "the certificate".
 pub fn outdated_certificate(error: &CertificateError) -> Option<&'static str> {
     match error {
         // rustls has no variant for this error of webpki.
@@ -155,10 +156,10 @@ pub fn outdated_certificate(error: &CertificateError) -> Option<&'static str> {
     }
 }
 
-/// The cause, if this is a failure of TLS that waiting does not end.
+/// Returns the cause if `error` is a TLS failure that retrying cannot fix.
 pub(crate) fn mismatch(server: &str, mut error: &(dyn Error + 'static)) -> Option<Cause> {
     use CertificateError as Wrong;
-    // `source` skips what an `io::Error` holds.
+    // `source` skips the error that an `io::Error` wraps.
     while let Some(inner) = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
         error = inner;
     }

@@ -1,4 +1,4 @@
-//! The HTTP client below `object_store`: hyper and rustls, with limits of time and size.
+//! The HTTP client that `object_store` uses: hyper and rustls, with timeouts and size limits.
 
 use crate::error::{Cause, Kind, sources};
 use crate::patience::silence_max;
@@ -24,10 +24,11 @@ use std::{fmt, io};
 use tokio::time::{Instant, timeout, timeout_at};
 
 const CONNECT_MAX: Duration = Duration::from_secs(5);
-/// What was sent may wait in buffers. For each so many bytes, a server may be silent for one more
-/// second, up to twice as long as otherwise.
+/// The slowest upload rate that is assumed. Sent data may still wait in buffers, so the idle timeout grows by one
+/// second for each such number of bytes, up to twice its normal value.
 const SENT_BYTES_PER_SECOND_MIN: u64 = 64 << 10;
-/// A body is sent in pieces of this size, which shows that a slow line is not silent.
+/// The size of the pieces in which a body is sent. Progress on each piece distinguishes a slow connection from a
+/// stalled one.
 const PIECE_BYTES: usize = 64 << 10;
 /// Amazon closes idle connections after about 20 seconds.
 const IDLE_MAX: Duration = Duration::from_secs(15);
@@ -37,7 +38,7 @@ const IDLE_CONNECTIONS_MAX: usize = 16;
 pub(crate) struct Transport(Client<HttpsConnector<connect::HttpConnector>, Pieces>);
 
 impl Transport {
-    /// Without `needs_tls`, the machine need not have any CAs.
+    /// Creates a client. The machine needs trusted CAs only if `needs_tls` is set.
     pub fn new(ca_file: Option<&Path>, needs_tls: bool) -> io::Result<Self> {
         let builder = tls::connector(ca_file, needs_tls)?;
         let mut http = connect::HttpConnector::new();
@@ -52,7 +53,7 @@ impl Transport {
         Ok(Self(client))
     }
 
-    /// Sends a request once, and returns the whole answer, whatever its status.
+    /// Sends a request once, and returns the whole response, whatever its status.
     pub async fn send(&self, request: HttpRequest) -> Result<Response<Bytes>, Cause> {
         let server = request.uri().authority().map(ToString::to_string).unwrap_or_default();
         let buffered = request.body().content_length() as u64 / SENT_BYTES_PER_SECOND_MIN;
@@ -79,7 +80,7 @@ impl fmt::Debug for Transport {
     }
 }
 
-/// Gives `object_store` a client in place of its own.
+/// Makes `object_store` use the given HTTP client instead of its own.
 #[derive(Debug)]
 pub(crate) struct Connector(pub HttpClient);
 
@@ -89,7 +90,7 @@ impl HttpConnector for Connector {
     }
 }
 
-/// A request's body that notes when the connection last took a piece of it.
+/// A request body that records when the connection last accepted a piece of it.
 struct Pieces {
     body: HttpRequestBody,
     rest: Bytes,

@@ -1,4 +1,4 @@
-//! An object that is written piece by piece, with one part of it in memory. A bucket takes it as one part.
+//! Streaming uploads, which buffer one part of the object in memory. For a bucket, the whole object is a single part.
 
 use crate::StoreError;
 use crate::backend::Writer;
@@ -6,13 +6,13 @@ use crate::error::{Cause, Kind};
 use bytes::Bytes;
 use std::{fmt, mem};
 
-/// Nothing is visible before [`Upload::finish`]. Dropping an upload aborts it.
+/// An upload in progress. The object is not visible before [`Upload::finish`]. Dropping the upload aborts it.
 pub struct Upload {
     writer: Box<dyn Writer>,
     name: String,
     part: Vec<Bytes>,
     buffered_bytes: usize,
-    /// A write failed or was cancelled, so the object would lack a part.
+    /// Set if a write failed or was cancelled, so that the object would lack a part.
     is_broken: bool,
 }
 
@@ -39,7 +39,7 @@ impl Upload {
         Ok(())
     }
 
-    /// Makes the object visible and durable. After a failure it is whole or absent.
+    /// Makes the object visible and durable. After a failure, the object is either complete or absent.
     pub async fn finish(mut self) -> Result<(), StoreError> {
         self.check()?;
         self.writer.finish(self.part).await.map_err(|cause| cause.about(self.name))

@@ -1,13 +1,15 @@
-//! As much of XML as it takes to judge a bucket's answers before `object_store` reads them.
+//! Minimal XML parsing, enough to validate a bucket's responses before `object_store` reads them.
 
 use crate::location::check_key;
 
-/// The roots of listings. Amazon has the first; other servers name it after the request.
+/// The root elements of listings. Amazon uses the first name; other servers name the root after the request.
 const LISTINGS: [&str; 3] = ["ListBucketResult", "ListBucketV2Result", "ListObjects"];
 
-/// A page of a listing without the entries that cannot be objects of ours, because `object_store`
-/// fails on some keys and changes others. `None` unless it is a whole page that says where the
-/// listing goes on, or that it ends: `object_store` takes any document for an empty listing.
+/// Returns a page of a listing without the entries that duramen cannot have written, because `object_store` fails on
+/// some keys and alters others.
+///
+/// Returns `None` unless the document is a complete page that either has a continuation token or ends the listing.
+/// `object_store` would treat any other document as an empty listing.
 #[doc(hidden)]
 pub fn listing_page(document: &str) -> Option<String> {
     let root = root(document)?;
@@ -21,13 +23,13 @@ pub fn listing_page(document: &str) -> Option<String> {
     retained(&objects, "CommonPrefixes", |entry| is_ours(entry, "Prefix", "/"))
 }
 
-/// The text of the first element of this name; empty if there is none.
+/// Returns the text of the first element with this name, or an empty string if there is none.
 pub(crate) fn element<'a>(document: &'a str, name: &str) -> &'a str {
     let rest = document.split_once(&format!("<{name}>")).unwrap_or_default().1;
     rest.split_once('<').unwrap_or_default().0
 }
 
-/// The name of the outermost element, if the document reaches its end.
+/// Returns the name of the root element, or `None` if the document is incomplete.
 pub(crate) fn root(document: &str) -> Option<&str> {
     let mut rest = document.trim_start_matches('\u{feff}').trim();
     for (open, close) in [("<?", "?>"), ("<!--", "-->")] {
@@ -44,7 +46,7 @@ pub(crate) fn root(document: &str) -> Option<&str> {
     is_whole.then_some(name)
 }
 
-/// The document without the elements of this name whose content fails the test.
+/// Returns the document without the `name` elements whose content `keeps` rejects.
 fn retained(mut rest: &str, name: &str, keeps: impl Fn(&str) -> bool) -> Option<String> {
     let (open, close) = (format!("<{name}>"), format!("</{name}>"));
     let mut kept = String::with_capacity(rest.len());
@@ -59,7 +61,7 @@ fn retained(mut rest: &str, name: &str, keeps: impl Fn(&str) -> bool) -> Option<
     Some(kept + rest)
 }
 
-/// Whether an entry's key is one that duramen could have written.
+/// Returns whether duramen could have written an entry's key.
 fn is_ours(entry: &str, name: &str, ending: &str) -> bool {
     let key = match entry.split_once(&format!("<{name}><![CDATA[")) {
         Some((_, rest)) => rest.split_once("]]>").map(|(key, _)| key.to_owned()),

@@ -1,4 +1,4 @@
-//! A bucket and the sources of keys, as servers on loopback that give prepared answers.
+//! Tests against loopback servers that mock a bucket and the credential sources with canned responses.
 
 use super::{keys, open, with_keys};
 use crate::backend::Backend;
@@ -13,10 +13,11 @@ use std::time::Duration;
 
 const KEYS: &str = r#"{"AccessKeyId":"ROLE","SecretAccessKey":"s","Token":"t","Expiration":"2999-01-01T00:00:00Z"}"#;
 const STORED: &str = "200\netag: 1\n";
-/// In place of an answer: the connection stays open.
+/// A pseudo-response: the server sends nothing and keeps the connection open.
 const SILENCE: &str = "";
 
-/// Answers are a status, headers in further lines, an empty line and the body. The last one repeats.
+/// A mock server. Each canned response consists of a status, header lines, an empty line and the body. The last
+/// response repeats.
 struct Server {
     url: String,
     /// The head of each request, in lower case.
@@ -52,7 +53,7 @@ impl Server {
         Self { url, seen }
     }
 
-    /// It repeats a request for so many seconds.
+    /// Returns a store on this server that retries a request for `seconds`.
     fn store(&self, seconds: u64) -> Store {
         let times = [seconds, 60].map(Duration::from_secs);
         let patience = Patience::default().with_times(times[0], times[1]);
@@ -175,7 +176,7 @@ async fn a_redirect_is_followed_with_a_new_signature_and_a_delete_marker_is_noti
     assert!(store.keeps_versions());
 }
 
-/// Stores an object with a role's keys. The metadata address is always `machine`.
+/// Stores an object with a role's credentials. `machine` always serves as the metadata address.
 async fn put_as_role(machine: &Server, variables: &[(&str, &str)]) -> Result<(), String> {
     let server = Server::new(&[STORED]);
     let endpoint = Some(server.url.as_str().into());

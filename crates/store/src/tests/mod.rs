@@ -1,4 +1,4 @@
-//! One contract for all kinds of store, and what is special to each.
+//! Tests of the contract that all kinds of store share, and of the specifics of each kind.
 #![expect(clippy::disallowed_methods, reason = "the tests look at the directory's files")]
 
 mod answers;
