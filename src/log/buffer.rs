@@ -7,9 +7,10 @@ use bytes::Bytes;
 use std::cell::RefCell;
 use std::ops::{Deref, DerefMut, Range};
 
-/// The most unused buffers that a thread keeps.
+/// The maximum number of unused buffers that a thread keeps.
 const KEPT_MAX: usize = 4;
-/// The largest buffer that a thread keeps (unit: bytes): what Kafka's clients fetch of a partition. Larger reads allocate.
+/// The size of the largest buffer that a thread keeps. It matches how much Kafka's clients fetch per partition. Larger
+/// reads allocate.
 const KEPT_BYTES_MAX: usize = 1 << 20;
 
 thread_local! {
@@ -24,7 +25,7 @@ pub(super) struct Buffer {
 }
 
 impl Buffer {
-    /// A buffer of `len` bytes, with any content.
+    /// Returns a buffer of `len` bytes with arbitrary content.
     pub fn take(len: usize) -> Self {
         let fits = |memory: &Vec<u8>| memory.len() >= len;
         let kept = KEPT.with_borrow_mut(|kept| {
@@ -70,7 +71,7 @@ impl Drop for Buffer {
         if memory.len() > KEPT_BYTES_MAX {
             return;
         }
-        // Fails when the thread is ending: the buffer is freed.
+        // `try_with` fails while the thread is exiting. The buffer is then freed.
         let _ = KEPT.try_with(|kept| {
             let mut kept = kept.borrow_mut();
             if kept.len() < KEPT_MAX {

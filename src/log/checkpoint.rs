@@ -1,5 +1,5 @@
-//! The checkpoint: what was durable, saved now and then. It shortens the scan at start-up,
-//! distinguishes damage before it from a torn tail, and keeps the log's start from going back.
+//! The checkpoint file, which periodically records how much of the log is durable. It shortens the scan at start-up,
+//! distinguishes damage before it from a torn tail, and keeps the log's start from moving backwards.
 
 use super::disk::Disk;
 use super::error::LogError;
@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 const MAGIC: [u8; 4] = *b"DRcp";
 const VERSION: u32 = 1;
 const FIXED_BYTES: usize = 96;
-/// A flag above the 32 bits of the log's identity: the time index holds the records' own timestamps.
-/// Older versions took them from batch headers, wrote 0 here, and read only the identity.
+/// A flag, stored above the 32 bits of the log's identity, which says that the time index holds the records' own
+/// timestamps. Older versions took the timestamps from batch headers, wrote 0 here, and read only the identity.
 const TIMES_OF_RECORDS: u64 = 1 << 32;
 
 /// A position between two frames, up to which the log is synced.
@@ -19,9 +19,9 @@ const TIMES_OF_RECORDS: u64 = 1 << 32;
 pub(super) struct Mark {
     /// The segment's base offset.
     pub base: Offset,
-    /// Where its next frame begins.
+    /// The position in the segment at which the next frame begins.
     pub position_bytes: u64,
-    /// Raft entries before that position in the segment.
+    /// The number of Raft entries in the segment before that position.
     pub entries: u64,
     /// The last entry before that position.
     pub index: RaftIndex,
@@ -37,9 +37,9 @@ pub(super) struct Checkpoint {
     pub log_start: Offset,
     /// The first Raft entry present.
     pub first_index: RaftIndex,
-    /// The term of the entry before it.
+    /// The term of the entry before `first_index`.
     pub previous_term: Term,
-    /// When the mark's segment was created.
+    /// The time at which the mark's segment was created.
     pub segment_since: Timestamp,
     /// The log's identity; see the frame header.
     pub identity: u32,
@@ -56,8 +56,9 @@ impl Checkpoint {
         directory.join("checkpoint")
     }
 
-    /// Whether a segment belongs to the log. One that retention removed and a crash brought back does not:
-    /// the start never goes back. After an interrupted reset none does, not even a new one.
+    /// Returns whether the segment at `base` belongs to the log. A segment that retention removed and a crash brought
+    /// back does not, because the start never moves backwards. After an interrupted reset no segment does, not even a
+    /// new one.
     pub fn keeps(&self, base: Offset) -> bool {
         base >= self.log_start && !self.begins_anew
     }
@@ -107,7 +108,8 @@ impl Checkpoint {
             begins_anew: field(10) == 2,
             times: if field(9) & TIMES_OF_RECORDS == 0 { Vec::new() } else { times.to_vec() },
         };
-        // The checksum detects damage, not a faulty writer: sums of two fields must not overflow.
+        // The checksum detects damage, but not a buggy writer. Limit the fields so that the sum of any two cannot
+        // overflow.
         let are_possible =
             [0, 1, 2, 3, 4, 5, 6, 7].map(field).iter().all(|n| *n <= i64::MAX as u64)
                 && checkpoint.first_index > RaftIndex(0);

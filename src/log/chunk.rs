@@ -1,6 +1,6 @@
-//! Extracts the record batches from a run of frames: checks each frame once, and removes
-//! the frame headers in place. Pure: one buffer in, the same buffer out. No work per
-//! record. The first batches are not moved, so that a run of one large frame costs no copy.
+//! Extracts the record batches from a run of frames. Each frame is checked once, and the frame headers are removed in
+//! place. The module does no I/O and no work per record. The first batches are not moved, so a run of one large frame
+//! costs no copy.
 
 use super::batch::BatchHeader;
 use super::buffer::Buffer;
@@ -8,7 +8,7 @@ use super::entry::Chunk;
 use super::frame::{self, FrameFault, FrameKind, HEADER_BYTES};
 use duramen_model::{Offset, RaftIndex, Timestamp};
 
-/// What a run of frames must hold, and which part of it to return.
+/// The expected start of a run of frames, and the range of offsets to return from it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Wanted {
     /// The Raft index of the first frame.
@@ -19,14 +19,15 @@ pub(super) struct Wanted {
     pub until: Offset,
 }
 
-/// What was found in a run.
+/// The result of extracting the batches from a run.
 #[derive(Debug)]
 pub(super) struct Extracted {
     /// The batches, when there were any.
     pub chunk: Option<Chunk>,
-    /// How many whole frames were read.
+    /// The number of whole frames that were read.
     pub frames: u64,
-    /// The fault that ended the run, with its position in it. `None`: all was read, or the bound reached.
+    /// The fault that ended the run, and its position in the run. `None` if the whole run was read or the bound was
+    /// reached.
     pub fault: Option<(usize, FrameFault)>,
     /// True when the next frame ends after the bound.
     pub bounded: bool,
@@ -79,7 +80,7 @@ pub(super) fn extract_batches(mut run: Buffer, wanted: Wanted) -> Extracted {
     out
 }
 
-/// The first batches of a verified chunk that fit into `max_bytes`; at least one.
+/// Truncates a verified chunk to the batches that fit into `max_bytes`. Keeps at least one batch.
 pub(super) fn shortened(mut chunk: Chunk, max_bytes: usize) -> Chunk {
     if chunk.batches.len() <= max_bytes {
         return chunk;
@@ -94,7 +95,7 @@ pub(super) fn shortened(mut chunk: Chunk, max_bytes: usize) -> Chunk {
     Chunk { records: chunk.next.0 - chunk.base.0, ..chunk }
 }
 
-/// Bytes of the verified batches that end at or below `from`, and the offset that follows them.
+/// Returns the total size of the verified batches that end at or below `from`, and the offset that follows them.
 fn skip_below(batches: &[u8], base: Offset, from: Offset) -> (usize, Offset) {
     let (mut at, mut first) = (0, base);
     while at < batches.len() {
@@ -108,7 +109,7 @@ fn skip_below(batches: &[u8], base: Offset, from: Offset) -> (usize, Offset) {
     (at, first)
 }
 
-/// The newest timestamp in a verified data frame, and how many batches it holds.
+/// Returns the newest timestamp in a verified data frame, and its number of batches.
 pub(super) fn batch_facts(frame: &[u8]) -> (Option<Timestamp>, u32) {
     let (mut at, mut newest, mut count) = (HEADER_BYTES, None, 0);
     while at < frame.len() {

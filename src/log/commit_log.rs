@@ -1,5 +1,5 @@
-//! The writer: one owner, plain calls that block on the disk. `append` reports what was
-//! written, only `sync` reports what is durable.
+//! The writing side of the log. It has a single owner, and its calls block on the disk. `append` reports what was
+//! written; only `sync` reports what is durable.
 //!
 //! Invariants: Raft indexes are contiguous over all segments; offsets are dense; there are no gaps between frames;
 //! readers see a frame only when it is completely written; after a failed write or sync no call changes anything.
@@ -24,19 +24,20 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The first step of zeroing ahead, a block. Each next step is four times as large, up to the option's limit.
+/// The size of the first step of zeroing ahead: one file system block. Each further step is four times as large, up to
+/// the configured limit.
 const ZERO_STEP_BYTES: u64 = 4 << 10;
 
 /// The segment that is being written, with the writer's own state.
 #[derive(Debug)]
 pub(super) struct Active {
     pub segment: Arc<Segment>,
-    /// Where the zeros written ahead end.
+    /// The end of the zeros that were written ahead.
     pub zeroed_bytes: u64,
     pub zero_step_bytes: u64,
-    /// When it was begun.
+    /// The time at which the segment was created.
     pub since: Timestamp,
-    /// The file may have been shortened without a sync, so that a power cut would bring removed frames back.
+    /// Whether the file may have been truncated without a sync, so that a power cut could bring removed frames back.
     pub may_have_remains: bool,
 }
 
@@ -51,7 +52,7 @@ impl Active {
         }
     }
 
-    /// The position after its last frame.
+    /// Returns the position after the segment's last frame.
     pub fn mark(&self) -> Mark {
         let Extent { entries, bytes, next } = self.segment.extent();
         let base = self.segment.base;
@@ -70,23 +71,23 @@ pub struct Log {
     pub(super) active: Active,
     pub(super) last_term: Term,
     pub(super) previous_term: Term,
-    /// What the last sync covered.
+    /// The position that the last sync covered.
     pub(super) durable: Mark,
-    /// What the checkpoint file says.
+    /// The content of the checkpoint file.
     pub(super) persisted: Checkpoint,
     pub(super) space: Arc<SpaceAccount>,
     /// The priority of the change in progress.
     pub(super) priority: Priority,
     pub(super) spare: Option<Spare>,
     pub(super) encoder: Encoder,
-    /// Set if it has joined a journal.
+    /// The log's membership in a journal, if it has joined one.
     pub(super) member: Option<Member>,
-    /// No entry after this one is removed from the front.
+    /// The last entry that may be removed from the front of the log.
     pub(super) removable_index: RaftIndex,
     poison: Option<String>,
 }
 
-/// What recovery hands to the writer.
+/// The state that recovery hands to the writer.
 pub(super) struct Ready {
     pub segments: Vec<Arc<Segment>>,
     pub active: Active,
@@ -148,7 +149,7 @@ impl Log {
         Ok((log, recovered))
     }
 
-    /// The readers' side.
+    /// Returns the view through which the log is read.
     pub fn view(&self) -> Arc<LogView> {
         self.view.clone()
     }
@@ -208,7 +209,8 @@ impl Log {
             Ok(()) => Ok(appended),
             Err(error) if error.is_disk_full() => {
                 self.space.forget();
-                // A part was written before the disk was full. Remove it: the caller gets all or nothing.
+                // Some entries were written before the disk filled up. Remove them, because an append is all or
+                // nothing.
                 if self.last_index() > last {
                     self.cut_after(last).map_err(|error| {
                         let cause = self.poison(error).to_string();
@@ -222,10 +224,11 @@ impl Log {
         }
     }
 
-    /// Makes durable what was written: one `fdatasync`. Blocks. Without a journal the only way to a [`Synced`].
+    /// Makes all written entries durable with one `fdatasync`. Blocks. Without a journal, this is the only way to get a
+    /// [`Synced`].
     ///
     /// # Errors
-    /// [`LogError::SyncFailed`]: the log is poisoned; the sync is not tried again.
+    /// [`LogError::SyncFailed`]: the log is poisoned, and the sync is never retried.
     pub fn sync(&mut self) -> Result<Synced, LogError> {
         self.check_alive()?;
         if self.durable != self.active.mark() {
@@ -235,13 +238,13 @@ impl Log {
         Ok(Synced::new(self.durable.index, self.durable.next))
     }
 
-    /// What was handed to the operating system: for durability levels below `fsync`.
+    /// Returns how much has been handed to the operating system, for durability levels below `fsync`.
     pub fn written(&self) -> Written {
         Written::new(self.last_index(), self.next_offset())
     }
 
-    /// Saves what is durable, so that the next recovery reads less and recognises damage
-    /// before this point. Rebuilds indexes that were found wrong. For idle moments; blocks.
+    /// Saves the durable position, so that the next recovery reads less and recognises damage before this point. Also
+    /// rebuilds indexes that were found to be wrong. Blocks, so call it when the log is idle.
     ///
     /// # Errors
     /// [`LogError::DiskFull`]: the old checkpoint stays valid. Other errors poison the log.
@@ -274,7 +277,7 @@ impl Log {
         }
     }
 
-    /// Closes the log to writes for good.
+    /// Permanently closes the log to writes.
     pub(super) fn poison(&mut self, error: LogError) -> LogError {
         let cause = match std::error::Error::source(&error) {
             Some(source) => format!("{error}: {source}"),
@@ -339,7 +342,8 @@ impl Log {
     /// entry: the new one would begin at the same offset, and have the same name.
     fn is_full_for(&self, frame_bytes: u64, records: u64, extent: Extent) -> bool {
         let relative_end = extent.next.0 + records - self.active.segment.base.0;
-        // Only records close a segment early, or an election could leave the log without any.
+        // Only entries with records close a segment early. Otherwise an election could leave the log without any
+        // records.
         let bytes_max =
             if records > 0 { self.active_bytes_max() } else { self.options.segment_bytes_max };
         extent.next > self.active.segment.base
@@ -348,9 +352,10 @@ impl Log {
                 || relative_end > u64::from(u32::MAX))
     }
 
-    /// How many of the entries the active segment takes before a new one begins.
+    /// Returns how many of `entries` fit into the active segment before a new one must begin.
     pub(crate) fn fitting(&self, entries: &[Entry]) -> usize {
-        // In the reserve a new segment would cost more than the entries.
+        // A write that uses the disk reserve ignores the age, because a new segment would cost more space than the
+        // entries.
         if self.is_aged() && self.priority == Priority::Records {
             return 0;
         }
@@ -395,8 +400,8 @@ impl Log {
             position_bytes += frame.frame_bytes;
             entry
         });
-        // The index comes first: after the frames nothing may fail for a full disk, and
-        // index entries without frames are overwritten.
+        // Write the index first. Once the frames are written, nothing may fail because of a full disk, whereas index
+        // entries without frames are simply overwritten.
         segment
             .index
             .append(extent.entries, entries)
@@ -454,7 +459,7 @@ impl Log {
         Ok(())
     }
 
-    /// How many zeros to write after a write that ends at `end`.
+    /// Returns the number of zeros to write after a write that ends at `end`.
     fn zeros_for(&self, end: u64, bytes: u64) -> u64 {
         let small = bytes < self.options.zero_ahead_below_bytes;
         // Zeros make a sync of the segment quick. A log that uses the journal seldom syncs.
@@ -462,12 +467,12 @@ impl Log {
             return 0;
         }
         let step = self.active.zero_step_bytes.min(self.options.zero_ahead_bytes);
-        // Up to a multiple of the step: a hardly used partition takes one block.
+        // Round up to a multiple of the step, so that a barely used partition takes only one block.
         let ahead = end.checked_next_multiple_of(step).map_or(0, |whole| whole - end);
         ahead.min(self.active_bytes_max().saturating_sub(end))
     }
 
-    /// Syncs the active store and moves the durable mark.
+    /// Syncs the active segment's store file and advances the durable mark.
     pub(super) fn sync_active(&mut self) -> Result<(), LogError> {
         let mark = self.active.mark();
         let segment = &self.active.segment;
@@ -507,7 +512,7 @@ impl Log {
         Ok(())
     }
 
-    /// The error for a failed call; a full disk has its own.
+    /// Converts an I/O error, and reports a full disk as `DiskFull`.
     pub(super) fn failed(&self, action: &'static str, path: &Path, source: io::Error) -> LogError {
         if !is_full(&source) {
             return write_failed(action, path, source);

@@ -1,5 +1,5 @@
-//! Negative controls: bugs that a test injects into the log, to see that its checks notice them. A check that
-//! misses one proves nothing. Outside of tests no bug is ever injected, and the compiler removes the query.
+//! Bugs that tests inject into the log, to verify that their checks detect them. A check that misses such a bug proves
+//! nothing. Outside of tests no bug is ever injected, and the compiler removes the query.
 
 /// A bug that a test can inject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 /// Retention by size removes whole files, so it needs at least this many.
 pub(crate) const FILES_PER_RETENTION: u64 = 4;
-/// No segment is closed for it below this size, the lowest `log.segment_bytes_max`.
+/// The minimum size at which a segment is closed early. It equals the lowest `log.segment_bytes_max`.
 const EARLY_ROLL_BYTES_MIN: u64 = 64 << 10;
 
-/// The size of segments that suits a limit on the log's size.
+/// Returns the segment size that suits a limit on the log's size.
 pub(crate) fn segment_bytes_for(retention_bytes: u64) -> u64 {
     (retention_bytes / FILES_PER_RETENTION).max(EARLY_ROLL_BYTES_MIN)
 }
@@ -20,7 +20,7 @@ pub(crate) fn segment_bytes_for(retention_bytes: u64) -> u64 {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct EarlyRoll {
     bytes: u64,
-    /// The base of the segment that had outgrown `bytes` before.
+    /// The base of the segment that was already larger than `bytes` when the limit was set.
     except: Option<Offset>,
 }
 
@@ -39,14 +39,15 @@ impl Log {
         self.view.bytes_max_of(self.active.segment.base, self.options.segment_bytes_max)
     }
 
-    /// The same for the next segment.
+    /// The size at which the next segment will be closed.
     pub(super) fn next_bytes_max(&self) -> u64 {
         let early = self.view.early_roll().map_or(u64::MAX, |early| early.bytes);
         self.options.segment_bytes_max.min(early)
     }
 
-    /// Whether the records of the active segment have grown beyond `bytes` without that limit. One large entry does
-    /// so also with the limit; it counts only in the first segment, where it is all that the log ever had.
+    /// Returns whether the records of the active segment grew beyond `bytes` because that limit was not in force. A
+    /// single large entry exceeds the limit in any case, so it counts only in the first segment, where it is all that
+    /// the log ever had.
     fn has_outgrown(&self, bytes: u64) -> bool {
         let (segment, extent) = (&self.active.segment, self.active.segment.extent());
         let (records, mut end_bytes) = (extent.next.0 - segment.base.0, extent.bytes);

@@ -1,9 +1,9 @@
-//! Reads by Raft index: entries for followers, and the offsets at which entries end.
-//! What does not need the store is answered from the index in memory.
+//! Reads by Raft index: entries for followers, and the offsets at which entries end. Queries that do not need the store
+//! file are served from the index in memory.
 //!
-//! Meanwhile the writer may truncate uncommitted entries, and write others in their place.
-//! A read that meets such a change is repeated on the list of segments that the writer
-//! published before it truncated. So a conflict of terms is never reported as damage.
+//! During a read, the writer may truncate uncommitted entries and write others in their place. Such a read is retried
+//! on the list of segments that the writer published before it truncated, so a conflict of terms is never reported as
+//! damage.
 
 use super::entry::StoredEntry;
 use super::error::LogError;
@@ -18,8 +18,8 @@ use std::sync::atomic::Ordering;
 type Segments = Vec<Arc<Segment>>;
 
 impl LogView {
-    /// How many entries from `low` on, below `high`, fit into `bytes_max` (frames included):
-    /// at least one if `low` is present and below `high`, else 0. From memory: never waits.
+    /// Returns how many entries from `low` on, below `high`, fit into `bytes_max`, including frame headers. The result
+    /// is at least 1 if `low` is present and below `high`, and 0 otherwise. Served from memory, so it never blocks.
     pub fn fit(&self, low: RaftIndex, high: RaftIndex, bytes_max: u64) -> u64 {
         let segments = self.segments.load();
         let (mut next, mut left, mut count) = (low, bytes_max, 0);
@@ -44,8 +44,9 @@ impl LogView {
         count.max(u64::from(is_present))
     }
 
-    /// The offset of the next record after an entry, which may have no records itself. For the entry
-    /// before the first one: the log's start. `None` for other missing entries. From memory: never waits.
+    /// Returns the offset of the next record after an entry, which may have no records itself. For the entry before the
+    /// first one, returns the log's start. Returns `None` for other missing entries. Served from memory, so it never
+    /// blocks.
     pub fn end_of(&self, index: RaftIndex) -> Option<Offset> {
         let segments = self.segments.load();
         let first = segments.first()?;
@@ -76,8 +77,9 @@ impl LogView {
     /// but at least one. Fewer when the log ends. Entries of one segment take one read. Blocks.
     ///
     /// # Errors
-    /// [`LogError::IndexOutOfRange`]: `first` is not there. [`LogError::Corrupt`], [`LogError::ReadFailed`]:
-    /// about the first entry. Later damage ends the result; a read that starts there returns the error.
+    /// [`LogError::IndexOutOfRange`] if `first` is not in the log. [`LogError::Corrupt`] or [`LogError::ReadFailed`] if
+    /// the first entry cannot be read. Later damage only shortens the result; a read that starts there returns the
+    /// error.
     pub fn entries(
         &self,
         first: RaftIndex,
@@ -170,7 +172,7 @@ fn read_run(
     Ok(found)
 }
 
-/// Reads one entry of a segment: by the index, or by walking if that is wrong.
+/// Reads one entry of a segment. Uses the index, and walks the frames if the index is wrong.
 fn read_one(segment: &Segment, index: RaftIndex) -> Result<StoredEntry, LogError> {
     let hinted = segment.place(index.0 - segment.first_index.0).position_bytes;
     let right = |header: &FrameHeader| header.index == index;

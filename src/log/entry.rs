@@ -1,4 +1,4 @@
-//! What goes into the log and what comes back out of it: plain values, no behaviour.
+//! The plain data types that go into the log and come back out of it.
 
 use super::batch::ValidBatches;
 use bytes::Bytes;
@@ -12,7 +12,7 @@ pub struct Entry {
     pub term: Term,
     /// Its position in the Raft log; entries are contiguous.
     pub index: RaftIndex,
-    /// What it holds.
+    /// The entry's content.
     pub payload: EntryPayload,
 }
 
@@ -34,7 +34,7 @@ impl EntryPayload {
         }
     }
 
-    /// How many records it holds.
+    /// Returns the number of records in the payload.
     pub fn records(&self) -> u64 {
         match self {
             Self::Data(groups) => groups.iter().map(|group| u64::from(group.record_count())).sum(),
@@ -43,7 +43,7 @@ impl EntryPayload {
     }
 }
 
-/// Lengths only: user bytes never reach a message or a crash report.
+/// Shows only lengths, so that user data never reaches a message or a crash report.
 impl fmt::Debug for EntryPayload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -53,18 +53,18 @@ impl fmt::Debug for EntryPayload {
     }
 }
 
-/// The offsets that one entry's records got.
+/// The offsets that were assigned to one entry's records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Placed {
-    /// The entry.
+    /// The entry's Raft index.
     pub index: RaftIndex,
-    /// The offset of its first record; of the next record when it holds none.
+    /// The offset of the entry's first record, or of the next record if it holds none.
     pub base: Offset,
-    /// How many records it holds.
+    /// The number of records in the entry.
     pub records: u32,
 }
 
-/// What an append wrote. Says nothing about durability.
+/// The result of an append. It says nothing about durability.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Appended {
     /// One item per entry, in the order given.
@@ -73,8 +73,8 @@ pub struct Appended {
     pub bytes: u64,
 }
 
-/// Proof that everything up to an index is on stable storage. Only a successful [`super::Log::sync`] makes one, or
-/// in a node a synced round of its journal. It cannot be copied: the only way to an `fsync` acknowledgement.
+/// Proof that everything up to an index is on stable storage. Only a successful [`super::Log::sync`] creates one, or in
+/// a node a synced round of the journal. It cannot be copied, and is the only way to an `fsync` acknowledgement.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use = "a sync that is not reported acknowledges nothing"]
 pub struct Synced {
@@ -123,7 +123,7 @@ impl Written {
     }
 }
 
-/// What [`super::Log::open`] found and did.
+/// The state that [`super::Log::open`] found, and the repairs that it made.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recovered {
     /// True when the log had been closed properly, and for a new log.
@@ -138,7 +138,7 @@ pub struct Recovered {
     pub next_offset: Offset,
     /// The offset of the first record that may be read.
     pub log_start: Offset,
-    /// Where each term begins, for all entries present, ascending.
+    /// The first index of each term, for all entries present, in ascending order.
     pub terms: Vec<(RaftIndex, Term)>,
     /// Bytes of a torn tail that were cut off: no acknowledged record was in them.
     pub cut_bytes: u64,
@@ -150,23 +150,23 @@ pub struct Recovered {
     pub rebuilt_indexes: u32,
 }
 
-/// Where a log continues after a reset: just after a snapshot.
+/// The position at which a log continues after a reset, just after a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ResetTo {
     /// The last entry that the snapshot covers; the next one appended follows it.
     pub index: RaftIndex,
-    /// Its term.
+    /// The term of that entry.
     pub term: Term,
     /// The offset of the next record: the log's start.
     pub offset: Offset,
 }
 
-/// What a truncation from the front or retention removed.
+/// The result of retention, or of a truncation from the front.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Removed {
-    /// Whole segments removed.
+    /// The number of segments that were removed.
     pub segments: u32,
-    /// Bytes of their files.
+    /// The total size of their files.
     pub bytes: u64,
     /// The log's start afterwards.
     pub log_start: Offset,
@@ -188,14 +188,14 @@ pub enum ReadMode {
     Blocking,
 }
 
-/// The answer to a read.
+/// The result of a read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReadOutcome {
     /// Whole batches.
     Chunk(Chunk),
     /// Nothing to read yet at this offset: it is the end, or the upper bound.
     AtEnd,
-    /// Ask again with [`ReadMode::Blocking`] from a thread that may wait.
+    /// The read would block. Retry with [`ReadMode::Blocking`] on a thread that may wait.
     NeedsBlocking,
 }
 
@@ -208,7 +208,7 @@ pub struct Chunk {
     pub base: Offset,
     /// The offset to read next.
     pub next: Offset,
-    /// How many records the batches hold.
+    /// The number of records in the batches.
     pub records: u64,
 }
 
@@ -221,13 +221,13 @@ impl fmt::Debug for Chunk {
 /// One entry as read back, for the raft module.
 #[derive(Clone, PartialEq, Eq)]
 pub struct StoredEntry {
-    /// Its term.
+    /// The entry's term.
     pub term: Term,
     /// Its position in the Raft log.
     pub index: RaftIndex,
     /// The offset of its first record.
     pub base: Offset,
-    /// How many records it holds.
+    /// The number of records in the entry.
     pub records: u32,
     /// True for record batches, false for internal bytes of the raft module.
     pub is_data: bool,

@@ -1,4 +1,4 @@
-//! What can go wrong in the commit log, with the facts that a person on call needs.
+//! The errors of the commit log, with the facts that an operator needs.
 
 use super::batch::BatchError;
 use duramen_model::{Disposition, Offset, RaftIndex, Term};
@@ -43,7 +43,7 @@ pub enum LogError {
     /// A write, a create, a rename or a removal failed for another reason than a full disk.
     #[error("{action} of {file} failed")]
     WriteFailed { action: &'static str, file: String, source: io::Error },
-    /// The disk answered a read with an error.
+    /// A read from the disk failed.
     #[error("read of {file} at byte {position_bytes} failed")]
     ReadFailed { file: String, position_bytes: u64, source: io::Error },
     /// Bytes that had been synced differ from what was written. Nothing on disk was changed.
@@ -76,10 +76,12 @@ pub enum LogError {
 }
 
 impl LogError {
-    /// Who must act. No `_` arm: a new variant must take a side before it compiles.
+    /// Returns who must act on the error. The match has no `_` arm, so a new variant must be classified before it
+    /// compiles.
     pub fn disposition(&self) -> Disposition {
         match self {
-            // The shortage passes, and recovery finds the log's state. After a failed sync that stays unknown.
+            // The shortage is temporary, and recovery finds the log's state. After a failed sync the state would stay
+            // unknown.
             Self::WriteFailed { .. } if self.is_out_of_files() => Disposition::RebuildActor,
             Self::OffsetOutOfRange { .. }
             | Self::IndexOutOfRange { .. }
@@ -104,7 +106,7 @@ impl LogError {
         }
     }
 
-    /// True for the one failure that passes when space returns.
+    /// Returns whether the disk is full, the only failure that clears when space is freed.
     pub fn is_disk_full(&self) -> bool {
         matches!(self, Self::DiskFull { .. })
     }

@@ -16,8 +16,8 @@ use std::fmt;
 pub const HEADER_BYTES: usize = 56;
 /// The frame format that this program writes.
 pub const VERSION: u8 = 1;
-/// Batches below this are copied next to their header; larger ones are written from where they
-/// are, since a copy would cost more than one more part of the vectored write.
+/// Batches below this size are copied next to their header. Larger ones are written in place, since a copy would cost
+/// more than one more part of the vectored write.
 const COPY_BELOW_BYTES: usize = 4096;
 
 /// What a frame holds.
@@ -36,7 +36,7 @@ pub struct FrameHeader {
     pub frame_bytes: u64,
     /// The checksum as stored.
     pub crc: u32,
-    /// What the payload is.
+    /// The kind of payload.
     pub kind: FrameKind,
     /// The format version.
     pub version: u8,
@@ -46,7 +46,7 @@ pub struct FrameHeader {
     pub index: RaftIndex,
     /// The offset of the first record; of the next record when there is none.
     pub base: Offset,
-    /// How many records the payload holds.
+    /// The number of records in the payload.
     pub records: u32,
     /// The log that wrote it: a number chosen when the log was created. When a record
     /// contains another log, this number distinguishes that log's frames from this one's.
@@ -55,7 +55,7 @@ pub struct FrameHeader {
     pub durable: RaftIndex,
 }
 
-/// Why some bytes are not a frame.
+/// The reason why some bytes are not a valid frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the text of each variant names its fields")]
 pub enum FrameFault {
@@ -233,7 +233,7 @@ fn verify_head(frame: &[u8], header: &FrameHeader) -> Result<(), FrameFault> {
 /// Checks the frame's own checksum like [`verify`], but reads only what it covers. `read`
 /// fills the buffer from a position relative to the frame's start, or returns false.
 ///
-/// So a search for frames after damage need not read the 32 MiB that a header may claim.
+/// This lets a search for frames after damage avoid reading the 32 MiB that a header may claim.
 pub(super) fn head_holds(
     head: &[u8],
     header: &FrameHeader,
@@ -266,7 +266,7 @@ pub(super) fn head_holds(
     at == header.frame_bytes && crc == header.crc
 }
 
-/// Bytes and records that an entry takes as a frame.
+/// Returns the size of an entry's frame and its number of records.
 pub fn measure(entry: &Entry) -> (u64, u64) {
     let (payload, records) = match &entry.payload {
         EntryPayload::Internal(bytes) => (bytes.len() as u64, 0),
@@ -277,7 +277,7 @@ pub fn measure(entry: &Entry) -> (u64, u64) {
     (HEADER_BYTES as u64 + payload, records)
 }
 
-/// What the log must remember of a frame that it encoded.
+/// The facts that the log needs about a frame that it encoded.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct EncodedFrame {
     pub index: RaftIndex,
@@ -312,7 +312,7 @@ impl Encoder {
         Self { identity, ..Self::default() }
     }
 
-    /// The identity that it writes.
+    /// Returns the log identity that the encoder writes into frames.
     pub fn identity(&self) -> u32 {
         self.identity
     }
@@ -336,7 +336,7 @@ impl Encoder {
         &self.frames
     }
 
-    /// Their bytes.
+    /// Returns the total size of the encoded frames.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }

@@ -1,8 +1,9 @@
 //! Reads some batches of a frame that is larger than its reader wants, without reading the others.
 //!
-//! The frame's checksum needs all batches, so what it covers is checked otherwise: the frame's header against the index,
-//! a batch's offset against the batch before, and its leader epoch against the frame's term. The batch's own checksum
-//! covers the rest. If anything disagrees, the caller reads the whole frame, which finds and reports the damage.
+//! The frame's checksum needs all batches, so the fields that it covers are checked in other ways: the frame's header
+//! against the index, a batch's offset against the previous batch, and its leader epoch against the frame's term. The
+//! batch's own checksum covers the rest. If anything disagrees, the caller reads the whole frame, which finds and
+//! reports the damage.
 
 use super::batch::{self, BatchHeader};
 use super::buffer::Buffer;
@@ -13,15 +14,16 @@ use super::view::{TRUSTED_BYTES_MAX, fill};
 use duramen_model::Offset;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-/// Frames up to this size are read whole: that costs less than further calls of the disk.
+/// Frames up to this size are read whole, which costs less than further disk calls.
 const WHOLE_BYTES_MAX: usize = 64 << 10;
-/// How much is read at a time in the search for a batch.
+/// The number of bytes per read in the search for a batch.
 const SEARCH_BYTES: usize = 4 << 10;
-/// How many ends of reads a segment remembers.
+/// The number of read end positions that a segment remembers.
 const READ_ENDS_MAX: usize = 16;
 
-/// Where the latest reads of a segment ended inside a frame, so that the next ones need not search. Each is an offset,
-/// counted from the segment's base, and in the low half the position of its batch in the frame.
+/// The positions inside frames at which the latest reads of a segment ended, so that the next reads need not search.
+/// The high half of each value is an offset relative to the segment's base, and the low half is the position of its
+/// batch in the frame.
 #[derive(Debug, Default)]
 pub(super) struct ReadEnds {
     ends: [AtomicU64; READ_ENDS_MAX],
@@ -34,7 +36,7 @@ impl ReadEnds {
         self.ends[slot].store((relative << 32) | at as u64, Ordering::Relaxed);
     }
 
-    /// The last one at or before an offset.
+    /// Returns the last recorded end at or before a relative offset.
     fn before(&self, relative: u64) -> Option<(u64, usize)> {
         let ends = self.ends.iter().map(|end| end.load(Ordering::Relaxed));
         let end = ends.filter(|end| end >> 32 <= relative).max()?;
@@ -42,7 +44,7 @@ impl ReadEnds {
     }
 }
 
-/// Why no part was read.
+/// The reason why a partial read was abandoned.
 enum Stop {
     NeedsBlocking,
     ReadWhole,
@@ -56,7 +58,8 @@ struct Frame<'s> {
     mode: ReadMode,
 }
 
-/// Reads from the batch that holds `from`: at most `max_bytes`, or that batch alone. `None`: read whole frames instead.
+/// Reads at most `max_bytes`, but at least one batch, starting at the batch that holds `from`. Returns `None` if the
+/// caller should read whole frames instead.
 pub(super) fn read(
     segment: &Segment,
     from: Offset,
@@ -103,7 +106,8 @@ impl Frame<'_> {
         if self.mode == ReadMode::Cached && first_bytes as u64 > TRUSTED_BYTES_MAX {
             return Err(Stop::NeedsBlocking);
         }
-        // Batches tend to be alike, so a multiple of the first one leaves little of a further one to be dropped.
+        // Batches tend to have similar sizes, so reading a multiple of the first one wastes little on a partial batch
+        // at the end.
         let mut bytes = Buffer::take((first_bytes * (max_bytes / first_bytes).max(1)).min(left));
         self.fill(&mut bytes, start)?;
         let (base, epoch) = (first.base_offset, (header.term.0 & i32::MAX as u64) as u32);

@@ -6,7 +6,7 @@ use super::error::{LogError, is_full};
 use super::spare::{self, Spare};
 use super::zeros;
 
-/// The most that one step writes, so that it stays short.
+/// The maximum number of bytes that one step writes, so that it stays short.
 const STEP_BYTES_MAX: u64 = 1 << 20;
 /// Smaller segments are not worth a spare.
 const SPARE_FROM_BYTES: u64 = 4 << 20;
@@ -17,7 +17,7 @@ impl Log {
     /// Blocks. Returns true while there is more to do. Does nothing for an empty log.
     ///
     /// # Errors
-    /// Those that poison the log. A full disk is not an error: there is nothing to do then.
+    /// Returns only errors that poison the log. A full disk is not an error: there is nothing to do then.
     pub fn zero_ahead(&mut self, budget_bytes: u64) -> Result<bool, LogError> {
         self.check_alive()?;
         let budget = budget_bytes.min(STEP_BYTES_MAX);
@@ -52,7 +52,7 @@ impl Log {
     fn wants_zeros(&self, bytes: u64) -> bool {
         let step = self.options.zero_ahead_bytes;
         let ahead = self.active.zeroed_bytes.saturating_sub(bytes);
-        // No zeros ahead at all: appends are large, and gain nothing from zeros.
+        // If there are no zeros ahead at all, appends are large and gain nothing from zeros.
         ahead > 0 && ahead < step / 2 && self.active.zeroed_bytes < self.active_bytes_max()
     }
 

@@ -42,12 +42,12 @@ impl IndexEntry {
     }
 }
 
-/// An append holds its entries back while they lie in the same part of this size as the end of those in the file. That
-/// saves most small appends one of their two writes, and a later write of them needs no new block.
+/// An append buffers its index entries as long as they lie in the same block of this size as the end of the entries in
+/// the file. That saves most small appends one of their two writes, and writing the entries later needs no new block.
 const HELD_BYTES_MAX: u64 = 512;
 pub(super) const HELD_ENTRIES_MAX: usize = HELD_BYTES_MAX as usize / INDEX_ENTRY_BYTES;
 
-/// The newest entries, which are not in the file yet. A crash loses them, like all after the checkpoint.
+/// The newest entries, which are not in the file yet. A crash may lose them, like all entries after the checkpoint.
 #[derive(Debug, Clone, Default)]
 struct Held {
     first: u64,
@@ -105,7 +105,7 @@ impl Index {
         Ok(())
     }
 
-    /// Adds entries from number `first` on, in place of any that were there. They may be held back until [`Index::flush`].
+    /// Adds entries from number `first` on, replacing any existing ones. They may be buffered until [`Index::flush`].
     pub fn append(&self, first: u64, entries: impl Iterator<Item = IndexEntry>) -> io::Result<()> {
         const ENTRY: u64 = INDEX_ENTRY_BYTES as u64;
         let mut held = self.held.lock();
@@ -124,7 +124,7 @@ impl Index {
         added.inspect_err(|_| self.held.lock().bytes.truncate(kept_bytes as usize))
     }
 
-    /// Writes the entries that are held back. If that fails, they stay.
+    /// Writes the buffered entries. If that fails, they stay buffered.
     pub fn flush(&self) -> io::Result<()> {
         let Held { first, bytes } = self.held.lock().clone();
         if !bytes.is_empty() {
@@ -140,7 +140,7 @@ impl Index {
         self.written.load(Ordering::Acquire)
     }
 
-    /// An entry that is held back.
+    /// Returns an entry from the buffer, if it is there.
     fn held(&self, number: u64) -> Option<IndexEntry> {
         let held = self.held.lock();
         let at = number.checked_sub(held.first)? as usize * INDEX_ENTRY_BYTES;
@@ -187,7 +187,7 @@ fn look_at(file: &Arc<dyn DiskFile>, len_bytes: u64) -> Box<dyn Map> {
     file.map(len_bytes as usize).unwrap_or_else(|_| unmapped())
 }
 
-/// See [`look_at`].
+/// The fallback of [`look_at`], which reads the file instead of mapping it.
 #[derive(Debug)]
 struct Unmapped {
     file: Arc<dyn DiskFile>,
@@ -248,15 +248,15 @@ impl Entries<'_> {
         above.checked_sub(1)
     }
 
-    /// How many entries from `first`, at most `most`, have their frames within `bytes_max`.
-    /// `end` is where the last frame ends.
+    /// Returns how many entries from `first` on, at most `most`, have their frames within `bytes_max`. `end` is the
+    /// position at which the last frame ends.
     pub fn fit(&self, first: u64, most: u64, bytes_max: u64, end: u64) -> u64 {
         let limit = self.get(first).position_bytes.saturating_add(bytes_max);
         let high = first.saturating_add(most).min(self.count);
         partition(first, high, |number| self.end_of(number, end) <= limit) - first
     }
 
-    /// Where an entry's frame ends.
+    /// Returns the position at which an entry's frame ends.
     pub fn end_of(&self, number: u64, end: u64) -> u64 {
         match number + 1 {
             next if next < self.count => self.get(next).position_bytes,
@@ -264,8 +264,8 @@ impl Entries<'_> {
         }
     }
 
-    /// Where a read that begins with entry `first` ends: one past the last entry whose frame
-    /// begins before `until_relative` and ends within `bytes_max`. Always includes `first`.
+    /// Returns the end of a read that begins with entry `first`: one past the last entry whose frame begins before
+    /// `until_relative` and ends within `bytes_max`. Always includes `first`.
     pub fn read_end(&self, first: u64, until_relative: u64, bytes_max: u64, end: u64) -> u64 {
         let limit = self.get(first).position_bytes.saturating_add(bytes_max);
         let fits = |number: u64| {

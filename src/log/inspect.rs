@@ -1,5 +1,5 @@
-//! Inspects a log offline, read-only: what its files hold, and whether they are intact.
-//! For the `segment` subcommands and for a person on call.
+//! Inspects a log offline and read-only, to report what its files hold and whether they are intact. The `segment`
+//! subcommands use it.
 
 use super::checkpoint::Checkpoint;
 use super::disk::{Disk, DiskFile};
@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 pub use super::scan::Tail;
 
-/// What one store file holds.
+/// The report on one store file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreReport {
     /// The file.
@@ -25,28 +25,30 @@ pub struct StoreReport {
     pub base: Offset,
     /// Its length.
     pub file_bytes: u64,
-    /// Where its whole frames end; the first bad position when `tail` is not [`Tail::End`].
+    /// The end of the intact frames. It is the first bad position if `tail` is not [`Tail::End`].
     pub end_bytes: u64,
-    /// Whole frames.
+    /// The number of intact frames.
     pub frames: u64,
-    /// Record batches in them.
+    /// The number of record batches in those frames.
     pub batches: u64,
-    /// Records in them.
+    /// The number of records in those frames.
     pub records: u64,
     /// The first and the last Raft entry, when there is any.
     pub entries: Option<(RaftIndex, RaftIndex)>,
     /// The offset after the last record.
     pub next: Offset,
-    /// What follows the whole frames.
+    /// The state of the file after the intact frames.
     pub tail: Tail,
     /// False when the index file does not match the store. That is harmless: the log rebuilds its index.
     pub index_is_right: bool,
 }
 
-/// Checks every frame and batch of a store file, or of all stores in a log's directory, in
-/// order of their offsets. In a directory it also compares the files: with the checkpoint, and
-/// each store with the next. Only the last store may have a torn end. What recovery would refuse
-/// is corrupt, and stores that it would remove are left out. Blocks; changes nothing.
+/// Checks every frame and batch of a store file, or of all stores in a log's directory, in order of their offsets.
+/// Blocks; changes nothing.
+///
+/// In a directory, the stores are also compared with the checkpoint and with their successors. Only the last store may
+/// have a torn end. A store that recovery would reject is reported as corrupt, and stores that recovery would remove
+/// are omitted.
 ///
 /// # Errors
 /// [`LogError::ReadFailed`], [`LogError::FileMissing`]; [`LogError::FileDamaged`] for the
@@ -102,7 +104,7 @@ pub fn verify(disk: &dyn Disk, path: &Path) -> Result<Vec<StoreReport>, LogError
     Ok(reports)
 }
 
-/// Marks the store for which recovery would refuse the log, if any. One that is missing gets an empty report.
+/// Marks the store for which recovery would reject the log, if any. A missing store gets an empty report.
 fn add_refusal(
     disk: &dyn Disk,
     directory: &Path,
@@ -173,11 +175,11 @@ pub fn dump(disk: Arc<dyn Disk>, path: &Path) -> Result<Dump, LogError> {
     Ok(Dump { disk, stores, open: None })
 }
 
-/// See [`dump`].
+/// The iterator that [`dump`] returns.
 #[derive(Debug)]
 pub struct Dump {
     disk: Arc<dyn Disk>,
-    /// The stores not read yet, the next one last.
+    /// The stores that have not been read yet, in reverse order.
     stores: Vec<(Offset, PathBuf)>,
     open: Option<OpenStore>,
 }
@@ -317,7 +319,8 @@ fn covered(disk: &dyn Disk, store: &Path) -> RaftIndex {
     checkpoint.map_or(RaftIndex(0), |found| found.mark.index)
 }
 
-/// Compares the index file with the frames. In the open segment, the newest entries after `written` may be held back.
+/// Compares the index file with the frames. In the open segment, the newest entries after `written` may still be
+/// buffered in memory.
 fn index_is_right(
     disk: &dyn Disk,
     store: &Path,

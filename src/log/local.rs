@@ -22,17 +22,17 @@ pub struct Local {
 }
 
 impl Local {
-    /// The first offset that is here.
+    /// Returns the first offset that is stored locally.
     pub fn start(&self) -> Offset {
         self.cold.start_with(self.log.start())
     }
 
-    /// Where the open segment begins.
+    /// Returns the base offset of the open segment.
     pub fn closed_end(&self) -> Offset {
         self.log.segments.load().last().map_or(Offset(0), |open| open.base)
     }
 
-    /// About how many bytes lie at and after an offset.
+    /// Estimates the number of bytes at and after an offset.
     pub fn bytes_from(&self, from: Offset) -> u64 {
         let files = self.cold.list().files.iter();
         let cold: u64 = files.map(|file| bytes_from(from, file.base..file.end, file.bytes)).sum();
@@ -44,8 +44,8 @@ impl Local {
         cold + log.sum::<u64>()
     }
 
-    /// About how many bytes the records after the cold files have. The segments that a pass has just covered are still in
-    /// the log, and do not count.
+    /// Estimates the size of the records after the cold files. Segments that compaction has just covered are still in
+    /// the log, but do not count.
     pub(crate) fn bytes_after_cold(&self) -> u64 {
         self.bytes_from(self.cold.end())
     }
@@ -69,9 +69,10 @@ pub(crate) struct Batches {
 }
 
 impl LocalReader<'_> {
-    /// The batches from the one that holds `from`, of about `bytes_max`; none at a hole. `None` at the end.
+    /// Reads about `bytes_max` of batches, starting at the one that holds `from`. Returns no batches at a hole, and
+    /// `None` at the end.
     pub fn read(self, from: Offset, bytes_max: usize) -> Result<Option<Batches>, LogError> {
-        // The log would leave out a whole frame for a bound between its batches.
+        // The log is read without a bound, because a bound between a frame's batches would exclude the whole frame.
         let outcome = match from < self.cold.end() {
             true => self.cold.read(from, self.cold.end(), bytes_max, ReadMode::Blocking),
             false => self.log.read(from, Offset(u64::MAX), bytes_max, ReadMode::Blocking),
@@ -80,7 +81,7 @@ impl LocalReader<'_> {
         Ok(Some(Batches { offsets: chunk.base..chunk.next, bytes: chunk.batches }))
     }
 
-    /// About how many bytes the log has in `range`.
+    /// Estimates the number of bytes that the log has in `range`.
     pub fn log_bytes(self, range: Range<Offset>) -> u64 {
         let segments = self.log.segments.load();
         let within = segments.iter().map(|segment| {
@@ -106,7 +107,7 @@ pub(crate) struct LiveReader<'l> {
     pub cold: &'l ArcSwapOption<ColdStore>,
 }
 
-/// Why a [`LiveReader`] has returned no records.
+/// The reason why a [`LiveReader`] returned no records.
 #[derive(Debug)]
 pub(crate) enum LiveReadError {
     /// The log's start has passed the offset during the read. The records may be elsewhere now, so read again.
@@ -169,7 +170,7 @@ impl LiveReader<'_> {
 }
 
 impl Batches {
-    /// Each batch with its header.
+    /// Returns an iterator over the batches and their headers.
     pub fn each(&self) -> impl Iterator<Item = Result<(BatchHeader, Bytes), LogError>> {
         let mut offset = self.offsets.start;
         batch::batches(&self.bytes).map(move |one| {
@@ -180,7 +181,7 @@ impl Batches {
     }
 }
 
-/// About how many of the `bytes` that hold `offsets` lie from `from` on; zero only if no offset does.
+/// Estimates how many of the `bytes` that hold `offsets` lie at or after `from`. Returns zero only if no offset does.
 pub(super) fn bytes_from(from: Offset, offsets: Range<Offset>, bytes: u64) -> u64 {
     let after = offsets.end.0.saturating_sub(from.max(offsets.start).0);
     let all = (offsets.end.0 - offsets.start.0).max(1);

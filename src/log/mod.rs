@@ -1,5 +1,6 @@
-//! The commit log library: a plain, synchronous, single-owner [`Log`] over a [`disk::Disk`] and a
-//! clock; and [`LogView`], through which any number of threads read without a lock.
+//! The commit log library. [`Log`] is the writer: it is synchronous, has a single owner, and works on a [`disk::Disk`]
+//! and a clock. Any number of threads read through a [`LogView`] without a lock. Start reading in `commit_log.rs` for
+//! writes, and in `view.rs` for reads.
 //!
 //! Terms: a *record batch* is Kafka's layout, a *frame* is one Raft entry on disk, a *store* is a
 //! file of frames, a *segment* is a store with its index and time index, the *log* is all

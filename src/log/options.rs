@@ -7,13 +7,13 @@ use std::time::Duration;
 /// Bytes of one index entry.
 pub(super) const INDEX_ENTRY_BYTES: usize = 12;
 
-/// How a log is laid out and bounded. The options may differ from one open to the next.
+/// The layout and limits of a log. The options may differ from one open to the next.
 #[derive(Debug, Clone)]
 pub struct LogOptions {
     /// A segment's store is closed before it exceeds this. Default: 256 MiB. Minimum: 4 KiB.
     pub segment_bytes_max: u64,
-    /// A segment that holds records is closed at this age. Default: half of `retention_age_max` where that
-    /// is set, so that records of a quiet log expire too; else none.
+    /// The age at which a segment that holds records is closed. Default: half of `retention_age_max` if that is set, so
+    /// that the records of a quiet log expire too; otherwise none.
     pub segment_age_max: Option<Duration>,
     /// A segment is closed at this many Raft entries. Default: 4 Mi. Minimum: 1.
     pub segment_entries_max: u32,

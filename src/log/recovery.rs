@@ -116,8 +116,8 @@ impl Recovery<'_> {
             scanned_bytes: survey.scanned_bytes,
             rebuilt_indexes: 0,
         };
-        // The process that created the first segment may have been killed before it synced the name. A frame or a
-        // checkpoint shows that it got further.
+        // The process that created the first segment may have been killed before it synced the directory. A frame or a
+        // checkpoint would prove that it got further.
         if survey.checkpoint.is_none() && last.extent.entries == 0 {
             self.disk
                 .sync_dir(self.directory)
@@ -144,7 +144,7 @@ impl Recovery<'_> {
         let known = survey.checkpoint.as_ref().filter(|known| known.mark.base == active_base);
         let since = known.map_or_else(|| clock.wall(), |known| known.segment_since);
         let segment = segments.last().expect("at least the active one").clone();
-        // The previous writer may have ended in the middle of a truncation.
+        // The previous writer may have crashed in the middle of a truncation.
         let may_have_remains = !is_injected(InjectedBug::IgnoreRemains);
         let active = Active { may_have_remains, ..Active::new(segment, zeroed_bytes, since) };
         let persisted = survey.checkpoint.unwrap_or_else(|| Checkpoint {
@@ -156,7 +156,7 @@ impl Recovery<'_> {
         Ok((Ready { segments, active, persisted, previous_term, identity }, recovered))
     }
 
-    /// The log's identity, or a new one: two logs need only be unlikely to share it.
+    /// Returns the log's identity, or creates one. It only has to be unlikely that two logs share an identity.
     fn identity(&self, clock: &dyn Clock, known: Option<u32>) -> u32 {
         known.unwrap_or_else(|| {
             let since = crc32c::crc32c(&clock.wall().0.to_be_bytes());
@@ -172,8 +172,8 @@ impl Recovery<'_> {
         Ok(facts.store_bytes - facts.extent.bytes)
     }
 
-    /// Writes again what may not have been synced: after a failed sync the page cache
-    /// may show as clean what never reached the disk.
+    /// Rewrites the bytes that may not have been synced. After a failed sync, the page cache may mark pages as clean
+    /// that never reached the disk.
     fn rewrite(&self, facts: &Facts, from: u64, to: u64) -> Result<u64, LogError> {
         let (path, file) = &facts.store;
         let mut position = from;
@@ -231,7 +231,8 @@ impl Recovery<'_> {
         Ok(segment)
     }
 
-    /// Makes the file hold these entries; true when it did not. The file of a sealed segment is truncated to them.
+    /// Makes the index file hold `entries`, and returns whether it had to be changed. The file of a sealed segment is
+    /// truncated to the entries.
     fn fill_index(
         &self,
         file: &Arc<dyn DiskFile>,

@@ -99,7 +99,7 @@ impl Log {
             .map_err(|source| write_failed("write", &path, source))
     }
 
-    /// Needs no rename: a torn file fails its checksum and is rebuilt.
+    /// Writes a time index file. It needs no atomic rename, because a torn file fails its checksum and is rebuilt.
     fn write_time_file(&self, path: &Path, content: &[u8]) -> io::Result<()> {
         if self.disk.exists(path)? {
             self.disk.remove(path)?;

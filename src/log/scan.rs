@@ -16,7 +16,7 @@ use std::io;
 const READ_BYTES: usize = 1 << 20;
 static ZEROS: [u8; 4096] = [0; 4096];
 
-/// Where a scan begins, and what must be there.
+/// The start position of a scan, and the frame that is expected there.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct From {
     pub position_bytes: u64,
@@ -41,7 +41,7 @@ pub(super) struct Found {
     pub batches: u32,
 }
 
-/// What follows the last whole frame.
+/// The state of a store after its last intact frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the doc of each variant describes its field")]
 pub enum Tail {
@@ -55,11 +55,11 @@ pub enum Tail {
     UnknownVersion { found: u8 },
 }
 
-/// What a scan saw.
+/// The result of a scan.
 #[derive(Debug)]
 pub(super) struct Scan {
     pub frames: Vec<Found>,
-    /// Where the frames end.
+    /// The position at which the intact frames end.
     pub end_bytes: u64,
     /// The highest entry that a frame here claims to have been synced.
     pub durable: RaftIndex,
@@ -115,7 +115,7 @@ pub(super) fn scan(
     Ok(scan)
 }
 
-/// What should be at the first bad position.
+/// The frame that is expected at the first bad position.
 struct ExpectedFrame {
     index: Option<RaftIndex>,
     next: Offset,
@@ -255,7 +255,7 @@ impl<'f> Window<'f> {
     }
 }
 
-/// The header at `begin` when its checksum holds.
+/// Returns the header at `begin` if the frame's own checksum matches.
 fn plausible(file: &dyn DiskFile, len_bytes: u64, begin: u64, head: &[u8]) -> Option<FrameHeader> {
     let header = FrameHeader::parse(head).ok()?;
     if header.frame_bytes > len_bytes - begin {

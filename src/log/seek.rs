@@ -14,7 +14,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
-/// How much is read at a time while looking for a record.
+/// The number of bytes per read in the search for a record.
 const STEP_BYTES: usize = 256 << 10;
 
 impl LogView {
@@ -46,8 +46,9 @@ impl LogView {
         Ok(until)
     }
 
-    /// The first segment that ends after `from` and has a record newer than `at`: its offsets, and its newest
-    /// timestamp. Looks only at time indexes in memory; retention loads that of the segment at which it stops.
+    /// Returns the offsets and the newest timestamp of the first segment that ends after `from` and has a record newer
+    /// than `at`. Considers only time indexes that are in memory; retention loads the index of the segment at which it
+    /// stops.
     pub(crate) fn first_segment_after(
         &self,
         at: Timestamp,
@@ -134,8 +135,8 @@ fn covers_first_batch(times: &TimeIndex, segment: &Segment) -> bool {
     segment.store.read_at(&mut bytes, position).is_err() || frame::verify(&bytes).is_err()
 }
 
-/// The newest timestamp in a time index of version 1, if the segment has no newer index yet.
-/// The newest record is at least as new: that much is known without reading the segment.
+/// Returns the newest timestamp in a time index of version 1, if the segment has no newer index yet. It is a lower
+/// bound for the newest record's timestamp, and needs no read of the segment.
 pub(super) fn former_newest(
     disk: &dyn Disk,
     segment: &Segment,
@@ -159,7 +160,7 @@ fn rebuild(segment: &Segment) -> Result<TimeIndex, LogError> {
             let end = position + header.frame_bytes;
             match newest_in_frame(segment, position + HEADER_BYTES as u64, end) {
                 Ok(newest) => {
-                    // A segment's records are counted by 32 bits: see `Log::append`.
+                    // Offsets relative to a segment's base fit into 32 bits: see `Log::append`.
                     let relative = (header.next_offset().0 - segment.base.0) as u32;
                     times.note(newest, relative, end);
                 }

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-/// Which of a segment's files.
+/// The kinds of file that make up a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Part {
     Store,
@@ -69,7 +69,7 @@ pub(super) struct Segment {
     pub path: PathBuf,
     pub store: Arc<dyn DiskFile>,
     pub index: Index,
-    /// Loaded when first needed; always there for the active segment.
+    /// The time index. It is loaded on first use, and always present for the active segment.
     times: OnceLock<TimeIndex>,
     /// Set by a reader that found the index pointing at the wrong place.
     pub suspect: AtomicBool,
@@ -79,8 +79,8 @@ pub(super) struct Segment {
     published: Published,
 }
 
-/// An extent that one writer replaces and readers load as a whole, without a lock. The
-/// writer fills the half that readers do not use. A reader that was overtaken tries again.
+/// An extent that one writer replaces and readers load as a whole, without a lock. The writer fills the half that
+/// readers do not use. A reader that races with the writer retries.
 #[derive(Debug)]
 struct Published {
     turn: AtomicU64,
@@ -116,7 +116,7 @@ impl Published {
     }
 }
 
-/// How much of a segment is written.
+/// The written part of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Extent {
     pub entries: u64,
@@ -176,12 +176,12 @@ impl Segment {
         self.times.get()
     }
 
-    /// Keeps a time index that was loaded or rebuilt; the first one stays.
+    /// Caches a time index that was loaded or rebuilt. If one is already cached, that one is kept.
     pub fn keep_times(&self, times: TimeIndex) -> &TimeIndex {
         self.times.get_or_init(|| times)
     }
 
-    /// Where a frame is, if the index is right.
+    /// Returns the index entry of a frame, without checking it against the store.
     pub fn place(&self, number: u64) -> IndexEntry {
         self.entries().get(number)
     }

@@ -28,7 +28,7 @@ pub fn encode(magic: [u8; 4], version: u32, content: &[u8]) -> Vec<u8> {
 /// Takes the content out of a stable file's bytes.
 ///
 /// # Errors
-/// What is wrong with them, in words; or the version when it is newer than `version_max`.
+/// Returns a human-readable reason, or the version if it is newer than `version_max`.
 pub(super) fn decode(
     magic: [u8; 4],
     version_max: u32,
@@ -102,7 +102,8 @@ pub fn write(
         Err(error) => return Err(failed("write")(error)),
     };
     file.sync_data().map_err(sync_failed)?;
-    // Syncing the directory opens it. If many logs held a file while they waited for another, all would wait in vain.
+    // Syncing the directory needs a file descriptor. If many logs held one while waiting for another, none could
+    // proceed.
     drop(file);
     disk.rename(&temporary, path).map_err(failed("rename"))?;
     if is_injected(InjectedBug::VoteNotSynced) && path.ends_with("vote") {
@@ -112,7 +113,8 @@ pub fn write(
     disk.sync_dir(directory).map_err(sync_failed)
 }
 
-/// Reads a stable file that need not exist, and decodes its content. Where that fails, the file is damaged. Blocks.
+/// Reads a stable file that need not exist, and decodes its content. If decoding fails, the file is reported as
+/// damaged. Blocks.
 pub(crate) fn read_optional<T>(
     disk: &dyn Disk,
     path: &Path,

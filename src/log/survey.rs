@@ -1,5 +1,5 @@
-//! The first half of recovery: looks at every file of a log, decides what it holds and what has to
-//! be done, and changes nothing. A directory that cannot be recovered stays byte for byte as it was.
+//! The first half of recovery: inspects every file of a log and decides which repairs are needed, without changing
+//! anything. A directory that cannot be recovered stays byte for byte as it was.
 
 use super::checkpoint::{Checkpoint, Mark};
 use super::control::{InjectedBug, is_injected};
@@ -17,7 +17,7 @@ use duramen_model::{Offset, RaftIndex, Term, Timestamp};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// What one segment holds, and what its files need.
+/// The content of one segment, and the repairs that its files need.
 #[derive(Debug)]
 pub(super) struct Facts {
     pub base: Offset,
@@ -38,7 +38,7 @@ impl Facts {
     }
 }
 
-/// What recovery has to do.
+/// The result of a survey, which lists the work that recovery has to do.
 #[derive(Debug)]
 pub(super) struct Survey {
     pub checkpoint: Option<Checkpoint>,
@@ -58,7 +58,7 @@ pub(super) struct Survey {
     pub identity: Option<u32>,
 }
 
-/// Looks at one log directory.
+/// Surveys one log directory.
 pub(super) struct Surveyor<'a> {
     pub disk: &'a dyn Disk,
     pub directory: &'a Path,
@@ -70,7 +70,7 @@ pub(super) struct Surveyor<'a> {
 }
 
 impl Surveyor<'_> {
-    /// Reads what recovery needs to know.
+    /// Reads the directory, and decides what recovery has to do.
     ///
     /// # Errors
     /// [`LogError::Corrupt`], [`LogError::UnknownVersion`], [`LogError::FileDamaged`] (the
@@ -172,7 +172,7 @@ impl Surveyor<'_> {
         Ok(())
     }
 
-    /// A segment with a successor: all of it was synced before the next one was created.
+    /// Surveys a segment with a successor. All of it was synced before the next one was created.
     fn sealed(&mut self, base: Offset, expected: Option<RaftIndex>) -> Result<Facts, LogError> {
         let (store, store_bytes) = self.open_store(base)?;
         let looked = self.outline(base, &store, store_bytes, None);
@@ -217,7 +217,7 @@ impl Surveyor<'_> {
         Ok(self.facts(base, first.header.index, store, store_bytes, scan, None))
     }
 
-    /// The segment that was written last.
+    /// Surveys the segment that was written last.
     fn active(
         &mut self,
         base: Offset,
@@ -281,7 +281,8 @@ impl Surveyor<'_> {
         Ok(())
     }
 
-    /// What need not be read, thanks to the checkpoint. `None` when index and store do not confirm it.
+    /// Returns the part of the segment that need not be scanned, thanks to the checkpoint. Returns `None` if the index
+    /// and the store do not confirm the checkpoint.
     fn shortcut(
         &self,
         base: Offset,
@@ -442,7 +443,7 @@ impl Surveyor<'_> {
     }
 }
 
-/// What a segment's index and a few of its frames show.
+/// A summary of a segment, derived from its index and a few of its frames.
 struct Outline {
     first_index: RaftIndex,
     entries: u64,

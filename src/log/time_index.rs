@@ -1,5 +1,5 @@
-//! The sparse time index of a segment: how the newest timestamp grew along its records.
-//! Kept in memory while the segment is written, in its `.time` file once it is sealed.
+//! The sparse time index of a segment, which records how the newest timestamp grew along its records. It is kept in
+//! memory while the segment is written, and in a `.time` file once the segment is sealed.
 //!
 //! A slot `(max, relative)` says: no record before `relative` is newer than `max`. So a
 //! search for a time begins at the last slot whose `max` is older, and misses nothing.
@@ -65,7 +65,7 @@ impl TimeIndex {
         chunk.get(number % CHUNK_SLOTS)
     }
 
-    /// Notes a frame whose records end before `relative_next`, and which ends at `end_bytes` of the store.
+    /// Records a frame whose records end before `relative_next`, and which ends at `end_bytes` of the store.
     pub fn note(&self, newest: Timestamp, relative_next: u32, end_bytes: u64) {
         let max = self.max.load(Ordering::Relaxed).max(newest.0);
         self.max.store(max, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! Makes objects from the records that a replica has, in its cold files and its closed segments.
+//! Builds objects for tiered storage from the records in a replica's cold files and closed segments.
 
 use crate::log::cold::{ColdEncoder, ColdFile};
 use crate::log::producers::Aborted;
@@ -6,16 +6,16 @@ use crate::log::{Local, LogError};
 use duramen_model::{Offset, Timestamp};
 use std::ops::Range;
 
-/// How much is read at a time.
+/// The number of bytes per read.
 const STEP_BYTES: usize = 256 << 10;
 
 impl Local {
-    /// The object for the first of these offsets, whose transactions must have ended. It ends with its segment, or
-    /// once it has `bytes_max`. `None` if they have nothing but aborted records. Markers stay, so that a mirror finds
-    /// no hole after a commit. Blocks.
+    /// Builds the object for the beginning of `offsets`, whose transactions must all be complete. The object ends at
+    /// the end of its segment, or once it has `bytes_max`. Returns `None` if the offsets hold only aborted records.
+    /// Markers are kept, so that a mirror finds no hole after a commit. Blocks.
     ///
     /// # Errors
-    /// Those of reads.
+    /// Fails if the records cannot be read.
     pub fn object(
         &self,
         offsets: Range<Offset>,
@@ -35,7 +35,7 @@ impl Local {
                     break 'reading;
                 }
                 if !aborted.holds(&header) {
-                    // A client may have deleted the records before one in the middle of a batch.
+                    // A client may have deleted records up to an offset in the middle of a batch.
                     let base = offsets.start.min(header.base_offset);
                     encoder.get_or_insert_with(|| ColdEncoder::new(base, capacity)).push(&batch)?;
                 }

@@ -51,8 +51,8 @@ impl Log {
         Ok(())
     }
 
-    /// From now on, no segment with an entry after `index` is removed from the front. An offset cannot say that: Raft's
-    /// own entries take none.
+    /// Prevents segments with an entry after `index` from being removed from the front. The limit is an index rather
+    /// than an offset, because Raft's internal entries take no offsets.
     pub(crate) fn keep_after(&mut self, index: RaftIndex) {
         self.removable_index = index;
     }
@@ -95,13 +95,13 @@ impl Log {
         Ok(Removed { unjudged, ..removed })
     }
 
-    /// Where the log would start after [`Log::retain`]. Blocks.
+    /// Returns the offset at which the log would start after [`Log::retain`]. Blocks.
     pub(crate) fn expired_end(&self, committed: Offset) -> Offset {
         self.view.segments.load()[self.count_to_drop(committed).0].base
     }
 
-    /// Removes whole segments whose records all lie below `offset`: nobody needs these. If the
-    /// active segment holds such records, closes it, so that a later call can remove it. Blocks.
+    /// Removes whole segments whose records all lie below `offset`, since those records are no longer needed. If the
+    /// active segment holds such records, closes it, so that it can be removed. Blocks.
     ///
     /// # Errors
     /// As [`Log::truncate_before`].
@@ -113,7 +113,7 @@ impl Log {
         self.truncate_before(offset)
     }
 
-    /// Closes the active segment if it holds records, so that a pass can read them. Blocks.
+    /// Closes the active segment if it holds records, so that compaction can read them. Blocks.
     ///
     /// # Errors
     /// [`LogError::DiskFull`]: it stays open. Others poison the log.
@@ -156,7 +156,7 @@ impl Log {
         self.options.retention_age_max.is_some_and(|age_max| age_ms > age_max.as_millis() as i128)
     }
 
-    /// As [`Log::roll_if_room`]. `is_unneeded`: nobody needs any record of the active segment.
+    /// Like [`Log::roll_if_room`]. `is_unneeded` says that no record of the active segment is needed any more.
     fn try_roll(&mut self, is_unneeded: bool) -> Result<(), LogError> {
         self.check_alive()?;
         if self.active.segment.base == self.next_offset() {
@@ -174,13 +174,14 @@ impl Log {
         let priority = if frees { Priority::Freeing } else { Priority::Records };
         let rolled = self.with_priority(priority, Self::roll);
         match rolled {
-            // The segments removed next make room for another try.
+            // The segments that are removed next make room for a retry.
             Err(error) if error.is_disk_full() => Ok(()),
             outcome => self.poison_unless_full(outcome),
         }
     }
 
-    /// How many segments retention removes from the front, and how many old ones stay because they cannot be read.
+    /// Returns the number of segments that retention removes from the front, and the number of old ones that stay
+    /// because they cannot be read.
     fn count_to_drop(&self, committed: Offset) -> (usize, u32) {
         let segments = self.view.segments.load_full();
         let mut size = self.view.size_bytes();
@@ -316,7 +317,7 @@ impl Log {
         let behind = segments.partition_point(|segment| segment.first_index <= next);
         let mut place = behind - 1;
         if segments[place].first_index == next && place > 0 {
-            place -= 1; // all of it goes: the one before is written on
+            place -= 1; // cut the whole segment; write to the previous
         }
         let kept = &segments[place];
         let extent = self.extent_up_to(kept, index)?;

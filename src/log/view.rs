@@ -1,4 +1,4 @@
-//! Reading the log from any thread, without a lock and without asking the writer.
+//! Reads the log from any thread, without a lock and without involving the writer.
 //!
 //! A view is a list of segments behind an atomic pointer. A reader that holds the list keeps the
 //! files open, so retention never takes bytes from under a read.
@@ -31,10 +31,10 @@ pub struct LogView {
     damage: DamageSink,
 }
 
-/// The most that a non-blocking read allocates if only the index gives the size.
+/// The maximum number of bytes that a non-blocking read allocates when only the index gives the size.
 pub(super) const TRUSTED_BYTES_MAX: u64 = 4 << 20;
 
-/// Which bytes of a segment to read next.
+/// The byte range of a segment to read next.
 #[derive(Debug, Clone, Copy)]
 struct Run {
     first: u64,
@@ -69,7 +69,7 @@ impl LogView {
         self.start.store(start.0, Ordering::Release);
     }
 
-    /// Where readers of this view report damage.
+    /// Returns the sink to which readers of this view report damage.
     pub(crate) fn damage(&self) -> &DamageSink {
         &self.damage
     }
@@ -84,7 +84,7 @@ impl LogView {
         self.segments.load().last().map_or(self.start(), |segment| segment.extent().next)
     }
 
-    /// True when it holds no record.
+    /// Returns whether the log holds no records.
     pub fn is_empty(&self) -> bool {
         self.start() == self.next_offset()
     }
@@ -105,7 +105,7 @@ impl LogView {
         self.segments.load().iter().map(|segment| segment.extent().bytes).sum()
     }
 
-    /// How many segments there are.
+    /// Returns the number of segments.
     pub fn segments(&self) -> usize {
         self.segments.load().len()
     }
@@ -238,8 +238,8 @@ pub(super) fn fill(
     outcome.map_err(|source| segment.read_failed(position, source))
 }
 
-/// Where the records from `from` on lie, according to the index. `None` when the index
-/// makes no sense, or when checking it would block.
+/// Locates the records from `from` on by the index. Returns `None` if the index is inconsistent, or if checking it
+/// would block.
 fn plan(
     segment: &Segment,
     from: Offset,
@@ -290,7 +290,7 @@ fn plan_at(
     Some(Run { first, position, bytes: bytes as usize, walked: false })
 }
 
-/// The frame that holds `from`, found without the index, which is marked for a rebuild.
+/// Finds the frame that holds `from` without the index, and marks the index for a rebuild.
 fn walk_to(segment: &Segment, from: Offset) -> Result<Option<Run>, LogError> {
     segment.suspect.store(true, Ordering::Relaxed);
     let found = segment.walk(|_, _, header| header.next_offset() > from)?;

@@ -1,12 +1,12 @@
-//! Zeros to write, without memory of that size.
+//! Writes runs of zeros without allocating a buffer of their size.
 
 use super::disk::DiskFile;
 use std::io;
 
 static PIECE: [u8; 64 << 10] = [0; 64 << 10];
 
-/// Writes `parts` and then `bytes` zeros, with a call for each further piece of zeros. Linux caches one large write as
-/// one large folio, and each small write and sync within it then goes through all of its blocks.
+/// Writes `parts` followed by `bytes` zeros, with a separate call for each further piece of zeros. Linux would cache
+/// one large write as one large folio, and each small write and sync within it would then go through all of its blocks.
 pub(super) fn write_after(
     file: &dyn DiskFile,
     parts: &[&[u8]],

@@ -10,22 +10,23 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 pub(super) const PARTIAL: &str = ".part";
-/// The most that one raw read returns.
+/// The maximum number of bytes that one raw read returns.
 const RAW_BYTES_MAX: usize = 4 << 20;
 
-/// The copy of one file. Dropping it keeps what was written, until the replica starts again.
+/// A cold file that is being received. If it is dropped, the partial file stays until the replica restarts.
 #[derive(Debug)]
 pub struct Incoming {
     store: Arc<ColdStore>,
     file: ColdFile,
     path: PathBuf,
-    /// `None` when an intact file has its name already.
+    /// The partial file, or `None` if an intact file with the final name already exists.
     handle: Option<Arc<dyn DiskFile>>,
     position_bytes: u64,
 }
 
 impl ColdStore {
-    /// Bytes of a listed file, unchecked: the receiver checks all of it. Empty at its end. Blocks.
+    /// Reads raw bytes of a listed file. They are not verified, because the receiver verifies the whole file. Returns
+    /// no bytes at the end of the file. Blocks.
     ///
     /// # Errors
     /// [`LogError::FileMissing`] for a name that is not listed; as [`ColdReader::open`].
@@ -46,7 +47,7 @@ impl ColdStore {
         Ok(read.map(|read| read.share(0..bytes as usize)).unwrap_or_default())
     }
 
-    /// The files of `list` that this replica does not have. Looks only at names. Blocks.
+    /// Returns the files of `list` that this replica does not have. Compares only names. Blocks.
     ///
     /// # Errors
     /// When the directory cannot be read.
@@ -103,12 +104,12 @@ impl ColdStore {
 }
 
 impl Incoming {
-    /// The position of the next byte to ask the sender for.
+    /// Returns the position of the next byte to request from the sender.
     pub fn position_bytes(&self) -> u64 {
         self.position_bytes
     }
 
-    /// True when all bytes are there.
+    /// Returns whether all bytes have been received.
     pub fn is_complete(&self) -> bool {
         self.position_bytes == self.file.bytes
     }
@@ -133,10 +134,10 @@ impl Incoming {
         Ok(())
     }
 
-    /// Checks the whole file, and gives it its name, durably. Blocks.
+    /// Verifies the whole file, and durably renames it to its final name. Blocks.
     ///
     /// # Errors
-    /// [`LogError::Corrupt`]: the copy was removed; begin again. Those of the disk.
+    /// [`LogError::Corrupt`]: the copy was removed and must be restarted. Also the disk's I/O errors.
     pub fn finish(self) -> Result<(), LogError> {
         let Some(handle) = &self.handle else { return Ok(()) };
         let disk = self.store.disk.as_ref();
@@ -150,7 +151,8 @@ impl Incoming {
         self.store.place(&self.path, &self.file)
     }
 
-    /// After a failed sync the file's content on disk is unknown, so it must not be resumed.
+    /// Syncs the partial file. Removes it if the sync fails, because its content on disk is then unknown and the copy
+    /// must not be resumed.
     fn sync(&self, handle: &dyn DiskFile) -> Result<(), LogError> {
         let disk = self.store.disk.as_ref();
         let Err(source) = handle.sync_data() else { return Ok(()) };

@@ -1,4 +1,4 @@
-//! Builds a cold file of batches in memory, for a place that is no disk of the node.
+//! Builds a cold file of batches in memory, for destinations other than the node's disk.
 
 use super::file::{ColdFile, HEADER_BYTES, Layout, NUMBER_MAX};
 use super::table::{self, Block};
@@ -7,8 +7,9 @@ use crate::log::LogError;
 use crate::log::batch::BatchHeader;
 use duramen_model::{Offset, Timestamp};
 
-/// Takes stored batches in the order of their offsets. The header comes first in the file, and like the name it
-/// depends on all that follows. So the file is whole only at the end, and the caller bounds its size.
+/// Encodes stored batches, in the order of their offsets, into a cold file. The header at the start of the file and the
+/// file's name both depend on all the content. The whole file therefore stays in memory until it is finished, and the
+/// caller must bound its size.
 #[derive(Debug)]
 pub struct ColdEncoder {
     base: Offset,
@@ -27,7 +28,8 @@ impl ColdEncoder {
         Self::in_buffer(base, Vec::with_capacity(capacity_bytes))
     }
 
-    /// As [`ColdEncoder::new`], in the memory of an earlier file: new pages cost more than filling them.
+    /// Like [`ColdEncoder::new`], but reuses the buffer of an earlier file, because allocating new pages costs more
+    /// than filling them.
     pub fn in_buffer(base: Offset, mut bytes: Vec<u8>) -> Self {
         bytes.clear();
         bytes.resize(HEADER_BYTES, 0);
@@ -35,17 +37,17 @@ impl ColdEncoder {
         Self { base, next: base, records: 0, bytes, blocks, block_at, block_newest }
     }
 
-    /// The size so far.
+    /// Returns the current size of the file.
     pub fn bytes(&self) -> u64 {
         self.bytes.len() as u64
     }
 
-    /// The offset after the last batch; the base while there is none.
+    /// Returns the offset after the last batch, or the base offset if there is no batch yet.
     pub fn next(&self) -> Offset {
         self.next
     }
 
-    /// Adds whole batches. Their own checksums are not compared.
+    /// Adds whole batches, without verifying their checksums.
     ///
     /// # Errors
     /// [`LogError::Undecodable`]; [`LogError::Corrupt`]: a batch is cut off, or begins before [`ColdEncoder::next`].
@@ -71,8 +73,8 @@ impl ColdEncoder {
         Ok(())
     }
 
-    /// The file and all its bytes. It covers the offsets up to `end`, and at least those of its batches. `None` when
-    /// it holds no record.
+    /// Returns the file's description and its bytes, or `None` if it holds no record. The file covers the offsets up to
+    /// `end`, and at least those of its batches.
     pub fn finish(mut self, end: Offset, now: Timestamp) -> Option<(ColdFile, Vec<u8>)> {
         self.close_block();
         let newest = self.blocks.iter().map(|block| block.newest).max()?;

@@ -1,4 +1,4 @@
-//! The header of a cold file, which is also its entry in the list and gives its name.
+//! The header of a cold file. It also serves as the file's entry in the list and determines its name.
 
 use super::rows::Rows;
 use super::table::ENTRY_BYTES;
@@ -9,44 +9,44 @@ pub(super) const HEADER_BYTES: usize = 64;
 pub(super) const MAGIC: [u8; 4] = *b"DCLD";
 pub(super) const VERSION: u16 = 1;
 pub(super) const EXTENSION: &str = ".cold";
-/// Offsets and lengths fit Kafka's signed numbers.
+/// The maximum offset or length. Both must fit into Kafka's signed integers.
 pub(super) const NUMBER_MAX: u64 = i64::MAX as u64;
 
-/// What a cold file holds. Two files with equal descriptions have the same bytes.
+/// The description of a cold file. Two files with equal descriptions have the same bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ColdFile {
-    /// The first offset that it covers; it need not hold a record there.
+    /// The first offset that the file covers. There need not be a record at this offset.
     pub base: Offset,
-    /// The offset after the last that it covers.
+    /// The offset after the last one that the file covers.
     pub end: Offset,
-    /// Its newest timestamp; when it was written, if no record has one.
+    /// The newest record timestamp, or the time of writing if no record has a timestamp.
     pub newest: Timestamp,
-    /// How many records it holds.
+    /// The number of records in the file.
     pub records: u64,
-    /// Its length.
+    /// The length of the file.
     pub bytes: u64,
     pub(super) layout: Layout,
     /// CRC-32C of the table, or of the checksums of all blocks of rows.
     pub(super) content_crc: u32,
 }
 
-/// What follows the header.
+/// The layout of the data after the header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Layout {
     /// Blocks of record batches, and their table.
     Batches { blocks: u32 },
-    /// Blocks of rows of one length.
+    /// Blocks of fixed-length rows.
     Rows(Rows),
 }
 
 impl ColdFile {
-    /// The file's name: its offsets, its newest timestamp, and a checksum of all its bytes.
+    /// Returns the file's name, which consists of its offsets, its newest timestamp and a checksum of all its bytes.
     pub fn name(&self) -> String {
         let crc = crc32c::crc32c(&self.encode()[..HEADER_BYTES - 4]);
         format!("{:020}-{:020}-{}-{crc:08x}{EXTENSION}", self.base.0, self.end.0, self.newest.0)
     }
 
-    /// True for the name of a complete cold file.
+    /// Returns whether `name` is the name of a complete cold file.
     pub fn is_name(name: &str) -> bool {
         name.ends_with(EXTENSION)
     }
@@ -80,7 +80,7 @@ impl ColdFile {
         bytes
     }
 
-    /// The version that an intact header states.
+    /// Checks a header's magic number and checksum, and returns its version.
     pub(super) fn version(header: &[u8; HEADER_BYTES]) -> Result<u16, &'static str> {
         let (covered, crc) = header.split_at(HEADER_BYTES - 4);
         if header[..4] != MAGIC {
@@ -92,7 +92,7 @@ impl ColdFile {
         Ok(u16::from_be_bytes([header[4], header[5]]))
     }
 
-    /// Reads a header. All positions that follow from an accepted one lie within `bytes`.
+    /// Decodes a header. All positions derived from an accepted header lie within the file's `bytes`.
     pub(super) fn decode(header: &[u8; HEADER_BYTES]) -> Result<Self, &'static str> {
         if Self::version(header)? != VERSION {
             return Err("a cold file has an unknown version");

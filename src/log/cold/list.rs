@@ -10,39 +10,40 @@ use std::path::Path;
 use std::time::Duration;
 
 pub(super) const NAME: &str = "cold";
-/// The list of a snapshot to which the log is not reset yet.
+/// The name of the file that holds a snapshot's list until the log is reset to that snapshot.
 pub(in crate::log) const AHEAD: &str = "cold.ahead";
 const MAGIC: [u8; 4] = *b"DCLS";
 const VERSION: u32 = 1;
-/// The most pairs of offset and time that the list keeps for tombstones.
+/// The maximum length of `tombstone_times`.
 const TOMBSTONE_TIMES_MAX: usize = 32;
 const NEVER: i64 = i64::MIN;
 
 /// The cold files of a replica. An offset in `[start, end)` that no file holds is a hole.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ColdList {
-    /// Ascending. The first may begin before `start`.
+    /// The files, in ascending order of offsets. The first may begin before `start`.
     pub files: Vec<ColdFile>,
     /// The first offset that may be read.
     pub start: Offset,
-    /// The offset from which on the log is needed.
+    /// The end of the cold range. Records from this offset on are read from the log.
     pub end: Offset,
     /// Below this offset each key has at most one record.
     pub compacted: Offset,
-    /// By how much passes have shrunk the records. Retention does not count.
+    /// The number of bytes that compaction has reclaimed. Retention does not count.
     pub reclaimed_bytes: u64,
-    /// Records and markers that passes have removed.
+    /// The number of records and markers that compaction has removed.
     pub removed_records: u64,
-    /// When a pass last changed the list.
+    /// The time at which a compaction run last changed the list.
     pub compacted_at: Option<Timestamp>,
-    /// Tombstones below this offset have expired. One that is the last record is still there.
+    /// Tombstones below this offset have expired. An expired tombstone is still kept if it is the last record.
     pub(in crate::log) expired: Offset,
-    /// The other tombstones below each offset were compacted by that time. Offsets ascend.
+    /// Pairs of an offset and the time by which the unexpired tombstones below it were compacted, in ascending order of
+    /// offsets.
     pub(in crate::log) tombstone_times: Vec<(Offset, Timestamp)>,
 }
 
 impl ColdList {
-    /// Reads the list in a log's directory; an empty one if there is none. Blocks; changes nothing.
+    /// Reads the list in a log's directory, or returns an empty list if there is none. Blocks; changes nothing.
     ///
     /// # Errors
     /// As [`stable::read`]. [`LogError::FileMissing`] only when there are cold files without a list.
@@ -62,22 +63,22 @@ impl ColdList {
         }
     }
 
-    /// True when it covers no offset.
+    /// Returns whether the list covers no offset.
     pub fn is_empty(&self) -> bool {
         self.start == self.end
     }
 
-    /// The size of all files.
+    /// Returns the total size of all files.
     pub fn size_bytes(&self) -> u64 {
         self.files.iter().fold(0, |sum, file| sum.saturating_add(file.bytes))
     }
 
-    /// The records in all files.
+    /// Returns the total number of records in all files.
     pub fn records(&self) -> u64 {
         self.files.iter().map(|file| file.records).sum()
     }
 
-    /// The bytes for the file `cold` and for a snapshot.
+    /// Encodes the list for the file `cold` and for a snapshot.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         for offset in [self.start, self.end, self.compacted, self.expired] {
@@ -99,7 +100,7 @@ impl ColdList {
     /// Reads what [`ColdList::encode`] wrote.
     ///
     /// # Errors
-    /// What is wrong with the bytes, in words.
+    /// Returns a human-readable reason if the bytes are invalid.
     pub fn decode(bytes: &[u8]) -> Result<Self, &'static str> {
         let (mut head, rest) = bytes.split_at_checked(64).ok_or("the list is too short")?;
         let [start, end, compacted, expired] = [(); 4].map(|()| Offset(head.get_u64()));
@@ -145,7 +146,7 @@ impl ColdList {
         self.tombstone_times.retain(|(below, _)| *below > offset);
     }
 
-    /// Notes that compaction has reached `offset`, and when the tombstones before it were compacted.
+    /// Records that compaction has reached `offset`, and when the tombstones before it were compacted.
     pub(in crate::log) fn compact_to(&mut self, offset: Offset, tombstones_at: Option<Timestamp>) {
         if offset <= self.compacted {
             return;
@@ -154,39 +155,40 @@ impl ColdList {
         let times = &mut self.tombstone_times;
         times.extend(tombstones_at.map(|at| (offset, at)));
         if times.len() > TOMBSTONE_TIMES_MAX {
-            // Its tombstones take the next time, and so expire later, never earlier.
+            // The tombstones of the removed pair take the next pair's time, so they expire later, never earlier.
             let span = |at: &usize| times[at + 1].1.0.abs_diff(times[at - 1].1.0);
             let closest = (1..times.len() - 1).min_by_key(span).expect("there are more than two");
             times.remove(closest);
         }
     }
 
-    /// The offset below which tombstones have been kept for `retention`.
+    /// Returns the offset below which tombstones have been kept for `retention`.
     pub(in crate::log) fn expiring(&self, retention: Duration, now: Timestamp) -> Offset {
         let old = self.tombstone_times.iter().take_while(|(_, at)| is_older(*at, retention, now));
         old.last().map_or(self.expired, |(offset, _)| *offset)
     }
 
-    /// The offset below which this replica lets all replicas remove tombstones: it has been without the records
-    /// that they delete for `retention`.
+    /// Returns the offset below which this replica allows all replicas to remove tombstones. The records that those
+    /// tombstones delete have been gone from this replica for `retention`.
     pub(crate) fn tombstones_due_before(&self, retention: Duration, now: Timestamp) -> Offset {
         let is_all = self.tombstone_times.iter().all(|(_, at)| is_older(*at, retention, now));
         if is_all { self.compacted } else { self.expiring(retention, now) }
     }
 
-    /// The offset below which the oldest tombstones lie, if they have been kept for `retention`.
+    /// Returns the offset below which the oldest tombstones lie, if they have been kept for `retention`.
     pub(crate) fn oldest_due(&self, retention: Duration, now: Timestamp) -> Option<Offset> {
         let (offset, at) = self.tombstone_times.first()?;
         is_older(*at, retention, now).then_some(*offset)
     }
 
-    /// This list for a replica that takes it `now`. Until then that replica may have served deleted keys.
+    /// Returns this list as adopted by another replica at `now`. Tombstone times are moved up to `now`, because that
+    /// replica may have served deleted keys until then.
     pub(crate) fn taken_at(&self, now: Timestamp) -> Self {
         let times = self.tombstone_times.iter().map(|(offset, at)| (*offset, now.max(*at)));
         Self { tombstone_times: times.collect(), ..self.clone() }
     }
 
-    /// Notes that the tombstones below `offset` were removed.
+    /// Records that the tombstones below `offset` were removed.
     pub(in crate::log) fn expire_before(&mut self, offset: Offset) {
         self.expired = self.expired.max(offset);
         self.tombstone_times.retain(|(below, _)| *below > offset);
@@ -203,8 +205,8 @@ pub(crate) fn is_older(at: Timestamp, age: Duration, now: Timestamp) -> bool {
     i128::from(now.0) - i128::from(at.0) >= age.as_millis() as i128
 }
 
-/// Puts the list of a snapshot in place during a reset, unless there is none or that is done
-/// already. The caller makes the name durable.
+/// Renames a snapshot's list into place during a reset. Does nothing if there is no such list or it was already
+/// renamed. The caller makes the rename durable.
 pub(in crate::log) fn take_turn(disk: &dyn Disk, directory: &Path) -> Result<(), LogError> {
     let ahead = directory.join(AHEAD);
     match disk.exists(&ahead) {

@@ -38,7 +38,7 @@ use super::error::is_full;
 use std::io;
 use std::path::Path;
 
-/// How much is written between two syncs. One large sync would hold up those of appends on the same disk.
+/// The number of bytes written between two syncs. One large sync would delay the syncs of appends on the same disk.
 const SYNC_BYTES: u64 = 8 << 20;
 
 fn corrupt(path: &Path, position_bytes: u64, reason: impl ToString) -> LogError {
@@ -55,7 +55,7 @@ fn read_failed(path: &Path, position_bytes: u64, source: io::Error) -> LogError 
     }
 }
 
-/// The error of a write or sync of a file that is not listed yet.
+/// Converts the failure of a write or sync of a file that is not listed yet.
 fn not_written(disk: &dyn Disk, path: &Path, needed_bytes: u64, source: io::Error) -> LogError {
     if !is_full(&source) {
         return write_failed("write", path, source);
@@ -64,7 +64,7 @@ fn not_written(disk: &dyn Disk, path: &Path, needed_bytes: u64, source: io::Erro
     LogError::DiskFull { needed_bytes, free_bytes, reserve_bytes: 0 }
 }
 
-/// Removes a file, if it is there.
+/// Removes a file if it exists.
 fn remove(disk: &dyn Disk, path: &Path) -> Result<(), LogError> {
     match disk.exists(path) {
         Ok(true) => disk.remove(path),

@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
-/// The most cold files that stay open between reads. The table of a file of 256 MiB takes 128 KiB.
+/// The maximum number of cold files that stay open between reads. The table of a 256 MiB file takes 128 KiB of memory.
 pub(super) const OPEN_FILES_MAX: usize = 64;
 
-/// The open files, the next candidate for closing first.
+/// The open files. The next candidate for closing is at the front.
 static OPEN: Mutex<VecDeque<Weak<ListedFile>>> = Mutex::new(VecDeque::new());
 
 /// A file of the list, shared by the views that name it. Closed when the last of them is dropped.
@@ -32,13 +32,13 @@ impl ListedFile {
         Arc::new(Self { file, path, reader, was_read: AtomicBool::new(false) })
     }
 
-    /// The reader, if the file is open. Takes no lock.
+    /// Returns the reader if the file is open. Takes no lock.
     pub fn reader(&self) -> Option<Arc<ColdReader>> {
         self.was_read.store(true, Ordering::Relaxed);
         self.reader.load_full()
     }
 
-    /// The reader. Blocks if the file is not open.
+    /// Returns the reader, and opens the file first if necessary, which blocks.
     pub fn open(self: &Arc<Self>, disk: &dyn Disk) -> Result<Arc<ColdReader>, LogError> {
         if let Some(reader) = self.reader() {
             return Ok(reader);
@@ -53,8 +53,8 @@ impl ListedFile {
     }
 }
 
-/// Counts `opened` as open. At the limit, returns a file to close: if possible one that was not read
-/// since it was last considered.
+/// Registers `opened` as open. At the limit, returns a file to close, preferably one that has not been read since it
+/// was last considered.
 fn admit(opened: &Arc<ListedFile>) -> Option<Arc<ListedFile>> {
     let mut open = OPEN.lock();
     open.retain(|file| file.strong_count() > 0);

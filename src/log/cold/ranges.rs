@@ -1,4 +1,5 @@
-//! Reads a cold file of batches that is not on a disk: the caller fetches the ranges of bytes that this module names.
+//! Reads a cold file of batches that is not on a local disk. This module computes byte ranges, and the caller fetches
+//! them.
 
 use super::file::{ColdFile, HEADER_BYTES, Layout};
 use super::table::{self, Block, ENTRY_BYTES};
@@ -14,25 +15,26 @@ use std::path::{Path, PathBuf};
 pub struct ColdIndex {
     path: PathBuf,
     file: ColdFile,
-    /// Never empty.
+    /// The file's blocks. There is at least one.
     blocks: Vec<Block>,
 }
 
 /// Neighbouring blocks, which are fetched together.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ColdPart {
-    /// Where they are in the file.
+    /// The byte range of the blocks in the file.
     pub bytes: Range<u64>,
-    /// The offsets that they cover.
+    /// The offsets that the blocks cover.
     pub offsets: Range<Offset>,
     blocks: Range<usize>,
 }
 
 impl ColdIndex {
-    /// Where the header is.
+    /// The byte range of the header.
     pub const HEADER: Range<u64> = 0..HEADER_BYTES as u64;
 
-    /// Reads the header of a file of `bytes`, which errors call `name`. Returns where its table is.
+    /// Decodes the header of a file that is `bytes` long. Returns the file's description and the byte range of its
+    /// table. `name` is used in errors.
     ///
     /// # Errors
     /// [`LogError::Corrupt`].
@@ -66,14 +68,16 @@ impl ColdIndex {
         Ok(Self { path, file, blocks })
     }
 
-    /// An offset, `from` or later, before which no record from `from` on has the timestamp `at` or a later one.
+    /// Skips the blocks that are older than `at`. Returns an offset, `from` or later, such that all records between
+    /// `from` and it are older than `at`.
     pub fn skip_older(&self, at: Timestamp, from: Offset) -> Offset {
         let first = self.blocks.partition_point(|block| block.next <= from);
         let older = self.blocks[first..].iter().take_while(|block| block.newest < at);
         older.last().map_or(from, |block| block.next)
     }
 
-    /// The part to read for `offset`. A part has the blocks that begin in the same `part_bytes` of the file.
+    /// Returns the part to fetch for `offset`. A part consists of the blocks that begin in the same `part_bytes`-sized
+    /// section of the file.
     pub fn part(&self, offset: Offset, part_bytes: u64) -> ColdPart {
         let all = &self.blocks;
         let holding = all.partition_point(|block| block.next <= offset).min(all.len() - 1);
@@ -87,7 +91,7 @@ impl ColdIndex {
         ColdPart { bytes, offsets: from..until, blocks: first..end }
     }
 
-    /// A reader of one of its parts. It compares the checksums as that of a file does.
+    /// Returns a reader for the fetched bytes of a part. It verifies checksums just as the reader of a local file does.
     pub fn reader(&self, part: &ColdPart, bytes: Bytes) -> ColdReader {
         let blocks = self.blocks[part.blocks.clone()].to_vec();
         ColdReader::in_memory(self.path.clone(), self.file, blocks, part.bytes.start, bytes)

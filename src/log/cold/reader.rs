@@ -1,4 +1,4 @@
-//! Reads one cold file. No byte is returned before the checksum of its block was compared.
+//! Reads one cold file. No byte is returned before the checksum of its block has been verified.
 
 use super::file::{ColdFile, HEADER_BYTES, Layout, VERSION};
 use super::rows::{self, Rows};
@@ -15,9 +15,9 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// How much is read at a time when all of a file is read.
+/// The number of bytes per read when a whole file is scanned.
 pub(super) const STEP_BYTES: usize = 256 << 10;
-/// The most that one read returns, unless its first batch is larger.
+/// The maximum number of bytes that one read returns, unless its first batch is larger.
 const READ_BYTES_MAX: usize = 64 << 20;
 const DAMAGED: &str = "the checksum of the block does not match";
 
@@ -27,7 +27,7 @@ pub struct ColdReader {
     path: PathBuf,
     source: Source,
     file: ColdFile,
-    /// Empty for rows.
+    /// The block table. Empty for a file of rows.
     blocks: Vec<Block>,
 }
 
@@ -39,7 +39,7 @@ enum Source {
 }
 
 impl ColdReader {
-    /// A reader of `blocks`, whose bytes from `position_bytes` on are in memory.
+    /// Returns a reader of `blocks`. `bytes` holds the file's content from `position_bytes` on.
     pub(super) fn in_memory(
         path: PathBuf,
         file: ColdFile,
@@ -50,7 +50,7 @@ impl ColdReader {
         Self { path, source: Source::Memory(position_bytes, bytes), file, blocks }
     }
 
-    /// Opens a file, and checks its header and table. With `listed`, it must be that file. Blocks.
+    /// Opens a file, and checks its header and table. If `listed` is given, the header must match it. Blocks.
     ///
     /// # Errors
     /// [`LogError::FileMissing`], [`LogError::Corrupt`], [`LogError::UnknownVersion`], [`LogError::ReadFailed`].
@@ -93,7 +93,7 @@ impl ColdReader {
         Ok(Self { path: path.to_owned(), source: Source::Disk(handle), file, blocks })
     }
 
-    /// What the header says.
+    /// Returns the description in the file's header.
     pub fn file(&self) -> &ColdFile {
         &self.file
     }
@@ -115,7 +115,7 @@ impl ColdReader {
             Layout::Rows(rows) => self.read_rows(rows, from, until, max_bytes, mode),
         };
         match read(max_bytes.min(READ_BYTES_MAX)) {
-            // The bad sector may lie in a later block.
+            // The bad sector may lie in a later block, so retry with only the first one.
             Err(LogError::ReadFailed { .. }) if max_bytes > 0 => read(0),
             outcome => outcome,
         }
@@ -141,8 +141,8 @@ impl ColdReader {
             .ok_or_else(|| corrupt(&self.path, 0, "its blocks are of another file"))
     }
 
-    /// An offset, `from` or later, before which no record from `from` on has the timestamp `at` or a
-    /// later one. Blocks.
+    /// Skips the blocks that are older than `at`. Returns an offset, `from` or later, such that all records between
+    /// `from` and it are older than `at`. Blocks.
     pub(super) fn skip_older(&self, at: Timestamp, from: Offset) -> Result<Offset, LogError> {
         let Layout::Rows(rows) = self.file.layout else {
             let first = self.blocks.partition_point(|block| block.next <= from);
@@ -160,7 +160,8 @@ impl ColdReader {
         Ok(self.first_row(rows, low).min(self.file.end).max(from))
     }
 
-    /// The file's bytes in `range`, unchecked; `None` when `mode` forbids the wait.
+    /// Reads the bytes in `range` without verifying them. Returns `None` if the read would block and `mode` forbids
+    /// that.
     pub(super) fn fill(
         &self,
         range: Range<u64>,
@@ -227,7 +228,7 @@ impl ColdReader {
         Ok(Some(ReadOutcome::Chunk(Chunk { batches: bytes.share(shown), base, next, records })))
     }
 
-    /// The header of the batch at the start of `bytes`, which must hold all of it.
+    /// Parses the header of the batch at the start of `bytes`, which must hold the whole batch.
     fn header(&self, bytes: &[u8], position_bytes: u64) -> Result<BatchHeader, LogError> {
         let header = BatchHeader::parse(bytes).ok().filter(|header| {
             header.length_bytes <= bytes.len() && header.next_offset() <= self.file.end
@@ -315,7 +316,7 @@ impl ColdReader {
     }
 }
 
-/// The answer to a read that finds no record in `[from, next)`.
+/// Returns the outcome of a read that finds no record in `[from, next)`.
 pub(super) fn hole(from: Offset, next: Offset) -> ReadOutcome {
     match next > from {
         true => ReadOutcome::Chunk(Chunk { batches: Bytes::new(), base: next, next, records: 0 }),

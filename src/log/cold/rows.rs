@@ -1,4 +1,4 @@
-//! The arithmetic of a cold file of fixed-length rows, and the batches that reads build from them. Pure.
+//! Computes the layout of a cold file of fixed-length rows, and builds batches from the rows. Does no I/O.
 
 use super::file::HEADER_BYTES;
 use crate::log::Chunk;
@@ -7,14 +7,15 @@ use bytes::{Buf, Bytes};
 use duramen_model::{Offset, Timestamp};
 use std::ops::Range;
 
-/// After the rows of a block: the file's newest timestamp so far, and a checksum.
+/// The size of the trailer after a block's rows, which holds the file's newest timestamp so far and a checksum.
 pub(super) const TRAILER_BYTES: usize = 12;
 const TIMESTAMP_BYTES: usize = 8;
-/// The longest value, and the most bytes of rows in a block.
+/// The maximum size of the rows in a block, and thus also of one value.
 const BLOCK_BYTES_MAX: u64 = 1 << 30;
-/// A batch that a read builds is closed at this size, far below the limits of those who decode or store it.
+/// The size at which a read closes the batch that it builds. It is far below the limits of anything that decodes or
+/// stores the batch.
 const BATCH_BYTES: usize = 64 << 10;
-/// The most that a row adds to a read besides its value: the header of a batch, and the fields of a record.
+/// The maximum number of bytes that a row adds to a read besides its value: a batch header and the fields of a record.
 const OVERHEAD_BYTES_MAX: usize = 61 + 26;
 /// Kafka's "no epoch". Clients compare any other value with the leader's history.
 const NO_EPOCH: u32 = u32::MAX;
@@ -23,9 +24,9 @@ const NO_EPOCH: u32 = u32::MAX;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Rows {
     pub record_bytes: u32,
-    /// Rows in each block but the last.
+    /// The number of rows in each block but the last.
     pub per_block: u32,
-    /// True when the timestamps are those of the append.
+    /// Whether the timestamps are log append times.
     pub has_append_time: bool,
 }
 
@@ -38,7 +39,7 @@ impl Rows {
         u64::from(self.per_block) * self.row_bytes() + TRAILER_BYTES as u64
     }
 
-    /// The length of a file of `records` rows; `None` for an impossible shape.
+    /// Returns the length of a file of `records` rows, or `None` if the shape is invalid.
     pub fn file_bytes(&self, records: u64) -> Option<u64> {
         let rows_bytes = u64::from(self.per_block).checked_mul(self.row_bytes())?;
         (1..=BLOCK_BYTES_MAX).contains(&rows_bytes).then_some(())?;
@@ -49,7 +50,7 @@ impl Rows {
             .checked_add(HEADER_BYTES as u64)
     }
 
-    /// How many blocks hold the first `records` rows.
+    /// Returns the number of blocks that hold the first `records` rows.
     pub fn blocks(&self, records: u64) -> u64 {
         records.div_ceil(u64::from(self.per_block))
     }
@@ -58,8 +59,8 @@ impl Rows {
         HEADER_BYTES as u64 + block * self.block_bytes()
     }
 
-    /// Builds batches of the rows at `wanted` in `blocks`, which are checked. The first has offset `from`, and is
-    /// always taken; the others while they fit `max_bytes`.
+    /// Builds batches from the rows at `wanted` in `blocks`, which must already be verified. The first row has the
+    /// offset `from` and is always included. Further rows are included while they fit into `max_bytes`.
     pub fn to_chunk(
         self,
         blocks: &[u8],
@@ -90,7 +91,7 @@ impl Rows {
         let mut closed_bytes = 0;
         for mut row in rows.take(wanted.end).skip(wanted.start) {
             let timestamp = Timestamp(row.get_i64());
-            // A batch has one append time, and its other timestamps are differences of 64 bits.
+            // A batch has a single append time. Other timestamps are stored as 64-bit deltas.
             let fits = match self.has_append_time {
                 true => timestamp == first,
                 false => timestamp.0.checked_sub(first.0).is_some(),
@@ -119,13 +120,14 @@ impl Rows {
     }
 }
 
-/// The checksum of a block's rows and timestamp. It covers the offset of the first row, so that a
-/// block is valid in one place only.
+/// Computes the checksum of a block's rows and timestamp. It covers the offset of the first row, so that a block is
+/// valid in one place only.
 pub(super) fn checksum(first: Offset, covered: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&first.0.to_be_bytes()), covered)
 }
 
-/// The newest timestamp and the checksum in the trailer of a block; `None` when the block is damaged.
+/// Verifies a block, and returns the newest timestamp and the checksum from its trailer. Returns `None` if the block is
+/// damaged.
 pub(super) fn check(first: Offset, block: &[u8]) -> Option<(Timestamp, u32)> {
     let mut trailer = &block[block.len() - TRAILER_BYTES..];
     let (newest, crc) = (Timestamp(trailer.get_i64()), trailer.get_u32());

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// How often a read is repeated because its file was replaced.
+/// The maximum number of times that a read is retried because its file was replaced.
 const REPEATS_MAX: u32 = 8;
 
 /// The cold files of one replica. Any thread may read. [`ColdStore::switch`], [`ColdStore::save_ahead`]
@@ -33,7 +33,7 @@ pub struct ColdStore {
 /// A new list, with the file that it adds. Dropping it removes that file.
 #[derive(Debug)]
 pub struct Change {
-    /// Of the view that it was made from.
+    /// The generation of the view that the change was made from.
     generation: u64,
     list: ColdList,
     added: Option<Box<Finished>>,
@@ -67,13 +67,13 @@ impl ColdStore {
         Ok(store)
     }
 
-    /// Replaces the store's own account of free space by that of its log.
+    /// Makes the store use its log's account of free space instead of its own.
     #[must_use]
     pub fn with_space(self, space: Arc<SpaceAccount>) -> Self {
         Self { space, ..self }
     }
 
-    /// The files as they are now. Takes no lock.
+    /// Returns the current view of the files. Takes no lock.
     pub fn view(&self) -> Arc<ColdView> {
         self.view.load_full()
     }
@@ -134,8 +134,8 @@ impl ColdStore {
         Ok(true)
     }
 
-    /// Saves the list of a snapshot. Call it before every reset of the log, which puts it in
-    /// place; it has no effect until then. Blocks; durable when it returns.
+    /// Saves the list of a snapshot. Call this before every reset of the log. The list has no effect until the reset
+    /// puts it in place. Blocks until the list is durable.
     ///
     /// # Errors
     /// [`LogError::FileMissing`] for a file that was not copied; as [`crate::log::stable::write`].
@@ -169,7 +169,7 @@ impl ColdStore {
         });
         self.publish(list, &[]);
         if !unlisted.is_empty() {
-            // After a crash of the process the list may not be durable yet, and the one before names these.
+            // After a process crash the list may not be durable yet, and the previous list may still name these files.
             self.sync_directory()?;
         }
         unlisted.iter().try_for_each(|name| remove(disk, &self.directory.join(name)))
@@ -180,9 +180,10 @@ impl ColdStore {
         Writer::new(self, base, shape)
     }
 
-    /// Gives a complete, synced file its name, durably. The caller holds `changing`.
+    /// Durably renames a complete, synced file to its final name. The caller holds `changing`.
     pub(super) fn place(&self, from: &Path, file: &ColdFile) -> Result<(), LogError> {
-        // So a cold file without a list is always damage, and no start takes it for a leftover.
+        // Write the list first. A cold file without a list then always means damage, and is never mistaken for a
+        // leftover at start-up.
         if !self.exists(NAME)? {
             self.view().list.write(self.disk.as_ref(), &self.directory.join(NAME))?;
         }
@@ -205,7 +206,7 @@ impl ColdStore {
         Err(LogError::FileMissing { file: self.directory.join(gone).display().to_string() })
     }
 
-    /// Shows `list` to readers. Those of its files that are among `known` stay open.
+    /// Publishes `list` to readers. Those of its files that are in `known` stay open.
     fn publish(&self, list: ColdList, known: &[Arc<ListedFile>]) -> Arc<ColdView> {
         let listed = |file: &ColdFile| {
             find(known, file).cloned().unwrap_or_else(|| ListedFile::new(&self.directory, *file))

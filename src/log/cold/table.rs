@@ -6,13 +6,13 @@ use duramen_model::{Offset, Timestamp};
 
 pub(super) const ENTRY_BYTES: usize = 24;
 
-/// Whole batches, one after another, under one checksum.
+/// A run of whole batches under one checksum.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Block {
     /// The offset after its last record.
     pub next: Offset,
     pub newest: Timestamp,
-    /// Not stored: blocks follow each other.
+    /// The block's position in the file. It is not stored, because blocks are contiguous.
     pub position_bytes: u64,
     pub bytes: u32,
     pub crc: u32,

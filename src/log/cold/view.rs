@@ -17,14 +17,14 @@ use std::time::Duration;
 pub struct ColdView {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) list: ColdList,
-    /// One for each file of the list.
+    /// One entry for each file of the list.
     pub(super) files: Vec<Arc<ListedFile>>,
-    /// Grows with each view of a store.
+    /// A counter that grows with each view that the store publishes.
     pub(in crate::log) generation: u64,
 }
 
 impl ColdView {
-    /// The list.
+    /// Returns the list of cold files.
     pub fn list(&self) -> &ColdList {
         &self.list
     }
@@ -34,7 +34,7 @@ impl ColdView {
         self.list.start
     }
 
-    /// The offset from which on the log is needed.
+    /// Returns the end of the cold range. Records from this offset on are read from the log.
     pub fn end(&self) -> Offset {
         self.list.end
     }
@@ -44,12 +44,12 @@ impl ColdView {
         self.list.size_bytes()
     }
 
-    /// True when it covers no offset. Only then may retention remove segments.
+    /// Returns whether the view covers no offset. Only then may retention remove segments.
     pub fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
 
-    /// The start of a partition whose log starts at `log_start`.
+    /// Returns the start offset of a partition whose log starts at `log_start`.
     pub fn start_with(&self, log_start: Offset) -> Offset {
         if self.list.end >= log_start { self.list.start } else { log_start }
     }
@@ -85,7 +85,7 @@ impl ColdView {
         Ok(hole(from, until))
     }
 
-    /// The offset of the first record below `until` whose timestamp is `at` or later. Blocks.
+    /// Returns the offset of the first record below `until` whose timestamp is `at` or later. Blocks.
     ///
     /// # Errors
     /// As [`ColdView::read`], and [`LogError::Undecodable`].
@@ -106,9 +106,11 @@ impl ColdView {
         Ok(None)
     }
 
-    /// The change that removes the oldest files, while all their records are older than `age_max`, or at least
-    /// `bytes_max` remain without them. That is Kafka's rule: a restored file can be larger than the limit, and hold all
-    /// records. `log_bytes` are those of the records after the files. `None` when nothing is to go.
+    /// Returns the change that applies retention, or `None` if there is nothing to remove.
+    ///
+    /// The oldest file is removed as long as all its records are older than `age_max`, or at least `bytes_max` remain
+    /// without it. This is Kafka's rule, and it matters because a restored file can be larger than the limit and hold
+    /// all records. `log_bytes` is the size of the records after the files.
     pub fn retain(
         &self,
         age_max: Option<Duration>,
@@ -125,8 +127,8 @@ impl ColdView {
         self.remove_oldest(age_max, log_bytes, now, &is_surplus)
     }
 
-    /// As [`ColdView::retain`], for a tiered replica. Its records stay in the store, so files go for as long as files and
-    /// log together are larger than `bytes_max`.
+    /// Like [`ColdView::retain`], but for a tiered replica. Its records stay in the object store, so files are removed
+    /// as long as the files and the log together exceed `bytes_max`.
     pub(crate) fn evict(
         &self,
         age_max: Option<Duration>,
@@ -142,7 +144,8 @@ impl ColdView {
         })
     }
 
-    /// `is_surplus` gets the size of all that is left, and that of the oldest file in it.
+    /// Removes the oldest files while they are expired or surplus. `is_surplus` receives the total size that is left
+    /// and the size of the oldest remaining file.
     fn remove_oldest(
         &self,
         age_max: Option<Duration>,
@@ -163,7 +166,8 @@ impl ColdView {
         self.remove_before(self.end())
     }
 
-    /// The change that moves the start up to `offset`, at most to the end. `None` when it is there already.
+    /// Returns the change that advances the start to `offset`, but not beyond the end. Returns `None` if the start
+    /// would not move.
     pub fn remove_before(&self, offset: Offset) -> Option<Change> {
         let offset = offset.min(self.end());
         (offset > self.start()).then(|| {
@@ -179,7 +183,7 @@ impl ColdView {
     }
 }
 
-/// The offset of the first record in `batches`, from `from` on, whose timestamp is `at` or later.
+/// Returns the offset of the first record in `batches`, at or after `from`, whose timestamp is `at` or later.
 ///
 /// # Errors
 /// [`LogError::Undecodable`].

@@ -1,4 +1,4 @@
-//! Writes one cold file under a temporary name. Until the list names it, dropping it removes it.
+//! Writes one cold file under a temporary name. The file is removed on drop unless it has been added to the list.
 
 use super::file::{ColdFile, EXTENSION, HEADER_BYTES, Layout};
 use super::rows::{self, Rows};
@@ -17,23 +17,24 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub(super) const TEMPORARY: &str = ".tmp";
 /// A block of batches is closed once it has this size.
 pub(super) const BLOCK_BYTES: u64 = 64 << 10;
-/// The most bytes of rows in a block of several: the read of one row checks all of them.
+/// The maximum size of the rows in a block with more than one row. Reading one row verifies the whole block.
 const ROW_BLOCK_BYTES: u64 = 4 << 10;
-/// How much is gathered for one write.
+/// The number of bytes that are buffered for one write.
 const WRITE_BYTES: usize = 256 << 10;
 
-/// Makes temporary names unique, so that a cancelled pass cannot remove the file of its successor.
+/// A counter that makes temporary names unique, so that a cancelled compaction run cannot remove the file of its
+/// successor.
 static STARTED: AtomicU64 = AtomicU64::new(0);
 
-/// The sizes that a writer keeps to.
+/// The size limits of a writer.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::log) struct Shape {
-    /// Small files get smaller blocks.
+    /// The maximum file size. Small files get smaller blocks.
     pub file_bytes_max: u64,
     pub reserve_free_bytes: u64,
 }
 
-/// A file under a temporary name, which goes with this value.
+/// A file under a temporary name, which is removed on drop.
 #[derive(Debug)]
 pub(super) struct Temporary {
     disk: Arc<dyn Disk>,
@@ -53,7 +54,7 @@ pub(in crate::log) struct Finished {
     pub(super) temporary: Temporary,
 }
 
-/// Takes either batches or rows, in the order of their offsets.
+/// The writer of a cold file. It accepts either batches or rows, in the order of their offsets.
 pub(in crate::log) struct Writer {
     temporary: Temporary,
     /// Created by the first write.
@@ -65,7 +66,7 @@ pub(in crate::log) struct Writer {
     next: Offset,
     records: u64,
     newest: Timestamp,
-    /// Closed blocks that are not written yet, and from `block_at` on the open one.
+    /// The closed blocks that are not written yet, followed by the open block from `block_at` on.
     pending: Vec<u8>,
     block_at: usize,
     block_newest: Timestamp,
@@ -102,7 +103,7 @@ impl Writer {
         }
     }
 
-    /// The size so far.
+    /// Returns the current size of the file, including buffered bytes.
     pub fn bytes(&self) -> u64 {
         self.written_bytes + self.pending.len() as u64
     }
@@ -125,7 +126,7 @@ impl Writer {
         self.rows.is_some()
     }
 
-    /// True when the next row would have this offset, and may have this kind of timestamp.
+    /// Returns whether a row with this offset and this kind of timestamp can be appended next.
     pub fn takes_row(&self, offset: Offset, has_append_time: bool) -> bool {
         let is_alike = |rows: Rows| rows.has_append_time == has_append_time;
         offset == self.next && self.rows.map_or(self.records == 0, is_alike)
@@ -150,7 +151,7 @@ impl Writer {
         }
     }
 
-    /// Writes the closed blocks, once they are worth a call.
+    /// Writes the closed blocks once they amount to `WRITE_BYTES`.
     pub fn write_if_due(&mut self) -> Result<(), LogError> {
         if self.block_at < WRITE_BYTES { Ok(()) } else { self.write_closed() }
     }

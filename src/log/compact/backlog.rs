@@ -1,4 +1,4 @@
-//! What waits for a pass, and whether one is due.
+//! Measures the data that awaits compaction, and decides whether a compaction run is due.
 
 use super::{Mode, Rules};
 use crate::log::batch::BatchHeader;
@@ -9,45 +9,46 @@ use crate::log::{LocalReader, LogError, LogView};
 use duramen_model::{Offset, Timestamp};
 use std::fmt;
 
-/// The bytes of a replica, by what a pass may do with them. They lie in the order of the fields.
+/// The bytes of a replica, classified by what compaction may do with them. The classes follow each other in the log in
+/// the order of the fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Backlog {
-    /// The offset up to which a pass may go.
+    /// The offset up to which a compaction run may go.
     pub until: Offset,
-    /// In cold files that need no pass.
+    /// The bytes in cold files that need no compaction.
     pub clean_bytes: u64,
-    /// Below `until`, and not yet seen by a pass.
+    /// The bytes below `until` that have not been compacted yet.
     pub dirty_bytes: u64,
-    /// Sealed, from the first segment on that has a record younger than [`Rules::lag_min`].
+    /// The bytes in sealed segments, starting at the first one with a record younger than [`Rules::lag_min`].
     pub young_bytes: u64,
-    /// Sealed, from the first segment on that reaches beyond the stable offset.
+    /// The bytes in sealed segments, starting at the first one that reaches beyond the stable offset.
     pub unstable_bytes: u64,
-    /// In the open segment, if it has records.
+    /// The bytes in the open segment, if it has records.
     pub open_bytes: u64,
     /// The stable offset.
     pub stable: Offset,
-    /// The timestamp of the first batch that no pass has seen; known only with [`Rules::lag_max`].
+    /// The timestamp of the first batch that has not been compacted. Measured only if [`Rules::lag_max`] is set.
     pub dirty_since: Option<Timestamp>,
-    /// When the oldest tombstones were compacted.
+    /// The time at which the oldest tombstones were compacted.
     pub tombstones_since: Option<Timestamp>,
 }
 
-/// What to do about a [`Backlog`].
+/// The action to take for a [`Backlog`].
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Verdict {
-    /// Run a pass.
+    /// Start a compaction run.
     Due,
     /// The open segment has a record older than [`Rules::lag_max`]: close it, and measure again.
     CloseSegment,
-    /// Nothing, for now.
+    /// Do nothing for now.
     Wait(Wait),
 }
 
-/// Why no pass is due.
+/// The reason why no compaction run is due.
 #[derive(Debug, Clone, Copy, PartialEq)]
 #[allow(missing_docs, reason = "the fields are those of `Backlog` and `Rules`")]
 pub enum Wait {
-    /// Passes have seen all records.
+    /// All records have been compacted.
     NothingNew,
     /// All new records are in the open segment.
     OpenSegment { bytes: u64 },
@@ -60,7 +61,7 @@ pub enum Wait {
 }
 
 impl Backlog {
-    /// Looks at a replica. Blocks only with a minimum or maximum lag, for a time index or one batch.
+    /// Measures a replica's backlog. Blocks only if a minimum or maximum lag is set, to read a time index or one batch.
     ///
     /// # Errors
     /// As [`LogView::read`] and [`ColdView::read`].
@@ -107,7 +108,7 @@ impl Backlog {
         Ok(backlog)
     }
 
-    /// Whether a pass is due, and if not, why.
+    /// Decides whether a compaction run is due, and if not, why.
     pub fn verdict(&self, rules: &Rules, now: Timestamp) -> Verdict {
         let has_passed = |since: Option<Timestamp>, age: Option<_>| {
             since.zip(age).is_some_and(|(since, age)| is_older(since, age, now))
@@ -132,7 +133,7 @@ impl Backlog {
         })
     }
 
-    /// Counts the stable bytes that end at `end`.
+    /// Adds stable bytes that end at `end` to the young or the dirty bytes.
     fn add(&mut self, end: Offset, bytes: u64, is_young: bool) {
         if is_young || self.young_bytes > 0 {
             self.young_bytes += bytes;
@@ -170,7 +171,7 @@ impl fmt::Display for Wait {
     }
 }
 
-/// The timestamp of the first batch from `from` on.
+/// Returns the timestamp of the first batch at or after `from`.
 fn first_timestamp(
     log: &LogView,
     cold: &ColdView,
@@ -182,7 +183,7 @@ fn first_timestamp(
             Ok(Some(batches)) => {
                 return Ok(BatchHeader::parse(&batches.bytes).ok().map(|header| header.newest()));
             }
-            // Retention was faster, or the log of a new replica has not reached its cold end yet.
+            // Retention has removed the batch, or the log of a new replica has not reached its cold end yet.
             Ok(None) | Err(LogError::OffsetOutOfRange { .. }) => return Ok(None),
             Err(error) => return Err(error),
         }

@@ -16,15 +16,15 @@ pub(super) struct Round {
     map: KeyMap,
     /// The records whose keys are in the map.
     dirty: Range<Offset>,
-    /// Tombstones below this offset go.
+    /// Tombstones below this offset are removed.
     expiring: Offset,
-    /// The cold end after the round. The record or marker before it stays.
+    /// The cold end after the round. The record or marker just before it is always kept.
     end: Offset,
-    /// Everything below this offset is rewritten.
+    /// The offset below which everything has been rewritten.
     done: Offset,
 }
 
-/// What becomes of a batch.
+/// The outcome of compacting a batch.
 #[derive(PartialEq, Eq)]
 enum Fate {
     Copied,
@@ -62,13 +62,13 @@ impl Round {
         Ok(Self { map, dirty: from..upto, expiring, end: upto.max(list.end), done: list.start })
     }
 
-    /// True when it has mapped no offset.
+    /// Returns whether the round has mapped no offsets.
     pub fn is_idle(&self) -> bool {
         self.dirty.is_empty()
     }
 
-    /// Writes the next file that changes, and notes in `list` how far compaction has come.
-    /// `None` when the round is over.
+    /// Writes the next file that changes, and records the progress of compaction in `list`. Returns `None` when the
+    /// round is complete.
     pub fn advance(
         &mut self,
         source: &mut Source<'_>,
@@ -119,7 +119,7 @@ impl Round {
                 Ok(true)
             })?;
             if end == range.start {
-                // The log has lost records that the round has mapped: it was reset.
+                // The log was reset, and has lost records that the round has mapped.
                 return Err(
                     LogError::OffsetOutOfRange { offset: end, start: end, next: end }.into()
                 );
@@ -139,7 +139,8 @@ impl Round {
         Ok(None)
     }
 
-    /// The neighbours that become the next file, and its offsets. These reach into the log if there is room.
+    /// Returns the adjacent files that are merged into the next file, and the offsets that it covers. The range extends
+    /// into the log if there is room.
     fn next_part<'l>(
         &self,
         source: &Source<'_>,
@@ -182,7 +183,7 @@ impl Round {
         if header.is_control() {
             return Ok(if next == self.end { Fate::Copied } else { Fate::Dropped });
         }
-        // Aborted records were not inserted, so none of them stays.
+        // Aborted records were not inserted into the map, so none of them is kept.
         let is_dirty = next > self.dirty.start;
         if is_dirty {
             let fate = fate_of(self.map.count_staying(header.base_offset..next));
@@ -199,7 +200,7 @@ impl Round {
         staying.map(fate_of).map_err(undecodable(header.base_offset))
     }
 
-    /// Whether a record stays that an earlier round has kept.
+    /// Returns whether to keep a record that an earlier round has kept.
     fn keeps_clean(&self, record: &RawRecord<'_>) -> bool {
         let Some(key) = record.key else { return true };
         let has_expired = record.value.is_none() && record.offset < self.expiring;

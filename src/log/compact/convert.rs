@@ -1,5 +1,5 @@
-//! The step of a pass that keeps all committed records: one segment becomes one cold file. These
-//! files are never merged, so that retention removes them as it would have removed the segments.
+//! The compaction step for modes that keep all committed records: one segment becomes one cold file. These files are
+//! never merged, so that retention removes them as it would have removed the segments.
 
 use super::pass::Rewritten;
 use super::source::{Source, Stop, undecodable};
@@ -11,7 +11,7 @@ use bytes::Bytes;
 use duramen_model::{Offset, Timestamp};
 use std::ops::Range;
 
-/// Writes the start of `range`, up to the end of its segment at most.
+/// Converts the beginning of `range` into a cold file, at most up to the end of its first segment.
 pub(super) fn convert(
     source: &mut Source<'_>,
     mut writer: Writer,
@@ -48,7 +48,7 @@ pub(super) fn convert(
     Ok(Rewritten { offsets: range.start..end, added, read_bytes, read_records })
 }
 
-/// Adds the records of a batch as rows; false and adds nothing, if that would lose anything of them.
+/// Adds the records of a batch as rows. Returns false and adds nothing if the rows would lose any information.
 fn push_rows(
     writer: &mut Writer,
     header: &BatchHeader,

@@ -1,27 +1,27 @@
-//! The keys of the dirty records, and which of these records are the newest of their key.
+//! A map of the keys of the dirty records, which tracks the newest record of each key.
 //!
-//! A key is known by 128 bits of its SHA-256. One bit for each offset says whether its record
-//! stays, so that the dirty records are hashed only once.
+//! A key is identified by 128 bits of its SHA-256. A bitmap with one bit per offset says whether the record is kept, so
+//! that the dirty records are hashed only once.
 
 use crate::log::batch::{BatchError, BatchHeader, Unpacked};
 use duramen_model::{Chance, Offset};
 use std::hint::black_box;
 use std::ops::Range;
 
-/// How many keys are hashed before their slots are looked up.
+/// The number of keys that are hashed before their slots are looked up.
 const GROUP_KEYS: usize = 32;
 
-/// Four words of hash, then the offset counted from `origin`, plus one. All zeros: free.
+/// Four words of the hash, followed by the offset relative to `origin` plus one. A slot of zeros is free.
 type Slot = [u32; 5];
 
 pub(super) struct KeyMap {
     bytes_max: usize,
-    /// How many offsets the round may have to cover.
+    /// The maximum number of offsets that the round may have to cover.
     span: u64,
-    /// Open addressing with linear probing, at most four fifths full. Laid out by the first batch.
+    /// A hash table with linear probing, at most four fifths full. It is allocated for the first batch.
     slots: Vec<Slot>,
     keys: usize,
-    /// Spreads hashes over slots, so that chosen keys cannot make long runs. Odd.
+    /// An odd multiplier that spreads hashes over the slots, so that crafted keys cannot cause long probe sequences.
     salt: u64,
     origin: Offset,
     stays: Vec<u64>,
@@ -42,9 +42,9 @@ impl KeyMap {
         }
     }
 
-    /// Makes room for the records of a batch; false when the map is full. The first batch always fits.
+    /// Makes room for the records of a batch. Returns false if the map is full. The first batch always fits.
     pub fn admit(&mut self, header: &BatchHeader) -> bool {
-        // An eighth of the memory is for the bits.
+        // An eighth of the memory is reserved for the bitmap.
         let (count, offsets_max) = (header.record_count as usize, self.bytes_max as u64);
         let slots_for = |keys: usize| keys + keys / 4 + 1;
         if self.slots.is_empty() {
@@ -62,7 +62,7 @@ impl KeyMap {
         true
     }
 
-    /// Notes the records of a batch that was admitted.
+    /// Inserts the records of a batch that was admitted.
     pub fn insert(&mut self, batch: &Unpacked) -> Result<(), BatchError> {
         let (mut group, mut count) = ([[0; 5]; GROUP_KEYS], 0);
         batch.each(&mut |record| {
@@ -85,7 +85,7 @@ impl KeyMap {
         self.keys > 0 && self.slots[self.place(&key_hash(key))][4] != 0
     }
 
-    /// True when a record with a key had no value.
+    /// Returns whether any inserted record has a key but no value.
     pub fn has_tombstones(&self) -> bool {
         self.has_tombstones
     }
@@ -98,7 +98,7 @@ impl KeyMap {
             .is_some_and(|word| word >> (relative % 64) & 1 == 1)
     }
 
-    /// How many of the records at these offsets stay.
+    /// Returns how many of the records at these offsets are kept.
     pub fn count_staying(&self, offsets: Range<Offset>) -> u32 {
         (offsets.start.0..offsets.end.0).filter(|offset| self.stays(Offset(*offset))).count() as u32
     }

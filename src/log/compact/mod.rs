@@ -1,11 +1,11 @@
-//! Compaction: moves the records of sealed segments into [`super::cold`] files, and leaves out those
-//! that nobody needs. Plain code over a disk; time is an argument.
+//! Compaction moves the records of sealed segments into [`super::cold`] files, and drops the records that are no longer
+//! needed. The code is synchronous, works on a disk, and takes the time as an argument.
 //!
-//! [`Backlog`] says whether a pass is due. A [`Pass`] works in steps, each of which writes at most one
-//! file that is not listed, and hands a new list to its caller. So a crash at any point leaves a valid list.
+//! [`Backlog`] decides whether a compaction run is due. A run, called a [`Pass`], works in steps. Each step writes at
+//! most one unlisted file and hands a new list to its caller, so a crash at any point leaves a valid list.
 //!
-//! Invariants: files are rewritten oldest first, so a tombstone outlives the values that it deletes.
-//! The last record or marker stays, so that consumers reach the end. No empty batch is written.
+//! Invariants: files are rewritten oldest first, so a tombstone outlives the values that it deletes. The last record or
+//! marker is always kept, so that consumers reach the end. No empty batch is written.
 
 mod backlog;
 mod by_key;

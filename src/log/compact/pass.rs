@@ -1,4 +1,4 @@
-//! A pass, step by step.
+//! A compaction run, which proceeds in steps.
 
 use super::by_key::Round;
 use super::convert::convert;
@@ -12,7 +12,7 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Moves the records of one replica into cold files, up to an offset. Any thread may run it.
+/// A compaction run, which moves the records of one replica into cold files up to an offset. Any thread may execute it.
 pub struct Pass {
     log: Arc<LogView>,
     cold: Arc<ColdStore>,
@@ -30,26 +30,26 @@ pub struct Pass {
 /// The result of a step.
 #[derive(Debug)]
 pub enum Step {
-    /// Give this to [`ColdStore::switch`], then take the next step.
+    /// Pass this change to [`ColdStore::switch`], then take the next step.
     Switch(Change),
-    /// The pass has reached its offset.
+    /// The run has reached its target offset.
     Finished,
-    /// The caller asked it to stop.
+    /// The caller cancelled the run.
     Cancelled,
-    /// The list or the log's start was changed by someone else, or the last change was not switched.
+    /// Something else changed the list or the log's start, or the last change was not applied.
     Superseded,
 }
 
-/// How far a pass has come, in bytes read.
+/// The progress of a compaction run, in bytes read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Read so far.
+    /// The bytes read so far.
     pub done_bytes: u64,
-    /// An estimate, never below `done_bytes`. It grows when the keys do not fit one round.
+    /// An estimate of the total, never below `done_bytes`. It grows if the keys do not fit into one round.
     pub total_bytes: u64,
 }
 
-/// A range of offsets, and the file that holds what stays of it.
+/// A compacted range of offsets, and the file that holds its remaining records.
 pub(super) struct Rewritten {
     pub offsets: Range<Offset>,
     pub added: Option<Finished>,
@@ -61,7 +61,8 @@ pub(super) struct Rewritten {
 type Next = Option<(ColdList, Option<Finished>)>;
 
 impl Pass {
-    /// A pass up to `until`, which is [`super::Backlog::until`]: sealed and stable. Does not touch the disk.
+    /// Creates a run up to `until`, which must be sealed and stable, as [`super::Backlog::until`] is. Does not touch
+    /// the disk.
     pub fn new(log: Arc<LogView>, cold: Arc<ColdStore>, rules: Rules, until: Offset) -> Self {
         let progress = Progress::default();
         let kept_from = Offset(u64::MAX);
@@ -78,21 +79,22 @@ impl Pass {
         }
     }
 
-    /// Keeps the tombstones from `offset` on, however old they are: another replica may have what they delete.
+    /// Keeps the tombstones from `offset` on, however old they are, because another replica may still have the records
+    /// that they delete.
     #[must_use]
     pub fn keeping_tombstones_from(self, offset: Offset) -> Self {
         Self { kept_from: offset, ..self }
     }
 
-    /// Writes the next file. Blocks. After any result but [`Step::Switch`] the pass is over, and
-    /// has left no file behind.
+    /// Writes the next file. Blocks. After any result but [`Step::Switch`] the run is over, and has left no file
+    /// behind.
     ///
     /// # Arguments
-    /// - `is_aborted`: whether a batch belongs to an aborted transaction. Never asked about markers.
-    /// - `go_on`: called before each read; false cancels the pass.
+    /// - `is_aborted`: returns whether a batch belongs to an aborted transaction. It is never called for markers.
+    /// - `go_on`: called before each read. Returning false cancels the run.
     ///
     /// # Errors
-    /// [`LogError::DiskFull`], and those of reads and writes. The replica is as it was.
+    /// [`LogError::DiskFull`], and the errors of reads and writes. The replica is unchanged.
     pub fn step(
         &mut self,
         now: Timestamp,
@@ -167,7 +169,7 @@ impl Pass {
         now: Timestamp,
     ) -> Result<Next, Stop> {
         if let Some(age) = self.rules.retention_age_max.filter(|_| self.expected.is_none()) {
-            // The start stays before a hole: a consumer there has missed nothing, and must not be reset.
+            // Do not move the start past a hole. A consumer positioned there has missed nothing, and must not be reset.
             let mut start = list.start;
             source.scan(list.start..self.until, &mut |header, _| {
                 let is_old = header.newest() >= Timestamp(0) && is_older(header.newest(), age, now);

@@ -1,14 +1,14 @@
-//! What a pass does, and its limits.
+//! The settings and limits of compaction.
 
 use crate::log::cold::Shape;
 use std::time::Duration;
 
-/// What a pass makes of the records. Each mode leaves out aborted batches, and all markers but the last.
+/// The way in which compaction treats records. Every mode drops aborted batches, and all markers but the last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     /// Keeps the newest record of each key, and records without a key.
     ByKey,
-    /// Stores values of this length as rows. What is no such value stays in batches.
+    /// Stores values of a fixed length as rows. All other records stay in batches.
     Rows {
         /// The length of each value.
         record_bytes: u32,
@@ -17,10 +17,10 @@ pub enum Mode {
     DropAborted,
 }
 
-/// The settings of a topic that concern its passes.
+/// The compaction settings of a topic.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Rules {
-    /// What a pass makes of the records.
+    /// The way in which compaction treats records.
     pub mode: Mode,
     /// Kafka's `min.cleanable.dirty.ratio`. Default: 0.5.
     pub dirty_ratio_min: f64,
@@ -28,20 +28,20 @@ pub struct Rules {
     pub lag_min: Duration,
     /// Kafka's `max.compaction.lag.ms`. Default: none.
     pub lag_max: Option<Duration>,
-    /// Kafka's `delete.retention.ms`, counted from the pass that first kept a tombstone here. Default: a day.
+    /// Kafka's `delete.retention.ms`, counted from the run that first kept a tombstone on this replica. Default: a day.
     pub tombstone_retention: Duration,
-    /// A pass by key first removes the batches at the start that are older. Default: none.
+    /// Compaction by key first removes the leading batches that are older than this. Default: none.
     pub retention_age_max: Option<Duration>,
-    /// The memory for the keys of one round. Only a single batch with more keys gets more. Default: 64 MiB.
+    /// The memory limit for the keys of one round. It is exceeded only if a single batch needs more. Default: 64 MiB.
     pub map_bytes_max: usize,
-    /// Files are closed at this size, and neighbours that together are smaller are merged. Default: 256 MiB.
+    /// The size at which files are closed. Adjacent files that together fit into it are merged. Default: 256 MiB.
     pub file_bytes_max: u64,
-    /// A pass stops before less than this would stay free. Default: 64 MiB.
+    /// The free disk space that compaction must leave. A run stops before going below it. Default: 64 MiB.
     pub reserve_free_bytes: u64,
 }
 
 impl Rules {
-    /// The defaults.
+    /// Returns the default settings for `mode`.
     pub fn new(mode: Mode) -> Self {
         Self {
             mode,

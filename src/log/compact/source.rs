@@ -7,10 +7,10 @@ use bytes::Bytes;
 use duramen_model::Offset;
 use std::ops::Range;
 
-/// How much is read at a time, and between two reports of progress.
+/// The number of bytes per read, and thus between two progress reports.
 const STEP_BYTES: usize = 256 << 10;
 
-/// Why a step ends without a result.
+/// The reason why a step stopped without a result.
 pub(super) enum Stop {
     Cancelled,
     Failed(LogError),
@@ -22,7 +22,7 @@ impl From<LogError> for Stop {
     }
 }
 
-/// Takes a batch, or returns false to end the scan before it.
+/// A callback that consumes a batch, or returns false to stop the scan before that batch.
 pub(super) type Take<'t> = &'t mut dyn FnMut(&BatchHeader, &Bytes) -> Result<bool, LogError>;
 
 pub(super) struct Source<'s> {

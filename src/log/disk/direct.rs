@@ -6,12 +6,13 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
-/// Address, position and length of a direct read are multiples of the device's block, which is at most this.
+/// The largest device block size that is supported. The address, position and length of a direct read must be multiples
+/// of the block size.
 const BLOCK_BYTES: usize = 4096;
-/// The most that one call reads.
+/// The maximum number of bytes that one call reads.
 const PART_BYTES_MAX: usize = 2 << 20;
 
-/// Fills `buffer` from the device; through the cache where the file system has no direct reads.
+/// Fills `buffer` from the device. Falls back to the page cache if the file system has no direct reads.
 pub(super) fn read_at(file: &File, buffer: &mut [u8], position_bytes: u64) -> io::Result<()> {
     let flags = fcntl_getfl(file)?;
     let read = fcntl_setfl(file, flags | OFlags::DIRECT)
@@ -25,7 +26,7 @@ pub(super) fn read_at(file: &File, buffer: &mut [u8], position_bytes: u64) -> io
     }
 }
 
-/// Reads the blocks around the wanted bytes into aligned memory. `Ok(false)` if the file ends before.
+/// Reads the blocks around the wanted bytes into aligned memory. Returns `Ok(false)` if the file ends too early.
 fn read_blocks(file: &File, mut rest: &mut [u8], mut position_bytes: u64) -> Result<bool, Errno> {
     let mut memory = vec![0; rest.len().min(PART_BYTES_MAX) + 3 * BLOCK_BYTES];
     let address = memory.as_ptr().addr();

@@ -1,12 +1,13 @@
-//! Calls that steer the page cache. Only Linux has them; elsewhere every read goes through the cache, and may wait.
+//! System calls that control the page cache. Only Linux has them; elsewhere every read goes through the cache, and may
+//! block.
 
 use rustix::io::Errno;
 use std::fs::File;
 use std::io;
 use std::ops::Range;
 
-/// Reads what is in the cache, and fails with `AGAIN` instead of waiting for the device. `OPNOTSUPP` or `NOSYS`: the
-/// system cannot tell.
+/// Reads from the page cache, and fails with `AGAIN` instead of waiting for the device. Fails with `OPNOTSUPP` or
+/// `NOSYS` if the system does not support such reads.
 #[cfg(target_os = "linux")]
 pub(super) fn read_cached(file: &File, buffer: &mut [u8], position: u64) -> Result<usize, Errno> {
     let buffer = &mut [io::IoSliceMut::new(buffer)];
@@ -18,7 +19,7 @@ pub(super) fn read_cached(_: &File, _: &mut [u8], _: u64) -> Result<usize, Errno
     Err(Errno::OPNOTSUPP)
 }
 
-/// Lets the next reads of a file come from the device.
+/// Evicts a file from the page cache, so that the next reads come from the device.
 #[cfg(target_os = "linux")]
 pub(super) fn evict(file: &File) -> io::Result<()> {
     Ok(rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed)?)

@@ -1,7 +1,7 @@
 //! A disk that retries for a while when too many files are open.
 //!
-//! A running log opens a file for each vote, checkpoint and new segment. The shortage usually passes
-//! within moments, as connections end. An error here would take a healthy log out of service.
+//! A running log opens a file for each vote, checkpoint and new segment. A shortage of file descriptors usually clears
+//! within moments, as connections close. An error here would take a healthy log out of service.
 
 use super::{Disk, DiskFile};
 use crate::log::error::is_out_of_files;
@@ -10,14 +10,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The pause between two tries.
+/// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(20);
-/// Tries before the error is returned: ten seconds.
+/// The number of attempts before the error is returned. They take ten seconds in total.
 const TRIES_MAX: u32 = 500;
-/// Directories that may be created for a log: those of its partition, its topic and all partitions.
+/// The number of ancestors that may be created for a log: the directories of its partition, its topic and all
+/// partitions.
 const PARENTS: usize = 3;
 
-/// Wraps a disk, and repeats its calls that fail because too many files are open.
+/// Wraps a disk, and retries the calls that fail because too many files are open.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct PatientDisk<D>(pub D);
 
@@ -39,7 +40,7 @@ impl<D: Disk> Disk for PatientDisk<D> {
             was_short |= made.is_err();
             made
         })?;
-        // If only the sync failed, the next try finds the directory and does not sync: sync its parents here.
+        // If only the sync failed, the retry finds the directory and does not sync, so sync its parents here.
         let above = path.ancestors().skip(1).take(if was_short { PARENTS } else { 0 });
         above
             .filter(|parent| !parent.as_os_str().is_empty())

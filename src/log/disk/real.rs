@@ -14,7 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-/// The most parts that one `pwritev` accepts (`IOV_MAX`).
+/// The maximum number of buffers that one `pwritev` accepts (`IOV_MAX`).
 const PARTS_MAX: usize = 1024;
 /// The size of one write of zeros, where blocks cannot be reserved.
 const ZEROS_BYTES: usize = 64 * 1024;
@@ -31,8 +31,8 @@ impl Disk for RealDisk {
         let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
         let sync_name = || self.sync_dir(parent.unwrap_or(Path::new(".")));
         if path.is_dir() {
-            // Nothing is put into a directory before its name is synced. So an empty one may be from a process that was
-            // killed before that sync. Below a parent that cannot be opened, somebody else has made it.
+            // Nothing is put into a directory before its name is synced, so an empty one may be from a process that was
+            // killed before that sync. If the parent cannot be opened, someone else created the directory.
             let is_empty = fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none());
             return match is_empty.then(sync_name) {
                 Some(Err(error)) if error.kind() != io::ErrorKind::PermissionDenied => Err(error),
@@ -66,7 +66,7 @@ impl Disk for RealDisk {
 
     #[allow(clippy::disallowed_methods, reason = "the real disk is the edge to the file system")]
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        // A symbolic link in place of the file would have another file truncated and overwritten.
+        // Do not follow a symbolic link, or another file could be truncated and overwritten.
         let file = OpenOptions::new().read(true).write(true).custom_flags(NO_LINKS).open(path)?;
         Ok(Arc::new(RealFile::of(file)))
     }
@@ -101,7 +101,7 @@ impl Disk for RealDisk {
 
     fn free_bytes(&self, path: &Path) -> io::Result<u64> {
         let status = rustix::fs::statvfs(path)?;
-        // A tmpfs without a limit, or FUSE without `statfs`: writes show when it is full.
+        // An unlimited tmpfs, or FUSE without `statfs`. Only a failed write shows that it is full.
         if status.f_blocks == 0 {
             return Ok(u64::MAX);
         }
@@ -129,8 +129,8 @@ impl DiskFile for RealFile {
         match read_cached(buffer, position_bytes, |rest, position| {
             page_cache::read_cached(&self.file, rest, position)
         }) {
-            // The file system or kernel does not know the flag (tmpfs, some FUSE and network
-            // file systems). Read anyway: always answering "cold" would be slower.
+            // The file system or kernel does not know the flag (tmpfs, some FUSE and network file systems). Read
+            // anyway, because reporting a cache miss every time would be slower.
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => match self.read_at(buffer, position_bytes) {
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
                 outcome => outcome.map(|()| true),
@@ -172,7 +172,7 @@ impl DiskFile for RealFile {
         if len_bytes == 0 {
             return Ok(()); // The kernel refuses an empty range.
         }
-        // Elsewhere the call also shortens a file that is longer.
+        // On other systems, `fallocate` also shortens a file that is longer.
         if !cfg!(target_os = "linux") {
             return self.allocate_by_writing(len_bytes);
         }
@@ -201,8 +201,8 @@ impl RealFile {
         Self { file, behind: Mutex::default() }
     }
 
-    /// What `posix_fallocate` does where blocks cannot be reserved (ZFS, some network
-    /// file systems): writes zeros after the present end.
+    /// Writes zeros after the current end, as `posix_fallocate` does where blocks cannot be reserved (ZFS, some network
+    /// file systems).
     fn allocate_by_writing(&self, len_bytes: u64) -> io::Result<()> {
         let zeros = [0; ZEROS_BYTES];
         let mut end = self.len()?;
@@ -268,10 +268,10 @@ struct RealMap {
 }
 
 impl RealMap {
-    /// The bytes `[at, at + count)`.
+    /// Returns the bytes `[at, at + count)`.
     ///
-    /// As atomics, since one thread stores while others load: a reader of an
-    /// unpublished range gets meaningless bytes, but no undefined behaviour.
+    /// They are atomics because one thread stores while others load. A reader of an unpublished range gets meaningless
+    /// bytes, but no undefined behaviour.
     fn bytes(&self, at: usize, count: usize) -> &[AtomicU8] {
         let end = at.checked_add(count).expect("a range within memory");
         assert!(end <= self.map.len(), "[{at}, {end}) is outside the map of {}", self.map.len());

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 /// The calls that change a disk, or that precede a change, and have not returned yet.
 ///
-/// Their age is counted in the watcher's rounds. So a call reads no clock, and a pause of the whole process is not taken
-/// for a stall.
+/// Their age is counted in the watcher's rounds, so a call reads no clock, and a pause of the whole process is not
+/// mistaken for a stall.
 #[derive(Debug, Default)]
 pub(crate) struct PendingWrites(Mutex<Rounds>);
 
@@ -21,7 +21,7 @@ struct Rounds {
 }
 
 impl PendingWrites {
-    /// Begins the next round. Returns for how many whole rounds the oldest call has been pending.
+    /// Begins the next round. Returns the number of whole rounds for which the oldest call has been pending.
     pub(crate) fn next_round(&self) -> u64 {
         let mut rounds = self.0.lock();
         let age = rounds.began.iter().min().map_or(0, |oldest| rounds.current - oldest);

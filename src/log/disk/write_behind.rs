@@ -1,16 +1,16 @@
-//! Decides when the writing back of a file is started. Pure.
+//! Decides when to start the write-back of a file. Does no I/O.
 //!
 //! A sync that finds megabytes in the page cache keeps the device busy, and the syncs of clients' appends wait behind it.
 //! So each file is written back in small steps while it grows. That makes nothing durable.
 
 use std::ops::Range;
 
-/// The device gets this much at a time.
+/// The number of written bytes that triggers a write-back.
 const STEP_BYTES: u64 = 256 << 10;
-/// The last block of this size stays, because the next append would write to it again.
+/// The last block of this size is not written back, because the next append would dirty it again.
 const TAIL_BYTES: u64 = 64 << 10;
 
-/// What was written since the last sync or step.
+/// The writes since the last sync or write-back.
 #[derive(Debug, Default)]
 pub(super) struct WriteBehind {
     lowest: Option<u64>,
@@ -18,8 +18,8 @@ pub(super) struct WriteBehind {
 }
 
 impl WriteBehind {
-    /// Notes a write. Returns a range of the earlier ones to write back, if it is time. So a write that is synced at once
-    /// costs no further call.
+    /// Records a write. Returns a range of earlier writes to write back, if enough have accumulated. The current write
+    /// is excluded, so a write that is synced at once costs no further call.
     pub fn wrote(&mut self, written: Range<u64>) -> Option<Range<u64>> {
         let end = written.start - written.start % TAIL_BYTES;
         let step = self.lowest.filter(|lowest| self.bytes >= STEP_BYTES && *lowest < end);

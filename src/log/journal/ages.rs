@@ -1,6 +1,6 @@
-//! For how long each of the journal's files has held copies. Pure.
+//! Tracks how long each of the journal's files has held copies. Does no I/O.
 //!
-//! A reused file keeps its age: what its earlier use wrote may lie behind the new rounds.
+//! A reused file keeps its age, because data from its earlier use may remain after the new rounds.
 
 use super::FILES_MAX;
 use std::time::Duration;
@@ -9,14 +9,14 @@ use std::time::Duration;
 pub(super) struct Ages {
     /// A bit for each file that may hold copies.
     written: u8,
-    /// A bit for each of those that must be erased.
+    /// A bit for each file that has expired and must be erased.
     expired: u8,
-    /// When each was first seen to be written (monotonic time).
+    /// The monotonic time at which each file was first seen to be written.
     since: [Option<Duration>; FILES_MAX],
 }
 
 impl Ages {
-    /// For the files of an earlier run, whose age is not known.
+    /// Returns the state for files found at start-up. Their age is unknown, so they count as expired.
     pub fn found(slots: u8) -> Self {
         Self { written: slots, expired: slots, ..Self::default() }
     }
@@ -29,12 +29,12 @@ impl Ages {
         self.expired
     }
 
-    /// Call it before a file gets its first round.
+    /// Marks a file as written. Call this before the file gets its first round.
     pub fn write(&mut self, slot: usize) {
         self.written |= 1 << slot;
     }
 
-    /// Lets the files expire that were seen to be written `age_max` ago.
+    /// Expires the files that were first seen to be written at least `age_max` ago.
     pub fn look(&mut self, now: Duration, age_max: Duration) {
         for (slot, since) in self.since.iter_mut().enumerate() {
             let is_written = self.written & 1 << slot != 0;

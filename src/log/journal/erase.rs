@@ -1,6 +1,6 @@
 //! Erases old files of the journal, so that records which their logs have removed do not stay readable here.
 //!
-//! A file goes only when no log needs it, and after the list has stopped naming it.
+//! A file is erased only when no log needs it, and after the list has stopped naming it.
 
 use super::ages::slots_in;
 use super::writer::{Journal, Writing};
@@ -10,7 +10,7 @@ use crate::log::commit_log::{sync_failed, write_failed};
 use std::time::Duration;
 
 impl Journal {
-    /// Lets the files expire that have held copies for `age_max`, counted from the first call that saw them. Returns
+    /// Expires the files that have held copies for `age_max`, counted from the first call that saw them. Returns
     /// whether [`Journal::erase_expired`] has work. Does not block.
     pub fn expire(&self, now: Duration, age_max: Duration) -> bool {
         let mut state = self.state.lock();
@@ -18,17 +18,17 @@ impl Journal {
         state.ages.expired() != 0
     }
 
-    /// Ends the use of expired files, and erases those that no log needs. Blocks.
+    /// Stops writing to expired files, and erases those that no log needs. Blocks.
     ///
     /// # Errors
-    /// The list cannot be written, or a file not removed. The next call tries again.
+    /// Fails if the list cannot be written or a file cannot be removed. The next call retries.
     pub fn erase_expired(&self) -> Result<(), LogError> {
         let mut writing = self.writing.lock();
         let expired = self.state.lock().ages.expired();
         self.erase(&mut writing, expired)
     }
 
-    /// The logs that must sync their segments before all expired files can go.
+    /// Returns the logs that must sync their segments before all expired files can be erased.
     pub fn holders_of_expired(&self) -> Vec<LogKey> {
         let state = self.state.lock();
         state.pins.holding(state.ages.expired()).collect()
@@ -42,7 +42,7 @@ impl Journal {
     /// Erases all files that no log needs, and closes the others. Call it after the logs were closed. Blocks.
     ///
     /// # Errors
-    /// The list cannot be written, and the old one counts; or a file cannot be removed.
+    /// Fails if the list cannot be written, in which case the old list stays valid, or if a file cannot be removed.
     pub fn close(&self) -> Result<(), LogError> {
         self.forbid();
         let mut writing = self.writing.lock();
@@ -51,8 +51,8 @@ impl Journal {
         self.erase(&mut writing, written)
     }
 
-    /// Writes no more rounds to these files, and erases those of them that no log needs. Without a round, which
-    /// `writing` excludes, no log begins to need a file.
+    /// Stops writing rounds to these files, and erases those that no log needs. A log only begins to need a file during
+    /// a round, and holding `writing` excludes rounds.
     pub(super) fn erase(&self, writing: &mut Writing, slots: u8) -> Result<(), LogError> {
         writing.current.take_if(|current| slots & 1 << current.open.listed.slot != 0);
         let state = self.state.lock();
@@ -67,7 +67,8 @@ impl Journal {
         if let Some(current) = listed.last_mut().filter(|_| writing.current.is_some()) {
             current.listed.end_bytes = None;
         }
-        // Also if none of them is known to be listed: an earlier write of the list may have failed half-way.
+        // Write the list even if none of these files is known to be listed, because an earlier write of the list may
+        // have failed half-way.
         self.write_list(&listed, salt)?;
         self.state.lock().held.files = kept;
         for path in slots_in(going).map(|slot| file_path(&self.data_dir, slot)) {

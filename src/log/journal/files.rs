@@ -1,4 +1,5 @@
-//! Reads the journal's files, and changes nothing: finds the copies of each log, and tells damage from a torn round.
+//! Reads the journal's files without changing them. Finds the copies of each log, and distinguishes damage from a torn
+//! round.
 //!
 //! A round is written only after the one before it was synced. So a bad round with a round after it is damage.
 
@@ -12,10 +13,10 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// How much is read at a time.
+/// The number of bytes per read.
 const READ_BYTES: u64 = 1 << 20;
 
-/// Where the copy of an entry lies.
+/// The location of an entry's copy in the journal.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Place {
     pub slot: u8,
@@ -33,14 +34,14 @@ pub(super) struct OpenFile {
     pub file: Arc<dyn DiskFile>,
 }
 
-/// What a journal holds.
+/// The files of a journal, and the copies in them.
 #[derive(Debug, Default)]
 pub struct JournalFiles {
-    /// Oldest first.
+    /// The listed files, oldest first.
     pub(super) files: Vec<OpenFile>,
-    /// For each log in the order of its appends.
+    /// The locations of each log's copies, in the order of its appends.
     pub(super) places: HashMap<LogKey, Vec<Place>>,
-    /// `None` if there never was a journal.
+    /// The last salt that was issued, or `None` if there never was a journal.
     pub(super) salt: Option<u64>,
 }
 
@@ -89,7 +90,7 @@ impl JournalFiles {
         Ok(Self { files, places, salt: None })
     }
 
-    /// The logs that have copies here, each with their number.
+    /// Returns the logs that have copies in the journal, each with its number of copies.
     pub fn logs(&self) -> impl Iterator<Item = (LogKey, usize)> {
         self.places.iter().map(|(key, places)| (*key, places.len()))
     }
@@ -121,7 +122,7 @@ impl<'a> Reader<'a> {
         Ok(Self { open, len_bytes, piece: Vec::new(), piece_at: 0 })
     }
 
-    /// Fewer bytes at the end of the file.
+    /// Returns `count` bytes from `at`, or fewer at the end of the file.
     fn bytes(&mut self, at: u64, count: usize) -> Result<&[u8], LogError> {
         let (at, end) = (at.min(self.len_bytes), (at + count as u64).min(self.len_bytes));
         if at < self.piece_at || end > self.piece_at + self.piece.len() as u64 {

@@ -1,4 +1,4 @@
-//! The file `JOURNAL`: which of the journal's files count, oldest first. It lies outside their folder, so that the
+//! The file `JOURNAL`, which lists the journal's valid files, oldest first. It lies outside their folder, so that the
 //! loss of either is noticed.
 
 use super::FILES_MAX;
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 const MAGIC: [u8; 4] = *b"DRjl";
 const VERSION: u32 = 1;
-/// In place of the length of a file that was still being written.
+/// The value stored instead of the length of a file that is still being written.
 const OPEN: u64 = u64::MAX;
 
 /// One use of a file.
@@ -17,15 +17,15 @@ const OPEN: u64 = u64::MAX;
 pub(super) struct Listed {
     /// The number in the file's name.
     pub slot: usize,
-    /// Tells the rounds of this use from those of earlier ones.
+    /// A value that distinguishes the rounds of this use from those of earlier ones.
     pub salt: u64,
-    /// Where its synced rounds end; `None` if the last round may be torn.
+    /// The end of the file's synced rounds, or `None` if the last round may be torn.
     pub end_bytes: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct List {
-    /// The salt that was given out last.
+    /// The last salt that was issued.
     pub salt: u64,
     pub files: Vec<Listed>,
 }
@@ -64,7 +64,7 @@ impl List {
         stable::write(disk, &Self::path(data_dir), MAGIC, VERSION, &self.encode())
     }
 
-    /// `None` if there is no such file.
+    /// Reads the list. Returns `None` if the file does not exist.
     pub fn read(disk: &dyn Disk, data_dir: &Path) -> Result<Option<Self>, LogError> {
         let path = Self::path(data_dir);
         stable::read_optional(disk, &path, (MAGIC, VERSION), |_, content| {

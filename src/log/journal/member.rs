@@ -1,7 +1,7 @@
-//! A log's side of the journal: staging its appends, replaying them, and the count of its cuts.
+//! A log's side of the journal: staging its appends, replaying them, and counting its truncations and resets (cuts).
 //!
-//! Copies stay in the journal's files after a truncation or reset has removed their entries. So each copy has the
-//! number of cuts before it, and only those with the log's current number are replayed.
+//! Copies stay in the journal's files after a cut has removed their entries. Each copy therefore records the number of
+//! cuts before it, and only copies with the log's current count are replayed.
 
 use super::writer::Ticket;
 use super::{Journal, JournalFiles, LogKey};
@@ -14,10 +14,10 @@ use std::sync::atomic::Ordering;
 const CUTS_NAME: &str = "cuts";
 const CUTS_MAGIC: [u8; 4] = *b"DRct";
 const CUTS_VERSION: u32 = 1;
-/// How many entries are replayed with one write.
+/// The number of entries that are replayed with one write.
 const REPLAYED_AT_ONCE: usize = 64;
 
-/// What a log keeps of the journal that it has joined.
+/// A log's membership in a journal.
 #[derive(Debug)]
 pub(in crate::log) struct Member {
     journal: Arc<Journal>,
@@ -28,7 +28,7 @@ pub(in crate::log) struct Member {
 }
 
 impl Member {
-    /// Call it when the segment holds all entries durably.
+    /// Releases the log's copies. Call this once the segment holds all entries durably.
     pub fn segment_synced(&mut self) {
         if self.staged.take().is_some() {
             self.journal.release(self.key);
@@ -43,8 +43,8 @@ impl Member {
 }
 
 impl Log {
-    /// Appends and syncs what the journal has beyond the log's end, adds that to `recovered`, and lets the log use
-    /// the journal. Call it right after [`Log::open`]. Returns the number of these entries. Blocks.
+    /// Joins the journal. Appends and syncs the entries that the journal has beyond the log's end, adds them to
+    /// `recovered`, and returns their number. Call this right after [`Log::open`]. Blocks.
     ///
     /// # Errors
     /// As [`JournalFiles::replay_into`]. The journal then keeps the log's copies.
@@ -84,7 +84,7 @@ impl Log {
         let is_rest_durable = durable.max(member.covered().unwrap_or_default()).next()
             >= first.index
             || is_injected(InjectedBug::JournalAfterGap);
-        // Remains in the segment would be found in place of the copies.
+        // Remains of truncated frames in the segment would be recovered instead of the copies.
         if !is_rest_durable
             || self.active.may_have_remains
             || entries.last().is_some_and(|entry| entry.index != last)
@@ -130,12 +130,12 @@ impl Log {
     #[doc(hidden)]
     pub fn release_copies(&mut self) -> Result<(), LogError> {
         let _synced = self.sync()?;
-        // Also those of a round of the log's previous writer.
+        // This also releases copies that the log's previous writer staged.
         self.member.iter().for_each(|member| member.journal.release(member.key));
         Ok(())
     }
 
-    /// Makes all copies of the log void. Call it before entries are removed from its end.
+    /// Invalidates all of the log's copies in the journal. Call this before entries are removed from the log's end.
     pub(in crate::log) fn count_cut(&mut self) -> Result<(), LogError> {
         let member = self.member.as_ref().filter(|member| member.journal.may_hold_copies());
         let Some(cuts) = member.map(|member| member.cuts + 1) else { return Ok(()) };
@@ -182,7 +182,8 @@ impl Log {
         let missing: Vec<_> = places.filter(|at| at.cuts >= cuts && at.index > last).collect();
         for some in missing.chunks(REPLAYED_AT_ONCE) {
             let entries = some.iter().map(|at| copies.entry(at)).collect::<Result<Vec<_>, _>>()?;
-            // The entries were acknowledged: neither the reserve nor a limit that was lowered since keeps them out.
+            // The entries were acknowledged, so neither the disk reserve nor a limit that was lowered since may reject
+            // them.
             let frame_bytes_max = std::mem::replace(&mut self.options.frame_bytes_max, u64::MAX);
             let appended = self.append_as(Priority::Freeing, &entries);
             self.options.frame_bytes_max = frame_bytes_max;
@@ -196,7 +197,7 @@ impl Log {
         self.sync().map(drop)
     }
 
-    /// Copies that do not continue the log show that it has lost synced entries.
+    /// Reports copies that do not continue the log as corruption, because the log must have lost synced entries.
     fn lost_before_replay(&self, error: LogError) -> LogError {
         if !matches!(error, LogError::NotContiguous { .. } | LogError::TermWentBack { .. }) {
             return error;

@@ -21,17 +21,18 @@ pub use writer::{Journal, JournalStatus, JournalTrouble};
 use duramen_model::{GroupId, ReplicaId};
 use std::path::{Path, PathBuf};
 
-/// The files that the journal has at most.
+/// The maximum number of journal files.
 const FILES_MAX: usize = 4;
 /// The folder of these files in the data directory.
 const FOLDER: &str = "journal";
 
-/// Names a log in the journal. A log's own identity would not do: an empty log draws it anew after a power cut.
+/// Identifies a log in the journal. The log's own identity would not do, because an empty log picks a new one after a
+/// power cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogKey {
-    /// By [`GroupId::raw`].
+    /// The Raft group, as [`GroupId::raw`].
     pub group: u64,
-    /// By [`ReplicaId::raw`].
+    /// The replica, as [`ReplicaId::raw`].
     pub replica: u64,
 }
 
@@ -42,12 +43,13 @@ impl LogKey {
     }
 }
 
-/// How large the journal may become.
+/// The options of the journal.
 #[derive(Debug, Clone, Copy)]
 pub struct JournalOptions {
-    /// All its files together. With 0 it takes nothing new; what it holds is still replayed.
+    /// The maximum total size of the files. With 0 the journal accepts no new copies, but existing ones are still
+    /// replayed.
     pub bytes_max: u64,
-    /// No file is added unless this much stays free beyond twice the journal's size.
+    /// A file is added only if the free space is at least this plus twice `bytes_max`.
     pub reserve_free_bytes: u64,
     /// A random number, which keeps users' records from looking like rounds.
     pub seed: u64,

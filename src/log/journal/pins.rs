@@ -1,17 +1,19 @@
-//! Which logs need which of the journal's files, and when each should sync its segment. Pure.
+//! Tracks which logs need which of the journal's files, and when each log should sync its segment. Does no I/O.
 
 use super::LogKey;
 use duramen_metadata::injected;
 use duramen_model::RaftIndex;
 use std::collections::{BTreeSet, HashMap};
 
-/// A log is due when the journal has taken between these shares of its size since the log's first copy, in percent.
-/// Its oldest file is needed again at 75 % at the earliest. The range spreads the syncs of logs that began together.
+/// A log is due to sync once the journal has written between these percentages of its size since the log's first copy.
+/// The log's oldest file is needed again at 75 % at the earliest. The range spreads the syncs of logs that began
+/// together.
 const DUE_FROM_PERCENT: u64 = 35;
 const DUE_UPTO_PERCENT: u64 = 65;
-/// Logs become due in this many steps for each pass through the journal, so that they are told in groups.
+/// The number of steps in which logs become due during one cycle through the journal, so that they are notified in
+/// groups.
 const STEPS: u64 = 256;
-/// With more logs, checking all pins after each change would make tests slow.
+/// The maximum number of logs for which all pins are checked after each change. Checking more would make tests slow.
 const CHECKED_MAX: usize = 64;
 
 #[derive(Debug, Clone, Copy)]
@@ -27,14 +29,15 @@ struct Pin {
 #[derive(Debug, Default)]
 pub(super) struct Pins {
     by_log: HashMap<LogKey, Pin>,
-    /// Those that were not told yet.
+    /// The logs that have not been notified yet, ordered by when they are due.
     by_due: BTreeSet<(u64, LogKey)>,
-    /// All that the journal has taken since the start.
+    /// The total number of bytes that the journal has written since start-up.
     written_bytes: u64,
 }
 
 impl Pins {
-    /// Notes that a log has copies up to `last` in the files `slots`; with 0, in a round that is not written yet.
+    /// Records that a log has copies up to `last` in the files `slots`. If `slots` is 0, the copies are in a round that
+    /// is not written yet.
     pub fn add(&mut self, key: LogKey, last: RaftIndex, slots: u8, journal_bytes: u64) {
         let pin = self.by_log.entry(key).or_insert_with(|| {
             let spread = (key.group ^ self.written_bytes).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
@@ -79,7 +82,7 @@ impl Pins {
         self.written_bytes += bytes;
     }
 
-    /// The logs that should sync now. Each is named once.
+    /// Returns the logs that should sync now. Each log is returned only once.
     pub fn take_due(&mut self) -> Vec<LogKey> {
         let mut due = Vec::new();
         while self.by_due.first().is_some_and(|(at, _)| *at <= self.written_bytes) {
@@ -89,7 +92,7 @@ impl Pins {
         due
     }
 
-    /// The invariants of the pins.
+    /// Checks the invariants of the pins.
     fn check(&self) {
         injected::check_invariants(|| {
             let checked = if self.by_log.len() <= CHECKED_MAX { usize::MAX } else { 0 };

@@ -10,7 +10,7 @@ use duramen_model::{RaftIndex, Term};
 /// A round begins at a multiple of this, so that writing it touches no sector of the round before.
 pub(super) const ALIGN_BYTES: u64 = 512;
 pub(super) const HEADER_BYTES: usize = 28;
-/// The bytes of a copy before its payload.
+/// The size of a copy's header, which precedes its payload.
 pub(super) const COPY_HEADER_BYTES: usize = 45;
 
 const DATA: u8 = 1;
@@ -78,7 +78,7 @@ pub(super) fn push_copy(body: &mut Vec<u8>, key: LogKey, cuts: u64, entry: &Entr
 #[derive(Debug, Clone, Copy)]
 pub(super) struct EntryCopy<'a> {
     pub key: LogKey,
-    /// How often its log had been cut when the entry was appended.
+    /// The number of truncations and resets of the log before the entry was appended.
     pub cuts: u64,
     pub index: RaftIndex,
     term: Term,
@@ -94,7 +94,7 @@ impl<'a> EntryCopy<'a> {
         let (cuts, term, index) = (header.get_u64(), header.get_u64(), header.get_u64());
         let payload = rest.get(..header.get_u32() as usize)?;
         let kind = header.get_u8();
-        // Frames take no larger numbers.
+        // Frames cannot hold larger numbers.
         (term.max(index) <= i64::MAX as u64).then_some(())?;
         let (term, index, is_data) = (Term(term), RaftIndex(index), kind == DATA);
         (is_data || kind == INTERNAL).then_some(Self { key, cuts, index, term, is_data, payload })
@@ -104,7 +104,7 @@ impl<'a> EntryCopy<'a> {
         COPY_HEADER_BYTES + self.payload.len()
     }
 
-    /// `None` if the payload is not whole batches.
+    /// Rebuilds the entry. Returns `None` if the payload does not consist of whole batches.
     pub fn entry(&self) -> Option<Entry> {
         // The entry was acknowledged, so limits that were lowered since do not apply to it.
         let most = i32::MAX as usize;

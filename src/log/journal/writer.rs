@@ -21,19 +21,19 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 const ROUND_BYTES_MAX: u64 = 4 << 20;
 /// A new file grows by this many zeros at a time, so that most syncs change no metadata.
 const ZERO_STEP_BYTES: u64 = 1 << 20;
-/// Without room, this many appends sync their own segments before the journal tries again.
+/// After a round has failed, this many appends sync their own segments before the journal is tried again.
 const PAUSE_APPENDS: u32 = 256;
 
-/// Why logs sync their own segments.
+/// A reason why logs must sync their own segments instead of using the journal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum JournalTrouble {
-    /// A write or sync has failed. The journal takes nothing until the next start.
+    /// A write or sync has failed. The journal accepts no copies until the node restarts.
     Failed(String),
     /// The disk has too little free space.
     NoRoom,
     /// The process has too many files open to begin the next file.
     ShortOfFiles,
-    /// All files hold copies that logs still need; these logs need the oldest one.
+    /// All files hold copies that logs still need. The listed logs need the oldest file.
     AllNeeded(Vec<LogKey>),
 }
 
@@ -48,7 +48,7 @@ impl std::fmt::Display for JournalTrouble {
     }
 }
 
-/// What the journal has done since the start, and how it is.
+/// The journal's counters since start-up, and its current state.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct JournalStatus {
     pub syncs: u64,
@@ -57,14 +57,14 @@ pub struct JournalStatus {
     pub written_bytes: u64,
     pub reused_files: u64,
     pub replayed_entries: u64,
-    /// The files that a start would read.
+    /// The number of files that a restart would read.
     pub files: usize,
-    /// The logs with entries that are durable only in the journal.
+    /// The number of logs with entries that are durable only in the journal.
     pub logs: usize,
     pub trouble: Option<JournalTrouble>,
 }
 
-/// Becomes true when the round with a log's copies is synced.
+/// A flag that is set once the round with a log's copies is synced.
 pub(super) type Ticket = Arc<AtomicBool>;
 
 /// Copies that wait for their round.
@@ -75,15 +75,16 @@ struct Staged {
     ticket: Ticket,
 }
 
-/// What is never locked during a disk call.
+/// The shared state. Its lock is never held during a disk call.
 #[derive(Debug, Default)]
 pub(super) struct State {
     staged: Staged,
     pub pins: Pins,
     pub ages: Ages,
-    /// The listed files, the current one up to its last synced round; and the places of logs that are not open yet.
+    /// The listed files, with the current one up to its last synced round, and the locations of the copies of logs that
+    /// are not open yet.
     pub held: JournalFiles,
-    /// Appends that are still refused.
+    /// The number of further appends to reject before the journal is tried again.
     paused_for: u32,
     status: JournalStatus,
 }
@@ -96,11 +97,11 @@ pub(super) struct Current {
     len_bytes: u64,
 }
 
-/// What only the thread of a round uses.
+/// The state that only the thread that writes a round uses.
 #[derive(Debug, Default)]
 pub(super) struct Writing {
     pub current: Option<Current>,
-    /// The buffer of the round before.
+    /// The buffer of the previous round, kept for reuse.
     spare: Vec<u8>,
 }
 
@@ -113,7 +114,7 @@ pub struct Journal {
     space: Arc<SpaceAccount>,
     is_allowed: AtomicBool,
     files_begun: AtomicU64,
-    /// Taken before `state`.
+    /// This lock is taken before `state`.
     pub(super) writing: Mutex<Writing>,
     pub(super) state: Mutex<State>,
 }
@@ -153,13 +154,14 @@ impl Journal {
         })
     }
 
-    /// Replaces the journal's own account of free space by one that it shares with the logs.
+    /// Makes the journal use the account of free space that the logs share, instead of its own.
     #[must_use]
     pub fn with_space(self, space: Arc<SpaceAccount>) -> Self {
         Self { space, ..self }
     }
 
-    /// Lets it take copies. Call it once the data directory has a format that programs without a journal reject.
+    /// Allows the journal to accept copies. Call this once the data directory has a format that versions without a
+    /// journal reject.
     pub fn allow(&self) {
         self.is_allowed.store(self.options.bytes_max > 0, Ordering::SeqCst);
     }
@@ -168,12 +170,12 @@ impl Journal {
         self.is_allowed.store(false, Ordering::SeqCst);
     }
 
-    /// Whether it may hold copies, now or after a round that is under way.
+    /// Returns whether the journal may hold copies, now or after a round that is in progress.
     pub(super) fn may_hold_copies(&self) -> bool {
         self.is_allowed.load(Ordering::SeqCst) || self.state.lock().held.salt.is_some()
     }
 
-    /// How often a round had to begin the next file.
+    /// Returns how many times a round had to begin the next file.
     pub(crate) fn files_begun(&self) -> u64 {
         self.files_begun.load(Ordering::Relaxed)
     }
@@ -292,7 +294,7 @@ impl Journal {
                 self.state.lock().pins.holding(oldest).collect(),
             ));
         };
-        // Or a busy journal might use an expired file again and again.
+        // Erase the file if it has expired. Otherwise a busy journal might reuse it forever.
         let expired = self.state.lock().ages.expired();
         self.erase(writing, expired & 1 << slot).map_err(trouble_of)?;
         let (disk, path) = (&*self.disk, file_path(&self.data_dir, slot));
@@ -303,14 +305,14 @@ impl Journal {
             return Err(JournalTrouble::NoRoom);
         }
         if last_salt.is_none() {
-            // Files without a list would be taken for the loss of the list.
+            // Write the list first, because files without a list would look as if the list had been lost.
             List::default().write(disk, &self.data_dir).map_err(trouble_of)?;
         }
         let folder = self.data_dir.join(FOLDER);
         disk.create_dir_all(&folder).map_err(failed)?;
         let file = if is_reused { disk.open(&path) } else { disk.create_new(&path) };
         let file = file.map_err(failed)?;
-        // Also for a file that is there: a process may have ended before its name was durable.
+        // Sync even if the file already existed: a process may have exited before its name was durable.
         disk.sync_dir(&folder).map_err(|source| trouble_of(sync_failed(&folder, source)))?;
         let len_bytes = file.len().map_err(failed)?;
         let salt = next_salt(last_salt.unwrap_or(0), self.options.seed);
@@ -325,7 +327,8 @@ impl Journal {
         (state.held.files, state.held.salt) = (files, Some(salt));
         state.status.reused_files += u64::from(is_reused);
         drop(state);
-        // The size may have been lowered. Until now the list named the file with its old length.
+        // The configured size may have been lowered. The file can only be trimmed now, because the previous list may
+        // have named it with its old length.
         let file_bytes = self.options.file_bytes();
         if len_bytes > file_bytes {
             let cut = open.file.set_len(file_bytes);
@@ -357,8 +360,8 @@ impl Journal {
         state.held.places.remove(&key);
     }
 
-    /// The copies of a log that is being opened, unless none lies after `last`; and whether it has staged any since
-    /// the node's start. Blocks.
+    /// Returns the copies of a log that is being opened, and whether the log has staged any since the node started.
+    /// Returns `None` if no copy lies after `last`. Blocks.
     pub(super) fn copies_after(
         &self,
         key: LogKey,
@@ -397,7 +400,7 @@ fn trouble_of(error: LogError) -> JournalTrouble {
     }
 }
 
-/// A salt that differs from the earlier ones also if each start has the same seed.
+/// Returns a salt that differs from the earlier ones, even if every start has the same seed.
 fn next_salt(last: u64, seed: u64) -> u64 {
     (last ^ seed).wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(29).wrapping_add(1)
 }

@@ -6,7 +6,7 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// How many ranges a block holds. An abort copies one block, and a pointer for each of the others.
+/// The number of ranges in a block. An abort copies one block, and a pointer for each of the others.
 const BLOCK_RANGES: usize = 256;
 
 /// One aborted transaction. Other producers' batches may lie in between.
@@ -19,9 +19,9 @@ pub(super) struct AbortedRange {
 
 #[derive(Clone)]
 struct Block {
-    /// The lowest first offset in it.
+    /// The lowest first offset of the block's ranges.
     first: Offset,
-    /// Never empty.
+    /// The ranges. There is at least one.
     ranges: Arc<Vec<AbortedRange>>,
 }
 
@@ -32,25 +32,25 @@ pub struct Aborted {
     len: usize,
 }
 
-/// The aborted transactions that touch some offsets; see [`Aborted::within`].
+/// The aborted transactions that overlap a range of offsets; see [`Aborted::within`].
 #[derive(Debug, Default)]
 pub struct AbortedWithin {
-    /// By producer and offset.
+    /// The ranges, sorted by producer id and first offset.
     ranges: Vec<AbortedRange>,
 }
 
 impl Aborted {
-    /// How many there are.
+    /// Returns the number of aborted transactions.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// True when there is none.
+    /// Returns whether there are no aborted transactions.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Those that may have records at these offsets.
+    /// Returns the aborted transactions that may have records at these offsets.
     pub fn within(&self, offsets: Range<Offset>) -> AbortedWithin {
         let mut ranges = Vec::new();
         for block in self.blocks_from(offsets.start).iter().filter(|b| b.first < offsets.end) {
@@ -62,7 +62,7 @@ impl Aborted {
         AbortedWithin { ranges }
     }
 
-    /// How many have their marker below `offset`.
+    /// Returns the number of aborted transactions whose marker lies below `offset`.
     pub fn count_before(&self, offset: Offset) -> usize {
         let later = self.blocks_from(offset).iter();
         let later = later.map(|b| b.ranges.len() - b.ranges.partition_point(|r| r.marker < offset));
@@ -86,7 +86,7 @@ impl Aborted {
         self.len += 1;
     }
 
-    /// Drops those whose marker lies below `offset`. Returns whether there were any.
+    /// Drops the transactions whose marker lies below `offset`. Returns whether there were any.
     pub(super) fn drop_before(&mut self, offset: Offset) -> bool {
         if self.iter().next().is_none_or(|oldest| oldest.marker >= offset) {
             return false;

@@ -21,23 +21,23 @@ const KEPT_BYTES: usize = 24;
 /// The highest limit of producers that a decoded table may have.
 const LIMIT_MAX: u32 = 1 << 20;
 
-/// Why bytes are not a table of producers.
+/// An error in decoding a producer table.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProducersError {
     /// The bytes are damaged.
     #[error("table of producers is damaged: {reason}")]
     Damaged {
-        /// What is wrong with them.
+        /// A description of the damage.
         reason: &'static str,
     },
-    /// A newer program wrote them.
+    /// The bytes were written by a newer version of duramen.
     #[error(
         "table of producers has format version {found}, this program reads up to {supported}; use a newer duramen"
     )]
     UnknownVersion {
         /// The version found.
         found: u32,
-        /// The highest one known.
+        /// The highest version that this program reads.
         supported: u32,
     },
 }
@@ -53,7 +53,7 @@ impl From<TryGetError> for ProducersError {
 }
 
 impl ProducerTable {
-    /// The oldest format that can hold it. Older programs read format 1.
+    /// Returns the oldest format that can hold the table. Older programs read only format 1.
     pub(super) fn version(&self) -> u32 {
         if self.has_transactions() { VERSION } else { 1 }
     }
@@ -152,8 +152,9 @@ fn producer(bytes: &mut &[u8], applied: Offset) -> Result<(Producer, Offset), Pr
     Ok((Producer { epoch, kept }, Offset(next.0 - 1)))
 }
 
-/// What a follower needs to start from a snapshot, besides index and term: the offset of the next record, and
-/// the producers as of that offset or later. (Applying an entry again does not change a table.) Checksummed.
+/// Encodes the state that a follower needs to start from a snapshot, besides index and term: the offset of the next
+/// record, and the producers as of that offset or later. A later table is fine, because applying an entry again does
+/// not change it. The result has a checksum.
 pub fn snapshot_state(offset: Offset, table: &ProducerTable) -> Bytes {
     let mut content = BytesMut::new();
     content.put_u64(offset.0);
@@ -164,7 +165,7 @@ pub fn snapshot_state(offset: Offset, table: &ProducerTable) -> Bytes {
 /// Decodes the result of [`snapshot_state`], as received from a peer.
 ///
 /// # Errors
-/// [`ProducersError`]: the bytes are something else.
+/// [`ProducersError`] if the bytes are not a valid snapshot state.
 pub fn read_snapshot_state(bytes: Bytes) -> Result<(Offset, ProducerTable), ProducersError> {
     let (version, content) =
         stable::decode(SNAPSHOT_MAGIC, VERSION, &bytes).map_err(|damage| match damage {

@@ -1,10 +1,10 @@
 //! The producer table on disk, beside the log, with the index of the last entry applied
 //! to it. A start applies only the entries after that.
 //!
-//! To reset a log to a snapshot, first save the snapshot's table with [`save_ahead`], under a name of
-//! its own. [`super::super::Log::reset`] renames it when the reset is durable; after a crash, recovery
-//! does. A table is ignored when the entries after it are missing, or the log ends before it; one with
-//! transactions is damage then.
+//! To reset a log to a snapshot, first save the snapshot's table under a separate name with [`save_ahead`].
+//! [`super::super::Log::reset`] renames it once the reset is durable; after a crash, recovery does. A saved table is
+//! ignored if the entries after it are missing, or if the log ends before it. If such a table has transactions, it
+//! counts as damage instead.
 
 use super::codec::{ProducersError, VERSION};
 use super::table::ProducerTable;
@@ -17,7 +17,7 @@ use std::path::Path;
 
 const MAGIC: [u8; 4] = *b"DPRD";
 const NAME: &str = "producers";
-/// The table of a snapshot to which the log is not reset yet.
+/// The name of the file that holds a snapshot's table until the log is reset to that snapshot.
 pub(in crate::log) const AHEAD: &str = "producers.ahead";
 
 /// Replaces the table from which the next start continues. All entries up to `upto`
@@ -48,8 +48,8 @@ pub fn save_ahead(
     write(disk, &directory.join(AHEAD), upto, table)
 }
 
-/// Loads the saved table, and the index of the last entry applied to it. The caller applies the entries after
-/// that. Without a saved table that fits the log: an empty one, as of the log's start. Blocks; changes nothing.
+/// Loads the saved table, and the index of the last entry applied to it. The caller applies the entries after that. If
+/// no saved table fits the log, returns an empty table as of the log's start. Blocks; changes nothing.
 ///
 /// # Arguments
 /// - `first`, `last`: the log's first and last entry, as in [`super::super::Recovered`].
@@ -66,8 +66,8 @@ pub fn load(
     Ok(or_empty(saved.filter(|(upto, _)| fits(*upto, first, last)), first))
 }
 
-/// As [`load`], for a replica that will serve. A table with transactions that does not fit the log is an error:
-/// readers could get aborted records with an empty one.
+/// Like [`load`], but for a replica that will serve reads. A table with transactions that does not fit the log is an
+/// error, because readers could get aborted records with an empty table.
 pub(crate) fn load_matching(
     disk: &dyn Disk,
     directory: &Path,

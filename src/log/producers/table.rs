@@ -1,38 +1,38 @@
-//! The producer table: decides about new batches, and remembers those that were stored.
+//! The producer table, which checks the sequences of new batches and remembers the batches that were stored.
 
 use super::transactions::Transactions;
 use crate::log::batch::{BatchFacts, sequence_after};
 use duramen_model::{Offset, Timestamp};
 use std::collections::{BTreeMap, VecDeque};
 
-/// How many producers are remembered by default.
+/// The default maximum number of producers in a table.
 pub const PRODUCERS_MAX: u32 = 1000;
 
-/// Batches remembered of each producer: a client has at most this many in flight.
+/// The number of batches remembered for each producer. A client has at most this many in flight.
 pub const BATCHES_KEPT: usize = 5;
 
-/// What happens to a batch.
+/// The result of checking a batch against the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// It is the producer's next one.
+    /// The batch is the producer's next one.
     New,
-    /// It is stored already: answer as if it were stored now.
+    /// The batch is already stored. Respond as if it had been stored now.
     Duplicate {
         /// The offset of its first record.
         base_offset: Offset,
     },
-    /// It is not the producer's next one: a batch before it is missing, or it is too old to be remembered. Rejected.
+    /// The batch is rejected because an earlier batch is missing, or because it is too old to be remembered.
     OutOfOrder {
         /// The sequence that its first record must have.
         expected: i32,
     },
-    /// The producer has a later epoch by now. Rejected for good.
+    /// The batch is permanently rejected because the producer has a later epoch.
     Fenced {
         /// The later epoch.
         epoch: i16,
     },
-    /// It is not a first batch, and its producer is unknown or forgotten. Whether it is
-    /// already stored cannot be decided. Rejected.
+    /// The batch is rejected because it is not a first batch, and its producer is unknown or was evicted. The table
+    /// cannot tell whether it is already stored.
     Unknown {
         /// The producer's id.
         producer_id: i64,
@@ -48,7 +48,7 @@ pub(super) struct RecentBatch {
     pub max_timestamp: Timestamp,
 }
 
-/// What is remembered of a producer; at least one batch.
+/// The state of one producer, which has at least one batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Producer {
     pub epoch: i16,
@@ -62,8 +62,8 @@ impl Producer {
     }
 }
 
-/// What a partition remembers of its producers. Bounded: evicts the producer whose last
-/// batch is the oldest in the log. Producers that use transactions have a limit of their own.
+/// The state of a partition's producers. The table is bounded: it evicts the producer whose last batch is the oldest in
+/// the log. Producers that use transactions have a separate limit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProducerTable {
     pub(super) producers_max: u32,
@@ -85,7 +85,7 @@ impl ProducerTable {
     /// An empty table for this many producers. All replicas of a partition must have the same limit.
     ///
     /// # Panics
-    /// When it is 0.
+    /// If `producers_max` is 0.
     pub fn new(producers_max: u32) -> Self {
         assert!(producers_max > 0, "a table for nobody");
         Self {
@@ -97,12 +97,12 @@ impl ProducerTable {
         }
     }
 
-    /// How many producers are remembered.
+    /// Returns the number of producers in the table.
     pub fn len(&self) -> usize {
         self.producers.len()
     }
 
-    /// True when none is remembered.
+    /// Returns whether the table has no producers.
     pub fn is_empty(&self) -> bool {
         self.producers.is_empty()
     }

@@ -95,7 +95,7 @@ fn the_producer_unused_for_longest_is_forgotten_and_refused() {
     assert_eq!(partition.send(facts(1, 0, 2, 1)), Verdict::New, "used later than 2");
 }
 
-/// What a client does next.
+/// An action of a client.
 #[derive(Debug, Clone)]
 enum Step {
     /// The next batch of a producer, with this many records.

@@ -8,20 +8,21 @@ use duramen_model::{Offset, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// For how long a producer's last marker is remembered beyond the table's limit. Once it is forgotten, a batch or a
-/// marker of that transaction would no longer be recognised as late.
+/// The time for which a producer's last marker is kept when the table is over its limit. Once the marker is forgotten,
+/// a late batch or marker of that transaction is no longer recognised.
 pub(super) const MARKER_KEPT_MS: i64 = 3_600_000;
-/// The most producers that are remembered for their last marker. With it the table fits into a snapshot.
+/// The maximum number of producers that are kept for their last marker. This limit ensures that the table fits into a
+/// snapshot.
 pub(super) const MARKERS_MAX: usize = 50_000;
 /// `since` of a transaction that was opened after the last [`ProducerTable::date_open`].
 const UNDATED: Timestamp = Timestamp(i64::MIN);
 
-/// What is remembered of a producer that has used transactions.
+/// The state of a producer that has used transactions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Transactor {
-    /// The highest of its transactional batches and markers.
+    /// The highest epoch of the producer's transactional batches and markers.
     pub epoch: i16,
-    /// 0 if it has no marker yet.
+    /// The number of the producer's last marker, or 0 if it has none yet.
     pub last_marker: u32,
     pub marked_at: Timestamp,
 }
@@ -29,14 +30,14 @@ pub(super) struct Transactor {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Transactions {
     pub producers: BTreeMap<i64, Transactor>,
-    /// Those without an open transaction, by the time of their last marker.
+    /// The producers without an open transaction, ordered by the time of their last marker.
     pub idle: BTreeSet<(Timestamp, i64)>,
-    /// By ascending producer id. Shared with what readers see.
+    /// The open transactions, by ascending producer id. They are shared with readers' views.
     pub open: Arc<Vec<OpenTransaction>>,
     pub aborted: Aborted,
 }
 
-/// Where a producer stands with its transactions in a partition.
+/// A producer's transaction state in one partition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct TransactionState {
     /// Batches of earlier epochs are fenced. `None` if it has used no transactions here.
@@ -63,14 +64,14 @@ impl TransactionState {
     }
 }
 
-/// What readers need to know of a partition's transactions, as of one offset. Immutable.
+/// An immutable snapshot of a partition's transactions for readers, as of one offset.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TransactionView {
     /// All batches below this offset are accounted for.
     pub applied: Offset,
     /// The first offset of the oldest open transaction.
     pub first_open: Option<Offset>,
-    /// By ascending producer id.
+    /// The open transactions, by ascending producer id.
     pub open: Arc<Vec<OpenTransaction>>,
     pub aborted: Aborted,
 }
@@ -80,7 +81,7 @@ impl Transactions {
         self.open.binary_search_by_key(&id, |open| open.producer_id)
     }
 
-    /// Notes the epoch of a batch or marker. The producer is not idle afterwards.
+    /// Records the epoch of a batch or marker, and removes the producer from the idle set.
     fn touch(&mut self, facts: &BatchFacts) -> &mut Transactor {
         let new = Transactor { epoch: facts.epoch, last_marker: 0, marked_at: Timestamp(0) };
         let known = self.producers.entry(facts.producer_id).or_insert(new);
@@ -139,14 +140,15 @@ impl ProducerTable {
         true
     }
 
-    /// Takes a producer out of the limit for those without transactions.
+    /// Exempts a producer from the limit for producers without transactions.
     pub(super) fn exempt(&mut self, id: i64) {
         if let Some(newest) = self.producers.get(&id).and_then(|producer| producer.kept.back()) {
             self.by_position.remove(&newest.base_offset);
         }
     }
 
-    /// Beyond the limit, forgets producers whose last marker is an hour old. Returns whether there were any.
+    /// While the table is over its limit, forgets producers whose last marker is an hour old, or of any age beyond
+    /// `MARKERS_MAX`. Returns whether it forgot any.
     pub(crate) fn forget_idle(&mut self, now: Timestamp) -> bool {
         let Transactions { producers, idle, .. } = &mut self.transactions;
         let before = idle.len();
@@ -161,7 +163,7 @@ impl ProducerTable {
         idle.len() < before
     }
 
-    /// Whether [`ProducerTable::forget_idle`] will find something, given time.
+    /// Returns whether [`ProducerTable::forget_idle`] will eventually find a producer to forget.
     pub(crate) fn is_over_limit(&self) -> bool {
         self.transactions.idle.len() > self.producers_max as usize
     }
@@ -171,7 +173,7 @@ impl ProducerTable {
         self.transactions.aborted.drop_before(log_start)
     }
 
-    /// Notes `now` as the beginning of the transactions that were opened since the last call.
+    /// Records `now` as the start time of the transactions that were opened since the last call.
     pub(crate) fn date_open(&mut self, now: Timestamp) {
         let open = &mut self.transactions.open;
         if open.iter().any(|one| one.since == UNDATED) {
@@ -187,12 +189,12 @@ impl ProducerTable {
         TransactionState { epoch: Some(known.epoch), last_marker: known.last_marker, open_epoch }
     }
 
-    /// How many transactions are open, and how many aborted ones are remembered.
+    /// Returns the number of open transactions and of remembered aborted ones.
     pub(crate) fn transaction_counts(&self) -> (usize, usize) {
         (self.transactions.open.len(), self.transactions.aborted.len())
     }
 
-    /// What readers need. Copies no list.
+    /// Returns a snapshot of the transactions for readers, without copying any list.
     pub(crate) fn transaction_view(&self) -> TransactionView {
         let Transactions { open, aborted, .. } = &self.transactions;
         TransactionView {

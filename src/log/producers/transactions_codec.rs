@@ -1,4 +1,4 @@
-//! What format 2 of the producer table adds after the bytes of format 1.
+//! The encoding of transactions, which format 2 of the producer table appends to the bytes of format 1.
 //!
 //! Big-endian: producers u32 (at least 1) | per producer, by ascending id: id i64, epoch i16, number of the last
 //! marker u32, its time i64, open u8 (0 or 1), and if open: epoch i16, first offset u64, since i64 | aborted u32 |
@@ -37,7 +37,7 @@ impl Transactions {
         }
     }
 
-    /// `applied`: all offsets lie below it.
+    /// Decodes the transactions. All offsets must lie below `applied`.
     pub(super) fn decode(bytes: &mut &[u8], applied: Offset) -> Result<Self, ProducersError> {
         let (mut all, mut before) = (Self::default(), -1);
         for _ in 0..bytes.try_get_u32()? {

@@ -29,7 +29,7 @@ impl ColdCheck {
         self.store.view().list().files.contains(&self.file)
     }
 
-    /// Changes nothing if it fails.
+    /// Checks the next blocks of the file. A failure leaves the check's position unchanged.
     pub fn step(&mut self) -> Result<Step, LogError> {
         let reader = match &mut self.reader {
             Some(reader) => reader,

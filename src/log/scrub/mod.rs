@@ -1,7 +1,8 @@
 //! Checks the files of a running log for damage, in steps, from the device and not from the page cache.
 //!
-//! [`Files`] lists what a replica holds, and opens a [`FileCheck`] for one file. The caller sets the pace. A file that
-//! the log has removed or cut meanwhile is never reported. Readers pass their errors to [`Suspects`], as hints.
+//! [`Files`] lists a replica's files, and opens a [`FileCheck`] for one of them. The caller sets the pace. A file that
+//! the log has removed or truncated during the check is never reported. Readers pass their errors to [`Suspects`], as
+//! hints.
 
 mod cold;
 mod segment;
@@ -21,7 +22,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-/// About how much one step reads.
+/// The approximate number of bytes that one step reads.
 const STEP_BYTES: usize = 1 << 20;
 
 /// The files of one replica.
@@ -40,7 +41,7 @@ pub struct Listed {
     pub name: String,
     /// The offsets that it covers.
     pub offsets: Range<Offset>,
-    /// How much a check reads of it.
+    /// The number of bytes that a check reads.
     pub bytes: u64,
 }
 
@@ -57,24 +58,24 @@ enum Kind {
 /// The result of one step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// So many more bytes are intact.
+    /// This many more bytes are intact.
     Read(u64),
-    /// The check has ended.
+    /// The check is complete.
     Ended(Verdict),
 }
 
-/// What a check has found.
+/// The result of checking a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
     /// All records match their checksums.
     Intact,
-    /// The same, but an index was wrong. The log's next checkpoint writes it again.
+    /// All records match their checksums, but an index was wrong. The log's next checkpoint rewrites it.
     IndexDamaged,
     /// The records before `offset` are intact, and the next one is not.
     Damaged {
         /// The first offset that cannot be read.
         offset: Offset,
-        /// What is wrong there.
+        /// A description of the damage.
         reason: String,
     },
     /// The log has removed or replaced the file meanwhile.
@@ -89,7 +90,7 @@ impl Files {
         &self.log.directory
     }
 
-    /// The cold files, then the stores that are not empty, each by offset. From memory.
+    /// Lists the cold files, then the non-empty stores, each in order of offsets. Does no I/O.
     pub fn list(&self) -> Vec<Listed> {
         let mut all = Vec::new();
         if let Some(view) = self.cold.as_ref().map(|store| store.view()) {
@@ -110,7 +111,7 @@ impl Files {
         all
     }
 
-    /// Prepares the check of a file; `None` if the replica does not have it. From memory.
+    /// Prepares the check of a file. Returns `None` if the replica does not have the file. Does no I/O.
     pub fn check(&self, name: &str) -> Option<FileCheck> {
         let kind = match Part::parse(name) {
             Some((_, base)) => Kind::Segment(SegmentCheck::new(&self.log, base)?),
@@ -128,7 +129,7 @@ impl Files {
 impl FileCheck {
     /// Checks the next part of the file. Blocks.
     pub fn step(&mut self) -> Step {
-        // A device may fail once, and then read the same sector.
+        // Retry once, because a device may fail a read and then succeed on the same sector.
         let error = match self.read().or_else(|_| self.read()) {
             Ok(step) => return step,
             Err(error) => error,
@@ -144,7 +145,8 @@ impl FileCheck {
         })
     }
 
-    /// Whether the log still has the file. A reset removes files before this shows it: ask again after one.
+    /// Returns whether the log still has the file. A reset removes files before this method reflects it, so call it
+    /// again after a reset.
     pub fn is_current(&self) -> bool {
         match &self.0 {
             Kind::Segment(check) => check.is_current(),
@@ -166,9 +168,9 @@ impl FileCheck {
     }
 }
 
-/// The file and what is wrong with it, if the error shows damage.
+/// Returns the file's name and a description of the damage, if the error indicates damage.
 fn damage_in(error: &LogError) -> Option<(&str, String)> {
-    // File systems with checksums of their own report a mismatch by one of these.
+    // File systems with their own checksums report a mismatch with one of these errors.
     const OF_MEDIUM: &[Errno] = &[
         Errno::IO,
         Errno::BADMSG,

@@ -13,17 +13,18 @@ use duramen_model::Offset;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// A time index is far smaller. One that is longer is damaged.
+/// The maximum size of a time index file. A valid file is far smaller, so a longer one is damaged.
 const TIMES_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Debug)]
 pub(super) struct SegmentCheck {
     log: Arc<LogView>,
     segment: Arc<Segment>,
-    /// What was written when the check began.
+    /// The segment's extent when the check began.
     extent: Extent,
     store: Option<Uncached>,
-    /// The frames that are intact, where they end, and the offset after their records.
+    /// The number of frames found intact. The next two fields are their end position and the offset after their
+    /// records.
     frames: u64,
     position_bytes: u64,
     pub next: Offset,
@@ -52,7 +53,7 @@ impl SegmentCheck {
         self.log.segments.load().iter().any(|listed| Arc::ptr_eq(listed, &self.segment))
     }
 
-    /// Changes nothing if it fails.
+    /// Checks the next frames of the segment. A failure leaves the check's position unchanged.
     pub fn step(&mut self) -> Result<Step, LogError> {
         if self.position_bytes == self.extent.bytes {
             return Ok(Step::Ended(self.finish()));
@@ -67,7 +68,7 @@ impl SegmentCheck {
                 // The next step begins with this frame.
                 Err(_) => break,
             };
-            // A segment's records are counted by 32 bits: see `Log::append`.
+            // Offsets relative to a segment's base fit into 32 bits: see `Log::append`.
             let relative = (header.base.0 - self.segment.base.0) as u32;
             index.extend(IndexEntry { relative, position_bytes: self.position_bytes }.encode());
             at += header.frame_bytes as usize;
@@ -85,7 +86,7 @@ impl SegmentCheck {
         if is_next { Ok(header) } else { Err(FrameFault::Sum) }
     }
 
-    /// The bytes of one step, and at least those of the next frame.
+    /// Reads the bytes for one step, which include at least the whole next frame.
     fn read_frames(&mut self) -> Result<Buffer, LogError> {
         let (segment, start) = (&self.segment, self.position_bytes);
         let store = match &mut self.store {
@@ -121,7 +122,7 @@ impl SegmentCheck {
         }
     }
 
-    /// Whether the segment has a file of times that fails its checksum.
+    /// Returns whether the segment's time index file fails its checksum.
     fn has_invalid_times(&self) -> bool {
         let path = Part::Time.path(&self.log.directory, self.segment.base);
         let Ok(file) = Uncached::open(&*self.log.disk, &path) else { return false };
@@ -132,7 +133,7 @@ impl SegmentCheck {
         }
     }
 
-    /// Has the log write the indexes again that were found wrong.
+    /// Marks the indexes that were found wrong, so that the log rewrites them.
     fn finish(&mut self) -> Verdict {
         let LogView { disk, directory, .. } = &*self.log;
         self.has_new_times =

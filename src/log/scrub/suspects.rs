@@ -1,4 +1,5 @@
-//! The files in which readers have met damage. An error is only a hint: a read that meets a truncation fails too.
+//! Collects the files in which readers have found damage. An error is only a hint, because a read that races with a
+//! truncation fails too.
 
 use super::damage_in;
 use crate::log::LogError;
@@ -8,10 +9,11 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::task::{Poll, Waker};
 
-/// Files that wait for their check. A reader that is left out reports its file again when it retries.
+/// The maximum number of files that wait for a check. If a report is dropped, the reader reports the file again when it
+/// retries.
 const SUSPECTS_MAX: usize = 256;
 
-/// One for each node.
+/// The files that are suspected to be damaged. Each node has one such set.
 #[derive(Debug, Default)]
 pub struct Suspects(Mutex<Waiting>);
 
@@ -21,12 +23,12 @@ struct Waiting {
     taker: Option<Waker>,
 }
 
-/// Where the readers of one replica report. It does nothing until it is connected.
+/// The sink to which the readers of one replica report damage. It does nothing until it is connected.
 #[derive(Debug, Default)]
 pub struct DamageSink(OnceLock<Arc<Suspects>>);
 
 impl Suspects {
-    /// Waits until there are files, and takes them all. For one caller at a time.
+    /// Waits until there are suspect files, and takes them all. Only one caller may wait at a time.
     pub async fn take(&self) -> BTreeSet<PathBuf> {
         std::future::poll_fn(|context| {
             let mut waiting = self.0.lock();
@@ -41,26 +43,26 @@ impl Suspects {
 }
 
 impl DamageSink {
-    /// Sends reports there from now on.
+    /// Sends all further reports to `suspects`.
     pub fn connect(&self, suspects: &Arc<Suspects>) {
         self.0.get_or_init(|| Arc::clone(suspects));
     }
 
-    /// Connects another sink to the same place.
+    /// Connects `other` to the same set of suspects as this sink.
     pub fn share(&self, other: &Self) {
         if let Some(suspects) = self.0.get() {
             other.connect(suspects);
         }
     }
 
-    /// Asks for a check of the file that the error names, if the error shows damage.
+    /// Requests a check of the file that the error names, if the error indicates damage.
     pub fn note(&self, error: &LogError) {
         if let Some((file, _)) = damage_in(error) {
             self.suspect(file.into());
         }
     }
 
-    /// Asks for a check of a file.
+    /// Requests a check of a file.
     pub fn suspect(&self, file: PathBuf) {
         let Some(suspects) = self.0.get() else { return };
         let mut waiting = suspects.0.lock();

@@ -1,4 +1,4 @@
-//! A file that is only read, and only from the device.
+//! A read-only file whose reads bypass the page cache.
 
 use crate::log::LogError;
 use crate::log::disk::{Disk, DiskFile, Map};
@@ -10,7 +10,7 @@ use std::sync::Arc;
 pub(super) struct Uncached(Arc<dyn DiskFile>);
 
 impl Uncached {
-    /// Opens the file anew, because such reads change the handle.
+    /// Opens a separate handle, because direct reads change the handle's flags.
     pub fn open(disk: &dyn Disk, path: &Path) -> Result<Self, LogError> {
         disk.open(path).map(Self).map_err(|source| {
             let file = path.display().to_string();

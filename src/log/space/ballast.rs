@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 pub(super) const NAME: &str = "BALLAST";
-/// How much of the file is given up at a time.
+/// The number of bytes that the file gives up at a time.
 pub(super) const STEP_BYTES: u64 = 512 << 10;
 
 #[derive(Debug)]
@@ -29,7 +29,7 @@ pub(super) struct Ballast {
 }
 
 impl Ballast {
-    /// A file that is missing or cannot be read counts as empty. Blocks.
+    /// Reads the size of the ballast file. A file that is missing or cannot be read counts as empty. Blocks.
     pub fn open(disk: Arc<dyn Disk>, directory: &Path, wanted_bytes: u64) -> Self {
         let path = directory.join(NAME);
         let bytes = match disk.exists(&path) {
@@ -74,7 +74,7 @@ impl Ballast {
         true
     }
 
-    /// Gives the file its wanted size; at 0, removes it. Does nothing if the disk is full. Blocks.
+    /// Resizes the file to its wanted size, or removes it if that is 0. Does nothing if the disk is full. Blocks.
     pub fn restore(&self) -> Result<(), LogError> {
         let _resizing = self.resizing.lock();
         match self.resize() {

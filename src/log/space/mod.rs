@@ -19,19 +19,19 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// How much may be claimed before the file system is asked again.
+/// The number of bytes that may be claimed before the free space is measured again.
 const REFRESH_BYTES: u64 = 8 << 20;
-/// The least free space beyond the reserve at which appends resume.
+/// The minimum free space beyond the reserve at which appends resume.
 pub(crate) const RESUME_BYTES: u64 = 4 << 20;
-/// The most that optional writes leave free beyond the reserve.
+/// The maximum margin that optional writes leave free beyond the reserve.
 const OPTIONAL_MARGIN_BYTES: u64 = 16 << 20;
-/// The most of the reserve that [`Priority::Upkeep`] leaves free.
+/// The maximum part of the reserve that [`Priority::Upkeep`] leaves free.
 const UPKEEP_FLOOR_BYTES: u64 = 8 << 20;
-/// The most of the reserve and the ballast that only [`Priority::Freeing`] may use. It holds the catalogue's snapshot
-/// and a new `replicas.json` of a node with the largest number of partitions.
+/// The maximum part of the reserve and the ballast that only [`Priority::Freeing`] may use. It is enough for the
+/// catalogue's snapshot and a new `replicas.json` of a node with the largest number of partitions.
 const FREEING_BYTES: u64 = 4 << 20;
 
-/// How much of the remaining space a write may use.
+/// The priority of a write, which determines how much of the remaining space it may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Priority {
     /// Writes that only save time later, such as zeros ahead and the journal. They stop well before the reserve.
@@ -44,7 +44,7 @@ pub enum Priority {
     Upkeep,
     /// Writes without which a group cannot commit. Retention removes only what is committed.
     Commit,
-    /// Writes that free space, or order that. They may use everything.
+    /// Writes that free space, or that cause it to be freed. They may use all remaining space.
     Freeing,
 }
 
@@ -61,11 +61,11 @@ pub struct SpaceAccount {
 
 #[derive(Debug, Default)]
 struct Ledger {
-    /// The sum of all claims so far, and of those whose writes have ended.
+    /// The sum of all claims so far. `settled_bytes` is the sum of those whose writes have completed.
     claimed_bytes: u64,
     settled_bytes: u64,
     measurement: Option<Measurement>,
-    /// The next claim must ask the file system.
+    /// Whether the next claim must measure the free space again.
     is_stale: bool,
     /// Records were refused, and too little has been freed since for appends to resume.
     is_refusing: bool,
@@ -74,7 +74,7 @@ struct Ledger {
 #[derive(Debug, Clone, Copy)]
 struct Measurement {
     free_bytes: u64,
-    /// [`Ledger::settled_bytes`] before the file system was asked. Its figure may lack all later writes.
+    /// The value of [`Ledger::settled_bytes`] before the measurement. `free_bytes` may not reflect any later write.
     settled_bytes: u64,
 }
 
@@ -94,7 +94,8 @@ pub(crate) struct SpaceWait {
 }
 
 impl SpaceWait {
-    /// Returns `None` if the account does not show the shortage, so that it cannot show its end either.
+    /// Returns `None` if the account does not show a shortage, because it then cannot detect the end of the shortage
+    /// either.
     pub fn new(account: &Arc<SpaceAccount>, free_bytes: u64) -> Option<Self> {
         let wait = Self { account: Arc::clone(account), free_bytes };
         (!wait.is_over()).then_some(wait)
@@ -140,7 +141,7 @@ impl SpaceAccount {
         Self { ballast: Some(ballast), ..self }
     }
 
-    /// Whether records find no room, as of the last measurement. Does not block.
+    /// Returns whether there is no room for records, as of the last measurement. Does not block.
     pub fn is_full(&self) -> bool {
         let ledger = self.ledger.lock();
         let is_below = |last: Measurement| last.free_bytes < self.reserve_bytes;
@@ -153,7 +154,7 @@ impl SpaceAccount {
         self.ledger.lock().free_bytes().is_some_and(|free| free < floor_bytes)
     }
 
-    /// Sets space aside for a write. Blocks if it has to ask the file system.
+    /// Sets space aside for a write. Blocks if the free space has to be measured.
     ///
     /// # Errors
     /// [`LogError::DiskFull`]; [`LogError::ReadFailed`] if the file system does not respond.
@@ -175,7 +176,8 @@ impl SpaceAccount {
         claim
     }
 
-    /// As [`SpaceAccount::claim`], for a large write that must leave `floor_bytes` free. Always asks the file system.
+    /// Like [`SpaceAccount::claim`], but for a large write that must leave `floor_bytes` free. Always measures the free
+    /// space.
     ///
     /// # Errors
     /// As [`SpaceAccount::claim`].
@@ -188,8 +190,8 @@ impl SpaceAccount {
         self.take(bytes, floor_bytes, 0)
     }
 
-    /// Whether a small file of this priority may be written. If the file system does not respond, the write reports
-    /// why. Blocks.
+    /// Returns whether a small file of this priority may be written. Also returns true if the measurement fails, so
+    /// that the write reports the error. Blocks.
     pub fn has_room(self: &Arc<Self>, priority: Priority) -> bool {
         !self.claim(BLOCK_BYTES, priority).is_err_and(|error| error.is_disk_full())
     }
@@ -198,7 +200,7 @@ impl SpaceAccount {
     /// `priority` allows. So a failed attempt must leave nothing that the next one cannot replace. Blocks.
     ///
     /// # Errors
-    /// That of the last attempt.
+    /// Returns the error of the last attempt.
     pub fn using_ballast<T, E: Error + 'static>(
         &self,
         priority: Priority,
@@ -236,7 +238,7 @@ impl SpaceAccount {
         if claim.is_ok() || missing_bytes == 0 { ballast.restore() } else { Ok(()) }
     }
 
-    /// Makes the next claim ask the file system, because files were removed or a write found no room.
+    /// Makes the next claim measure the free space, because files were removed or a write found no room.
     pub fn forget(&self) {
         self.ledger.lock().is_stale = true;
     }
@@ -307,7 +309,7 @@ fn is_out_of_space(error: &(dyn Error + 'static)) -> bool {
 }
 
 impl Log {
-    /// Replaces the log's own account by one that it shares with other writers.
+    /// Replaces the log's own account with one that it shares with other writers.
     pub(crate) fn share_space(&mut self, account: Arc<SpaceAccount>) {
         self.space = account;
     }
@@ -325,7 +327,7 @@ impl Log {
         self.with_priority(priority, |log| log.append(entries))
     }
 
-    /// Runs a change that does nothing if the disk is full, with the space that `priority` may use.
+    /// Runs `change` with the space that `priority` may use. `change` must have no effect if it fails on a full disk.
     pub(super) fn with_priority<T>(
         &mut self,
         priority: Priority,

@@ -1,4 +1,4 @@
-//! What the log promises on a disk that works.
+//! Tests of the log's guarantees on a working disk.
 
 use super::harness::*;
 use crate::log::batch::BatchBuilder;

@@ -7,7 +7,7 @@ use crate::log::{EntryPayload, Log, LogError, LogOptions, ResetTo};
 use duramen_model::{Chance, Offset, RaftIndex, Term};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Compares all answers by index with the plain list of entries.
+/// Compares the results of all reads by index with the model's list of entries.
 pub fn check_by_index(log: &Log, model: &Model) -> Result<(), String> {
     let view = log.view();
     let (first, last) = (log.first_index().0, model.last());
@@ -157,8 +157,8 @@ fn a_wrong_index_is_not_believed() {
     }
 }
 
-/// Goal: while the writer appends, truncates and resets, reads by index show a consistent state and never
-/// report damage. Method: each entry has three records, so that the index determines every valid answer.
+/// While the writer appends, truncates and resets, reads by index must show a consistent state and never report damage.
+/// Each entry has three records, so the index determines every valid result.
 #[test]
 fn readers_by_index_are_never_shown_a_mixture() {
     const ROUNDS: u64 = 3000;

@@ -8,17 +8,17 @@ use crate::log::disk::sim::{CrashMode, DiskCall, Fault};
 use crate::log::{Log, LogError, LogOptions};
 use duramen_model::{Chance, Offset, RaftIndex};
 
-/// How a workload ends: normally, or as the machine stops.
+/// The result of a workload, which is an error if the machine stopped.
 pub type Ended = Result<(), LogError>;
 
-/// A writer that may be made to lie, for the negative control.
+/// The moment at which the writer acknowledges. Acknowledging before the sync is the negative control.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum AckPolicy {
     AcknowledgesAfterSync,
     AcknowledgesAfterWrite,
 }
 
-/// Appends, internal entries, rolls, checkpoints, truncations at both ends, idle work, by seed.
+/// Runs a seeded mix of appends, internal entries, rolls, checkpoints, truncations at both ends and idle work.
 pub fn workload(log: &mut Log, model: &mut Model, seed: u64, ack_policy: AckPolicy) -> Ended {
     let mut dice = Chance::new(seed);
     model.term += 1;
@@ -76,7 +76,7 @@ pub fn workload(log: &mut Log, model: &mut Model, seed: u64, ack_policy: AckPoli
     Ok(())
 }
 
-/// Runs a workload that ends after `stop` mutations; then crashes, recovers, checks, goes on.
+/// Runs a workload that stops after `stop` mutations, then crashes, recovers, checks the log and continues writing.
 fn one_crash(
     options: &LogOptions,
     seed: u64,

@@ -1,4 +1,4 @@
-//! Files that are cut, flipped, zeroed, swapped, mixed up.
+//! Tests with files that are truncated, bit-flipped, zeroed, swapped or mixed up.
 
 use super::harness::*;
 use crate::log::LogOptions;
@@ -36,7 +36,7 @@ fn write(options: &LogOptions, entries: u64) -> (SimDisk, Model) {
     (disk, model)
 }
 
-/// The same, closed in order: the checkpoint covers everything.
+/// Returns the files after a clean close, so that the checkpoint covers everything.
 fn closed(files: &Files, options: &LogOptions) -> Files {
     let disk = disk_of(files);
     let (log, _) = open(&disk, options).unwrap();
@@ -48,7 +48,7 @@ fn store(base: u64) -> String {
     Part::Store.name(Offset(base))
 }
 
-/// Where each frame of a store begins, by its lengths, and where the last ends.
+/// Returns the start of each frame in a store, and the end of the last one.
 fn frame_places(store: &[u8]) -> Vec<usize> {
     let mut places = vec![0];
     loop {
@@ -61,7 +61,7 @@ fn frame_places(store: &[u8]) -> Vec<usize> {
     }
 }
 
-/// What follows the last byte that reached the disk.
+/// The content after the last byte that reached the disk.
 #[derive(Clone, Copy)]
 enum Behind {
     /// The file's end.

@@ -1,4 +1,4 @@
-//! Calls that fail, disks that fill up, reads that go wrong.
+//! Tests with failing calls, full disks and damaged reads.
 
 use super::harness::*;
 use crate::log::control::{InjectedBug, with_injected};
@@ -9,8 +9,8 @@ use crate::log::{Log, LogError, LogOptions, ReadMode, ReadOutcome};
 use duramen_model::{Disposition, Offset, RaftIndex};
 use std::time::Duration;
 
-/// Appends, rolls, checkpoints, truncates at both ends, works ahead. Ends at the first error
-/// that is not a full disk; after a full disk it goes on, since nothing may have changed.
+/// Appends, rolls, checkpoints, truncates at both ends and zeroes ahead. Stops at the first error other than a full
+/// disk. It continues after a full disk, since that must not change anything.
 fn workload(log: &mut Log, model: &mut Model) -> Result<u64, LogError> {
     let mut refused = 0;
     let mut tolerate = |outcome: Result<(), LogError>| match outcome {
@@ -168,7 +168,8 @@ fn an_acknowledgement_in_spite_of_a_failed_sync_is_caught() {
     assert!(model.check_recovered(&log, &recovered).is_err());
 }
 
-/// Each call of a kind in turn meets a full disk, with up to three after it. Returns how many runs met one.
+/// Fails each call of a kind in turn with a full disk, along with up to three following calls. Returns the number of
+/// runs that hit the fault.
 fn full_disks(call: DiskCall) -> Result<u64, String> {
     let mut met = 0;
     for n in 3..=100 {
@@ -387,7 +388,7 @@ fn three() -> (SimDisk, Log, Vec<u64>) {
     (disk, log, places)
 }
 
-/// How many records a read from `from` returns, or its error.
+/// Returns the number of records that a read from `from` yields, or its error.
 fn show(log: &Log, from: u64) -> Result<u64, LogError> {
     match log.view().read(Offset(from), Offset(3), 1 << 20, ReadMode::Blocking)? {
         ReadOutcome::Chunk(chunk) => Ok(chunk.records),

@@ -122,14 +122,14 @@ pub struct Remembered {
     pub values: Option<Vec<Vec<u8>>>,
 }
 
-/// What a log must and may hold.
+/// A model of the entries that a log must hold, and of those that it may hold.
 #[derive(Debug, Clone, Default)]
 pub struct Model {
     /// All entries that were appended or tried, in order. Entry 1 is at position 0.
     pub entries: Vec<Remembered>,
     /// The last entry that was acknowledged as durable.
     pub durable: u64,
-    /// The log's start lies between these.
+    /// The lowest and the highest valid start of the log.
     pub start: (u64, u64),
     pub term: u64,
     pub numbers: u64,
@@ -223,7 +223,7 @@ impl Model {
         self.check(log)
     }
 
-    /// Checks what a log shows. The error says what is wrong.
+    /// Checks the log's content against the model. The error describes the mismatch.
     pub fn check(&self, log: &Log) -> Result<(), String> {
         let view = log.view();
         let (first, last) = (log.first_index().0, log.last_index().0);
@@ -293,10 +293,10 @@ pub fn disk_of(files: &Files) -> SimDisk {
     disk
 }
 
-/// What became of a log whose files were tampered with.
+/// The outcome of opening a log whose files were tampered with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OpenOutcome {
-    /// Open refused, and left every byte as it was.
+    /// Opening failed, and left every byte as it was.
     Refused,
     /// All entries are there.
     Whole,

@@ -32,7 +32,7 @@ enum Step {
     Delete(u64),
     /// The log is dropped without being closed, and opened again.
     Restart(u64),
-    /// At this second, files expire that were seen [`AGE_MAX`] ago. Their logs then sync, if they are open.
+    /// Runs expiry at this second: files first seen [`AGE_MAX`] ago expire. Their logs then sync, if they are open.
     Look(u64),
 }
 
@@ -45,7 +45,7 @@ fn script() -> Vec<Step> {
     steps.extend([Restart(0), all, Truncate(0), Alone(0), Delete(2)]);
     steps.extend([Round(&[0, 1, 3]); 7]);
     steps.extend([Round(&[0]); 12]);
-    // Old files go while a new one is written, and later all of them.
+    // Old files are erased while a new one is written, and later all files are.
     let two = Round(&[0, 1]);
     steps.extend([two, Look(0), Look(5), two, Look(6), two, two, Look(11), Look(12), two]);
     steps
@@ -54,7 +54,7 @@ fn script() -> Vec<Step> {
 /// The term and the value of each entry, by index.
 type Entries = BTreeMap<u64, (u64, Vec<u8>)>;
 
-/// What one log must and may hold after a crash.
+/// The entries that one log must hold after a crash, and those that it may hold.
 #[derive(Debug, Clone, Default)]
 struct Expected {
     entries: Entries,
@@ -176,7 +176,8 @@ impl Machine {
         Ok(())
     }
 
-    /// Opens all logs, compares them with what is expected, and from then on expects what was found.
+    /// Opens all logs and compares them with the expected state. The state that was found then becomes the expected
+    /// one.
     fn check(&mut self) -> Result<(), String> {
         for (number, expected) in self.expected.clone() {
             let log = self.log(number).map_err(|error| format!("log {number}: {error}"))?;
@@ -195,7 +196,7 @@ impl Machine {
         Ok(())
     }
 
-    /// The machine after a power cut, checked.
+    /// Returns the machine after a power cut, once its logs have been checked.
     fn after_crash(&self, seed: u64, mode: CrashMode) -> Result<Self, String> {
         let disk = self.disk.after_crash(seed, mode);
         let mut next = Self::start(&disk, self.expected.clone()).map_err(|it| it.to_string())?;
@@ -407,7 +408,7 @@ fn a_file_is_erased_at_its_age_unless_a_log_that_is_not_open_needs_it() {
     (5..8).for_each(|second| machine.take(Step::Look(second)).unwrap());
     assert_eq!((machine.journal.holders_of_expired(), has_copy(&machine, 1)), (vec![key(1)], true));
 
-    // A start does not know how old the files are.
+    // After a restart, the age of the files is unknown.
     let mut machine = machine.after_crash(0, CrashMode::Lost).unwrap();
     machine.take(Step::Look(0)).unwrap();
     assert!(files(&machine).is_empty());

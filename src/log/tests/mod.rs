@@ -1,4 +1,4 @@
-//! The log on a disk that fails: each promise is tested against what can go wrong.
+//! Tests of the log's guarantees on a disk that fails.
 //!
 //! Each kind of fault has a negative control: its check must fail when a bug is injected.
 

@@ -12,10 +12,10 @@ use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::Arc;
 
-/// What happens to the rest after a short write.
+/// The fate of the remaining bytes after a short write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Rest {
-    /// It is written, by the loop that the real disk uses.
+    /// They are written, by the loop that the real disk uses.
     Written,
     /// The injected bug: a short write is taken for a complete one.
     Forgotten,

@@ -77,7 +77,7 @@ fn a_record_is_found_by_its_time_though_its_batch_leaves_out_its_latest_timestam
     assert_eq!(found, Offset(1));
 }
 
-/// What an older version wrote for records whose headers say -1.
+/// Returns the time index that an older version wrote for batches whose headers say -1.
 fn believed() -> Vec<u8> {
     (-1i64).to_be_bytes().to_vec()
 }

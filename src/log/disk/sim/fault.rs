@@ -1,4 +1,4 @@
-//! What can be made to go wrong on a simulated disk.
+//! The faults that can be injected into a simulated disk.
 
 use std::io;
 use std::ops::Range;
@@ -38,13 +38,13 @@ pub enum DiskCall {
 }
 
 impl DiskCall {
-    /// True when it changes what a crash may leave.
+    /// Returns whether the call changes the state that a crash may leave.
     pub(super) const fn is_mutation(self) -> bool {
         !matches!(self, Self::Open | Self::Read | Self::Map)
     }
 }
 
-/// What a failing call returns.
+/// The error that a failing call returns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Errno {
     /// `EIO`: the device failed.
@@ -65,41 +65,41 @@ impl From<Errno> for io::Error {
     }
 }
 
-/// Calls that are to fail. Counted from the moment the fault is planned.
+/// A plan that makes certain calls fail. Calls are counted from the moment the fault is planned.
 #[derive(Debug, Clone)]
 pub struct Fault {
     call: DiskCall,
     errno: Errno,
-    /// Which matching calls fail, from 1.
+    /// The matching calls that fail, counted from 1.
     calls: Range<u64>,
     file: Option<PathBuf>,
     seen: u64,
 }
 
 impl Fault {
-    /// Every call of a kind, with `EIO`, until narrowed.
+    /// Fails every call of a kind with `EIO`. The other methods narrow this down.
     pub fn every(call: DiskCall) -> Self {
         Self { call, errno: Errno::Io, calls: 1..u64::MAX, file: None, seen: 0 }
     }
 
-    /// The `n`-th call from now, counted from 1.
+    /// Fails the `n`-th call from now, counted from 1.
     pub fn nth(call: DiskCall, n: u64) -> Self {
         Self::every(call).during(n..n + 1)
     }
 
-    /// The calls in this range, counted from 1.
+    /// Restricts the fault to the calls in this range, counted from 1.
     #[must_use]
     pub fn during(self, calls: Range<u64>) -> Self {
         Self { calls, ..self }
     }
 
-    /// With another error than `EIO`.
+    /// Fails with `errno` instead of `EIO`.
     #[must_use]
     pub fn with(self, errno: Errno) -> Self {
         Self { errno, ..self }
     }
 
-    /// Only calls on a file or directory whose path ends with `file` (whole components).
+    /// Restricts the fault to files and directories whose path ends with `file` (whole components).
     #[must_use]
     pub fn on(self, file: impl Into<PathBuf>) -> Self {
         Self { file: Some(file.into()), ..self }
@@ -116,7 +116,7 @@ impl Fault {
     }
 }
 
-/// What a read of a damaged range returns.
+/// The effect of reading a damaged range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadDamage {
     /// The read fails.

@@ -1,4 +1,4 @@
-//! Holds syncs back, so that a test decides when a flush ends.
+//! Holds syncs back, so that a test decides when a flush completes.
 
 use super::SyncHook;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
@@ -18,10 +18,10 @@ struct Gate {
 #[derive(Debug, Default)]
 struct State {
     open: bool,
-    /// Syncs let through although the gate is shut.
+    /// The number of syncs that may pass although the gate is shut.
     passes: u64,
     waiting: u64,
-    /// Syncs that came to the gate so far.
+    /// The number of syncs that have reached the gate so far.
     arrived: u64,
 }
 
@@ -43,7 +43,7 @@ impl SyncHold {
         }
     }
 
-    /// How many syncs have come so far, held or not.
+    /// Returns the number of syncs that have arrived so far, held or not.
     pub fn arrived(&self) -> u64 {
         self.gate.lock().arrived
     }

@@ -10,7 +10,7 @@ pub(super) const PAGE_BYTES: u64 = 4096;
 
 type Page = [u8; PAGE_BYTES as usize];
 
-/// Bytes `[0, len)`; pages that are not there are zeros.
+/// The bytes `[0, len)` of a file. Missing pages read as zeros.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Image {
     len: u64,
@@ -26,7 +26,7 @@ impl Image {
         self.pages.contains_key(&page)
     }
 
-    /// Pages present from `first` on.
+    /// Returns the number of pages that are present from `first` on.
     pub(super) fn pages_from(&self, first: u64) -> u64 {
         self.pages.range(first..).count() as u64
     }
@@ -66,7 +66,7 @@ impl Image {
         }
     }
 
-    /// Cuts, or grows by zeros.
+    /// Truncates the image, or extends it with zeros.
     pub(super) fn set_len(&mut self, len: u64) {
         if len < self.len {
             let mut cut = self.pages.split_off(&(len / PAGE_BYTES));

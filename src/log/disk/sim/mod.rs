@@ -1,9 +1,9 @@
 //! A disk in memory that fails on demand: it loses or tears unsynced data, flips bits, fills up, stalls. For
 //! tests and benches of everything that is built on [`Disk`]. The same seed always gives the same crash.
 //!
-//! Harsher than most real disks, never kinder. In a torn crash each unsynced sector and
-//! each unsynced name survives or not, independently. A failed write is half done. A
-//! failed sync discards the data and lets the next sync succeed, as ext4 does.
+//! The simulation is harsher than most real disks, and never more forgiving. In a torn crash, each unsynced sector and
+//! each unsynced name survives or is lost independently. A failed write is half done. A failed sync discards the data
+//! and lets the next sync succeed, as ext4 does.
 
 mod fault;
 mod hold;
@@ -25,7 +25,7 @@ use world::{FileId, World};
 /// The unit that the simulated device writes atomically.
 pub const SECTOR_BYTES: u64 = 512;
 
-/// What a crash does to unsynced changes.
+/// The effect of a crash on unsynced changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CrashMode {
     /// All of them survive, as when only the process dies.
@@ -41,10 +41,10 @@ impl CrashMode {
     pub const ALL: [Self; 3] = [Self::Clean, Self::Lost, Self::Torn];
 }
 
-/// A call that changed something, as recorded.
+/// A recorded mutating call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operation {
-    /// What was called.
+    /// The kind of call.
     pub call: DiskCall,
     /// The file or directory.
     pub file: PathBuf,
@@ -78,7 +78,7 @@ impl Shared {
     }
 
     fn world(&self) -> MutexGuard<'_, World> {
-        // A panic under the lock is a test's failed expectation; its clean-up may go on.
+        // A panic under the lock is a failed test assertion. The test's clean-up may continue.
         self.world.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
@@ -98,7 +98,7 @@ impl SimDisk {
         self.shared.world().capacity_bytes = capacity_bytes;
     }
 
-    /// What named files occupy, in whole pages of 4 KiB.
+    /// Returns the space that named files occupy, in bytes, rounded up to pages of 4 KiB.
     pub fn used_bytes(&self) -> u64 {
         self.shared.world().used_bytes()
     }
@@ -139,12 +139,12 @@ impl SimDisk {
         self.shared.world().copy_on_write = true;
     }
 
-    /// How often a kind was called, failures included.
+    /// Returns the number of calls of a kind, including failed ones.
     pub fn calls(&self, call: DiskCall) -> u64 {
         self.shared.world().calls.get(&call).copied().unwrap_or(0)
     }
 
-    /// How often a kind was called on the files whose path, at that time, ended in `file`.
+    /// Returns the number of calls of a kind on files whose path, at the time of the call, ended in `file`.
     pub fn calls_on(&self, call: DiskCall, file: impl AsRef<Path>) -> u64 {
         let world = self.shared.world();
         let on_file = world.calls_by_file.iter();
@@ -154,17 +154,17 @@ impl SimDisk {
             .sum()
     }
 
-    /// How many handles on files and mappings are open.
+    /// Returns the number of open file handles and mappings.
     pub fn handles(&self) -> usize {
         self.shared.world().handles()
     }
 
-    /// How many mutating calls there were: the number of distinct crash points.
+    /// Returns the number of mutating calls so far, which is the number of distinct crash points.
     pub fn mutations(&self) -> u64 {
         self.shared.world().mutations
     }
 
-    /// From now on keeps the mutating calls for [`SimDisk::operations`].
+    /// Starts recording the mutating calls for [`SimDisk::operations`].
     pub fn record_operations(&self) {
         self.shared.world().operations.get_or_insert_default();
     }
@@ -180,8 +180,8 @@ impl SimDisk {
         self.shared.world().stop_after = Some(mutation);
     }
 
-    /// Ends this machine: all its handles fail from now on. The returned disk holds
-    /// what survived, with no planned faults and counters at zero. Damaged ranges stay.
+    /// Crashes the simulated machine: all its handles fail from now on. The returned disk holds the data that survived,
+    /// with no planned faults and counters at zero. Damaged ranges stay.
     #[must_use]
     pub fn crash(&self, seed: u64, mode: CrashMode) -> Self {
         let after = self.after_crash(seed, mode);
@@ -189,7 +189,7 @@ impl SimDisk {
         after
     }
 
-    /// What [`SimDisk::crash`] would return, while this machine goes on.
+    /// Returns the disk that [`SimDisk::crash`] would return, but keeps this machine running.
     #[must_use]
     pub fn after_crash(&self, seed: u64, mode: CrashMode) -> Self {
         let world = self.shared.world().survivors(seed, mode);
@@ -349,7 +349,7 @@ impl DiskFile for SimFile {
     fn read_at(&self, buffer: &mut [u8], position_bytes: u64) -> io::Result<()> {
         let mut world = self.shared.world();
         let path = world.node(self.id).path.clone();
-        // As `pread` rejects positions that no file can have.
+        // Like `pread`, reject positions that no file can have.
         let end = position_bytes.checked_add(buffer.len() as u64);
         let end = end.ok_or(io::ErrorKind::InvalidInput)?;
         world.begin(DiskCall::Read, &path, position_bytes..end)?;

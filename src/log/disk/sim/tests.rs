@@ -1,4 +1,4 @@
-//! Promises of the simulated disk that a real one does not make.
+//! Tests of the guarantees that the simulated disk gives and a real one does not.
 
 use super::*;
 use std::io::ErrorKind;

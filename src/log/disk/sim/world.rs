@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 pub(super) type FileId = u64;
 
-/// Why a call failed.
+/// The reason why a call failed.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Denied {
     /// The simulated machine has crashed or was stopped.
@@ -35,9 +35,9 @@ impl From<Denied> for io::Error {
 #[derive(Debug, Default)]
 pub(super) struct Node {
     pub(super) path: PathBuf,
-    /// What programs read: the page cache.
+    /// The content that programs read, as in the page cache.
     pub(super) seen: Image,
-    /// What the medium holds for certain.
+    /// The content that is certain to be on the medium.
     durable: Image,
     /// Sectors written since the last sync. A failed sync empties it without writing.
     dirty: BTreeSet<u64>,
@@ -88,7 +88,7 @@ impl Node {
         self.seen = image;
     }
 
-    /// What a crash leaves of this file.
+    /// Returns the content that a crash leaves of this file.
     fn survivor(&self, random: &mut Chance, mode: CrashMode) -> Image {
         let mut image = self.durable.clone();
         if mode == CrashMode::Lost {
@@ -152,7 +152,7 @@ pub(super) struct World {
     pub(super) names: BTreeMap<PathBuf, FileId>,
     durable_names: BTreeMap<PathBuf, FileId>,
     pending_names: Vec<NameChange>,
-    /// Durable from the start: `create_dir_all` promises it.
+    /// The directories. They are durable as soon as they exist, as `create_dir_all` guarantees.
     directories: BTreeSet<PathBuf>,
     pub(super) capacity_bytes: u64,
     pub(super) faults: Vec<Fault>,
@@ -202,7 +202,7 @@ impl World {
         {
             operations.push(Operation { call, file: path.to_owned(), range });
         }
-        // Every fault counts the call, also when an earlier one strikes.
+        // Every fault counts the call, even if an earlier fault makes it fail.
         let struck = self.faults.iter_mut().filter_map(|fault| fault.strikes(call, path)).last();
         struck.map_or(Ok(()), |errno| Err(Denied::Fault(errno)))
     }

@@ -1,4 +1,4 @@
-//! Cold files and passes, on replicas that append one history.
+//! Tests of cold files and compaction, on replicas that append the same history.
 
 mod files;
 mod model;

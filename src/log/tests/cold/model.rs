@@ -1,5 +1,5 @@
-//! The model: whatever passes, crashes and snapshots a replica has seen, folding it from its
-//! start gives the map of its history.
+//! Model tests: after any compaction runs, crashes and snapshots, folding a replica from its start must give the same
+//! map as folding its history.
 
 use super::replica::*;
 use crate::log::LogError;
@@ -9,7 +9,7 @@ use crate::log::disk::SimDisk;
 use crate::log::disk::sim::CrashMode;
 use duramen_model::Chance;
 
-/// A map of about a dozen keys, so that passes take several rounds.
+/// Rules with a key map for about a dozen keys, so that compaction takes several rounds.
 fn cramped() -> Rules {
     Rules { map_bytes_max: 384, ..rules(Mode::ByKey) }
 }
@@ -23,7 +23,7 @@ fn check(replica: &Replica, history: &[ValidBatches], case: &str) {
     replica.check_tidy();
 }
 
-/// After two passes an hour apart, only live records and the last one are left.
+/// Checks that after two compaction runs an hour apart, only the live records and the last record are left.
 fn check_minimal(replica: &mut Replica, history: &[ValidBatches], case: &str) {
     for hour in [1000, 1001] {
         replica.compact(&rules(Mode::ByKey), hours(hour)).unwrap();
@@ -63,7 +63,7 @@ fn a_crash_at_any_write_of_a_pass_changes_no_key() {
     before.compact(&cramped(), hours(0)).unwrap();
     before.follow(&history).unwrap();
     assert!(before.files().len() > 1 && !before.cold.view().list().tombstone_times.is_empty());
-    // This pass removes tombstones, rewrites and merges files, and takes several rounds.
+    // This run removes tombstones, rewrites and merges files, and takes several rounds.
     let work = |replica: &mut Replica| replica.compact(&cramped(), hours(1));
     crash_everywhere(&before.disk, &work, &|mut replica, case| {
         assert_eq!(replica.log.last_index().0, history.len() as u64, "{case}");

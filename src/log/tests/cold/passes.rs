@@ -1,4 +1,4 @@
-//! What a pass keeps, and how it ends early.
+//! Tests of which records a compaction run keeps, and of how it stops early.
 
 use super::replica::*;
 use crate::log::batch::{BatchBuilder, BatchHeader, Compression};

@@ -153,7 +153,7 @@ impl Replica {
         self.log.sync().map(drop)
     }
 
-    /// Appends what it lacks of `history`.
+    /// Appends the batches of `history` that the replica does not have yet.
     pub fn follow(&mut self, history: &[ValidBatches]) -> Result<(), LogError> {
         self.append(history.get(self.log.last_index().0 as usize..).unwrap_or_default())
     }
@@ -162,7 +162,7 @@ impl Replica {
         Backlog::measure(&self.log.view(), &self.cold.view(), rules, stable, now).unwrap()
     }
 
-    /// Closes the open segment, and prepares a pass over all that it may read.
+    /// Closes the open segment, and prepares a compaction run over all eligible records.
     pub fn pass(&mut self, rules: &Rules, now: Timestamp) -> Result<Pass, LogError> {
         self.log.close_segment()?;
         let until = Backlog::measure(&self.log.view(), &self.cold.view(), rules, ALL, now)?.until;
@@ -181,7 +181,7 @@ impl Replica {
         }
     }
 
-    /// Drops all that it has, and takes the leader's snapshot.
+    /// Drops all data, and installs the leader's snapshot.
     pub fn install(&mut self, leader: &Self) -> Result<(), LogError> {
         let list = ColdList::decode(&leader.cold.view().list().encode()).unwrap();
         for file in self.cold.missing(&list)? {

@@ -1,4 +1,4 @@
-//! When a pass is due.
+//! Tests of when a compaction run is due.
 
 use super::replica::*;
 use crate::log::batch::BatchBuilder;
