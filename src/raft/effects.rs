@@ -12,27 +12,27 @@ use duramen_model::{Disposition, GroupId, PeerMessage, RaftIndex, ReplicaId, Ter
 pub struct RaftConfig {
     pub group: GroupId,
     pub me: ReplicaId,
-    /// Ticks without a message from a leader before the replica starts an election: from
-    /// this up to twice this, drawn again for each try. More than `heartbeat_ticks`.
+    /// The minimum number of ticks without a message from a leader before the replica starts an election. Each attempt
+    /// draws a timeout between this and twice this. Must exceed `heartbeat_ticks`.
     pub election_ticks: usize,
     /// Ticks between heartbeats of a leader, at least 1.
     pub heartbeat_ticks: usize,
-    /// Bytes of entries in one message; a larger entry is sent alone.
+    /// The maximum size of the entries in one message. A larger entry is sent alone.
     pub message_bytes_max: u64,
-    /// Unanswered messages with entries to one follower, at least 1.
+    /// The maximum number of unacknowledged messages with entries to one follower, at least 1.
     pub inflight_max: usize,
-    /// Seed of election timeouts and read names. Differs between starts.
+    /// The seed for election timeouts and read request ids. It differs between starts.
     pub seed: u64,
 }
 
-/// Looks up how large entries are, so that messages keep to a byte limit: the engine sees only handles.
+/// Looks up the sizes of entries, so that messages keep to a byte limit. The engine itself sees only handles.
 pub trait EntrySizes {
-    /// How many entries from `low` on, below `high`, fit into `bytes_max`;
-    /// at least one. The entries were proposed, but may not be written yet.
+    /// Returns how many entries from `low` on, below `high`, fit into `bytes_max`, but at least one. The entries were
+    /// proposed, but may not be written yet.
     fn fit(&self, low: RaftIndex, high: RaftIndex, bytes_max: u64) -> u64;
 }
 
-/// What a replica finds on disk when it starts.
+/// The state that a replica finds on disk when it starts.
 #[derive(Debug, Clone)]
 pub struct Recovered {
     /// The vote file; `None` in a new replica.
@@ -41,7 +41,7 @@ pub struct Recovered {
     pub terms: TermRuns,
 }
 
-/// What the engine carries in place of a payload.
+/// The placeholder that the engine carries instead of a payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Handle {
     /// Records in the entry; 0 if it came from a peer and was not parsed.
@@ -67,7 +67,7 @@ impl Handle {
 /// The content of an entry to be written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Content {
-    /// A payload that the caller keeps: a leader by order of proposal, a follower by index and term.
+    /// A payload that the caller keeps. A leader finds it by the order of proposals, a follower by index and term.
     Data(Handle),
     /// Bytes of this module, empty for the no-op of an election. They
     /// are written unchanged, and come back from other replicas.
@@ -80,7 +80,7 @@ pub struct NewEntry {
     pub term: Term,
     /// Its index in the Raft log. If the log has an entry there, that one and all later ones are removed first.
     pub index: RaftIndex,
-    /// What it holds.
+    /// The entry's content.
     pub content: Content,
 }
 
@@ -96,77 +96,77 @@ pub struct LogStart {
     pub state: Bytes,
 }
 
-/// The answer to a read request: the read may be served once `index` is applied.
+/// The response to a read request: the read may be served once `index` is applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReadReady {
-    /// The number given to `read_index`.
+    /// The id that was passed to `read_index`.
     pub read: u64,
     /// The commit index when the read was requested.
     pub index: RaftIndex,
 }
 
-/// What one step of the engine asks of the caller, in the order of the fields. Messages may be
-/// sent at once: those that must wait are held back until [`super::PartitionRaft::persisted`].
+/// The actions that one step of the engine requires of the caller, in the order of the fields. Messages may be sent at
+/// once: those that must wait are held back until [`super::PartitionRaft::persisted`].
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Effects {
     /// The number to pass to [`super::PartitionRaft::persisted`] when hard state, start
     /// of the log and entries are durable. A step with none of them need not be reported.
     pub number: u64,
-    /// To be made durable before `install` and `entries`.
+    /// The hard state, which must be made durable before `install` and `entries`.
     pub hard_state: Option<HardState>,
     /// The log must be emptied and restarted here.
     pub install: Option<LogStart>,
-    /// To be made durable, in this order.
+    /// The entries to make durable, in this order.
     pub entries: Vec<NewEntry>,
-    /// All entries up to here are committed and durable on this replica: their
-    /// proposers may be answered. After a restart, entries may be reported again.
+    /// All entries up to this index are committed and durable on this replica, so their proposals may be acknowledged.
+    /// After a restart, entries may be reported again.
     pub committed: Option<RaftIndex>,
-    /// To be sent. All entries in them are [`duramen_model::PeerPayload::Stored`].
+    /// The messages to send. All entries in them are [`duramen_model::PeerPayload::Stored`].
     pub messages: Vec<PeerMessage>,
-    /// Answers to reads.
+    /// The responses to read requests.
     pub reads: Vec<ReadReady>,
-    /// The members of the group changed.
+    /// Whether the members of the group changed.
     pub membership_changed: bool,
 }
 
-/// What a leader knows of a replica.
+/// A leader's view of one replica's progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplicaProgress {
     /// The replica, which may be the leader itself.
     pub replica: ReplicaId,
-    /// It does not vote.
+    /// Whether the replica is a learner, which does not vote.
     pub is_learner: bool,
-    /// The last entry that it is known to hold.
+    /// The last entry that the replica is known to hold.
     pub matched: RaftIndex,
-    /// It was heard from since the last election timeout.
+    /// Whether the leader has heard from the replica since the last election timeout.
     pub is_active: bool,
-    /// It needs entries that the log no longer has, and is sent a snapshot.
+    /// Whether the replica needs entries that the log no longer has, and is being sent a snapshot.
     pub needs_snapshot: bool,
 }
 
 /// The role of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// Takes proposals.
+    /// Accepts proposals.
     Leader,
     /// Follows a leader.
     Follower,
-    /// Asks for votes.
+    /// Requests votes.
     Candidate,
     /// Follows without a vote, or is no member (yet).
     Learner,
 }
 
-/// Why a request to the state machine fails. Nothing is changed then.
+/// The failure of a request to the state machine. The state is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum RaftError {
-    /// Proposals are for the leader.
+    /// Only the leader accepts proposals.
     #[error("this replica is not the leader of its partition")]
     NotLeader,
     /// The leader accepts no proposals during a hand-over.
     #[error("leadership of the partition is being handed over; try again at the next leader")]
     HandingOver,
-    /// A change of the members does not fit.
+    /// A membership change is not valid for the current members.
     #[error(transparent)]
     Change(#[from] ChangeError),
     /// A message from another replica is invalid.
@@ -174,16 +174,16 @@ pub enum RaftError {
     Peer {
         /// The replica that claims to have sent it.
         from: ReplicaId,
-        /// What is wrong with it.
+        /// The reason why the message is invalid.
         fault: PeerFault,
     },
-    /// The engine refused; its text says why.
+    /// The engine rejected the request.
     #[error("raft engine: {0}")]
     Engine(#[from] raft::Error),
 }
 
 impl RaftError {
-    /// Who must act.
+    /// Returns who must act on the error.
     pub fn disposition(&self) -> Disposition {
         match self {
             Self::NotLeader | Self::HandingOver | Self::Change(_) | Self::Peer { .. } => {

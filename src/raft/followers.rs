@@ -1,14 +1,15 @@
-//! What a leader has sent each follower, so that it sends no more than they need.
+//! Tracks what a leader has sent to each follower, so that it sends no more than they need.
 //!
-//! A commit is announced by the next entry, or else by a notice that is not answered. A heartbeat is left out while
-//! entries and their answers flow, because these show the same.
+//! A commit is announced by the next entry, or else by a notice that needs no response. A heartbeat is skipped while
+//! entries and their acknowledgements flow, because those prove liveness just as well.
 
 use super::partition::PartitionRaft;
 use duramen_model::{CommitNotice, RaftIndex, ReplicaId, Term};
 use raft::StateRole;
 use raft::prelude::{Message, MessageType};
 
-/// With fewer heartbeats in an election timeout, none is left out: that can double the time between two messages.
+/// The minimum number of heartbeats per election timeout at which any may be skipped. Skipping one can double the time
+/// between two messages.
 const HEARTBEATS_MIN: usize = 4;
 
 #[derive(Debug, Default)]
@@ -20,9 +21,10 @@ pub(super) struct Followers {
 #[derive(Debug, Default)]
 struct Follower {
     id: u64,
-    /// The highest commit index that it was sent.
+    /// The highest commit index that was sent to the follower.
     commit: u64,
-    /// Whether it was sent entries since the last heartbeat was due, and what it had acknowledged then.
+    /// Whether the follower was sent entries since the last heartbeat was due. `matched` is the index that it had
+    /// acknowledged at that time.
     has_entries: bool,
     matched: u64,
 }
@@ -39,7 +41,7 @@ impl Followers {
         &mut self.each[place]
     }
 
-    /// Notes a message that is sent.
+    /// Records an outgoing message.
     pub fn note(&mut self, message: &Message) {
         let commit = match message.get_msg_type() {
             MessageType::MsgAppend => {
@@ -55,7 +57,8 @@ impl Followers {
 }
 
 impl PartitionRaft {
-    /// As a leader, makes a notice for each follower that has committed entries and does not know it.
+    /// On a leader, sends a notice to each follower that holds committed entries without knowing that they are
+    /// committed.
     pub fn announce_commits(&mut self, mut send: impl FnMut(CommitNotice)) {
         let raft = &self.engine.raft;
         if raft.state != StateRole::Leader {
@@ -72,7 +75,7 @@ impl PartitionRaft {
         }
     }
 
-    /// As a follower, takes a notice of its leader. Any other has no effect.
+    /// On a follower, applies a commit notice from its leader. Any other notice is ignored.
     pub fn learn_commit(&mut self, notice: &CommitNotice) {
         let (is_installing, raft) = (self.is_installing(), &mut self.engine.raft);
         let is_of_leader = raft.state == StateRole::Follower
@@ -83,9 +86,11 @@ impl PartitionRaft {
         }
     }
 
-    /// After a leader's tick: removes the heartbeats to followers that were sent entries since the last one was due, and
-    /// have acknowledged some. A heartbeat that confirms a read stays. So does the first of an election timeout: the engine
-    /// has just forgotten who is active.
+    /// Removes the heartbeats to followers that were sent entries since the last heartbeat was due, and have
+    /// acknowledged some. Called after a leader's tick.
+    ///
+    /// A heartbeat that confirms a read is kept. So is the first one of an election timeout, because the engine has
+    /// just reset which followers are active.
     pub(super) fn drop_needless_heartbeats(&mut self) {
         if self.config.election_ticks < HEARTBEATS_MIN * self.config.heartbeat_ticks {
             return;

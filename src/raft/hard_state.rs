@@ -6,15 +6,14 @@ use super::term_runs::TermRuns;
 use bytes::{Buf, BufMut, Bytes};
 use duramen_model::{Disposition, RaftIndex, ReplicaId, Term};
 
-/// The file that holds it, in the partition's directory.
+/// The name of the hard state file in the partition's directory.
 pub const HARD_STATE_FILE: &str = "vote";
 /// The first bytes of that file.
 pub const HARD_STATE_MAGIC: [u8; 4] = *b"DVOT";
 /// The version of the layout that [`HardState::encode`] writes.
 pub const HARD_STATE_VERSION: u32 = 2;
 
-/// Limit for membership changes in a log that are not applied
-/// yet. At most one of them is not known to be committed.
+/// The maximum number of unapplied membership changes in a log. At most one of them is not known to be committed.
 const PENDING_MAX: usize = 1024;
 const CHANGE_BYTES_MAX: usize = 1024;
 
@@ -29,7 +28,7 @@ pub struct HardState {
     pub commit: RaftIndex,
     /// The members of the group; empty at a replica that waits for its first leader.
     pub membership: Membership,
-    /// The index of the change that led to them; later changes are not included.
+    /// The index of the change that produced `membership`. Later changes are not included.
     pub membership_index: RaftIndex,
     /// Later changes in the log, in order. All but the last are known to be
     /// committed: a leader proposes a change only when the one before is applied.
@@ -46,7 +45,7 @@ pub struct PendingChange {
     pub change: Bytes,
 }
 
-/// Why stored bytes are not a hard state.
+/// An error in decoding a hard state.
 #[derive(Debug, Clone, Copy, thiserror::Error, PartialEq, Eq)]
 pub enum HardStateError {
     /// The bytes are too short, too long or invalid.
@@ -58,7 +57,7 @@ pub enum HardStateError {
          newer program that wrote it"
     )]
     Version {
-        /// Its layout.
+        /// The layout version that was found.
         version: u32,
     },
 }
@@ -83,8 +82,8 @@ impl HardState {
         }
     }
 
-    /// Drops the pending changes that are not in the recovered log, and applies those that it had applied.
-    /// Returns whether there were any: the vote file still lists them.
+    /// Drops the pending changes that are not in the recovered log, and applies those that the replica had already
+    /// applied. Returns whether there were any, in which case the vote file still lists them.
     pub(super) fn settle_pending(&mut self, log: &TermRuns) -> bool {
         let (before, count_before) = (log.first().0 - 1, self.pending.len());
         self.pending.retain(|pending| {
@@ -122,7 +121,8 @@ impl HardState {
         }
     }
 
-    /// Term, vote (0: nobody), commit, index of the membership, membership, pending changes.
+    /// Encodes the term, the vote (0 for none), the commit index, the membership's index, the membership and the
+    /// pending changes.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(128);
         let vote = self.vote.map_or(0, ReplicaId::raw);
@@ -144,7 +144,7 @@ impl HardState {
     /// had one voter with the id 1: the result is a group of `me` alone.
     ///
     /// # Errors
-    /// [`HardStateError`] when the bytes are not exactly that.
+    /// [`HardStateError`] if the bytes are invalid or the version is unknown.
     pub fn decode(version: u32, me: ReplicaId, bytes: &[u8]) -> Result<Self, HardStateError> {
         let mut reader = bytes;
         let read = match version {

@@ -31,7 +31,7 @@ pub struct MembershipChange {
     pub steps: Vec<MemberStep>,
 }
 
-/// Why a change does not fit a membership.
+/// The reason why a change is not valid for a membership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
     /// Another change is in progress.
@@ -40,7 +40,7 @@ pub enum ChangeError {
     /// The group's first member is not in the log yet; it is being written.
     #[error("the group's first member is being written to its log; try again when that is done")]
     Founding,
-    /// There is no joint change that could end.
+    /// The change has no steps, and there is no joint configuration to leave.
     #[error("the change has no step")]
     Empty,
     /// The group would have no voter.
@@ -53,18 +53,18 @@ pub enum ChangeError {
     TooLarge,
 }
 
-/// What only this module does with a [`Membership`], which the crate `duramen-model` defines.
+/// The Raft operations on a [`Membership`]. They are a trait because the crate `duramen-model` defines the type.
 pub(super) trait RaftMembership: Sized {
     /// The membership that a change leads to.
     ///
     /// # Errors
-    /// [`ChangeError`] when the change does not fit; every replica then ignores it.
+    /// [`ChangeError`] if the change is not valid. Every replica then ignores it.
     fn after(&self, change: &MembershipChange) -> Result<Self, ChangeError>;
 
     /// Whether the engine accepts these members.
     fn is_sound(&self) -> bool;
 
-    /// Flags, then the four sets, each sorted and preceded by its count; big-endian.
+    /// Encodes the flags, then the four sets, each sorted and preceded by its count. Big-endian.
     fn encode(&self, bytes: &mut Vec<u8>);
 
     /// Reads what [`Self::encode`] wrote; `None` for anything else.
@@ -193,7 +193,7 @@ impl MembershipChange {
         Self { steps: vec![step] }
     }
 
-    /// Tag, count, then kind and replica of each step; big-endian.
+    /// Encodes the tag, the count, then the kind and replica of each step. Big-endian.
     pub(super) fn encode(&self) -> Bytes {
         let mut bytes = vec![CHANGE_TAG];
         put_count(&mut bytes, self.steps.len());

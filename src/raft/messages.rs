@@ -12,19 +12,19 @@ use duramen_model::{
 use protobuf::Message as _;
 use raft::prelude::{ConfChangeV2, Entry, EntryType, Message, MessageType, Snapshot};
 
-/// The most entries in one message.
+/// The maximum number of entries in one message.
 pub(super) const ENTRIES_MAX: usize = 1 << 16;
 /// Limit for terms and indexes, far below an overflow.
 const NUMBER_MAX: u64 = 1 << 60;
 const CONTEXT_BYTES_MAX: usize = 64;
 
-/// What is wrong with a message.
+/// The reason why a peer's message is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PeerFault {
-    /// It is for another replica or group.
+    /// The message is for another replica or group.
     #[error("it is for another replica or group")]
     Address,
-    /// An answer's sender, or a snapshot's receiver, is no member.
+    /// The sender of a response, or the receiver of a snapshot, is not a member.
     #[error("it answers, and is no member of the group here")]
     Stranger,
     /// Fields that this kind does not have, or that are out of their bounds.
@@ -36,15 +36,15 @@ pub enum PeerFault {
     /// Internal bytes that this module never wrote.
     #[error("an internal entry, or the members in a snapshot, cannot be read")]
     Unreadable,
-    /// It refers to entries that do not exist here, or have another term.
+    /// The message refers to entries that do not exist here, or have another term.
     #[error("it contradicts the log here")]
     Log,
-    /// An answer to a request that was not sent.
+    /// A response to a request that was not sent.
     #[error("it answers what was not asked")]
     Unasked,
 }
 
-/// What a message is checked against.
+/// The replica state against which a message is checked.
 pub(super) struct View<'v> {
     pub group: GroupId,
     pub me: ReplicaId,
@@ -201,7 +201,8 @@ fn begin(snapshot: &PeerSnapshot, term: Term, view: &View<'_>) -> Result<Snapsho
     Ok(made)
 }
 
-/// Reads what [`begin`] made: the members, the change that led to them, and the state of the log.
+/// Decodes the snapshot data that [`begin`] wrote: the members, the index of the change that led to them, and the state
+/// of the log.
 pub(super) fn begun(snapshot: &Snapshot) -> Option<(Membership, RaftIndex, Bytes)> {
     let (rest, len) = snapshot.data.split_last_chunk::<8>()?;
     let len = usize::try_from(u64::from_be_bytes(*len)).ok()?;
@@ -210,7 +211,7 @@ pub(super) fn begun(snapshot: &Snapshot) -> Option<(Membership, RaftIndex, Bytes
     Some((membership, at, Bytes::copy_from_slice(state)))
 }
 
-/// Rejects what would make the engine panic, or count entries that do not exist.
+/// Rejects messages that would make the engine panic, or count entries that do not exist.
 fn check_against_log(message: &PeerMessage, view: &View<'_>) -> Result<(), PeerFault> {
     let fits = match message.kind {
         PeerKind::Heartbeat => message.commit.0 <= view.last,

@@ -1,4 +1,5 @@
-//! One replica's Raft state machine: events in, effects out, no I/O, no clock, no runtime.
+//! One replica's Raft state machine: events in, effects out, with no I/O, clock or runtime. Start reading at
+//! `PartitionRaft` in `partition.rs`; `effects.rs` has its inputs and outputs.
 //!
 //! The engine is TiKV's `raft`. No other top-level module names it, so that it can
 //! be replaced. The log on disk *is* the Raft log. The engine sees an entry as its

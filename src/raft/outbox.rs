@@ -3,8 +3,8 @@
 use duramen_model::{PeerKind, PeerMessage};
 use std::collections::VecDeque;
 
-/// Messages held back for the disk. Beyond this limit they
-/// are dropped, as a network may drop them: Raft retries.
+/// The maximum number of messages that wait for the disk. Further messages are dropped, as a network may drop them, and
+/// Raft retries.
 const HELD_MAX: usize = 4096;
 
 #[derive(Debug, Default)]
@@ -13,7 +13,7 @@ pub(super) struct Outbox {
     step: u64,
     /// The newest step that writes anything.
     written: u64,
-    /// The newest step that writes a term or a vote, or begins the log anew.
+    /// The newest step that writes a term or a vote, or resets the log.
     voted: u64,
     /// All steps up to this one are durable.
     durable: u64,
@@ -63,8 +63,8 @@ impl Outbox {
                 | PeerKind::Vote
                 | PeerKind::VoteAnswer
         );
-        // All other messages depend on the term only. A leader's appends thus leave while it
-        // writes the entries itself, and a follower with a slow disk still answers heartbeats.
+        // All other messages depend only on the term. A leader's appends thus leave while it writes the entries itself,
+        // and a follower with a slow disk still responds to heartbeats.
         let awaits = if claims_entries { self.written } else { self.voted };
         if awaits <= self.durable {
             self.free.push(message);

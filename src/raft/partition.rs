@@ -29,7 +29,8 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// Reads that wait for a majority to confirm the leader. More are dropped, and their callers retry.
+/// The maximum number of reads that wait for a majority to confirm the leader. More are dropped, and their callers
+/// retry.
 const READS_MAX: usize = 1024;
 
 /// One replica of one Raft group. Not `Send`: it lives inside its actor.
@@ -38,24 +39,24 @@ pub struct PartitionRaft {
     pub(super) storage: Storage,
     pub(super) config: RaftConfig,
     pub(super) outbox: Outbox,
-    /// The vote file lists changes as pending that no longer are. It is rewritten before anything else.
+    /// Whether the vote file lists changes as pending that no longer are. If so, it is rewritten before anything else.
     pub(super) rewrite: bool,
-    /// The newest step that replaces entries, or the whole log. Reports of earlier steps
-    /// do not reach the engine: it could take the replaced entries for the new ones.
+    /// The newest step that replaces entries, or the whole log. Persistence reports of earlier steps do not reach the
+    /// engine, which could mistake the replaced entries for the new ones.
     pub(super) replaced: u64,
-    /// The newest step that brought entries, or a start of the log.
+    /// The newest step that appended entries or reset the log.
     pub(super) appended: u64,
-    /// The newest report that the engine was given.
+    /// The newest step that was reported to the engine as durable.
     reported: u64,
-    /// The step that starts the log anew, until it is durable, and the index.
+    /// The step that resets the log to a snapshot, and the snapshot's index. It is set until that step is durable.
     pub(super) installing: Option<(u64, RaftIndex)>,
-    /// Elections tried so far. Each try draws another timeout.
+    /// The number of elections attempted so far. Each attempt draws a new timeout.
     pub(super) attempts: u64,
     pub(super) suspicion: Option<Suspicion>,
-    /// Ticks that were not counted in the present silence, because the node was starved.
+    /// The ticks that were not counted towards the current election timeout, because the node was starved of CPU time.
     pub(super) postponed_ticks: usize,
     pub(super) followers: Followers,
-    /// For each replica that was sent a snapshot and has not answered: ticks since then.
+    /// The ticks since a snapshot was sent, for each replica that has not responded to it yet.
     snapshot_waits: BTreeMap<u64, usize>,
 }
 
@@ -182,7 +183,7 @@ impl PartitionRaft {
             PeerKind::VoteAnswer | PeerKind::PreVoteAnswer
                 if !message.reject && self.role() == Role::Candidate && !self.is_settled() =>
             {
-                // Votes are requested only when all entries are durable: nobody asked for this one.
+                // Votes are requested only when all entries are durable, so this vote was not requested.
                 return Err(fault(PeerFault::Unasked));
             }
             PeerKind::AppendAnswer
@@ -218,8 +219,8 @@ impl PartitionRaft {
         )
     }
 
-    /// Whether a rejection is stale: a newer answer accepted the same entries. Others are
-    /// corrected, so that entries that the follower is known to hold are not sent again.
+    /// Returns whether a rejection is stale, because a newer response accepted the same entries. Also corrects the
+    /// rejection's hint, so that entries that the follower is known to hold are not sent again.
     fn corrects_a_stale_answer(&self, answer: &mut Message) -> bool {
         let raft = &self.engine.raft;
         let Some(progress) = raft.prs().get(answer.from) else { return false };
@@ -246,9 +247,9 @@ impl PartitionRaft {
     /// Proposes a change of the members. It takes effect once it is committed.
     ///
     /// # Errors
-    /// As [`PartitionRaft::propose`], and [`RaftError::Change`] when the change does not
-    /// fit or another one is in progress. The first change of a group with one voter
-    /// fails too, because it writes that founder to the log: retry when it is committed.
+    /// As [`PartitionRaft::propose`], and [`RaftError::Change`] if the change is not valid or another one is in
+    /// progress. The first change of a group with one voter fails too, because the call writes that founder to the log
+    /// instead. Retry once that entry is committed.
     pub fn change(&mut self, change: &MembershipChange) -> Result<(), RaftError> {
         self.check_leads()?;
         if self.engine.raft.has_pending_conf() || self.membership().is_joint() {
@@ -258,8 +259,8 @@ impl PartitionRaft {
         let founder = MembershipChange::one(MemberStep::AddVoter(self.config.me));
         let founded = self.storage.0.borrow().hard.membership_index > RaftIndex(0);
         if !founded && self.membership().is_only_voter(self.config.me) && *change != founder {
-            // The log does not name the first member yet. A replica that reads it
-            // from its beginning would take the next member for the only voter.
+            // The log does not name the first member yet. A replica that reads it from the beginning would mistake the
+            // next member for the only voter.
             self.engine.propose_conf_change(Vec::new(), founder.to_engine())?;
             return Err(ChangeError::Founding.into());
         }
@@ -279,8 +280,8 @@ impl PartitionRaft {
         }
     }
 
-    /// Hands leadership to a voter as soon as that voter has all entries. A follower forwards the request
-    /// to its leader. The transfer is given up if the voter does not answer within an election timeout.
+    /// Hands leadership to a voter as soon as that voter has all entries. A follower forwards the request to its
+    /// leader. The transfer is abandoned if the voter does not respond within an election timeout.
     pub fn transfer(&mut self, to: ReplicaId) {
         if self.role() == Role::Leader {
             if self.membership().is_voter(to) {
@@ -324,8 +325,8 @@ impl PartitionRaft {
         self.engine.raft.election_elapsed = self.engine.raft.randomized_election_timeout();
     }
 
-    /// Asks for the index that a read must see. The answer is in [`super::Effects::reads`]. If the
-    /// leader changes or a message is lost there is none: the caller retries with another number.
+    /// Requests the index that a read must see. The response arrives in [`super::Effects::reads`]. If the leader
+    /// changes or a message is lost there is no response, and the caller retries with another id.
     pub fn read_index(&mut self, read: u64) {
         if self.may_read() {
             self.engine.read_index(self.read_name(read).to_vec());
@@ -336,7 +337,7 @@ impl PartitionRaft {
         self.engine.raft.pending_read_count() < READS_MAX
     }
 
-    /// A name for a read, unique to this replica and this start.
+    /// Returns the request context for a read, which is unique to this replica and this start.
     pub(super) fn read_name(&self, read: u64) -> [u8; 24] {
         let mut name = [0; 24];
         let parts = [self.config.me.raw(), self.config.seed, read];
@@ -360,7 +361,7 @@ impl PartitionRaft {
         self.engine.report_unreachable(replica.raw());
     }
 
-    /// Sends a snapshot again if it is not answered in time: its loss may not be reported.
+    /// Resends a snapshot that is not acknowledged in time, because its loss may not be reported.
     fn retry_snapshots(&mut self) {
         let prs = self.engine.raft.prs();
         let waiting = |id: &u64| prs.get(*id).is_some_and(|p| p.state == ProgressState::Snapshot);
@@ -411,7 +412,7 @@ impl PartitionRaft {
         self.installing.is_some() || self.engine.snap().is_some()
     }
 
-    /// Whether all entries are durable, and the engine knows.
+    /// Returns whether all entries are durable and have been reported to the engine as such.
     fn is_settled(&self) -> bool {
         let log = &self.engine.raft.raft_log;
         log.unstable_entries().is_empty()

@@ -47,8 +47,8 @@ impl PartitionRaft {
         Ref::map(self.storage.0.borrow(), |state| &state.hard.membership)
     }
 
-    /// What a leader knows of each member, itself included,
-    /// sorted by replica. Empty if this replica does not lead.
+    /// Returns the leader's view of each member's progress, itself included, sorted by replica. Empty if this replica
+    /// is not the leader.
     pub fn progress(&self) -> Vec<ReplicaProgress> {
         if self.role() != Role::Leader {
             return Vec::new();
@@ -69,7 +69,7 @@ impl PartitionRaft {
         followers
     }
 
-    /// The first entry that a member lacks which was heard from lately; `None` if this replica does not lead.
+    /// Returns the first entry that any recently active member lacks, or `None` if this replica is not the leader.
     pub fn first_needed(&self) -> Option<RaftIndex> {
         let raft = Some(&self.engine.raft).filter(|raft| raft.state == StateRole::Leader)?;
         let active = raft.prs().iter().filter(|(id, it)| **id == raft.id || it.recent_active);
@@ -83,7 +83,7 @@ impl PartitionRaft {
         is_due && raft.state != StateRole::Leader && raft.promotable()
     }
 
-    /// Messages dropped since the last call, because too many waited for the disk.
+    /// Returns the number of messages dropped since the last call, because too many were waiting for the disk.
     pub fn take_dropped(&mut self) -> u64 {
         self.outbox.take_dropped()
     }

@@ -8,13 +8,13 @@ use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{RaftIndex, ReplicaId};
 use std::collections::BTreeSet;
 
-/// Entries that a replica may be behind and still count as caught up.
+/// The maximum number of entries that a replica may lag and still count as caught up.
 const LAG_MAX: u64 = 64;
-/// Entries that the preferred leader may be behind when leadership goes back to it.
-/// The group accepts no entries until it has caught up, and the transfer is not urgent.
+/// The maximum number of entries that the preferred leader may lag when leadership goes back to it. The limit is low
+/// because the group accepts no entries until that replica has caught up, and the transfer is not urgent.
 const HAND_BACK_LAG_MAX: u64 = 2;
 
-/// What a leader does next.
+/// The next action of a leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
     /// Propose this change.
@@ -23,9 +23,9 @@ pub enum Step {
     Transfer(ReplicaId),
 }
 
-/// The next step of the leader `me` towards a group of the replicas `wanted`,
-/// the first of which is to lead. `None` when there is nothing to do, or nothing
-/// that is safe now. `progress` is the leader's, and `last` its newest entry.
+/// Returns the next step of the leader `me` towards a group of the replicas `wanted`, the first of which is the
+/// preferred leader. Returns `None` if there is nothing to do, or nothing that is safe now. `progress` is the leader's
+/// view of the members, and `last` is its newest entry.
 ///
 /// Missing replicas join as learners, and become voters when they have caught up. Only then are surplus
 /// voters removed, in the same change if possible. Each change leaves a majority of the voters active.
@@ -44,7 +44,8 @@ pub fn reconcile(
     let is_active = |replica: ReplicaId| replica == me || of(replica).is_some_and(|p| p.is_active);
     let caught_up = |replica: ReplicaId| {
         let near = |p: &ReplicaProgress| p.matched.0.saturating_add(LAG_MAX) >= last.0;
-        // The engine calls a new member active before it has answered, and a short log is near to nothing.
+        // The engine marks a new member as active before it has responded, and with a short log even an empty replica
+        // is within `LAG_MAX`.
         let has_answered = |p: &ReplicaProgress| {
             p.matched > RaftIndex(0) || is_injected(InjectedBug::PromoteSilentLearners)
         };

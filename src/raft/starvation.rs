@@ -1,5 +1,5 @@
-//! A replica on a node that was short of processor time cannot tell the silence of others from its own delay in reading
-//! their messages. So it waits for one more election timeout: a follower before it gives up its leader, and a leader
+//! A replica on a node that was short of CPU time cannot distinguish silent peers from its own delay in reading their
+//! messages. It therefore waits for one more election timeout: a follower before it gives up its leader, and a leader
 //! before it steps down.
 //!
 //! Safety does not depend on this, because no read relies on a lease.
@@ -20,7 +20,7 @@ impl PartitionRaft {
         self.postponed_ticks += 1;
     }
 
-    /// Whether the election timeout is over with the next tick.
+    /// Returns whether the election timeout expires with the next tick.
     pub(super) fn is_timeout_due(&self) -> bool {
         self.engine.raft.election_elapsed + 1 >= self.config.election_ticks
     }
@@ -33,7 +33,7 @@ impl PartitionRaft {
         };
         self.is_timeout_due()
             && match raft.state {
-                // A broken connection is no matter of time.
+                // A broken connection is not explained by starvation, so do not wait longer.
                 StateRole::Follower => self.leader().is_some() && self.suspicion.is_none(),
                 StateRole::Leader => !self.membership().has_majority(was_heard),
                 StateRole::PreCandidate | StateRole::Candidate => false,

@@ -1,4 +1,5 @@
-//! Turns a step of the engine into effects: what to write, send, answer and apply.
+//! Turns a step of the engine into effects: the writes, messages, read responses and commits that the caller must
+//! handle.
 
 use super::effects::{Content, Effects, LogStart, NewEntry, ReadReady, Role};
 use super::hard_state::PendingChange;
@@ -89,7 +90,8 @@ impl PartitionRaft {
         Some(LogStart { index, term, membership, state: log })
     }
 
-    /// The entries to write, and whether a membership change is among them or among those that they replace.
+    /// Returns the entries to write, and whether a membership change is among them or among the entries that they
+    /// replace.
     fn note_entries(&mut self, ready: &mut Ready) -> (Vec<NewEntry>, bool) {
         let number = ready.number();
         let mut changes = false;
@@ -140,7 +142,7 @@ impl PartitionRaft {
             changed = true;
             drop(state);
             let change = MembershipChange::decode(&pending.change).expect("encoded by this room");
-            // A change that does not fit is rejected by every replica, and has no effect.
+            // An invalid change is rejected by every replica, and has no effect.
             if let Ok(members) = self.engine.apply_conf_change(&change.to_engine()) {
                 self.storage.0.borrow_mut().hard.membership = Membership::of_engine(&members);
             }

@@ -1,6 +1,6 @@
-//! What the engine may read from the log: terms and bounds. Entries have only index and term,
-//! because the engine never needs a payload; the sender of a message reads payloads from the
-//! log. Membership changes are marked, because the engine counts those that are not applied.
+//! The engine's view of the log, which has only terms and bounds. Entries have only index and term, because the engine
+//! never needs a payload; the sender of a message reads payloads from the log. Membership changes are marked, because
+//! the engine counts those that are not applied.
 
 use super::effects::EntrySizes;
 use super::hard_state::HardState;
@@ -13,7 +13,7 @@ use raft::{Error, GetEntriesContext, RaftState, StorageError};
 use std::cell::RefCell;
 use std::rc::Rc;
 
-/// Committed entries that one step reports.
+/// The maximum number of committed entries that one step reports.
 const COMMITTED_PER_STEP_MAX: u64 = 4096;
 
 pub(super) struct State {
@@ -92,7 +92,7 @@ impl raft::Storage for Storage {
         Ok(self.0.borrow().terms.last().0)
     }
 
-    /// Where the log begins, with the current members. It names the change that led to
+    /// Returns a snapshot at the log's start, with the current members. It includes the index of the change that led to
     /// them, so that the receiver does not apply that change, or an earlier one, again.
     fn snapshot(&self, request_index: u64, _to: u64) -> raft::Result<Snapshot> {
         let state = self.0.borrow();

@@ -1,10 +1,10 @@
-//! How long a replica waits before it starts an election. Usually the time is random. If its
-//! connection to the leader broke, it waits only until the replicas before it had their turn.
+//! Chooses a replica's election timeout. Usually the timeout is random. If the connection to the leader broke, the
+//! replica waits only until the replicas before it have had their turn.
 //!
-//! Safety does not depend on this. Candidates ask for pre-votes first, and a replica that still
-//! hears the leader grants none: a connection that broke without a reason disturbs nobody. Replicas
-//! that lost the leader start elections one after the other. If two do so at once, the later in
-//! order supports the earlier; else they would split the votes and wait for a timeout after all.
+//! Safety does not depend on this. Candidates request pre-votes first, and a replica that still hears the leader grants
+//! none, so a connection that broke while the leader is alive disturbs nobody. Replicas that lost the leader start
+//! elections one after the other. If two do so at once, the later in order supports the earlier; otherwise they would
+//! split the votes and wait for a timeout after all.
 
 use super::effects::Role;
 use super::partition::PartitionRaft;
@@ -19,9 +19,9 @@ pub(super) struct Suspicion {
     term: u64,
     /// The replicas that start elections, in order.
     order: Vec<ReplicaId>,
-    /// How many replicas come before this one.
+    /// The number of replicas that come before this one.
     ahead: usize,
-    /// Ticks until the suspicion ends: without a majority, hurrying is useless.
+    /// The ticks until the suspicion expires. Without a majority, early elections are useless.
     left: usize,
 }
 
@@ -45,8 +45,8 @@ impl PartitionRaft {
         }
     }
 
-    /// Sets how long this replica waits before it starts an election. Each try draws
-    /// its own time from the seed, not from the thread's randomness as the engine does.
+    /// Sets the replica's election timeout. Each attempt draws it from the seed, not from the thread's random generator
+    /// as the engine does.
     pub(super) fn draw_timeout(&mut self) {
         let parts = [self.config.me.raw(), self.engine.raft.term, self.attempts];
         let drawn =
@@ -61,7 +61,8 @@ impl PartitionRaft {
         self.suspicion.as_ref().filter(|s| s.term == self.engine.raft.term && s.left > 0)
     }
 
-    /// At each tick: a late message from the suspected leader counts for one heartbeat interval only.
+    /// Advances the suspicion by one tick. A late message from the suspected leader delays the election by one
+    /// heartbeat interval only.
     pub(super) fn hurry(&mut self) {
         if self.suspicion().is_none() {
             self.suspicion = None;
@@ -74,9 +75,9 @@ impl PartitionRaft {
         }
     }
 
-    /// Whether to ignore a pre-vote request. Of two candidates the earlier in order ignores
-    /// the later: else both pass the pre-vote, and neither gets a majority. A candidate that
-    /// lacks entries of this replica cannot win: this one then starts an election at once.
+    /// Returns whether to ignore a pre-vote request. Of two candidates, the earlier in order ignores the later;
+    /// otherwise both would pass the pre-vote, and neither would get a majority. A candidate that lacks entries of this
+    /// replica cannot win, so this replica then starts an election at once.
     pub(super) fn stands_instead_of(&mut self, asking: &PeerMessage) -> bool {
         let Some(suspicion) = self.suspicion().filter(|_| asking.kind == PeerKind::PreVote) else {
             return false;
@@ -94,7 +95,7 @@ impl PartitionRaft {
 
     fn stand_now(&mut self) {
         if self.role() != Role::Leader {
-            // If the engine refuses now, a later tick tries again.
+            // If the engine refuses now, a later tick retries.
             let _ = self.campaign();
         }
     }

@@ -1,5 +1,5 @@
-//! Which term each entry of a Raft log has, kept as runs: terms change at elections only, so a log
-//! of millions of entries needs a handful of pairs.
+//! The term of each entry of a Raft log, stored as runs. Terms change only at elections, so a log of millions of
+//! entries needs only a handful of pairs.
 
 use duramen_model::{RaftIndex, Term};
 
@@ -87,7 +87,7 @@ impl TermRuns {
         self.last = index;
     }
 
-    /// Removes all entries behind `index` (a conflict with the leader's log).
+    /// Removes all entries after `index`, because they conflict with the leader's log.
     pub fn truncate_after(&mut self, index: RaftIndex) {
         assert!(index.next() >= self.first, "what was compacted cannot conflict");
         self.runs.retain(|(start, _)| *start <= index);

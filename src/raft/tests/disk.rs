@@ -13,7 +13,7 @@ pub enum Write {
     Done(u64),
 }
 
-/// What survives a crash.
+/// The state that survives a crash.
 #[derive(Default)]
 pub struct Disk {
     pub hard: Option<HardState>,

@@ -1,4 +1,4 @@
-//! Notices of commits, and heartbeats that are left out.
+//! Tests of commit notices and of skipped heartbeats.
 
 use super::*;
 use duramen_model::{CommitNotice, PeerEntry, PeerPayload};

@@ -77,7 +77,7 @@ fn a_follower_with_a_slow_disk_still_answers_heartbeats() {
     assert_eq!(sent(&steps(&mut raft)), []);
     raft.receive(&message(PeerKind::Heartbeat, 2, 1, 1)).expect("fine");
     assert_eq!(sent(&steps(&mut raft)), [PeerKind::HeartbeatAnswer]);
-    // In a new term, it answers only when that term is durable.
+    // In a new term, the follower responds only once that term is durable.
     raft.receive(&message(PeerKind::Heartbeat, 3, 1, 2)).expect("fine");
     let effects = steps(&mut raft);
     assert_eq!(sent(&effects), []);
@@ -261,7 +261,8 @@ fn a_snapshot_that_got_lost_is_sent_again() {
     assert!(kinds(&settle(&mut raft)).contains(&PeerKind::Snapshot), "at once when it is known");
 }
 
-/// The engine's bug 557: after a late rejection, it sent entries that the follower was known to have.
+/// Regression test for raft-rs bug 557: after a late rejection, the engine sent entries that the follower was known to
+/// have.
 #[test]
 fn what_is_sent_next_stays_above_what_is_known_to_be_there() {
     let (mut raft, effects) = leader();
@@ -283,8 +284,8 @@ fn what_is_sent_next_stays_above_what_is_known_to_be_there() {
     }
 }
 
-/// The engine's bug 561 applies entries that are not durable. Here
-/// this never happens, even if durable entries were replaced.
+/// raft-rs bug 561 applies entries that are not durable. That must never happen here, even if durable entries were
+/// replaced.
 #[test]
 fn what_replaced_a_durable_entry_is_applied_when_it_is_durable_itself() {
     let mut raft = follower();

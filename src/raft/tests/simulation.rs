@@ -1,5 +1,5 @@
-//! Seeded simulations in which everything fails that can. `DURAMEN_RAFT_SEEDS`
-//! sets how many to run, instead of 100; a failure names its seed.
+//! Seeded simulations in which everything that can fail does. `DURAMEN_RAFT_SEEDS` sets the number of seeds (default:
+//! 100). A failure names its seed.
 
 use super::world::{Counts, InjectedRaftBug, World};
 use std::panic::{AssertUnwindSafe, catch_unwind};

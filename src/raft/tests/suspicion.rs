@@ -22,7 +22,7 @@ fn ticks_until_it_stands(raft: &mut PartitionRaft) -> usize {
     (1..40).find(|_| campaigns(raft)).expect("it campaigns some time")
 }
 
-/// Ticks from a leader's death to the next leader: the maximum of many worlds.
+/// Returns the number of ticks from a leader's death to the next leader, as the maximum over many seeds.
 fn longest(is_noticed: bool, late: usize) -> usize {
     let in_world = |seed| {
         let mut world = World::new(seed, 3, 3, InjectedRaftBug::None);
@@ -86,7 +86,7 @@ fn of_two_simultaneous_candidates_only_the_second_withdraws() {
     settle(&mut first);
     first.receive(&asks_for_a_vote(0)).expect("fine");
     assert_eq!(kinds(&settle(&mut first)), []);
-    // Not for ever: the first may be unable to win.
+    // The request is not ignored forever, because the first replica may be unable to win.
     (0..21).for_each(|_| first.tick());
     settle(&mut first);
     first.receive(&asks_for_a_vote(0)).expect("fine");

@@ -44,7 +44,7 @@ pub struct World {
     wanted: Vec<ReplicaId>,
     /// The voters that the group begins with.
     founders: Vec<ReplicaId>,
-    /// What the checker has seen.
+    /// The checker's observations, in this and the next two fields.
     leaders: BTreeMap<u64, ReplicaId>,
     votes: BTreeMap<(ReplicaId, u64), ReplicaId>,
     committed: BTreeMap<u64, (u64, Vec<u8>)>,
@@ -391,7 +391,7 @@ impl World {
         self.carry_out(notice.to);
     }
 
-    /// Does something at random.
+    /// Performs one random action.
     pub fn act(&mut self) {
         let id = self.any();
         match self.below(1000) {
@@ -481,7 +481,7 @@ impl World {
         panic!("nobody leads after 100 ticks");
     }
 
-    /// Ends all faults. The group must come to rest with the wanted members and everything that was committed.
+    /// Clears all faults. The group must converge on the wanted members and keep everything that was committed.
     pub fn heal(&mut self) {
         (self.loss_percent, self.cut) = (0, BTreeSet::new());
         let ids: Vec<ReplicaId> = self.nodes.keys().copied().collect();
