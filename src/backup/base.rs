@@ -1,4 +1,5 @@
-//! What a backup builds on: the newest backup of its cluster, and what a failed one has uploaded since.
+//! Finds the base of an incremental backup: the cluster's newest backup, and the files that a failed backup has
+//! uploaded since then.
 
 use super::check::quick_faults;
 use super::layout::{manifest_key, open};
@@ -7,7 +8,7 @@ use super::{BackupError, Manifest, Meter, Partition, index};
 use duramen_store::Store;
 use std::collections::BTreeSet;
 
-/// Among so many of the newest backups, one of the same cluster is looked for.
+/// The maximum number of recent backups that are searched for one of the same cluster.
 pub(super) const EARLIER_MAX: usize = 100;
 
 pub(super) struct Base {
@@ -16,7 +17,8 @@ pub(super) struct Base {
 }
 
 impl Base {
-    /// `complete`: the store's backups, oldest first. A full backup builds only on a failed full one.
+    /// Finds the base for a new backup. `complete` lists the store's complete backups, oldest first. A full backup
+    /// builds only on a failed full backup.
     pub async fn find(
         store: &Store,
         complete: &[String],
@@ -51,21 +53,23 @@ impl Base {
         Ok(base)
     }
 
-    /// The backups whose files the lease must cover.
+    /// Returns the names of the backups whose files the lease must protect.
     pub fn writers(&self) -> BTreeSet<&str> {
         let earlier = self.earlier.iter().flat_map(|it| &it.partitions);
         let all = earlier.chain(self.failed.iter().flat_map(|it| it.partitions.values()));
         all.flat_map(|it| &it.files).map(|file| file.backup.as_str()).collect()
     }
 
-    /// With the lease taken: the partitions whose files are all there. `notes` takes over those of the failed backup.
+    /// Returns the partitions whose files are all present. Those that come from the failed backup are also added to
+    /// `notes`. The caller must hold the lease.
     pub async fn take_whole(
         &mut self,
         store: &Store,
         notes: &Notes,
         meter: &Meter,
     ) -> Result<Stored, BackupError> {
-        // A deletion removes manifests and notes before it looks for leases. So it has seen ours, or has not begun.
+        // A deletion removes manifests and progress notes before it checks for leases. If they still exist, a deletion
+        // has either not begun or will see our lease.
         let mut partitions: Vec<Partition> = Vec::new();
         if let Some(earlier) = self.earlier.take()
             && store.has(&manifest_key(&earlier.name)).await?

@@ -7,23 +7,24 @@ use duramen_store::{Object, Store};
 use futures_util::{StreamExt, stream};
 use std::collections::BTreeMap;
 
-/// How many files are read at a time.
+/// The maximum number of files that are read concurrently.
 const READS_MAX: usize = 4;
-/// How many files are asked for their length at a time.
+/// The maximum number of concurrent requests for a file's length.
 const QUESTIONS_MAX: usize = 16;
-/// So many of the oldest files are asked for although they are listed.
+/// The number of oldest files whose length is requested individually, even if the listing shows them.
 const OLDEST_ASKED_MAX: usize = 64;
 
-/// How much is checked.
+/// The thoroughness of a backup check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Depth {
-    /// That each file is there, with its length, and not archived. Takes one listing, and a byte of some files.
+    /// Checks that each file exists, has the expected length and is not archived. This costs one listing and a one-byte
+    /// read of some files.
     Sizes,
-    /// Also the checksum of each file.
+    /// Also verifies the checksum of each file.
     Contents,
 }
 
-/// The files of all backups, by key.
+/// The data files of all backups, sorted by key.
 pub(super) struct StoredObjects(pub Vec<Object>);
 
 impl StoredObjects {
@@ -51,7 +52,8 @@ fn check_length(object: String, file: &StoredFile, found: Option<u64>) -> Result
     }
 }
 
-/// The files that are missing, archived or of another length, each with the place of its partition, in that order.
+/// Returns an error for each file that is missing, archived or of the wrong length, with the index of its partition.
+/// The result is sorted by that index.
 pub(super) async fn quick_faults(
     store: &Store,
     partitions: &[Partition],
@@ -63,7 +65,8 @@ pub(super) async fn quick_faults(
         return Ok(Vec::new());
     }
     files.sort_unstable_by(|one, other| one.0.cmp(&other.0));
-    // Listings show archived objects like others. Lifecycle rules go by age, and may spare small objects.
+    // A listing does not reveal whether an object is archived. Lifecycle rules archive by age and may skip small
+    // objects, so probe the oldest files and the largest file of each backup.
     let mut largest = BTreeMap::new();
     for (_, _, file) in &files {
         let bytes = largest.entry(file.backup.as_str()).or_insert(0);
@@ -89,7 +92,7 @@ pub(super) async fn quick_faults(
     Ok(faults)
 }
 
-/// Asks the store for the length of each file.
+/// Requests the length of each file from the store, and returns the problems found.
 async fn ask(
     store: &Store,
     listing: &StoredObjects,
@@ -116,7 +119,7 @@ async fn ask(
     Ok(faults)
 }
 
-/// The bytes of a file, if they are those that were written.
+/// Reads a file and verifies its length and checksum against the manifest.
 ///
 /// # Errors
 /// [`BackupError::Missing`], [`BackupError::Damaged`], or the store failed.
@@ -134,10 +137,11 @@ pub async fn load(store: &Store, of: &Partition, file: &StoredFile) -> Result<By
     Ok(bytes)
 }
 
-/// The files of a backup that are missing, damaged or archived. `progress` learns how many bytes are checked so far.
+/// Returns an error for each file of a backup that is missing, damaged or archived. `progress` is called with the
+/// number of bytes checked so far.
 ///
 /// # Errors
-/// The store failed, so it is not known whether the backup is whole.
+/// The store failed, so it is unknown whether the backup is intact.
 pub async fn check(
     store: &Store,
     manifest: &Manifest,

@@ -1,11 +1,11 @@
-//! Finds the backups of other clusters below the same URL. A node that has lost its disk founds a new cluster, whose
-//! scheduled backups are then the newest.
+//! Finds backups of other clusters under the same URL. A node that has lost its disk founds a new cluster, whose
+//! scheduled backups then become the newest ones in the store.
 
 use super::{BackupError, Manifest, names, open};
 use duramen_store::Store;
 use futures_util::{StreamExt, stream};
 
-/// How many manifests are read at a time.
+/// The maximum number of manifests that are read concurrently.
 const READS_MAX: usize = 8;
 
 /// The newest backup of a cluster.
@@ -18,7 +18,8 @@ pub struct OtherCluster {
     pub records: u64,
 }
 
-/// The clusters other than that of `chosen`, newest first, and the first reason why there may be more.
+/// Returns the newest backup of each cluster other than that of `chosen`, newest first. If an error may have left the
+/// list incomplete, that error is returned too.
 pub async fn other_clusters(
     store: &Store,
     chosen: &Manifest,
@@ -41,7 +42,7 @@ pub async fn other_clusters(
                     others.push(OtherCluster { cluster_id, name, taken_ms, records });
                 }
             }
-            // It was deleted meanwhile.
+            // The backup was deleted after it was listed.
             Err(BackupError::Unknown { .. }) => {}
             Err(error) if error.is_of_store() => return (others, Some(error)),
             Err(error) => fault = fault.or(Some(error)),

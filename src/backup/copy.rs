@@ -1,5 +1,5 @@
-//! Copies one partition up to its cut, from the replica that reported the cut. That one need not stay the leader.
-//! Batches pass through as they are.
+//! Copies one partition up to its cut, from the replica that reported the cut. That replica does not have to remain the
+//! leader. Batches are copied unchanged.
 
 use super::cut::PartitionAt;
 use super::error::{failed, interrupted};
@@ -17,10 +17,10 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 
-/// How often in a row a read is tried while its replica restarts or its objects cannot be reached, and the pause.
+/// The maximum number of consecutive read attempts while the replica restarts or its tiered objects are unreachable.
 const TRIES_MAX: u32 = 60;
 const PAUSE: Duration = Duration::from_millis(500);
-/// How long a node may take for the next batches.
+/// The timeout for receiving the next batches from a node.
 const READ_MAX: Duration = Duration::from_secs(120);
 
 pub(super) async fn copy(
@@ -30,7 +30,7 @@ pub(super) async fn copy(
     earlier: Option<Partition>,
 ) -> Result<Partition, BackupError> {
     let cut = &at.cut;
-    // A full backup has no record that was deleted before it began.
+    // A full backup must not contain records that were deleted before it began.
     let earlier = earlier.filter(|it| !to.is_full || it.start.0 == cut.start && cut.compacted == 0);
     let files = shared(to, &admin, at, earlier).await?;
     let from = files.last().map_or(Offset(cut.start), |last| last.end);
@@ -56,7 +56,7 @@ pub(super) async fn copy(
 
 pub(super) struct Reader {
     admin: Admin,
-    /// Its `from` follows the reads.
+    /// The read request. Its `from` field advances with each read.
     request: pb::ReadCutRequest,
     end: Offset,
     chunks: Option<Chunks>,
@@ -69,7 +69,7 @@ impl Reader {
         Self { admin, request, end, chunks: None }
     }
 
-    /// The next batches, which may be none at a hole; `None` at the end.
+    /// Returns the next batches, or `None` at the end of the range. The result may be empty at a gap in the offsets.
     pub async fn next(&mut self) -> Result<Option<Bytes>, BackupError> {
         let mut tries = 0;
         while self.request.from < self.end.0 {

@@ -1,4 +1,4 @@
-//! Makes a backup of a running cluster: holds, cut and files.
+//! Backs up a running cluster: places a hold on the nodes' records, takes a cut, and copies the records into files.
 
 use super::copy::copy;
 use super::cut::{self, Cut};
@@ -15,16 +15,17 @@ use futures_util::{StreamExt, stream};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How often a backup begins, and the pause before it begins again.
+/// The maximum number of attempts at one backup.
 const ATTEMPTS_MAX: usize = 5;
 const PAUSE: Duration = Duration::from_secs(1);
-/// If the store has kept a backup waiting for so long, it holds the nodes anew: they end a hold after a silent minute.
+/// If the store delays a backup for this long, the backup takes new holds, because a node releases a hold after one
+/// minute without a request.
 const HOLD_IDLE_MAX: Duration = Duration::from_secs(30);
 
-/// Backs up a running cluster. It starts over if a node that it reads from stops, or a topic is deleted.
+/// Backs up a running cluster. The backup starts over if a node that it reads from stops, or if a topic is deleted.
 ///
 /// # Errors
-/// [`BackupError`]. Earlier backups are as they were, and the next one shares what this one has uploaded.
+/// [`BackupError`]. Earlier backups are unchanged, and the next backup reuses the files that this one uploaded.
 pub async fn create(
     store: &Store,
     source: &Source,
@@ -58,7 +59,7 @@ struct Attempts<'m> {
 }
 
 impl Attempts<'_> {
-    /// Returns if another attempt follows.
+    /// Prepares the next attempt after `error`, or returns the error if it is not retriable or no attempts are left.
     async fn after(&mut self, error: BackupError) -> Result<(), BackupError> {
         self.left -= 1;
         if self.left == 0 || !matches!(error, BackupError::Interrupted { .. }) {
@@ -80,7 +81,7 @@ impl Attempts<'_> {
         for reason in &cluster.absent {
             self.meter.note(format!("the backup goes on without a node: {reason}"));
         }
-        // The given nodes may be the ones that fail.
+        // Remember all members' addresses, because the nodes that the user named may be the ones that fail.
         for address in cluster.nodes.iter().map(|node| node.admin.address().to_owned()) {
             if !self.source.addresses.contains(&address) {
                 self.source.addresses.push(address);
@@ -114,7 +115,7 @@ impl Attempts<'_> {
     }
 }
 
-/// Takes a cut, and brings `stored` up to it.
+/// Takes a cut, and extends the partitions in `stored` up to that cut.
 async fn attempt(
     to: Destination<'_>,
     cluster: &mut HeldCluster,

@@ -1,8 +1,10 @@
-//! Takes the cut: an end for every partition, such that all ends together are a state that the cluster can go on from.
+//! Takes the cut: an end offset for every partition, chosen so that together they form a consistent state from which
+//! the cluster can continue.
 //!
-//! Commits are paused meanwhile, so each transaction is wholly before the cut or wholly left out. Whatever records
-//! progress is cut before what the progress is about: groups, then queues, then topics. So no position is ahead of its
-//! records, and no finished job lacks its result. The schemas come last, so that no record lacks its schema.
+//! Commits are paused during the cut, so each transaction is either fully included or fully left out. Partitions that
+//! track progress are cut before the data they refer to: first groups, then queues, then topics. As a result, no
+//! committed offset is ahead of its records, and no finished job lacks its result. Schemas are cut last, so that no
+//! record lacks its schema.
 
 use super::BackupError;
 use super::error::{failed, interrupted};
@@ -21,12 +23,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How often a cut is tried while the same nodes are held, and the pause in which commits catch up.
+/// The maximum number of attempts at a cut under the same holds. Commits catch up in the pause between attempts.
 const TRIES_MAX: usize = 10;
 const PAUSE: Duration = Duration::from_millis(500);
-/// How long nodes pause commits. Leaders that take longer to report would let each pause run out.
+/// The maximum time for which nodes pause commits. If leaders take longer to report their offsets, every pause would
+/// expire.
 const REPORTS_MAX: Duration = Duration::from_secs(2);
-/// How many partitions without a leader are named.
+/// The maximum number of leaderless partitions that an error message names.
 const NAMED_MAX: usize = 5;
 /// The service whose topic is not restored.
 const TRANSACTIONS: &str = "transactions";
@@ -35,11 +38,11 @@ const TRANSACTIONS: &str = "transactions";
 pub(super) struct PartitionAt {
     pub topic: String,
     pub cut: pb::PartitionCut,
-    /// Its leader's place among the held nodes.
+    /// The index of the partition's leader among the held nodes.
     pub node: usize,
-    /// Names the cut in the nodes' notes.
+    /// The id under which the nodes record this cut.
     pub cut_id: u64,
-    /// The cuts that its leader has noted; `None` if it is too old to note any.
+    /// The cuts that the leader has recorded, or `None` if its version is too old to record cuts.
     pub noted: Option<Arc<pb::NotedCuts>>,
 }
 
@@ -53,7 +56,7 @@ pub(super) struct Cut {
 type Ends = BTreeMap<(u32, u32), (usize, pb::PartitionCut)>;
 
 enum Miss {
-    /// The same nodes can try again.
+    /// The cut can be retried under the same holds.
     Again(String),
     Ended(BackupError),
 }
@@ -78,7 +81,8 @@ pub(super) async fn take(cluster: &mut HeldCluster) -> Result<Cut, BackupError> 
     Err(interrupted(format!("no consistent cut was possible: {}", reasons.join("; "))))
 }
 
-/// Has all nodes note the cut. That comes last, so a copy of a leader's disk that has the note has the records too.
+/// Makes all nodes record the cut's id. This is the last step, so any copy of a leader's disk that contains the id also
+/// contains the records.
 async fn noted(cluster: &mut HeldCluster, mut cut: Cut) -> Result<Cut, BackupError> {
     let cut_id = uuid::Uuid::new_v4().as_u64_pair().1;
     let answers = cluster.step(&pb::HoldRequest { cut_id, ..asking(pb::HoldStep::Check) }).await?;
@@ -96,7 +100,7 @@ async fn noted(cluster: &mut HeldCluster, mut cut: Cut) -> Result<Cut, BackupErr
     Ok(cut)
 }
 
-/// Looks for what would make a cut fail, without holding any commit back.
+/// Checks for conditions that would make a cut fail, without pausing any commits.
 async fn check_obstacles(cluster: &mut HeldCluster, catalogue: &Catalogue) -> Result<(), Miss> {
     let topics = catalogue.topics.values().map(|topic| topic.id.0).collect();
     let step = pb::HoldRequest { topics, stuck_commits: true, ..asking(pb::HoldStep::Ends) };
@@ -159,7 +163,7 @@ async fn while_paused(cluster: &mut HeldCluster, before: &Catalogue) -> Result<C
     let of_others: fn(&Topic) -> bool =
         |topic| topic.internal().is_some_and(|it| it != GROUPS && it != SCHEMAS);
     add_ends(cluster, before, of_others, &mut ends).await?;
-    // Read again, so that it has every topic that positions and results name.
+    // Read the catalogue again, so that it contains every topic that committed offsets and job results refer to.
     let (mut catalogue, users) = catalogue(cluster).await?;
     if !services(before).eq(services(&catalogue)) {
         return Err(Miss::Again("an internal topic was created, resized or deleted".into()));
@@ -205,7 +209,7 @@ async fn add_schemas(
     }
 }
 
-/// Undoes the deletions of records since `before`: they may go beyond the positions in the cut.
+/// Undoes record deletions made since `before`, because they may extend beyond the committed offsets in the cut.
 fn keep_starts(before: &Catalogue, catalogue: &mut Catalogue) {
     for (name, topic) in &mut catalogue.topics {
         let Some(was) = before.topics.get(name).filter(|was| was.id == topic.id) else { continue };
@@ -215,13 +219,13 @@ fn keep_starts(before: &Catalogue, catalogue: &mut Catalogue) {
     }
 }
 
-/// The topics of services, with their shards.
+/// Returns the id, partition count and resize state of each internal topic.
 fn services(catalogue: &Catalogue) -> impl Iterator<Item = (TopicId, usize, impl PartialEq)> {
     let internal = catalogue.topics.values().filter(|topic| topic.internal().is_some());
     internal.map(|topic| (topic.id, topic.partitions.len(), topic.resized))
 }
 
-/// Asks the leaders for the ends of some topics. The first report of a partition counts.
+/// Requests the end offsets of the selected topics from their leaders. The first report for a partition wins.
 async fn add_ends(
     cluster: &mut HeldCluster,
     catalogue: &Catalogue,
@@ -239,7 +243,7 @@ async fn add_ends(
     Ok(())
 }
 
-/// A step that must succeed on all nodes.
+/// Runs a step that must succeed on all nodes.
 async fn agreed(
     cluster: &mut HeldCluster,
     step: &pb::HoldRequest,
@@ -254,7 +258,7 @@ async fn agreed(
 async fn catalogue(cluster: &mut HeldCluster) -> Result<(Catalogue, Users), Miss> {
     let answer = cluster.nodes[0].step(asking(pb::HoldStep::Catalogue)).await?;
     if !answer.again.is_empty() {
-        // This node may be cut off. The next attempt begins at another.
+        // This node may be partitioned from the others. The next attempt starts with another node.
         return Err(interrupted(answer.again).into());
     }
     Ok(snapshot_in(&answer.catalogue).map_err(failed)?)

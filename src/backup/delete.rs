@@ -1,8 +1,8 @@
-//! Deletes backups. A manifest goes first, and then the files that neither a backup nor a running one needs. So a
-//! deletion that is killed leaves only unused files, and the next one removes them.
+//! Deletes backups. The manifest is removed first, followed by the files that no complete or running backup needs. An
+//! interrupted deletion therefore leaves only unused files, which the next deletion removes.
 //!
-//! A listing may be incomplete. So no file goes until each backup that the index or an unused file names was asked for
-//! by its key, and the listings have shown objects that were written just before them.
+//! A listing may be incomplete. No file is removed until every backup named by the index or by an unused file has been
+//! looked up by key, and the listings have shown probe objects that were written just before them.
 
 use super::check::StoredObjects;
 use super::error::interrupted;
@@ -25,28 +25,29 @@ const SEARCHES_MAX: u32 = 6;
 const SEARCH_RETRIES: RetryPolicy =
     RetryPolicy::doubling(Duration::from_millis(100), Duration::from_secs(2));
 
-/// What [`collect`] did.
+/// The result of [`collect`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Collected {
-    /// Files that were removed.
+    /// The number of files that were removed.
     pub files: u64,
-    /// Their size.
+    /// The total size of the removed files.
     pub bytes: u64,
-    /// Backups that are running, or were killed lately. The files that they need stay.
+    /// The number of backups that are running or were killed recently. The files that they need are kept.
     pub running: u64,
 }
 
-/// The backups beyond the newest `keep` of each cluster, or only those of one cluster. Oldest first.
+/// Returns the backups older than the newest `keep` of each cluster, oldest first. If `cluster_id` is given, only that
+/// cluster is considered.
 ///
 /// # Errors
-/// A manifest cannot be read, or the store failed. Or a cluster's newest backup lacks a file, so that the older ones may
-/// be the only ones that can be restored.
+/// A manifest cannot be read, or the store failed. Also fails if a cluster's newest backup lacks a file, because the
+/// older backups may then be the only restorable ones.
 pub async fn surplus(
     store: &Store,
     keep: u32,
     cluster_id: Option<&str>,
 ) -> Result<Vec<String>, BackupError> {
-    // For each cluster, its newest backup and the number of its backups so far.
+    // Maps each cluster to its newest backup and the number of its backups seen so far.
     let mut clusters = BTreeMap::<String, (Manifest, u32)>::new();
     let mut surplus = Vec::new();
     for name in names(store).await?.into_iter().rev() {
@@ -71,10 +72,10 @@ pub async fn surplus(
     Ok(surplus)
 }
 
-/// Removes the manifests of these backups, also damaged ones. [`collect`] then removes their files.
+/// Removes the manifests of these backups, even if they are damaged. [`collect`] then removes their files.
 ///
 /// # Errors
-/// One of them does not exist, and none was removed. Or the store failed.
+/// One of the backups does not exist, in which case nothing was removed, or the store failed.
 pub async fn delete(store: &Store, backups: &[String]) -> Result<(), BackupError> {
     let known = names(store).await?;
     for name in backups.iter().filter(|name| !known.contains(name)) {
@@ -82,7 +83,7 @@ pub async fn delete(store: &Store, backups: &[String]) -> Result<(), BackupError
             return Err(unknown(store, name));
         }
     }
-    // Those that stay, which a later listing may lack.
+    // Add the known backups to the index first, because a later listing may omit those that remain.
     index::update(store, &known, &[]).await?;
     for name in backups {
         store.delete(&manifest_key(name)).await?;
@@ -95,7 +96,7 @@ pub async fn delete(store: &Store, backups: &[String]) -> Result<(), BackupError
 /// # Errors
 /// A manifest cannot be read, or the listings stay incomplete, and no file was removed. Or the store failed.
 pub async fn collect(store: &Store, lease: Duration) -> Result<Collected, BackupError> {
-    // Listed first: whoever wrote one of these had its lease by then.
+    // List the files before the leases: any backup that wrote one of these files had already taken its lease.
     let listing = StoredObjects::of(store).await?;
     let mut searches = 0;
     let Found { unused, running, present, gone } = loop {
@@ -124,14 +125,14 @@ pub async fn collect(store: &Store, lease: Duration) -> Result<Collected, Backup
 struct Found<'l> {
     unused: Vec<&'l Object>,
     running: u64,
-    /// The backups that are complete or running, and those of which at most files are left.
+    /// The names of the backups that are complete or running. `gone` names those of which at most data files remain.
     present: Vec<String>,
     gone: Vec<String>,
 }
 
-/// Why a search has no result.
+/// The reason why a search for unused files has no result.
 enum Miss {
-    /// Backups came or went meanwhile.
+    /// Backups were created or deleted during the search.
     Changed,
     /// A listing lacked the object with this key.
     Unlisted(String),
@@ -151,7 +152,8 @@ async fn search<'l>(
 ) -> Result<Found<'l>, Miss> {
     let (backups, noted) = (listed_names(store).await?, unfinished::listed(store).await?);
     let Leases { running, leased } = leases(store, &backups, lease).await?;
-    // A run that has ended meanwhile has a manifest or notes. One that begins later builds on those that are known here.
+    // A run that has finished in the meantime has left a manifest or progress notes. A run that starts later builds on
+    // the backups that are known here.
     if listed_names(store).await? != backups
         || !unfinished::listed(store).await?.keys().eq(noted.keys())
     {
@@ -160,14 +162,14 @@ async fn search<'l>(
     let failed: Vec<_> = noted.into_iter().filter(|(name, _)| !running.contains(name)).collect();
     if !failed.is_empty() {
         for (name, numbers) in failed {
-            // Expired leases are removed by now, so one that exists was left out of the listing.
+            // Expired leases have been removed by now, so a lease that exists was omitted from the listing.
             let lease_key = format!("{LEASES}/{name}");
             if store.has(&lease_key).await? {
                 return Err(Miss::Unlisted(lease_key));
             }
             unfinished::remove(store, &name, numbers.into_iter()).await?;
         }
-        // A run may have begun to build on them.
+        // A new run may have started to build on the failed backups, so search again.
         return Err(Miss::Changed);
     }
     let is_needed = needed(store, &backups, listing).await?.ok_or(Miss::Changed)?;
@@ -180,14 +182,14 @@ async fn search<'l>(
     }
     gone.retain(|name| backups.binary_search(name).is_err() && !running.contains(name));
     for name in &gone {
-        // The lease first: a run removes it last.
+        // Check the lease first, because a run removes it last.
         for key in [format!("{LEASES}/{name}"), manifest_key(name), note_key(name, 0)] {
             if store.has(&key).await? {
                 return Err(Miss::Unlisted(key));
             }
         }
     }
-    // For backups of older versions, which the index may lack.
+    // Verify the listing with a probe, because the index may lack backups made by older versions.
     if !unused.is_empty() {
         let (listed, _) = probed(store, MANIFESTS, "probe").await?;
         if !listed
@@ -203,7 +205,8 @@ async fn search<'l>(
     Ok(Found { unused, running: count, present, gone: gone.into_iter().collect() })
 }
 
-/// A listing that has shown an object which was written for it, and sorts after all backups. Also the store's time.
+/// Lists `prefix`, and verifies that the listing includes a newly written probe object that sorts after all backups.
+/// Returns the listing and the store's current time.
 async fn probed(store: &Store, prefix: &str, name: &str) -> Result<(Vec<Object>, i64), Miss> {
     let key = format!("{prefix}/{name}");
     store.put(&key, Bytes::new()).await?;
@@ -215,7 +218,8 @@ async fn probed(store: &Store, prefix: &str, name: &str) -> Result<(Vec<Object>,
     }
 }
 
-/// For each listed file, whether one of the backups needs it. `None` if one of them is gone: a run may build on it.
+/// Returns, for each listed file, whether one of the backups needs it. Returns `None` if one of the backups has
+/// disappeared, because a run may still be building on it.
 async fn needed(
     store: &Store,
     backups: &[String],
@@ -237,11 +241,11 @@ async fn needed(
 #[derive(Default)]
 struct Leases {
     running: BTreeSet<String>,
-    /// The backups whose files these need.
+    /// The backups whose files the running backups need.
     leased: BTreeSet<String>,
 }
 
-/// Reads the leases of running backups, and removes the others.
+/// Reads the leases of running backups, and removes all other leases.
 async fn leases(store: &Store, complete: &[String], lease: Duration) -> Result<Leases, Miss> {
     let mut found = Leases::default();
     if store.list(LEASES).await?.is_empty() {

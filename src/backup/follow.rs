@@ -1,5 +1,6 @@
-//! Keeps a copy of one cluster's newest backup in a store of its own. The copy's manifest is written after its files,
-//! and the earlier backup is removed after that. So the newest manifest there is always that of a whole backup.
+//! Keeps a copy of one cluster's newest backup in a local store. The copy's manifest is written after its files, and
+//! the previous backup is removed only after that. The newest local manifest therefore always describes a complete
+//! backup.
 
 use super::error::failed;
 use super::layout::{DATA, DELETIONS_MAX, listed_names, manifest_key, names, open};
@@ -11,25 +12,25 @@ use duramen_store::Store;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeSet;
 
-/// The copy, and what is known of the store that it follows.
+/// Maintains a local copy of the newest backup in a remote store.
 #[derive(Debug)]
 pub struct Follower {
     local: Store,
     held: Option<Manifest>,
-    /// The cluster to follow, once that is chosen.
+    /// The cluster to follow, once it has been chosen.
     cluster_id: Option<String>,
-    /// Backups that are of other clusters, or cannot be read.
+    /// Backups that were skipped because they belong to other clusters or cannot be read.
     passed: BTreeSet<String>,
     other_clusters: BTreeSet<String>,
-    /// How many files were verified.
+    /// The index of the next file to verify.
     verified: usize,
 }
 
 impl Follower {
-    /// Goes on with what the local store has.
+    /// Opens the local store, and resumes from the backup that it contains.
     ///
     /// # Errors
-    /// Its manifest cannot be read.
+    /// The local manifest cannot be read.
     pub async fn open(local: Store) -> Result<Self, BackupError> {
         let held = match listed_names(&local).await?.last() {
             Some(name) => Some(open(&local, Some(name)).await?),
@@ -40,15 +41,16 @@ impl Follower {
         Ok(Self { local, held, cluster_id, passed, other_clusters, verified: 0 })
     }
 
-    /// The whole backup that the copy is.
+    /// Returns the manifest of the complete backup in the local store, if there is one.
     pub fn held(&self) -> Option<&Manifest> {
         self.held.as_ref()
     }
 
-    /// Follows the cluster of this backup. Otherwise it is that of the first one that is copied.
+    /// Follows the cluster that this backup belongs to. Without this call, the first backup that is copied determines
+    /// the cluster.
     ///
     /// # Errors
-    /// The copy is of another cluster.
+    /// The local copy belongs to another cluster.
     pub fn choose(&mut self, backup: &Manifest) -> Result<(), BackupError> {
         let own = self.cluster_id.get_or_insert_with(|| backup.cluster_id.clone());
         if *own == backup.cluster_id {
@@ -60,10 +62,11 @@ impl Follower {
         )))
     }
 
-    /// Copies the newest backup, and returns whether that was a new one. `free_bytes`: what the local disk has.
+    /// Copies the newest backup, and returns whether it was a new one. `free_bytes` returns the free space on the local
+    /// disk.
     ///
     /// # Errors
-    /// [`BackupError`]. The copy is the backup that it was, and the next call goes on with the files that have come.
+    /// [`BackupError`]. The local copy is unchanged, and the next call reuses the files that were already downloaded.
     pub async fn catch_up(
         &mut self,
         remote: &Store,
@@ -92,17 +95,18 @@ impl Follower {
         self.local.put(&manifest_key(&next.name), next.encode()).await?;
         self.cluster_id = Some(next.cluster_id.clone());
         self.held = Some(next);
-        // The next call tries again.
+        // If the cleanup fails, the next call retries it.
         if let Err(error) = self.keep_only(None).await {
             meter.note(format!("files of the earlier backup stay for now: {error}"));
         }
         Ok(true)
     }
 
-    /// Reads the next file of the copy, and fetches it again if it is bad. Returns what was wrong with it.
+    /// Verifies the next file of the local copy, and downloads it again if it is damaged or missing. Returns the
+    /// problem that was repaired, if any.
     ///
     /// # Errors
-    /// It is bad, and the store does not give it. The next call tries the same file.
+    /// The file is bad and cannot be downloaded again. The next call retries the same file.
     pub async fn verify_next(
         &mut self,
         remote: &Store,
@@ -118,7 +122,7 @@ impl Follower {
         Ok(fault)
     }
 
-    /// The newest backup of the cluster, if it is newer than the copy.
+    /// Returns the cluster's newest backup, if it is newer than the local copy.
     async fn newest(
         &mut self,
         remote: &Store,
@@ -151,9 +155,10 @@ impl Follower {
         Ok(None)
     }
 
-    /// Removes what neither the copy nor the next backup needs. Returns the keys of the files that stay.
+    /// Removes everything that neither the local copy nor the next backup needs. Returns the keys of the remaining
+    /// files.
     async fn keep_only(&self, next: Option<&Manifest>) -> Result<BTreeSet<String>, BackupError> {
-        // Also a newer one, whose upload seemed to fail: its files are about to go.
+        // This also removes a newer manifest whose upload appeared to fail, because its files are about to be deleted.
         for name in listed_names(&self.local).await? {
             if self.held.as_ref().is_none_or(|held| held.name != name) {
                 self.local.delete(&manifest_key(&name)).await?;

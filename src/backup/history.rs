@@ -1,5 +1,5 @@
-//! Checks that a partition still has the records of an earlier backup. A cluster that was put back from copies of its
-//! disks has the same id, and may have other records at the same offsets.
+//! Checks that a partition still has the records of an earlier backup. A cluster that was restored from copies of its
+//! disks has the same id, but may have different records at the same offsets.
 
 use super::copy::Reader;
 use super::cut::PartitionAt;
@@ -15,10 +15,10 @@ use duramen_model::{Offset, Payload};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
 
-/// About how much of a stored file is decoded at a time.
+/// The approximate number of bytes of a stored file that are decoded at a time.
 const READ_BYTES: usize = 1 << 20;
 
-/// The files of an earlier backup that the partition begins with.
+/// Returns the files of the earlier backup that match the beginning of the partition.
 pub(super) async fn shared(
     to: Destination<'_>,
     admin: &Admin,
@@ -30,9 +30,9 @@ pub(super) async fn shared(
     let Some(last) = files.last() else { return Ok(files) };
     let batches = Reader::new(admin.clone(), at, Offset(last.end.0 - 1), last.end).next().await?;
     let mut is_same = batches.and_then(|it| checksum_at(it, last.end)) == Some(last.last_crc);
-    // Newest first: a history that differs does so at its end.
+    // Check the newest files first, because a diverged history differs at its end.
     for number in (0..files.len()).rev().take(doubtful(earlier.cut_id, at.noted.as_deref())) {
-        // With the hole before the file, where the partition must have no record either.
+        // Include the offset gap before the file, where the partition must not have any records either.
         let from = number.checked_sub(1).map_or(Offset(at.cut.start), |before| files[before].end);
         is_same =
             is_same && has_same_records(to, admin, at, (&earlier, &files[number]), from).await?;
@@ -47,7 +47,7 @@ pub(super) async fn shared(
     Ok(files)
 }
 
-/// A checksum of the record before `end`, whichever way it is stored.
+/// Returns a checksum of the record just before `end`. The checksum does not depend on how the record is stored.
 pub(super) fn checksum_at(batches: Bytes, end: Offset) -> Option<u32> {
     let mut records = batch::records(batches, BatchLimits::STORED).map_while(Result::ok);
     let (_, record) = records.find(|(offset, _)| offset.next() == end)?;
@@ -56,7 +56,7 @@ pub(super) fn checksum_at(batches: Bytes, end: Offset) -> Option<u32> {
     Some([&time[..], &key, &value].into_iter().fold(0, crc32c::crc32c_append))
 }
 
-/// A file that is missing or damaged counts as different.
+/// Returns whether the partition has the same records as a stored file. A missing or damaged file counts as different.
 async fn has_same_records(
     to: Destination<'_>,
     admin: &Admin,
@@ -85,7 +85,7 @@ fn digest_of_file(file: &StoredFile, bytes: Bytes, from: Offset) -> Option<u64> 
     Some(digest.hasher.finish())
 }
 
-/// Gives out the batches of a loaded file, from an offset on. `None` if it cannot be read.
+/// Passes the batches of a loaded file to `take`, starting at `from`. Returns `None` if the file cannot be read.
 pub(super) fn read_file(
     file: &StoredFile,
     bytes: Bytes,

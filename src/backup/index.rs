@@ -1,6 +1,7 @@
-//! The index: one object with the names of all backups, finished or not. It finds those that a listing leaves out.
+//! The index is a single object with the names of all backups, complete or not. It reveals backups that a listing
+//! omits.
 //!
-//! It only adds to what a listing shows. Older versions do not write it, and of two writers at a time one may lose.
+//! The index only supplements listings. Older versions do not write it, and one of two concurrent updates may be lost.
 
 use super::BackupError;
 use super::layout::is_name;
@@ -9,7 +10,8 @@ use std::collections::BTreeSet;
 
 const KEY: &str = "backups.index";
 
-/// Empty if there is none, or none that these keys can read.
+/// Returns the names in the index. The result is empty if there is no index, or if it cannot be read with these
+/// credentials.
 pub(super) async fn read(store: &Store) -> Result<BTreeSet<String>, BackupError> {
     let bytes = match store.get(KEY).await {
         Err(error) if error.is_not_found() || error.is_denied() || error.is_archived() => {
@@ -38,7 +40,7 @@ pub(super) async fn update(
         false => store.put(KEY, lines.into()).await,
     };
     match written {
-        // Some buckets let no object be replaced.
+        // Some buckets do not allow objects to be overwritten.
         Err(error) if error.is_denied() => Ok(()),
         written => Ok(written?),
     }

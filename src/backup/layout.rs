@@ -1,18 +1,18 @@
-//! The names of backups, the keys of their objects, and the way from a name to a manifest.
+//! Defines the names of backups and the keys of their objects, and loads manifests by name.
 
 use super::manifest::Unreadable;
 use super::{BackupError, Manifest, index};
 use duramen_store::Store;
 
-/// The prefixes of manifests, of cold files, of the leases of running backups, and of their notes.
+/// The key prefixes of manifests, cold files, leases of running backups, and progress notes.
 pub(super) const MANIFESTS: &str = "backups";
 pub(super) const DATA: &str = "data";
 pub(super) const LEASES: &str = "running";
 pub(super) const UNFINISHED: &str = "unfinished";
-/// How many objects are removed at a time.
+/// The maximum number of concurrent object deletions.
 pub(super) const DELETIONS_MAX: usize = 16;
 
-/// A backup's name; `9` stands for a decimal digit, `f` for a hexadecimal one.
+/// The pattern of a backup's name, where `9` stands for a decimal digit and `f` for a hexadecimal one.
 const NAME: &str = "99999999T999999.999Z-ffffffff";
 const TIME: &str = "%Y%m%dT%H%M%S%.3fZ";
 
@@ -29,7 +29,7 @@ pub(super) fn is_name(name: &str) -> bool {
     fits(name, NAME)
 }
 
-/// Whether this is the name of a cold file with these offsets.
+/// Returns whether `name` is the name of a cold file with these offsets.
 pub(super) fn is_file_name(name: &str, base: u64, end: u64) -> bool {
     let rest = name.strip_prefix(&format!("{base:020}-{end:020}-"));
     let parts = rest.and_then(|rest| rest.strip_suffix(".cold")?.split_once('-'));
@@ -40,7 +40,7 @@ pub(super) fn is_file_name(name: &str, base: u64, end: u64) -> bool {
     })
 }
 
-/// A name that sorts after `newest`, also if the clock has gone back.
+/// Returns a new backup name that sorts after `newest`, even if the clock has gone backwards.
 pub(super) fn new_name(now_ms: i64, newest: Option<&str>) -> String {
     let time_of = |name: &str| {
         let civil = jiff::civil::DateTime::strptime(TIME, name.split('-').next()?).ok()?;
@@ -55,7 +55,7 @@ pub(super) fn manifest_key(name: &str) -> String {
     format!("{MANIFESTS}/{name}")
 }
 
-/// The backup that wrote this object, if it is a cold file of a backup.
+/// Returns the name of the backup that wrote this object, if the object is a backup's cold file.
 pub(super) fn writer_of(key: &str) -> Option<&str> {
     let (name, file) = key.strip_prefix(DATA)?.strip_prefix('/')?.split_once('/')?;
     let file = file.splitn(3, '-').nth(2).filter(|_| !file.contains('/'))?;
@@ -64,7 +64,7 @@ pub(super) fn writer_of(key: &str) -> Option<&str> {
     (is_name(name) && is_file).then_some(name)
 }
 
-/// The backup whose manifest or lease this is.
+/// Returns the backup name in the key of a manifest or a lease.
 pub(super) fn name_in<'k>(key: &'k str, prefix: &str) -> Option<&'k str> {
     key.strip_prefix(prefix)?.strip_prefix('/').filter(|name| is_name(name))
 }
@@ -73,7 +73,7 @@ pub(super) fn unknown(store: &Store, name: &str) -> BackupError {
     BackupError::Unknown { name: name.into(), place: store.name("") }
 }
 
-/// The names of the complete backups, oldest first.
+/// Returns the names of the complete backups, oldest first.
 ///
 /// # Errors
 /// The store failed.
@@ -89,7 +89,8 @@ pub async fn names(store: &Store) -> Result<Vec<String>, BackupError> {
     Ok(names)
 }
 
-/// The newest backup that was begun after `name` and has no manifest: it has failed, or is still running.
+/// Returns the newest backup if it started after `name` and has no manifest, which means that it has failed or is still
+/// running.
 ///
 /// # Errors
 /// The store failed.
@@ -99,13 +100,13 @@ pub async fn unfinished_after(store: &Store, name: &str) -> Result<Option<String
     Ok(is_unfinished.then_some(newest))
 }
 
-/// Those of [`names`] that a listing shows.
+/// Returns the subset of [`names`] that a listing shows, without consulting the index.
 pub(super) async fn listed_names(store: &Store) -> Result<Vec<String>, BackupError> {
     let listed = store.list(MANIFESTS).await?;
     Ok(listed.iter().filter_map(|it| name_in(&it.key, MANIFESTS)).map(str::to_owned).collect())
 }
 
-/// The manifest of a backup; without a name, of the newest.
+/// Loads the manifest of the named backup, or of the newest backup if `name` is `None`.
 ///
 /// # Errors
 /// There is no such backup, its manifest cannot be read, or the store failed.

@@ -1,5 +1,5 @@
-//! The lease of a running backup: an object that names the backups whose files it needs, itself among them. While it is
-//! fresh, no deletion removes those files. The store need not have locks or conditional writes.
+//! The lease of a running backup is an object that names the backups whose files it needs, including itself. Until the
+//! lease expires, no deletion removes those files. This requires neither locks nor conditional writes from the store.
 
 use super::BackupError;
 use super::error::failed;
@@ -12,20 +12,20 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// A lease that was not written for so long is that of a killed run.
+/// The time after which a lease that was not renewed expires, and its backup counts as killed.
 pub const LEASE: Duration = Duration::from_secs(15 * 60);
-/// How often it is written.
+/// The interval between renewals of a lease.
 const RENEWAL: Duration = Duration::from_secs(60);
-/// A run that could not write it for so long gives up, well before others take it for killed.
+/// A run that cannot renew its lease for this long gives up, well before others consider it killed.
 const GAP_MAX_MS: i64 = 10 * 60 * 1_000;
-/// How long a request may take that the outcome of a run does not depend on.
+/// The timeout for cleanup requests, which do not affect the outcome of a run.
 pub(super) const TIDYING_MAX: Duration = Duration::from_secs(10);
 
 pub(super) struct Lease<'s> {
     store: &'s Store,
     key: String,
     content: Bytes,
-    /// By the wall clock, which also runs while the machine sleeps.
+    /// The time of the last renewal. This uses the wall clock, which keeps running while the machine is suspended.
     written_ms: Cell<i64>,
 }
 
@@ -55,7 +55,7 @@ impl<'s> Lease<'s> {
         Ok(())
     }
 
-    /// Fails if the lease may have run out at any time.
+    /// Fails if the lease may have expired at any point.
     fn check(&self) -> Result<(), BackupError> {
         if now_ms().saturating_sub(self.written_ms.get()) <= GAP_MAX_MS {
             return Ok(());
@@ -63,7 +63,7 @@ impl<'s> Lease<'s> {
         Err(failed("the backup stood still for ten minutes, so its files may have been deleted"))
     }
 
-    /// Does the work while the lease is renewed, and ends it if the lease is lost.
+    /// Runs `work` while renewing the lease, and cancels it if the lease is lost.
     pub async fn during<T>(
         &self,
         work: impl Future<Output = Result<T, BackupError>>,
@@ -79,7 +79,7 @@ impl<'s> Lease<'s> {
     async fn keep(&self) -> BackupError {
         loop {
             tokio::time::sleep(RENEWAL).await;
-            // A later attempt may still be in time.
+            // Ignore a failure, because a later renewal may still be in time.
             let _ = timeout(2 * RENEWAL, self.renew()).await;
             if let Err(lost) = self.check() {
                 return lost;
@@ -88,7 +88,7 @@ impl<'s> Lease<'s> {
     }
 
     pub async fn end(self) {
-        // Otherwise it runs out, and a deletion removes it.
+        // If this fails, the lease expires and a later deletion removes it.
         let _ = timeout(TIDYING_MAX, self.store.delete(&self.key)).await;
     }
 }

@@ -9,86 +9,88 @@ use std::fmt;
 
 const MAGIC: &str = "duramen-backup";
 const VERSION: &str = "1";
-/// Offsets fit Kafka's signed numbers.
+/// The maximum offset. Offsets must fit Kafka's signed 64-bit integers.
 const OFFSET_MAX: Offset = Offset(i64::MAX as u64);
 
-/// A complete backup.
+/// The description of a complete backup.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
-    /// Names sort by age.
+    /// The backup's name. Names sort chronologically.
     pub name: String,
     /// The cluster that was backed up.
     pub cluster_id: String,
-    /// The time of the cut, in milliseconds since 1970.
+    /// The time of the cut, in milliseconds since the Unix epoch.
     pub taken_ms: i64,
-    /// The version of the program that wrote it.
+    /// The version of duramen that wrote the backup.
     pub version: String,
-    /// The size of the files that no earlier backup had.
+    /// The total size of the files that are not shared with an earlier backup.
     pub added_bytes: u64,
-    /// The access control that came from the nodes' settings; `None` if an older program or node has not said.
+    /// The access control configured in the nodes' settings, or `None` if an older program or node did not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings_access: Option<SettingsAccess>,
-    /// Exactly those of the catalogue, by topic number and partition.
+    /// Exactly the partitions of the catalogue, sorted by topic id and partition.
     pub partitions: Vec<Partition>,
-    /// A snapshot of the controller's log. It has the salted keys of users.
+    /// A snapshot of the controller's log, including the users' salted keys.
     #[serde(skip)]
     pub catalogue: Bytes,
 }
 
-/// The strictest access control that a node had by its own settings.
+/// The strictest access control that any node's own settings configured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SettingsAccess {
-    /// None.
+    /// No node's settings enabled access control.
     Off,
-    /// Policy files, which no backup has.
+    /// A node used policy files, which backups do not contain.
     Files,
-    /// It enforced the cluster's policy, also while that was not in force.
+    /// A node enforced the cluster's policy, even while that policy was turned off in the cluster.
     Enabled,
 }
 
 /// A partition at the cut.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Partition {
-    /// The number of its topic.
+    /// The id of the partition's topic.
     pub topic: TopicId,
-    /// Its number.
+    /// The partition number.
     pub partition: u32,
     /// The first offset that may be read.
     pub start: Offset,
-    /// The next offset to give out.
+    /// The next offset to be assigned.
     pub end: Offset,
-    /// Where the oldest open transaction began; else `end`. Later backups reuse only files below it.
+    /// The first offset of the oldest open transaction, or `end` if there is none. Later backups reuse only files below
+    /// this offset.
     pub stable: Offset,
-    /// The number by which the nodes have noted the cut; 0 in backups of older programs.
+    /// The id under which the nodes recorded the cut, or 0 in backups from older versions.
     #[serde(default)]
     pub cut_id: u64,
-    /// Ascending, with holes between them. The first may begin below `start`.
+    /// The files in ascending order, possibly with offset gaps between them. The first file may begin below `start`.
     pub files: Vec<StoredFile>,
 }
 
 /// A cold file of committed batches.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredFile {
-    /// The backup that wrote it.
+    /// The name of the backup that wrote the file.
     pub backup: String,
-    /// Its name as a cold file.
+    /// The name of the cold file.
     pub name: String,
     /// The first offset of its first batch.
     pub base: Offset,
     /// The offset after its last record.
     pub end: Offset,
-    /// How many records it holds.
+    /// The number of records in the file.
     pub records: u64,
-    /// Its length.
+    /// The file's length in bytes.
     pub bytes: u64,
-    /// CRC-32C of all its bytes.
+    /// The CRC-32C of the whole file.
     pub crc: u32,
-    /// A checksum of its last record. By it a later backup knows that the partition still has the same history.
+    /// A checksum of the file's last record. A later backup uses it to check that the partition still has the same
+    /// history.
     pub last_crc: u32,
 }
 
-/// A group's position that is moved back to the end of its partition, so that the group skips no new record.
+/// A committed offset that is lowered to the end of its partition, so that the group does not skip new records.
 #[derive(Debug, Serialize)]
 pub struct LoweredPosition {
     /// The group.
@@ -97,23 +99,23 @@ pub struct LoweredPosition {
     pub topic: TopicName,
     /// The partition.
     pub partition: u32,
-    /// The committed offset.
+    /// The original committed offset.
     pub from: i64,
-    /// The partition's end.
+    /// The new committed offset, which is the partition's end.
     pub to: u64,
 }
 
-/// Why bytes are no manifest.
+/// The reason why a manifest cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Unreadable {
-    /// It has a later format.
+    /// The manifest has a newer format version.
     Newer,
-    /// What is wrong, without quoting the content.
+    /// The manifest is damaged. The description never quotes its content.
     Damaged(String),
 }
 
 impl Partition {
-    /// Where one of its files is in the store.
+    /// Returns the object key of one of the partition's files.
     pub fn key(&self, file: &StoredFile) -> String {
         format!("{DATA}/{}/{}-{}-{}", file.backup, self.topic.0, self.partition, file.name)
     }
@@ -134,22 +136,23 @@ impl Partition {
 }
 
 impl Manifest {
-    /// All its files.
+    /// Returns all files of the backup, each with its partition.
     pub fn files(&self) -> impl Iterator<Item = (&Partition, &StoredFile)> {
         self.partitions.iter().flat_map(|of| of.files.iter().map(move |file| (of, file)))
     }
 
-    /// The size of all its files.
+    /// Returns the total size of the backup's files.
     pub fn bytes(&self) -> u64 {
         self.files().fold(0, |sum, (_, file)| sum.saturating_add(file.bytes))
     }
 
-    /// The records in all its files.
+    /// Returns the total number of records in the backup's files.
     pub fn records(&self) -> u64 {
         self.files().fold(0, |sum, (_, file)| sum.saturating_add(file.records))
     }
 
-    /// The same with only the partitions of one topic, for its figures; `None` if the backup lacks the topic.
+    /// Returns a copy that is restricted to one topic's partitions, for computing its statistics, or `None` if the
+    /// backup lacks the topic.
     pub fn of_topic(&self, name: &TopicName) -> Option<Self> {
         let id = self.snapshot().ok()?.0.topics.get(name)?.id;
         let mut own = self.clone();
@@ -159,15 +162,15 @@ impl Manifest {
         Some(own)
     }
 
-    /// The catalogue and the users.
+    /// Decodes the catalogue and the users.
     ///
     /// # Errors
-    /// Why they cannot be read; never for a manifest that was decoded.
+    /// The snapshot cannot be decoded. This never happens for a manifest returned by `decode`.
     pub fn snapshot(&self) -> Result<(Catalogue, Users), String> {
         snapshot_in(&self.catalogue)
     }
 
-    /// The bytes of its object.
+    /// Encodes the manifest as the content of its object.
     pub fn encode(&self) -> Bytes {
         let mut body = serde_json::to_vec(self).expect("plain values with text keys");
         body.push(b'\n');
@@ -175,7 +178,7 @@ impl Manifest {
         Self::sealed(&body).into()
     }
 
-    /// Puts the first line, with length and checksum, before the other two.
+    /// Prepends the header line, which holds the length and the checksum of `body`.
     pub(crate) fn sealed(body: &[u8]) -> Vec<u8> {
         let (length, crc) = (body.len(), crc32c::crc32c(body));
         let head = format!("{MAGIC} {VERSION} {length} {crc:08x}");
@@ -183,7 +186,8 @@ impl Manifest {
         [line.as_bytes(), body].concat()
     }
 
-    /// Reads what [`Manifest::encode`] wrote. The names in an accepted manifest are safe as parts of paths.
+    /// Decodes the output of [`Manifest::encode`]. The names in an accepted manifest are safe to use as path
+    /// components.
     ///
     /// # Errors
     /// [`Unreadable`].
@@ -229,8 +233,8 @@ fn split_line(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((&bytes[..at], &bytes[at + 1..]))
 }
 
-/// What follows the first line, if that vouches for it. The line has a checksum of its own, so that damage is not
-/// taken for a newer version.
+/// Verifies the header line and returns the body that follows it. The header has its own checksum, so that damage is
+/// not mistaken for a newer version.
 fn body_of(bytes: &[u8]) -> Result<&[u8], Unreadable> {
     let foreign = || damaged("its first line is not that of a manifest");
     let (line, body) = split_line(bytes).ok_or_else(foreign)?;

@@ -1,9 +1,9 @@
-//! How far a backup or a restore is, and what it has to tell meanwhile.
+//! Progress and warnings of a running backup or restore.
 
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Shows how far a backup is.
+/// Reports the progress of a backup or restore.
 #[derive(Debug, Default)]
 pub struct Meter {
     done_bytes: AtomicU64,
@@ -12,12 +12,12 @@ pub struct Meter {
 }
 
 impl Meter {
-    /// About how many bytes are done, and of how many; 0 of 0 before the cut.
+    /// Returns the approximate number of completed bytes and the total. Both are 0 before the cut.
     pub fn bytes(&self) -> (u64, u64) {
         (self.done_bytes.load(Relaxed), self.total_bytes.load(Relaxed))
     }
 
-    /// What has gone wrong since the last call, and has not ended the backup.
+    /// Returns the non-fatal problems that have occurred since the last call.
     pub fn take_notes(&self) -> Vec<String> {
         std::mem::take(&mut self.notes.lock())
     }

@@ -1,10 +1,11 @@
 //! Backups of a running cluster in an object store. `docs/formats/backup.md` describes the objects.
 //!
-//! `create` is a client of the nodes: it holds them, takes a consistent cut, copies the records up to it as cold
-//! files, and writes the [`Manifest`] last. A backup exists only once that is stored. `kafka/` does the same with Apache
-//! Kafka as the source. `into_cluster/` brings topics back, and `follow.rs` keeps a local copy of the newest backup.
+//! `create` is a client of the nodes. It places a hold on their records, takes a consistent cut, copies the records up
+//! to the cut into cold files, and writes the [`Manifest`] last. A backup exists only once its manifest is stored.
+//! `kafka/` makes the same kind of backup from Apache Kafka. `into_cluster/` restores topics into a running cluster,
+//! and `follow.rs` keeps a local copy of the newest backup.
 //!
-//! Start with `create.rs`. `node/` is what a node does for that client, and [`restore`] builds the data directory of a
+//! Start reading at `create.rs`. `node/` is the node's side of a backup, and [`restore`] builds the data directory of a
 //! new cluster.
 
 mod base;

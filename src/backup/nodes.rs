@@ -1,4 +1,4 @@
-//! Finds the nodes of a cluster, and holds all that can be reached.
+//! Discovers the nodes of a cluster, and places a hold on each reachable one, which makes it retain its records.
 
 use super::BackupError;
 use super::error::{failed, interrupted};
@@ -12,25 +12,25 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 
-/// How long a node may take to begin its hold. Then the backup goes on without it.
+/// The timeout for a node to start its hold. After that, the backup continues without the node.
 const BEGIN_MAX: Duration = Duration::from_secs(8);
-/// How long it may take for a step.
+/// The timeout for one step on a node.
 const STEP_MAX: Duration = Duration::from_secs(15);
-/// Time between two checks of a hold. A node ends one after a minute without a step.
+/// The interval between checks of a hold. A node releases a hold after one minute without a step.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The cluster to back up.
 #[derive(Debug, Clone)]
 pub struct Source {
-    /// Some of its nodes. They name the others.
+    /// The addresses of some of the cluster's nodes. The others are discovered through them.
     pub addresses: Vec<String>,
-    /// For all connections.
+    /// The client options for all connections.
     pub options: ClientOptions,
     /// Whether all records are read, so that no file is shared with an earlier backup.
     pub is_full: bool,
 }
 
-/// A node that keeps its records until this is dropped.
+/// A node that retains its records until this value is dropped.
 pub(super) struct HeldNode {
     pub admin: Admin,
     hold: Hold,
@@ -40,7 +40,7 @@ pub(super) struct HeldNode {
 pub(super) struct HeldCluster {
     pub cluster_id: String,
     pub nodes: Vec<HeldNode>,
-    /// Why others are not.
+    /// The reasons why the other nodes are not held.
     pub absent: Vec<String>,
 }
 
@@ -48,12 +48,12 @@ pub(super) fn asking(step: pb::HoldStep) -> pb::HoldRequest {
     pb::HoldRequest { step: step.into(), cuts_schemas_last: true, ..Default::default() }
 }
 
-/// Tells the errors that another attempt may avoid from those that need a person.
+/// Classifies a client error as either retriable or requiring an operator's action.
 pub(super) fn judged(address: &str, error: ClientError) -> BackupError {
     match &error {
         ClientError::Refused(refusal) => match refusal.code {
             Code::Unimplemented => BackupError::OldNode { address: address.into() },
-            // A node whose disk fails will hand its partitions over, or stop.
+            // These are retriable. For example, a node whose disk fails will hand over its partitions or stop.
             Code::Unavailable
             | Code::NotFound
             | Code::OutOfRange
@@ -80,7 +80,7 @@ pub(super) fn silent(address: &str) -> BackupError {
 }
 
 impl HeldNode {
-    /// Also returns the node's cluster.
+    /// Starts a hold on a node, and returns it with the node's cluster id.
     async fn of(client: Client) -> Result<(Self, String), BackupError> {
         let (mut admin, address) = (client.admin(), client.address());
         let hold = timeout(BEGIN_MAX, admin.hold()).await.map_err(|_| silent(address))?;
@@ -89,14 +89,14 @@ impl HeldNode {
         Ok((node, cluster_id))
     }
 
-    /// An error means that the hold has ended.
+    /// Runs one step on the node. An error means that the hold is lost.
     pub async fn step(&mut self, step: pb::HoldRequest) -> Result<pb::HoldResponse, BackupError> {
         let (answer, address) =
             (timeout(STEP_MAX, self.hold.step(step)).await, self.admin.address());
         answer.map_err(|_| silent(address))?.map_err(|error| judged(address, error))
     }
 
-    /// Keeps the hold alive, and returns why it has ended.
+    /// Keeps the hold alive until it is lost, and returns the cause.
     pub async fn keep(&mut self) -> BackupError {
         loop {
             sleep(CHECK_INTERVAL).await;
@@ -108,7 +108,7 @@ impl HeldNode {
 }
 
 impl HeldCluster {
-    /// Holds the first of the given nodes that answers, and then all others that it names.
+    /// Holds the first reachable node of the given addresses, and then all other nodes in its catalogue.
     pub async fn hold(source: &Source) -> Result<Self, BackupError> {
         let mut failure = failed("no address of a node is given");
         for address in &source.addresses {
@@ -156,7 +156,7 @@ impl HeldCluster {
         Ok(cluster)
     }
 
-    /// Takes a step on all nodes at once, and returns their answers in the order of the nodes.
+    /// Runs a step on all nodes concurrently, and returns their responses in the order of the nodes.
     pub async fn step(
         &mut self,
         step: &pb::HoldRequest,

@@ -1,4 +1,5 @@
-//! What a backup does whatever its source is: it finds its base, takes a lease, and writes the manifest last.
+//! The steps of a backup that do not depend on its source: finding its base, taking a lease, and writing the manifest
+//! last.
 
 use super::base::Base;
 use super::error::failed;
@@ -11,10 +12,10 @@ use duramen_store::{READ_BYTES_MAX, Store};
 use std::sync::Arc;
 use tokio::time::timeout;
 
-/// How many partitions are copied at a time. Each has up to two files in memory.
+/// The maximum number of partitions that are copied concurrently. Each holds up to two files in memory.
 pub(super) const COPIES_MAX: usize = 4;
 
-/// What all partitions of a backup share.
+/// The state that the copies of all partitions of a backup share.
 #[derive(Clone, Copy)]
 pub(super) struct Destination<'a> {
     pub store: &'a Store,
@@ -47,7 +48,8 @@ impl Destination<'_> {
     }
 }
 
-/// `copy` gets the partitions that the store has already. `published` runs as soon as the backup exists.
+/// Runs a backup under a lease. `copy` receives the partitions that the store already has. `published` is called as
+/// soon as the manifest is stored.
 pub(super) async fn leased<T>(
     store: &Store,
     (cluster_id, is_full): (&str, bool),
@@ -66,7 +68,7 @@ pub(super) async fn leased<T>(
     let copying = async {
         index::update(store, &known, &[]).await?;
         let copied = copy(to, base.take_whole(store, &notes, meter).await?).await?;
-        // Again, in case another run has written the index at the same time.
+        // Update the index again, in case a concurrent run has overwritten it.
         index::update(store, std::slice::from_ref(&name), &[]).await?;
         Ok(copied)
     };
@@ -80,12 +82,12 @@ pub(super) async fn leased<T>(
         }
     };
     if let Err(error) = lease.during(Box::pin(publish(store, &manifest))).await {
-        // The lease stays, because the manifest may yet appear.
+        // Keep the lease, because the manifest may still appear.
         let _ = timeout(TIDYING_MAX, notes.write(true)).await;
         return Err(error);
     }
     published(&manifest, source).await;
-    // What stays of these goes with the next deletion.
+    // The next deletion removes any progress notes that cannot be removed here.
     let _ = timeout(TIDYING_MAX, notes.remove()).await;
     if let Some(it) = base.failed {
         let _ = timeout(TIDYING_MAX, unfinished::remove(store, &it.name, 0..it.notes)).await;

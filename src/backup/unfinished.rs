@@ -1,7 +1,8 @@
-//! The notes of a backup on the files that it has uploaded. If it fails or is killed, the next one shares these files.
+//! Progress notes, in which a backup records the files that it has uploaded. If it fails or is killed, the next backup
+//! reuses these files.
 //!
-//! Notes are numbered from 0 and never replaced, so they are read without a listing. They count only while the first
-//! exists, which a deletion removes before it looks for leases, like a manifest.
+//! Notes are numbered from 0 and never overwritten, so they can be read without a listing. They are valid only while
+//! the first note exists. A deletion removes that note, as it does a manifest, before it checks for leases.
 
 use super::layout::{DELETIONS_MAX, UNFINISHED, is_name};
 use super::{BackupError, Partition};
@@ -15,14 +16,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// So many notes are written right after their uploads. Later ones have this time between them.
+/// The number of notes that are written immediately after their uploads. Later notes are at least `NOTE_INTERVAL`
+/// apart.
 const PROMPT_NOTES_MAX: u32 = 32;
 const NOTE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Partitions as the store has them: from an earlier backup, a failed one, or an earlier attempt.
+/// The partitions that the store already has, from an earlier backup, a failed backup, or an earlier attempt.
 pub(super) type Stored = BTreeMap<(TopicId, u32), Partition>;
 
-/// The uploads since the note before.
+/// A progress note, which lists the uploads since the previous note.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Note {
     pub cluster_id: String,
@@ -30,10 +32,10 @@ pub struct Note {
     pub changes: Vec<Change>,
 }
 
-/// A partition has come further.
+/// Newly uploaded files of one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// How many of its files in earlier changes stay. Those of `partition` follow them.
+    /// The number of the partition's files from earlier changes that are kept. The files of `partition` follow them.
     pub kept: usize,
     pub partition: Partition,
 }
@@ -44,18 +46,19 @@ impl Note {
         Self::sealed(&json).into()
     }
 
-    /// Puts the line with the checksum first.
+    /// Prepends the header line, which holds the checksum.
     pub fn sealed(json: &[u8]) -> Vec<u8> {
         [format!("duramen-unfinished 1 {:08x}\n", crc32c::crc32c(json)).as_bytes(), json].concat()
     }
 
-    /// `None` if it is damaged, or of a later format.
+    /// Decodes a note, or returns `None` if it is damaged or has a newer format.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let json = &bytes[bytes.iter().position(|byte| *byte == b'\n')? + 1..];
         serde_json::from_slice(json).ok().filter(|_| Self::sealed(json) == bytes)
     }
 
-    /// What these changes leave. Its names are safe as parts of paths.
+    /// Returns the partitions that result from applying these changes. The names in the result are safe to use as path
+    /// components.
     pub fn replay(changes: Vec<Change>) -> BTreeMap<(TopicId, u32), Partition> {
         let mut stored = Stored::new();
         changes.into_iter().for_each(|change| change.apply(&mut stored));
@@ -69,7 +72,7 @@ impl Change {
         let Self { kept, mut partition } = self;
         let place = (partition.topic, partition.partition);
         let mut files = stored.remove(&place).map_or_else(Vec::new, |it| it.files);
-        // Otherwise a change is missing, and the gap would pass for offsets without records.
+        // Any other count means that a change is missing, and the gap would be mistaken for offsets without records.
         if kept == 0 || kept == files.len() {
             files.truncate(kept);
             files.append(&mut partition.files);
@@ -82,7 +85,7 @@ pub(super) fn note_key(backup: &str, number: u32) -> String {
     format!("{UNFINISHED}/{backup}/{number}")
 }
 
-/// The backups of which a listing shows notes, each with their numbers.
+/// Lists the backups that have notes, each with the numbers of its notes.
 pub(super) async fn listed(store: &Store) -> Result<BTreeMap<String, Vec<u32>>, BackupError> {
     let mut found = BTreeMap::<String, Vec<u32>>::new();
     for object in store.list(UNFINISHED).await? {
@@ -97,7 +100,7 @@ pub(super) async fn listed(store: &Store) -> Result<BTreeMap<String, Vec<u32>>, 
     Ok(found)
 }
 
-/// Removes these notes of a backup, and before them its first.
+/// Removes these notes of a backup. Note 0 is always removed first.
 pub(super) async fn remove(
     store: &Store,
     backup: &str,
@@ -109,7 +112,7 @@ pub(super) async fn remove(
     deleting.buffer_unordered(DELETIONS_MAX).try_collect().await
 }
 
-/// What a backup that has no manifest has uploaded.
+/// The files uploaded by a backup that has no manifest.
 pub(super) struct Unfinished {
     pub name: String,
     pub notes: u32,
@@ -117,7 +120,7 @@ pub(super) struct Unfinished {
 }
 
 impl Unfinished {
-    /// `None` unless the backup has notes that `fits` accepts.
+    /// Reads a backup's notes. Returns `None` unless it has notes that `fits` accepts.
     pub async fn read(
         store: &Store,
         name: &str,
@@ -147,9 +150,9 @@ impl Unfinished {
 pub(super) struct Notes {
     store: Store,
     name: String,
-    /// The next note, and what all changes so far amount to.
+    /// The next note, and the result of all changes so far.
     state: Mutex<(Note, Stored)>,
-    /// How many are written, and when the last was. Held while one is written.
+    /// The number of notes written, and the time of the last write. Locked while a note is written.
     written: tokio::sync::Mutex<(u32, Instant)>,
 }
 
@@ -164,7 +167,7 @@ impl Notes {
         }
     }
 
-    /// Adds to the next note.
+    /// Adds a change to the next note.
     pub fn add(&self, change: Change) {
         let (note, stored) = &mut *self.state.lock();
         note.changes.push(change.clone());
@@ -175,7 +178,7 @@ impl Notes {
         self.state.lock().1.clone()
     }
 
-    /// Writes the next note, if it has changes, and is due or the last.
+    /// Writes the next note if it has changes, and is either due or the last one.
     pub async fn write(&self, is_last: bool) -> Result<(), StoreError> {
         let mut written = self.written.lock().await;
         let (number, at) = *written;
@@ -186,9 +189,9 @@ impl Notes {
         if note.changes.is_empty() {
             return Ok(());
         }
-        // If this is cancelled, the changes stay for the next try.
+        // If this is cancelled, the changes are kept for the next attempt.
         match self.store.put(&note_key(&self.name, number), note.encode()).await {
-            // Keys that are limited to the prefixes of older versions still make backups.
+            // Backups must still work with credentials that are restricted to the prefixes used by older versions.
             Err(error) if error.is_denied() => {}
             put => put?,
         }
@@ -197,7 +200,7 @@ impl Notes {
         Ok(())
     }
 
-    /// For a backup that has its manifest.
+    /// Removes the notes. Called once the backup's manifest is stored.
     pub async fn remove(&self) -> Result<(), StoreError> {
         match self.written.lock().await.0 {
             0 => Ok(()),

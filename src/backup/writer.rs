@@ -15,45 +15,45 @@ use duramen_store::StoreError;
 use std::sync::Arc;
 use tokio::task::JoinSet;
 
-/// Room for the batch that fills a file, and for its table.
+/// The extra buffer capacity for the batch that fills a file, and for the file's table.
 const SLACK_BYTES: u64 = 2 << 20;
 
-/// Fills one file while the one before is uploaded.
+/// Writes a partition's cold files, filling one while the previous one is uploaded.
 pub(super) struct Writer<'a> {
     to: Destination<'a>,
     done: Partition,
-    /// With its first offset and its last batch.
+    /// The file that is being filled, with its first offset and its last batch.
     open: Option<(ColdEncoder, Offset, Bytes)>,
     upload: JoinSet<Result<Bytes, StoreError>>,
-    /// The memory of a file that is uploaded.
+    /// The buffer of a file that has been uploaded, kept for reuse.
     spare: Option<Vec<u8>>,
-    /// How many of the files the notes have, or get with the running upload.
+    /// The number of files that the progress notes cover, including the running upload.
     noted: usize,
 }
 
 impl<'a> Writer<'a> {
-    /// Goes on after the files that the partition has.
+    /// Creates a writer that continues after the files that `done` already has.
     pub fn new(to: Destination<'a>, done: Partition) -> Self {
         Self { to, done, open: None, upload: JoinSet::new(), spare: None, noted: 0 }
     }
 
-    /// Moves the end of a partition that has no open transactions.
+    /// Sets the end offset of a partition that has no open transactions.
     pub fn extend_to(&mut self, end: Offset) {
         (self.done.end, self.done.stable) = (end, end);
     }
 
-    /// The partition, once all its files are stored.
+    /// Waits until all files are stored, and returns the partition.
     pub async fn finish(mut self) -> Result<Partition, BackupError> {
         self.close().await?;
         self.until_uploaded().await?;
         Ok(self.done)
     }
 
-    /// Takes the next batch.
+    /// Appends the next batch.
     pub async fn push(&mut self, one: Bytes) -> Result<(), BackupError> {
         let base = batch::verify_crc(&one).map_err(failed)?.base_offset;
         let stable = self.done.stable;
-        // A file ends at the stable offset, so that the next backup can share it.
+        // Close the file at the stable offset, so that the next backup can share it.
         let is_due = |(file, first, _): &(ColdEncoder, Offset, Bytes)| {
             file.bytes() >= FILE_BYTES || *first < stable && stable <= base
         };
@@ -88,7 +88,7 @@ impl<'a> Writer<'a> {
         self.until_uploaded().await?;
         let (store, key) = (self.to.store.clone(), self.done.key(&file));
         let bytes = Bytes::from(bytes);
-        // Nothing is stored of the records after this file.
+        // The records after this file are not stored yet.
         let stable = self.done.stable.min(file.end);
         self.done.files.push(file);
         let kept = std::mem::replace(&mut self.noted, self.done.files.len());

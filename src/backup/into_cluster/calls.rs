@@ -1,4 +1,4 @@
-//! The connections of a restore, and which of their errors another round may avoid.
+//! Manages a restore's connections to the nodes, and decides which errors are retried in the next round.
 
 use super::ClusterTarget;
 use crate::backup::BackupError;
@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tonic::Code;
 
-/// How long a node may take for a call, and for the first one on its connection.
+/// The timeout for a call to a node. The first call on a connection has a shorter timeout.
 const CALL_MAX: Duration = Duration::from_secs(15);
 const FIRST_CALL_MAX: Duration = Duration::from_secs(5);
 
@@ -20,21 +20,22 @@ const FIRST_CALL_MAX: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub(super) struct Node {
     client: Client,
-    /// After a call without an answer, the others of this round do not wait for theirs.
+    /// Set when a call times out, so that the remaining calls of this round fail immediately.
     is_silent: Cell<bool>,
 }
 
 /// The nodes of the cluster.
 pub(super) struct Nodes<'t> {
     target: &'t ClusterTarget,
-    /// The given ones, and those that they have named.
+    /// The addresses that the user gave, and those learned from the nodes.
     addresses: Vec<String>,
-    /// The node that has answered last.
+    /// The node that responded most recently.
     asked: Option<Node>,
     has_answered: bool,
 }
 
-/// For steps that the catalogue may reject for now: the next round looks at it again.
+/// Makes an error retriable if the catalogue may have rejected the step only temporarily. The next round reads the
+/// catalogue again.
 pub(super) fn again(error: BackupError) -> BackupError {
     match &error {
         BackupError::Node(no)
@@ -47,7 +48,7 @@ pub(super) fn again(error: BackupError) -> BackupError {
 }
 
 impl Node {
-    /// Also returns its first answer.
+    /// Connects to a node, and returns the connection with the restore state that the node reports.
     async fn connect(
         address: &str,
         target: &ClusterTarget,
@@ -85,7 +86,7 @@ impl Node {
             return Err(silent(address));
         };
         answer.map_err(|error| match &error {
-            // Every step may be repeated.
+            // Every step is safe to retry, even if its outcome is unknown.
             ClientError::Refused(no) if no.is_outcome_unknown() || no.retry_after.is_some() => {
                 interrupted(format!("the node at {address} says: {}", no.message))
             }
@@ -104,12 +105,13 @@ impl<'t> Nodes<'t> {
         Self { target, addresses: target.addresses.clone(), asked: None, has_answered: false }
     }
 
-    /// The node that has answered [`Nodes::describe`].
+    /// Returns the node that responded to [`Nodes::describe`].
     pub fn asked(&self) -> Result<&Node, BackupError> {
         self.asked.as_ref().ok_or_else(|| interrupted("no node answers"))
     }
 
-    /// Asks the node that has answered before, or else each in turn. If none was ever reached, nothing is repeated.
+    /// Requests the restore state from the node that responded last, or else from each node in turn. If no node was
+    /// ever reached, the error is not retriable.
     pub async fn describe(&mut self, topics: Vec<String>) -> Result<pb::RestoreState, BackupError> {
         if let Some(node) = &self.asked
             && let Ok(Ok(state)) = timeout(FIRST_CALL_MAX, node.describe(topics.clone())).await
@@ -141,8 +143,8 @@ impl<'t> Nodes<'t> {
         Err(failure)
     }
 
-    /// The nodes that accept replicas and have a majority. If this machine reaches none of them at its advertised
-    /// address, that is the one that has answered.
+    /// Returns the nodes that accept replicas and are in contact with a majority. If none of them is reachable from
+    /// this machine at its advertised address, returns the node that responded last.
     pub async fn reachable(&self, state: &pb::RestoreState) -> Vec<Node> {
         let all =
             state.rpc_addrs.iter().map(|address| Node::connect(address, self.target, Vec::new()));

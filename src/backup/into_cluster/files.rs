@@ -1,4 +1,4 @@
-//! Brings the files of one partition from the store to a node.
+//! Transfers the files of one partition from the store to a node.
 
 use super::Run;
 use super::calls::Node;
@@ -9,10 +9,10 @@ use duramen_metadata::cluster::Topic;
 use std::collections::BTreeSet;
 use tokio::time::Instant;
 
-/// Well below the limit for a message.
+/// The size of one uploaded part, which is well below the maximum message size.
 const PART_BYTES: usize = 1 << 20;
 
-/// Uploads the files that the node lacks, and has it start the partition. `topic_id` is the topic's new number.
+/// Uploads the files that the node lacks, and makes the node start the partition. `topic_id` is the topic's new id.
 pub(super) async fn fill(
     run: &Run<'_>,
     node: &Node,
@@ -25,7 +25,8 @@ pub(super) async fn fill(
         partition: partition.partition,
         start: partition.start.max(deleted).0,
         end: partition.end.max(deleted).0,
-        // Otherwise the nodes would take the offsets before the first record for those of objects.
+        // In a tiered topic, the nodes would otherwise assume that the offsets before the first record are in the
+        // object store.
         deleted_before: if old.settings.is_tiered() {
             deleted.max(partition.start).0
         } else {

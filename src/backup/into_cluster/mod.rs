@@ -1,5 +1,5 @@
-//! Restores topics into the running cluster. The catalogue remembers how far that is, so each round begins by asking,
-//! and a run that was killed is continued by the next.
+//! Restores topics into a running cluster. The catalogue tracks the progress, so each round starts by reading the
+//! current state, and a run that was killed is resumed by the next one.
 
 mod calls;
 mod files;
@@ -24,43 +24,44 @@ use std::cell::Cell;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The pause between two rounds while replicas catch up, and after a failure.
+/// The pause between two rounds while replicas catch up. `PAUSE` applies after a failure.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 const PAUSE: Duration = Duration::from_millis(500);
-/// How often it says what it waits for.
+/// The interval between progress messages that say what the restore is waiting for.
 const NOTE_INTERVAL: Duration = Duration::from_secs(15);
-/// After so many failed rounds in a row, partitions go to other nodes.
+/// The number of consecutive failed rounds after which partitions are sent to other nodes.
 const ROUNDS_PER_CHOICE: usize = 6;
 
-/// The cluster to restore into, and what.
+/// The cluster to restore into, and the options of the restore.
 #[derive(Debug, Clone)]
 pub struct ClusterTarget {
-    /// Some of its nodes. They name the others.
+    /// The addresses of some of the cluster's nodes. The others are discovered through them.
     pub addresses: Vec<String>,
-    /// For all connections.
+    /// The client options for all connections.
     pub options: ClientOptions,
     /// The topics, each with its name in the backup and its new one.
     pub topics: Vec<(TopicName, TopicName)>,
-    /// Whether `delete` is taken out of their setting `cleanup`.
+    /// Whether `delete` is removed from the restored topics' `cleanup` setting.
     pub ends_retention: bool,
-    /// Whether groups get their positions in them.
+    /// Whether the groups' committed offsets for these topics are restored.
     pub has_positions: bool,
-    /// Whether their schemas are added to the registry. If not, their ids may mean other schemas.
+    /// Whether the topics' schemas are added to the registry. If not, the schema ids in the records may refer to other
+    /// schemas.
     pub has_schemas: bool,
-    /// For how long failures are repeated while nothing is achieved.
+    /// The maximum time for which failures are retried without any progress.
     pub patience: Duration,
 }
 
-/// What the cluster has got.
+/// The result of a restore into a running cluster.
 #[derive(Debug, Serialize)]
 pub struct RestoredTopics {
-    /// In the order in which they were asked for.
+    /// The restored topics, in the order in which they were requested.
     pub topics: Vec<RestoredTopic>,
-    /// Positions that lay beyond their partition's end.
+    /// Committed offsets that were lowered because they lay beyond their partition's end.
     pub lowered_positions: Vec<LoweredPosition>,
-    /// The groups that took no positions, each with the reason.
+    /// The groups whose committed offsets were not restored, each with the reason.
     pub omitted_groups: Vec<String>,
-    /// How many schemas this run has added to the registry.
+    /// The number of schemas that this run added to the registry.
     pub schemas: usize,
 }
 
@@ -69,16 +70,16 @@ pub struct RestoredTopics {
 #[allow(missing_docs, reason = "the names say it")]
 pub struct RestoredTopic {
     pub topic: TopicName,
-    /// Its name in the backup.
+    /// The topic's name in the backup.
     pub from: TopicName,
     pub partitions: usize,
     pub records: u64,
     pub bytes: u64,
-    /// How many groups had positions in it.
+    /// The number of groups that had committed offsets for the topic.
     pub groups: usize,
 }
 
-/// A topic of the backup.
+/// A topic of the backup that is to be restored.
 struct Wanted<'m> {
     from: &'m TopicName,
     name: &'m TopicName,
@@ -94,22 +95,23 @@ struct Run<'r> {
     wanted: Vec<Wanted<'r>>,
     nodes: Nodes<'r>,
     has_begun: bool,
-    /// The new numbers of the topics, once they are known.
+    /// The new ids of the topics, once they are known.
     ids: Vec<u32>,
     positions: Positions,
-    /// `None` if the backup has no schemas, or they are not wanted.
+    /// The backup's schemas, or `None` if it has none or they were not requested.
     schemas: Option<&'r BackupSchemas>,
     schema_selection: Option<SchemaSelection>,
     restored_schemas: usize,
-    /// When a file, a partition or a group was last done.
+    /// The time at which a file, a partition or a group was last completed.
     advanced_at: Cell<Instant>,
     failed_rounds: usize,
 }
 
-/// Restores topics with their offsets, settings, schemas and groups' positions. Clients see all of them at once.
+/// Restores topics with their offsets, settings, schemas and committed group offsets. All topics become visible to
+/// clients at once.
 ///
 /// # Errors
-/// [`BackupError`]. The topics stay hidden, and the same call continues.
+/// [`BackupError`]. The topics stay hidden, and repeating the call resumes the restore.
 pub async fn restore_into_cluster(
     store: &Store,
     manifest: &Manifest,
@@ -243,7 +245,7 @@ impl Run<'_> {
         }
     }
 
-    /// Takes the next step. Returns what is left to do, if anything.
+    /// Performs the next step. Returns a description of what the restore is waiting for, or `None` if it is complete.
     async fn round(&mut self) -> Result<Option<String>, BackupError> {
         let names = self.wanted.iter().map(|it| it.name.to_string()).collect();
         let state = self.nodes.describe(names).await?;
@@ -286,8 +288,8 @@ impl Run<'_> {
         Ok(None)
     }
 
-    /// Begins the topics that have not begun, unless a name is taken. Their schemas come first, so a topic that has
-    /// begun has them.
+    /// Starts restoring the topics that have not been started, unless one of the names is taken. Schemas are restored
+    /// first, so a topic that has been started always has its schemas.
     async fn begin(&mut self, found: &[Option<&pb::RestoringTopic>]) -> Result<(), BackupError> {
         let (mut beginnings, mut taken) = (Vec::new(), Vec::new());
         for (wanted, found) in self.wanted.iter().zip(found) {
@@ -316,7 +318,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Brings each partition that no node has to one. The same nodes get the same partitions in a later run.
+    /// Uploads each partition that no node has yet. The assignment is deterministic, so a later run sends the same
+    /// partitions to the same nodes.
     async fn fill(
         &self,
         state: &pb::RestoreState,

@@ -1,4 +1,4 @@
-//! Finds the groups' positions in a backup, and brings them to the groups' coordinators.
+//! Reads the groups' committed offsets from a backup, and sends them to the group coordinators.
 
 use super::calls::Node;
 use super::records::visit_records;
@@ -18,15 +18,16 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 use tonic::Code;
 
-/// Positions in one request. With the longest texts, they are within the limit for a message.
+/// The maximum number of committed offsets in one request. Even with the longest metadata, they fit the message size
+/// limit.
 const POSITIONS_MAX: usize = 500;
 
-/// The positions in the wanted topics.
+/// The committed offsets for the topics that are being restored.
 #[derive(Default)]
 pub(super) struct Positions {
-    /// The requests that are not answered yet, each with the place of its topic among the wanted ones.
+    /// The requests that have not completed yet, each with the index of its topic among the restored topics.
     left: Vec<(usize, pb::RestorePositionsRequest)>,
-    /// For each wanted topic, how many groups have positions in it.
+    /// The number of groups with committed offsets, for each restored topic.
     pub groups: Vec<usize>,
     pub lowered: Vec<LoweredPosition>,
     pub omitted: Vec<String>,
@@ -59,7 +60,7 @@ impl Positions {
                     };
                     let stored = value.and_then(|value| StoredPosition::read(&key, value));
                     match stored.and_then(|stored| Some((place_of(&stored)?, stored))) {
-                        // A copy, which does not keep the whole file in memory.
+                        // Copy the key, so that it does not keep the whole file in memory.
                         Some(found) => newest.insert(Bytes::copy_from_slice(&key), found),
                         None => newest.remove(&key.0),
                     };
@@ -114,7 +115,7 @@ impl Positions {
         all
     }
 
-    /// Offers each request to one node after the other. `ids`: the new numbers of the wanted topics.
+    /// Sends each pending request, trying one node after another. `ids` holds the new ids of the restored topics.
     pub async fn store(
         &mut self,
         nodes: &[Node],
@@ -136,7 +137,7 @@ impl Positions {
             }
             match outcome {
                 Ok(_) => {}
-                // Such as a name that a group of the other type has by now. The topic is still needed.
+                // For example, a group of the other type may have taken the name. The topic must still be restored.
                 Err(BackupError::Node(ClientError::Refused(no)))
                     if matches!(
                         no.code,

@@ -1,7 +1,8 @@
-//! Brings the schemas of restored topics into the cluster's registry.
+//! Adds the schemas of restored topics to the cluster's registry.
 //!
-//! Records name their schema by an id, and in another cluster that id may mean another schema. A dry run shows which
-//! ids of the backup the cluster lacks or has given away. Only if there are any are the records searched for them.
+//! Records refer to their schema by id, and in another cluster the same id may refer to a different schema. A dry run
+//! shows which of the backup's ids are missing from the cluster or assigned to other schemas. The records are searched
+//! only if there are such ids.
 
 use super::calls::Node;
 use super::records::visit_records;
@@ -25,12 +26,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// A request takes no further version once it has so many bytes of schemas, or so many versions.
+/// The size of schemas at which a request is full. `REQUEST_VERSIONS` limits its number of versions.
 const REQUEST_BYTES: usize = 256 << 10;
 const REQUEST_VERSIONS: usize = 500;
-/// How many conflicts an error or a note names.
+/// The maximum number of conflicts that are listed in an error or in warnings.
 const NAMED_MAX: usize = 10;
-/// A topic's subjects are its name with these endings.
+/// The suffixes that form a topic's subject names from the topic name.
 const SUBJECT_SUFFIXES: [&str; 2] = ["-key", "-value"];
 
 /// A subject and a version number in the backup.
@@ -42,11 +43,12 @@ pub(super) struct BackupSchemas {
     cluster_id: String,
 }
 
-/// What the restore adds to the cluster's registry. It is kept across rounds, so that records are searched once.
+/// The schemas that the restore adds to the cluster's registry. The selection is kept across rounds, so that the
+/// records are searched only once.
 pub(super) struct SchemaSelection {
     is_same_cluster: bool,
     versions: Vec<VersionKey>,
-    /// The ids that restored records have, and the cluster lacks.
+    /// The schema ids that restored records use and that the cluster lacks.
     required_ids: BTreeSet<u32>,
 }
 
@@ -83,8 +85,9 @@ impl BackupSchemas {
         Some((Arc::clone(subject), number))
     }
 
-    /// Takes versions from `left` for one request. It also gets all that they refer to, and the latest version of each
-    /// subject: a later request could not add that, because the subject then exists.
+    /// Takes versions from `left` for one request. The request also includes all versions that they reference, and the
+    /// latest version of each subject. A later request could not add the latest version, because the subject would
+    /// already exist.
     fn next_request(&self, left: &mut impl Iterator<Item = VersionKey>) -> Vec<VersionKey> {
         let mut ordered = Vec::new();
         let mut seen = BTreeSet::new();
@@ -120,7 +123,8 @@ impl BackupSchemas {
 }
 
 impl Run<'_> {
-    /// Adds the topics' schemas to the registry, or fails without a change if records would get other schemas.
+    /// Adds the topics' schemas to the registry. Fails without changing anything if records would end up referring to
+    /// different schemas.
     pub(super) async fn restore_schemas(&mut self) -> Result<(), BackupError> {
         let Some(backup) = self.schemas else { return Ok(()) };
         if self.schema_selection.is_none() {
@@ -147,7 +151,7 @@ impl Run<'_> {
             if self.ids_in_records(backup, &backup.registry.all_ids().collect()).await?.is_empty() {
                 return Ok(nothing());
             }
-            // In the backup's own cluster an id means the same schema, or none.
+            // In the cluster that the backup came from, an id refers either to the same schema or to none.
             if is_same_cluster {
                 let note =
                     "the nodes are too old to restore schemas, so any that were deleted stay so";
@@ -177,7 +181,7 @@ impl Run<'_> {
         Ok(SchemaSelection { is_same_cluster, versions, required_ids })
     }
 
-    /// Maps the topics' subjects in the backup to their names in the cluster. Permissions go by these names.
+    /// Maps the topics' subjects in the backup to their names in the cluster. Permissions are based on these names.
     fn subject_names(&self) -> BTreeMap<String, String> {
         let mut names = BTreeMap::new();
         for topic in &self.wanted {
@@ -188,7 +192,7 @@ impl Run<'_> {
         names
     }
 
-    /// Returns those of `ids` that a key or a value in the restored topics has.
+    /// Returns the subset of `ids` that occurs in a key or value of the restored topics.
     async fn ids_in_records(
         &self,
         backup: &BackupSchemas,
@@ -234,7 +238,8 @@ impl Run<'_> {
         Ok(found)
     }
 
-    /// Returns the sum of the responses, or `None` if the registry's leader does not know the request.
+    /// Sends the selected schemas and returns the merged responses, or `None` if the registry's leader does not support
+    /// the request.
     async fn send_schemas(
         &self,
         backup: &BackupSchemas,
@@ -280,8 +285,8 @@ impl Run<'_> {
     }
 }
 
-/// Returns the schema id of a key or value. A big-endian long, as Kafka's `LongSerializer` writes it, begins like an id,
-/// so eight bytes count only if the topic has a subject for that part.
+/// Returns the schema id of a key or value. A big-endian long, as written by Kafka's `LongSerializer`, starts like a
+/// schema id, so an eight-byte value counts only if the topic has a subject for it.
 fn schema_id_in(part: &[u8], has_subject: bool) -> Option<u32> {
     if part.len() == size_of::<i64>() && !has_subject {
         return None;

@@ -1,4 +1,5 @@
-//! The brokers of the source: connections to them, what they say of topics, and patience with their failures.
+//! Talks to the brokers of the source cluster: manages connections, fetches topic metadata, and retries failed
+//! requests.
 
 use super::connection::{CLIENT_ID, Connection};
 use super::error::check;
@@ -18,37 +19,38 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The largest answer without records.
+/// The maximum size of a response that carries no records.
 const ANSWER_BYTES_MAX: usize = 100 << 20;
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(250);
-/// How often it says what it waits for.
+/// The interval between progress messages that say what the backup is waiting for.
 const NOTE_INTERVAL: Duration = Duration::from_secs(5);
-/// The longest pause for a quota. After a longer throttle time, a new connection is opened.
+/// The maximum pause for a quota. If the throttle time is longer, a new connection is opened after this pause.
 const THROTTLE_MAX: Duration = Duration::from_secs(60);
-/// How often it says that a quota slows the copy.
+/// The interval between warnings that a quota is slowing down the copy.
 const QUOTA_NOTE_INTERVAL: Duration = Duration::from_secs(60);
 const GROUPS_TOPIC: &str = "__consumer_offsets";
 
 pub(super) struct Brokers<'s> {
     pub source: &'s KafkaSource,
-    /// What its backups have for it.
+    /// The cluster id under which backups of this Kafka cluster are stored.
     pub cluster_id: String,
     pub fetch_size: FetchSize,
     meter: &'s Meter,
-    /// The given ones, and those that they have named. The first is asked first.
+    /// The addresses that the user gave, and those learned from the brokers, in the order in which they are tried.
     addresses: RefCell<Vec<String>>,
     idle: RefCell<Vec<Connection>>,
     noted_at: Cell<Option<Instant>>,
     quota_noted_at: Cell<Option<Instant>>,
 }
 
-/// The chosen topics, as a broker knows them.
+/// The selected topics, as reported by one broker.
 pub(super) struct Listing {
-    /// The addresses of all brokers that run.
+    /// The addresses of all live brokers.
     pub brokers: Vec<String>,
     pub topics: BTreeMap<TopicName, SourceTopic>,
-    /// The leaders of the topic of groups; empty if there is none, or the client may not see it.
+    /// The partition leaders of `__consumer_offsets`. Empty if that topic does not exist or the client may not describe
+    /// it.
     pub coordinators: Vec<Leader>,
     pub not_copied: Vec<String>,
     /// The patterns of the selection that match no topic.
@@ -58,17 +60,17 @@ pub(super) struct Listing {
 
 #[derive(Debug, Clone)]
 pub(super) struct SourceTopic {
-    /// 0 before Kafka 2.8.
+    /// The topic id, or 0 before Kafka 2.8.
     pub uuid: u128,
     pub replicas: usize,
-    /// By partition.
+    /// The leaders, indexed by partition.
     pub leaders: Vec<Leader>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Leader {
     pub address: String,
-    /// -1 before Kafka 2.1.
+    /// The leader epoch, or -1 before Kafka 2.1.
     pub epoch: i32,
 }
 
@@ -100,7 +102,7 @@ fn name_of(topic: &MetadataResponseTopic) -> &str {
     topic.name.as_ref().map_or("", |name| &name.0)
 }
 
-/// Returns whether `interval` has passed since `last`, and then sets `last` to the present.
+/// Returns whether `interval` has passed since `last`, and if so, sets `last` to the current time.
 fn is_due(last: &Cell<Option<Instant>>, interval: Duration) -> bool {
     let is_due = last.get().is_none_or(|at| at.elapsed() >= interval);
     if is_due {
@@ -110,7 +112,7 @@ fn is_due(last: &Cell<Option<Instant>>, interval: Duration) -> bool {
 }
 
 impl SourceTopic {
-    /// Fails unless all partitions have leaders.
+    /// Converts a topic's metadata. Fails unless every partition has a leader.
     fn of(
         name: &str,
         topic: &MetadataResponseTopic,
@@ -130,7 +132,7 @@ impl SourceTopic {
                 KafkaFault::Unavailable.because(format!("{name}/{number} has no leader"))
             })
         });
-        // A partition that is being moved has more for a while.
+        // Take the minimum, because a partition temporarily has extra replicas while it is reassigned.
         let replicas = topic.partitions.iter().map(|it| it.replica_nodes.len()).min().unwrap_or(1);
         Ok(Self {
             uuid: topic.topic_id.as_u128(),
@@ -141,7 +143,7 @@ impl SourceTopic {
 }
 
 impl<'s> Brokers<'s> {
-    /// Asks each given broker once.
+    /// Connects to the cluster and fetches its id. Each of the given brokers is tried at most once.
     pub async fn find(source: &'s KafkaSource, meter: &'s Meter) -> Result<Self, KafkaError> {
         let mut brokers = Self {
             source,
@@ -157,8 +159,8 @@ impl<'s> Brokers<'s> {
         Ok(brokers)
     }
 
-    /// Repeats an attempt while brokers are unavailable. The time counts from the first failure, because a quota can
-    /// make an attempt take arbitrarily long.
+    /// Retries an operation while brokers are unavailable. The retry timeout counts from the first failure, because a
+    /// quota can make an attempt take arbitrarily long.
     pub async fn patiently<T>(
         &self,
         mut attempt: impl AsyncFnMut() -> Result<T, KafkaError>,
@@ -179,7 +181,8 @@ impl<'s> Brokers<'s> {
         }
     }
 
-    /// Sends a request, in the newest of `versions` that the broker has. Returns after the response's throttle time.
+    /// Sends a request in the newest of `versions` that the broker supports, and waits for the response's throttle time
+    /// before returning.
     pub async fn ask<R: Request<Response: ThrottleTime>>(
         &self,
         address: &str,
@@ -189,7 +192,7 @@ impl<'s> Brokers<'s> {
         self.ask_within(address, versions, request, ANSWER_BYTES_MAX).await
     }
 
-    /// The same, with a limit for the answer.
+    /// Sends a request like `ask`, with `bytes_max` as the maximum response size.
     pub async fn ask_within<R: Request<Response: ThrottleTime>>(
         &self,
         address: &str,
@@ -215,7 +218,7 @@ impl<'s> Brokers<'s> {
                      {CLIENT_ID}"
                 ));
             }
-            // The broker ignores the connection meanwhile, which would look like a failure.
+            // The broker ignores the connection during the throttle time, which would look like a failure.
             sleep(throttle_time.min(THROTTLE_MAX)).await;
         }
         if throttle_time <= THROTTLE_MAX {
@@ -224,7 +227,7 @@ impl<'s> Brokers<'s> {
         Ok(response)
     }
 
-    /// Returns whether the broker has one of these versions of a request.
+    /// Returns whether the broker supports one of these versions of a request.
     pub async fn supports<R: Request>(
         &self,
         address: &str,
@@ -245,7 +248,7 @@ impl<'s> Brokers<'s> {
         }
     }
 
-    /// Asks any broker about these topics, or about all.
+    /// Fetches the metadata of these topics, or of all topics, from any reachable broker.
     async fn metadata(&self, topics: Option<&[&str]>) -> Result<MetadataResponse, KafkaError> {
         let request = metadata_request(topics);
         let (addresses, mut failure) = (self.addresses.borrow().clone(), None);
@@ -276,7 +279,7 @@ impl<'s> Brokers<'s> {
         }))
     }
 
-    /// One topic as it is now. It must still be the same.
+    /// Returns the current metadata of a topic. Fails if the topic was deleted or recreated since `known` was read.
     pub async fn topic(&self, name: &str, known: &SourceTopic) -> Result<SourceTopic, KafkaError> {
         let response = self.metadata(Some(&[name])).await?;
         let addresses = addresses_in(&response);
@@ -295,8 +298,8 @@ impl<'s> Brokers<'s> {
         if topic.leaders.len() < known.leaders.len() { Err(missing()) } else { Ok(topic) }
     }
 
-    /// Fails unless each of the brokers reports each of the topics as unknown. One broker alone may be behind, and a
-    /// listing leaves out topics that the user may not describe.
+    /// Fails unless every broker reports every one of the topics as unknown. A single broker may have stale metadata,
+    /// and a listing omits topics that the user may not describe.
     pub async fn confirm_deleted(
         &self,
         brokers: &[String],
@@ -331,7 +334,7 @@ impl<'s> Brokers<'s> {
         Ok(())
     }
 
-    /// The chosen topics.
+    /// Lists the selected topics.
     pub async fn listing(&self) -> Result<Listing, KafkaError> {
         let response = self.metadata(None).await?;
         let addresses = addresses_in(&response);
@@ -350,7 +353,7 @@ impl<'s> Brokers<'s> {
         for topic in &response.topics {
             let name = name_of(topic);
             if topic.is_internal && name == GROUPS_TOPIC {
-                // Otherwise the groups of a partition would be missing without a sign.
+                // Require a leader for each partition, because its groups would otherwise be omitted silently.
                 listing.coordinators = SourceTopic::of(name, topic, &addresses)?.leaders;
             }
             if topic.is_internal || !selection.includes(name) {

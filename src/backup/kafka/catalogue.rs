@@ -1,4 +1,5 @@
-//! The catalogue of a backup of Kafka, made by ordinary commands, and the records of its topic of groups.
+//! Builds the catalogue for a backup of Kafka by applying ordinary catalogue commands, and writes the records of its
+//! groups topic.
 
 use super::brokers::{Brokers, SourceTopic};
 use super::error::check;
@@ -26,28 +27,28 @@ use kafka_protocol::protocol::StrBytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The numbers of the topic `log`, which every cluster has, and of the topic of groups.
+/// The id of the topic `log`, which every cluster has. The groups topic has the next id.
 const FIRST: TopicId = TopicId(1);
 const GROUPS: TopicId = TopicId(2);
 const GROUPS_REPLICAS: u32 = 3;
-/// Topics in one request for settings, and positions in one batch.
+/// The maximum number of topics in one request for settings.
 const TOPICS_MAX: usize = 200;
 const POSITIONS_MAX: usize = 200;
-/// Kafka's code for a topic as a resource, and its default of `delete.retention.ms`.
+/// Kafka's resource type for topics. `TOMBSTONES_KEPT` is Kafka's default for `delete.retention.ms`.
 const TOPIC: i8 = 2;
 const TOMBSTONES_KEPT: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The name and the id of the catalogue's only node, which stands for Kafka. No restore keeps it.
+/// The name and id of the catalogue's only node, which represents Kafka. A restore never keeps this node.
 const NODE: &str = "kafka";
-/// A label of that node in a final copy.
+/// The label that the placeholder node has in a final copy.
 const FINAL_LABEL: &str = "final";
 
 /// How a backup of Kafka was made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CopyKind {
-    /// Kafka was seen to stand still.
+    /// Kafka was verified not to change during the copy.
     Final,
-    /// Kafka's clients may have been running, or an earlier version has not recorded it.
+    /// Kafka's clients may have been running, or the backup is from an older version that did not record its kind.
     Preliminary,
 }
 
@@ -68,12 +69,13 @@ pub(super) struct Layout<'s> {
 pub(super) struct CopiedTopic<'s> {
     pub name: &'s TopicName,
     pub source: &'s SourceTopic,
-    /// Files are shared only under the same number, so a topic keeps it from one backup to the next.
+    /// The topic's id in the backup. It stays the same from one backup to the next, because files are shared only under
+    /// the same id.
     pub id: TopicId,
-    /// Stands for the name and Kafka's id of the topic, and for whether it is compacted. Its partitions have it as
+    /// A hash of the topic's name, its id in Kafka, and whether it is compacted. The topic's partitions store it as
     /// their `cut_id`.
     pub identity: u64,
-    /// For a compacted topic: how long Kafka keeps a tombstone.
+    /// The time for which Kafka retains a tombstone, if the topic is compacted.
     pub tombstones_kept: Option<Duration>,
     settings: TopicSettings,
 }
@@ -85,7 +87,8 @@ fn identity(name: &TopicName, source: &SourceTopic, is_compacted: bool) -> u64 {
 }
 
 impl<'s> Layout<'s> {
-    /// `stored`: what earlier backups of this Kafka have.
+    /// Assigns ids to the topics and builds the catalogue. `stored` holds the partitions of earlier backups of this
+    /// Kafka cluster.
     pub async fn of(
         brokers: &Brokers<'_>,
         survey: &'s Survey,
@@ -144,7 +147,7 @@ impl<'s> Layout<'s> {
         .encode()
     }
 
-    /// Writes the partitions that Kafka does not have: those of the groups, and an empty `log`.
+    /// Writes the partitions that are not copied from Kafka: those of the groups topic, and an empty `log` topic.
     pub async fn other_partitions(
         &self,
         to: Destination<'_>,
@@ -185,7 +188,7 @@ impl<'s> Layout<'s> {
     }
 }
 
-/// For each topic its settings, and the names of those that are left out.
+/// Returns each topic's settings, and the names of the settings that are not copied.
 async fn settings(
     brokers: &Brokers<'_>,
     topics: &[(&TopicName, &SourceTopic)],
@@ -198,13 +201,13 @@ async fn settings(
             .with_configuration_keys(None)
     });
     let request = DescribeConfigsRequest::default().with_resources(resources.collect());
-    // A broker that runs now: the leaders of the survey may be gone.
+    // Look up a broker that is live now, because the leaders found by the survey may be gone.
     let leader = brokers.topic(topics[0].0.as_str(), topics[0].1).await?.leaders.swap_remove(0);
     let answer = brokers.ask(&leader.address, 1..=4, &request).await?;
     for (name, source) in topics {
         let result = answer.results.iter().find(|it| &*it.resource_name == name.as_str());
         if result.is_some_and(|it| it.error_code == Code::UnknownTopicOrPartition.code()) {
-            // Fails if the topic was deleted, and the broker is not merely behind.
+            // This fails if the topic was deleted, as opposed to the broker having stale metadata.
             brokers.topic(name.as_str(), source).await?;
         }
     }
@@ -227,7 +230,7 @@ async fn settings(
     topics.iter().map(of_topic).collect()
 }
 
-/// `topics` are sorted by their numbers.
+/// Builds the catalogue. `topics` must be sorted by id.
 fn catalogue(
     cluster_id: &str,
     is_final: bool,
@@ -278,7 +281,7 @@ fn catalogue(
         catalogue
             .apply(&command)
             .map_err(|no| format!("the topic {} cannot be copied: {no}", topic.name))?;
-        // A restore begins above these, and so above the epochs in the batches.
+        // A restore starts above these terms, and therefore above the leader epochs in the batches.
         let placements =
             catalogue.topics.get_mut(topic.name).into_iter().flat_map(|it| &mut it.partitions);
         for (placement, leader) in placements.zip(&topic.source.leaders) {

@@ -1,4 +1,4 @@
-//! Picks the committed batches out of the answer to a fetch. Pure.
+//! Extracts the committed batches from a fetch response. This module does no I/O.
 
 use crate::log::batch::{self, BatchError, BatchHeader, BatchLimits};
 use bytes::Bytes;
@@ -6,25 +6,26 @@ use duramen_model::Offset;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// Where every format of Kafka has its version, and the only one since Kafka 0.11.
+/// The position of the magic byte in all of Kafka's message formats. `MAGIC` is the only format since Kafka 0.11.
 const MAGIC_AT: usize = 16;
 const MAGIC: u8 = 2;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Committed {
-    /// As a node stores them.
+    /// The committed batches, in the form in which a node stores them.
     pub batches: Vec<Bytes>,
     pub records: u64,
-    /// Where the next fetch begins.
+    /// The offset at which the next fetch starts.
     pub next: Offset,
     /// The header of the first batch in the wanted range, whether or not it is kept.
     pub first: Option<BatchHeader>,
-    /// The last such batch, as the broker sent it.
+    /// The last batch in the wanted range, as the broker sent it.
     pub last: Option<Bytes>,
 }
 
-/// The batches of `records` that begin before the end of `wanted`, without markers, empty batches, and those of the
-/// `aborted` transactions, each given by its first offset and its producer. An error comes with the offset at it.
+/// Returns the batches of `records` that start before the end of `wanted`. Transaction markers, empty batches and the
+/// batches of `aborted` transactions are omitted. Each aborted transaction is given by its first offset and its
+/// producer id. An error includes the offset at which it occurred.
 pub(crate) fn committed(
     mut records: Bytes,
     mut aborted: Vec<(i64, i64)>,
@@ -44,7 +45,7 @@ pub(crate) fn committed(
                 ));
             }
             Ok(header) if header.length_bytes <= records.len() => header,
-            // Kafka cuts its answer at any byte.
+            // Kafka may truncate the last batch of a response at any byte.
             Ok(_) | Err(BatchError::Truncated { .. }) => break,
             Err(error) => return Err((found.next, error)),
         };

@@ -22,12 +22,13 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-/// Kafka's quotas can name it.
+/// The client id sent to Kafka, which quotas can refer to.
 pub(super) const CLIENT_ID: &str = "duramen-backup";
-/// How long connecting and signing in may take, and how long a broker may be silent after that.
+/// The timeout for connecting and authenticating. After that, `SILENCE_MAX` limits how long a broker may be silent.
 const OPEN_MAX: Duration = Duration::from_secs(10);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// The largest answer before signing in has ended. Other protocols' first bytes read as a far greater length.
+/// The maximum response size until authentication has completed. The first bytes of other protocols decode to a much
+/// greater length.
 const GREETING_BYTES_MAX: usize = 64 << 10;
 
 trait Stream: AsyncRead + AsyncWrite + Unpin {}
@@ -36,12 +37,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
 pub(super) struct Connection {
     pub address: String,
     stream: Box<dyn Stream>,
-    /// By the key of each request.
+    /// The versions that the broker supports, by API key.
     versions: BTreeMap<i16, RangeInclusive<i16>>,
     correlation: i32,
 }
 
-/// `hint`: what else a closed connection can mean at this step.
+/// Converts an I/O error on a connection. `hint` names another possible cause of a closed connection at this step.
 fn lost(address: &str, error: &io::Error, hint: &str) -> KafkaError {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
         Some(tls) if is_final(tls) || matches!(tls, rustls::Error::InvalidMessage(_)) => {
@@ -79,7 +80,7 @@ impl Connection {
         timeout(OPEN_MAX, Box::pin(opening)).await.unwrap_or_else(late)
     }
 
-    /// The newest of these versions of a request that the broker has.
+    /// Returns the newest of these versions of a request that the broker supports.
     pub fn version(&self, key: i16, ours: RangeInclusive<i16>) -> Result<i16, KafkaError> {
         let newest =
             self.versions.get(&key).and_then(|theirs| ours.rev().find(|it| theirs.contains(it)));
@@ -91,7 +92,7 @@ impl Connection {
         })
     }
 
-    /// After an error the connection is of no further use.
+    /// Sends a request and returns its response. The connection must not be used after an error.
     pub async fn ask<R: Request>(
         &mut self,
         request: &R,

@@ -16,16 +16,16 @@ use std::cell::Cell;
 use std::ops::Range;
 use tokio::time::Instant;
 
-/// How often a partition begins again.
+/// The maximum number of attempts to copy a partition.
 const ATTEMPTS_MAX: usize = 5;
-/// How often the end of a compacted partition is moved to where Kafka's is by then.
+/// The maximum number of times that the copy of a compacted partition is extended to Kafka's current end.
 const EXTENSIONS_MAX: usize = 8;
 
-/// Kafka does not say how many bytes are left, so they are estimated from the offsets.
+/// The progress of a copy. Kafka does not report how many bytes are left, so they are estimated from the offsets.
 pub(super) struct Progress<'m> {
     meter: &'m Meter,
     offsets_left: Cell<u64>,
-    /// The offsets and bytes that were read.
+    /// The number of offsets and bytes read so far.
     read: Cell<(u64, u64)>,
 }
 
@@ -92,7 +92,7 @@ impl<'c> Copier<'c> {
             .into())
     }
 
-    /// The files of an earlier backup that the partition begins with.
+    /// Returns the files of the earlier backup that match the beginning of the partition.
     async fn shared(
         &mut self,
         offsets: &Range<Offset>,
@@ -110,7 +110,7 @@ impl<'c> Copier<'c> {
         };
         let files = earlier.filter(is_same).map(|it| reusable(it, &now)).unwrap_or_default();
         let Some(last) = files.last() else { return Ok(files) };
-        // An unclean election gives offsets out again, and topics of old brokers have no ids.
+        // Compare the last record, because an unclean election reuses offsets, and topics on old brokers have no ids.
         let FetchOutcome::Batches(found, _) =
             self.reader.read(Offset(last.end.0 - 1)..last.end, FetchAmount::OneBatch).await?
         else {
@@ -128,7 +128,7 @@ impl<'c> Copier<'c> {
         Ok(files)
     }
 
-    /// The inner error is the offset from which the partition must be copied again.
+    /// Makes one attempt to copy the partition. The inner error is the offset from which it must be copied again.
     async fn attempt(
         &mut self,
         Range { start, mut end }: Range<Offset>,
@@ -152,7 +152,8 @@ impl<'c> Copier<'c> {
                 found.batches.iter().map(|it| it.len() as u64).sum(),
             );
             (next, end, records) = (found.next, end.max(found.next), records + found.records);
-            // The cleaner may have removed a record in favour of one beyond the end. Its key would be missing.
+            // The log cleaner may have removed a record in favour of a newer one beyond the end. Extend the copy, or
+            // that key would be missing.
             if next == end && stable > end && extensions > 0 {
                 (end, extensions) = (stable, extensions - 1);
             }
@@ -161,7 +162,7 @@ impl<'c> Copier<'c> {
                 writer.push(batch).await?;
             }
         }
-        // By now it may have removed a tombstone that was not read, after its key was.
+        // By now, the log cleaner may have removed a tombstone that was never read, for a key that was already copied.
         if self.topic.tombstones_kept.is_some_and(|kept| began.elapsed() >= kept) {
             match self.count(start..end).await? {
                 Ok(left) if left == records => {}
@@ -171,7 +172,7 @@ impl<'c> Copier<'c> {
         Ok(Ok(writer.finish().await?))
     }
 
-    /// How many records there are; the inner error is the start, if that has moved.
+    /// Counts the records in the range. If retention has removed some of them, the inner error is the new start offset.
     async fn count(
         &mut self,
         mut offsets: Range<Offset>,

@@ -1,4 +1,4 @@
-//! The topics and groups in earlier copies of the same Kafka.
+//! Tracks the topics and groups in earlier copies of the same Kafka cluster.
 //!
 //! Kafka leaves whatever a user may not describe out of its listings, without an error. A new copy replaces the earlier
 //! ones, so it must account for everything in them: each topic and group is either copied again or requested by name.
@@ -25,7 +25,7 @@ pub(super) struct EarlierCopies {
 }
 
 impl EarlierCopies {
-    /// Reads the newest copy, and all that are deleted if only `keep` copies remain after the next one.
+    /// Reads the newest copy, and every copy that will be deleted if only `keep` copies remain after the next one.
     pub async fn read(
         store: &Store,
         cluster_id: &str,
@@ -84,7 +84,8 @@ impl EarlierCopies {
     }
 }
 
-/// Skips missing and damaged files: their offsets are lost already, and a new copy is the remedy.
+/// Returns the groups with committed offsets for the selected topics. Missing and damaged files are skipped: their
+/// offsets are already lost, and a new copy is the remedy.
 async fn groups_in(
     store: &Store,
     manifest: &Manifest,

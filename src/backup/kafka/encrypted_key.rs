@@ -1,4 +1,4 @@
-//! Decrypts a private key in PKCS #8, which `ssl.key.password` unlocks for Kafka's tools.
+//! Decrypts a PKCS #8 private key with `ssl.key.password`, as Kafka's tools do.
 
 use cbc::cipher::block_padding::Pkcs7;
 use cbc::cipher::{BlockModeDecrypt, KeyIvInit};
@@ -14,7 +14,7 @@ const LABEL: &str = "ENCRYPTED PRIVATE KEY-----";
 /// older versions of Java cannot read OpenSSL's default.
 const PBE_SHA1_3DES: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.12.1.3");
 const SHA1_BLOCK_BYTES: usize = 64;
-/// What [`derive`] derives, and how many bytes Triple DES needs of it.
+/// The purpose ids for [`derive`], each followed by the number of bytes that Triple DES needs for that purpose.
 const KEY_PURPOSE: u8 = 1;
 const KEY_BYTES: usize = 24;
 const IV_PURPOSE: u8 = 2;
@@ -32,7 +32,7 @@ pub(super) fn decrypt(
     let pem = String::from_utf8_lossy(pem);
     let Some(begin) = pem.find(&format!("-----BEGIN {LABEL}")) else { return Ok(None) };
     let password = password.ok_or("the key is encrypted: give its password in ssl.key.password")?;
-    // The reader of PEM skips sections with this label.
+    // The PEM parser skips sections with this label, so relabel the section.
     let relabelled = pem[begin..].replace(LABEL, "PRIVATE KEY-----");
     let section = PrivatePkcs8KeyDer::from_pem_slice(relabelled.as_bytes());
     let section = section.map_err(|_| UNSUPPORTED)?;
@@ -46,7 +46,7 @@ pub(super) fn decrypt(
             _ => UNSUPPORTED,
         })?
     };
-    // One wrong password in 256 leaves valid padding.
+    // One wrong password in 256 yields valid padding, so check that the result is valid DER too.
     AnyRef::from_der(&key).map_err(|_| WRONG_PASSWORD)?;
     Ok(Some(key.into()))
 }

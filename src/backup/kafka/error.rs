@@ -1,21 +1,21 @@
-//! Why Kafka cannot be copied.
+//! The errors that occur when copying Kafka.
 
 use kafka_protocol::error::ResponseError as Code;
 
-/// Why Kafka cannot be copied.
+/// An error that prevents Kafka from being copied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub struct KafkaError {
-    /// Who must act.
+    /// The kind of error, which determines who must act.
     pub fault: KafkaFault,
-    /// For people.
+    /// A human-readable description.
     pub reason: String,
 }
 
 /// The kind of a [`KafkaError`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KafkaFault {
-    /// A broker is away, or a leader is moving. Only this kind is tried again.
+    /// A broker is unavailable, or leadership is moving. Only requests that fail with this kind are retried.
     Unavailable,
     /// Kafka rejects the password or the certificate, or does not permit a request.
     Denied,
@@ -23,13 +23,13 @@ pub enum KafkaFault {
     Hidden,
     /// The broker's certificate is of a kind that cannot be verified.
     OutdatedCertificate,
-    /// The properties do not fit the listener, or cannot be read.
+    /// The client properties do not match the listener, or cannot be read.
     Misconfigured,
-    /// Kafka shows no topic of a given name, or none at all.
+    /// Kafka lists no topic with a requested name, or no topics at all.
     UnknownTopic,
-    /// A batch or a record is above the limits.
+    /// A batch or a record exceeds the size limits.
     TooLarge,
-    /// Kafka has something that a node cannot hold.
+    /// Kafka uses a feature or format that duramen does not support.
     Unsupported,
     /// The source has changed in a way that this backup must not contain.
     Changed,
@@ -43,7 +43,7 @@ impl KafkaFault {
     }
 }
 
-/// Checks the error code of an answer about `what`.
+/// Checks the error code of a response. `what` describes the subject of the request, for the error message.
 pub(super) fn check(code: i16, what: impl FnOnce() -> String) -> Result<(), KafkaError> {
     let Some(code) = Code::try_from_code(code) else { return Ok(()) };
     let fault = match code {
@@ -51,7 +51,7 @@ pub(super) fn check(code: i16, what: impl FnOnce() -> String) -> Result<(), Kafk
         | Code::GroupAuthorizationFailed
         | Code::ClusterAuthorizationFailed
         | Code::SaslAuthenticationFailed => KafkaFault::Denied,
-        // Brokers answer so while they take over or give up a partition.
+        // Brokers return these codes while they take over or give up a partition.
         Code::UnknownServerError | Code::BrokerNotAvailable => KafkaFault::Unavailable,
         _ if code.is_retriable() => KafkaFault::Unavailable,
         _ => KafkaFault::Unsupported,

@@ -1,4 +1,4 @@
-//! The positions of Kafka's groups in the chosen topics.
+//! Reads the committed offsets of Kafka's groups for the selected topics.
 
 use super::brokers::{Brokers, Listing, kafka_name};
 use super::earlier::EarlierCopies;
@@ -27,14 +27,14 @@ const DESCRIBE_OPERATION: i32 = 1 << 8;
 #[derive(Default)]
 pub(super) struct Groups {
     pub positions: BTreeMap<(String, TopicPartition), Position>,
-    /// Those with such positions that have members.
+    /// The groups that have committed offsets for the selected topics and still have members.
     pub busy: BTreeSet<String>,
     pub not_copied: BTreeSet<String>,
 }
 
 impl Groups {
-    /// Asks every broker for the groups that it coordinates, and by name for those of `earlier` copies that no broker
-    /// lists. Fails if coordinators have moved meanwhile.
+    /// Fetches from every broker the groups that it coordinates. Groups of `earlier` copies that no broker lists are
+    /// requested by name. Fails if coordinators have moved in the meantime.
     pub async fn read(
         brokers: &Brokers<'_>,
         listing: &Listing,
@@ -66,7 +66,7 @@ impl Groups {
             groups.add_unlisted(brokers, name, listing, earlier).await?;
         }
         let after = brokers.listing().await?;
-        // The first use of a group creates their topic.
+        // The coordinators also change when the first use of a group creates `__consumer_offsets`.
         if after.coordinators != listing.coordinators || after.brokers != listing.brokers {
             return Err(KafkaFault::Unavailable.because("the coordinators of groups are moving"));
         }
@@ -79,7 +79,8 @@ impl Groups {
         Ok(groups)
     }
 
-    /// Tries each broker, because only the group's coordinator knows whether it still exists.
+    /// Adds a group that no broker lists. Tries each broker, because only the group's coordinator knows whether it
+    /// still exists.
     async fn add_unlisted(
         &mut self,
         brokers: &Brokers<'_>,
@@ -100,7 +101,8 @@ impl Groups {
             .because(format!("no broker coordinates the group {}", one_line(name))))
     }
 
-    /// For a final copy, the response marks the partitions in which an open transaction holds an offset.
+    /// Fetches a group's committed offsets. For a final copy, the response marks the partitions in which an open
+    /// transaction holds an offset.
     async fn fetch_offsets(
         &mut self,
         brokers: &Brokers<'_>,
@@ -112,7 +114,7 @@ impl Groups {
         let mut request = OffsetFetchRequest::default().with_group_id(group_id).with_topics(None);
         if brokers.source.is_final {
             if brokers.supports::<OffsetFetchRequest>(address, 7..=7).await? {
-                // Without their names, Kafka leaves out partitions in which nothing is committed yet.
+                // Unless partitions are named explicitly, Kafka omits those without a committed offset.
                 let topics = listing.topics.iter().map(|(name, topic)| {
                     OffsetFetchRequestTopic::default()
                         .with_name(kafka_name(name.as_str()))
@@ -206,7 +208,7 @@ fn check_not_hidden(
     }
 }
 
-/// Returns whether the user is known to have `Describe` on the cluster. Brokers before Kafka 2.8 are not asked.
+/// Returns whether the user is known to have `Describe` on the cluster. Brokers before Kafka 2.8 cannot report this.
 async fn may_describe_cluster(
     brokers: &Brokers<'_>,
     listing: &Listing,

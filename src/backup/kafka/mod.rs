@@ -1,7 +1,7 @@
-//! Makes a backup of a running Apache Kafka, in which records keep their offsets. It only reads.
+//! Backs up a running Apache Kafka cluster, preserving the offsets of its records. Kafka is only read, never changed.
 //!
-//! Kafka has no cut. Positions are taken before ends, so none is ahead of its records, but a transaction can be torn
-//! between partitions unless the source stands still.
+//! Kafka offers no consistent cut. Committed offsets are read before end offsets, so none is ahead of its records.
+//! However, a transaction may be included in some partitions and not in others, unless the source is idle.
 
 mod brokers;
 mod catalogue;
@@ -42,37 +42,39 @@ use std::time::Duration;
 use survey::Survey;
 use tokio::time::{Instant, sleep_until};
 
-/// For a final copy, the source must stand still for at least so long.
+/// The minimum time for which the source must stay unchanged during a final copy.
 const STILL_MIN: Duration = Duration::from_secs(2);
-/// How often a copy begins, if topics are deleted or partitions lose records meanwhile.
+/// The maximum number of attempts if topics are deleted or partitions lose records during the copy.
 const ATTEMPTS_MAX: usize = 5;
 const NEVER_COPIED: &str = "users, ACLs, quotas and transactional ids";
 
-/// The Kafka to copy.
+/// The Kafka cluster to copy, and the options of the copy.
 #[derive(Debug, Clone)]
 pub struct KafkaSource {
-    /// Some of its brokers. They name the others.
+    /// The bootstrap addresses. The other brokers are discovered through them.
     pub addresses: Vec<String>,
-    /// For all connections.
+    /// The TLS and SASL settings for all connections.
     pub security: Security,
     /// The topics to copy.
     pub topics: TopicSelection,
-    /// How many copies the caller keeps afterwards. The copy fails unless it accounts for all that the others have.
+    /// The number of copies that the caller keeps afterwards. The copy fails unless it accounts for everything in the
+    /// copies that will be deleted.
     pub keep: Option<u32>,
     /// Whether all records are read, so that no file is shared with an earlier backup.
     pub is_full: bool,
-    /// Whether the backup fails unless no end and no position moves, and no transaction is open.
+    /// Whether the backup fails if an end offset or a committed offset moves, or if a transaction is open.
     pub is_final: bool,
-    /// What the nodes that will get the backup accept.
+    /// The size limits of the nodes that the backup will be restored to.
     pub limits: BatchLimits,
-    /// For how long a request is repeated.
+    /// The maximum time for which a failing request is retried.
     pub patience: Duration,
 }
 
-/// Copies the topics with their settings and the groups' positions. Also returns, for people, what it has not copied.
+/// Copies the topics with their settings and the groups' committed offsets. Also returns a human-readable list of what
+/// was not copied.
 ///
 /// # Errors
-/// [`BackupError`]. Earlier backups are as they were, and the next one shares what this one has uploaded.
+/// [`BackupError`]. Earlier backups are unchanged, and the next backup reuses the files that this one uploaded.
 pub async fn create(
     store: &Store,
     source: &KafkaSource,
@@ -88,7 +90,8 @@ pub async fn create(
     Ok((manifest, not_copied))
 }
 
-/// Starts over if records are replaced meanwhile, because the ends and the committed offsets are then outdated too.
+/// Copies all selected topics. Starts over if records are replaced during the copy, because the end offsets and
+/// committed offsets are then outdated too.
 async fn copy_all(
     to: Destination<'_>,
     brokers: &Brokers<'_>,

@@ -1,12 +1,14 @@
-//! Reads the files of properties that Kafka's tools take, and the JAAS entries in them. No error quotes a value.
+//! Parses the properties files that Kafka's tools use, and the JAAS entries in them. Error messages never quote a
+//! value.
 
 use duramen_model::{lines_of, unmarked};
 use std::collections::BTreeMap;
 
-/// Values by key. They may be passwords.
+/// Property values by key. The values may be passwords.
 pub(crate) type Properties = BTreeMap<String, String>;
 
-/// Reads Java's format. Text that is not UTF-8 is Latin-1, as for Java. Values are trimmed, as by Kafka.
+/// Parses Java's properties format. As in Java, text that is not UTF-8 is read as Latin-1. As in Kafka, values are
+/// trimmed.
 pub(crate) fn parse(bytes: &[u8]) -> Result<Properties, String> {
     let bytes = unmarked(bytes).map_err(|error| error.to_string())?;
     if bytes.contains(&0) {
@@ -52,7 +54,7 @@ fn unescaped(text: &str) -> Option<String> {
     Some(String::from_utf16_lossy(&units))
 }
 
-/// What a character stands for after a backslash.
+/// Returns the character that `letter` stands for after a backslash.
 fn escaped(letter: char) -> char {
     match letter {
         'n' => '\n',
@@ -63,7 +65,7 @@ fn escaped(letter: char) -> char {
     }
 }
 
-/// The options in `MODULE required NAME="VALUE" …;`. `None` if it has another form.
+/// Returns the options in `MODULE required NAME="VALUE" …;`, or `None` if the entry has another form.
 pub(crate) fn jaas_options(entry: &str) -> Option<Properties> {
     let (_module, rest) = jaas_word(skip_comments(entry), &[';']);
     let (_flag, rest) = jaas_word(skip_comments(rest), &[';']);
@@ -101,7 +103,7 @@ fn jaas_word<'t>(text: &'t str, delimiters: &[char]) -> (&'t str, &'t str) {
     text.split_at(end.map_or(text.len(), |(at, _)| at))
 }
 
-/// A word or a text in quotes, and what follows it.
+/// Parses a word or a quoted string, and returns it with the remaining text.
 fn jaas_value(text: &str) -> Option<(String, &str)> {
     let mut rest = text.chars();
     let Some(quote) = rest.next().filter(|first| matches!(first, '"' | '\'')) else {

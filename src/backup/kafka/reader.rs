@@ -1,8 +1,8 @@
-//! Reads one partition of Kafka from whichever broker leads it, and never joins two of its histories.
+//! Reads one Kafka partition from its current leader, without ever mixing records from two diverging histories.
 //!
-//! After an unclean election, the new leader lacks records and gives their offsets to others. Within one leader epoch a
-//! log only grows. So whenever the epoch changes between two fetches, or a request fails, the reader checks that the
-//! leader still has the batch that was read last. That works with every version of `Fetch`.
+//! After an unclean election, the new leader lacks some records and assigns their offsets to new ones. Within one
+//! leader epoch, a log only grows. Whenever the epoch changes between two fetches, or a request fails, the reader
+//! therefore checks that the leader still has the batch that was read last. This works with every version of `Fetch`.
 
 use super::brokers::{Brokers, kafka_name};
 use super::catalogue::CopiedTopic;
@@ -20,7 +20,7 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use std::ops::Range;
 
-/// Room in a response for its list of aborted transactions.
+/// The extra space allowed in a response for its list of aborted transactions.
 const SLACK_BYTES: usize = 8 << 20;
 const FETCH_WAIT_MS: i32 = 500;
 
@@ -28,7 +28,7 @@ pub(super) struct PartitionReader<'r> {
     brokers: &'r Brokers<'r>,
     topic: &'r CopiedTopic<'r>,
     number: usize,
-    /// `None` after a failure.
+    /// The leader's address, or `None` after a failure.
     leader: Option<String>,
     /// The last batch of the previous read, as the broker sent it.
     last_batch: Option<Bytes>,
@@ -37,16 +37,16 @@ pub(super) struct PartitionReader<'r> {
 }
 
 pub(super) enum FetchOutcome {
-    /// With the stable offset at that moment.
+    /// The fetched batches, and the last stable offset at the time of the fetch.
     Batches(Committed, Offset),
-    /// Retention has removed the records, and the partition begins here.
+    /// Retention has removed the records, and the partition now starts at this offset.
     Removed(Offset),
 }
 
 #[derive(Clone, Copy)]
 pub(super) enum FetchAmount {
     OneBatch,
-    /// As much as the quota allows.
+    /// As many bytes as the quota allows.
     Bulk,
 }
 
@@ -60,7 +60,7 @@ impl<'r> PartitionReader<'r> {
         format!("{}/{}", self.topic.name, self.number)
     }
 
-    /// Returns the first batches in `offsets`. If they continue the previous read, they are of the same history.
+    /// Returns the first batches in `offsets`. If they continue the previous read, they belong to the same history.
     ///
     /// # Errors
     /// [`KafkaFault::Replaced`] if the partition has lost records that it had.
@@ -86,8 +86,8 @@ impl<'r> PartitionReader<'r> {
         Ok(outcome)
     }
 
-    /// Fails unless the leader has `batch`, which ends at `end`. Returns the partition's start if retention has removed
-    /// the batch, so that nothing can be compared.
+    /// Fails unless the leader still has `batch`, which ends at `end`. If retention has removed the batch, so that it
+    /// cannot be compared, returns the partition's start offset.
     async fn check_still_there(
         &mut self,
         batch: Bytes,
@@ -108,7 +108,8 @@ impl<'r> PartitionReader<'r> {
         )))
     }
 
-    /// A throttled response shows that the broker is alive, so the wait for a quota has no limit.
+    /// Fetches with retries. A throttled response shows that the broker is alive, so waiting for a quota has no
+    /// timeout.
     async fn fetch(
         &mut self,
         offsets: Range<Offset>,
@@ -136,7 +137,7 @@ impl<'r> PartitionReader<'r> {
         }
     }
 
-    /// Returns `None` if a quota has kept the broker from sending records.
+    /// Fetches from one broker. Returns `None` if a quota prevented the broker from sending records.
     async fn fetch_at(
         &self,
         leader: &str,
@@ -212,8 +213,8 @@ impl<'r> PartitionReader<'r> {
         Ok(response)
     }
 
-    /// Fails if the partition ends before `end`, which it had reached. A new leader whose high watermark is only behind
-    /// for a moment responds with a retriable error instead of a lower offset (KIP-207).
+    /// Fails if the partition now ends before `end`, which it had reached earlier. A new leader whose high watermark is
+    /// only temporarily behind responds with a retriable error instead of a lower offset (KIP-207).
     async fn check_not_truncated(&self, leader: &str, end: Offset) -> Result<(), KafkaError> {
         let now = stable_end_of(self.brokers, leader, (self.topic.name, self.number)).await?;
         if now >= end {
@@ -250,7 +251,7 @@ impl<'r> PartitionReader<'r> {
     }
 }
 
-/// Returns whether one leader has appended `next` after `previous`.
+/// Returns whether `next` was appended after `previous` in the same leader epoch.
 fn follows(previous: &BatchHeader, next: &BatchHeader) -> bool {
     next.leader_epoch == previous.leader_epoch && next.base_offset >= previous.next_offset()
 }

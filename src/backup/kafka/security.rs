@@ -1,4 +1,4 @@
-//! TLS and SASL for the connections to Kafka, from the properties that Kafka's tools take.
+//! Configures TLS and SASL for the connections to Kafka, from the client properties that Kafka's tools use.
 
 use super::encrypted_key;
 use super::properties::{self, Properties, jaas_options};
@@ -15,13 +15,13 @@ use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Larger files are no properties and no certificates.
+/// The maximum size of a properties or certificate file.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// How the files of JKS and JCEKS begin. OpenSSL reads neither.
+/// The magic numbers of JKS and JCEKS files. OpenSSL can read neither format.
 const JAVA_STORE_MAGICS: [[u8; 4]; 2] = [[0xfe, 0xed, 0xfe, 0xed], [0xce; 4]];
 
-/// How connections are secured. The default is not at all.
+/// The TLS and SASL settings for connections to Kafka. The default uses neither.
 #[derive(Clone, Default)]
 pub struct Security {
     pub(super) tls: Option<Arc<ClientConfig>>,
@@ -30,7 +30,7 @@ pub struct Security {
 
 #[derive(Clone)]
 pub(super) struct Login {
-    /// `None` for `PLAIN`.
+    /// The SCRAM mechanism, or `None` for `PLAIN`.
     pub scram: Option<Scram>,
     pub name: String,
     pub password: String,
@@ -43,10 +43,11 @@ impl fmt::Debug for Security {
 }
 
 impl Security {
-    /// Reads a file of properties, and the files that it names. Also returns the keys that have no effect. Blocks.
+    /// Reads a properties file and the files that it refers to. Also returns the keys that have no effect. This
+    /// function blocks.
     ///
     /// # Errors
-    /// What cannot be read or used.
+    /// A file cannot be read, or its settings cannot be used.
     pub fn read(file: &Path) -> Result<(Self, Vec<String>), KafkaError> {
         let read = read(file).and_then(|bytes| {
             let properties = properties::parse(&bytes).and_then(Self::of);
@@ -70,7 +71,8 @@ impl Security {
         };
         let tls = has_tls.then(|| tls(&mut properties)).transpose()?.map(Arc::new);
         let login = has_login.then(|| login(&mut properties)).transpose()?;
-        // Another key may be the rest of a line with a password.
+        // Show only keys that look like property names. Anything else may be the continuation of a line with a
+        // password.
         let is_key = |key: &String| {
             key.contains('.') && key.bytes().all(|it| it.is_ascii_lowercase() || it == b'.')
         };
@@ -93,7 +95,7 @@ fn read(file: &Path) -> Result<Vec<u8>, String> {
 }
 
 fn login(properties: &mut Properties) -> Result<Login, String> {
-    // The plural is librdkafka's.
+    // The plural spelling is used by librdkafka.
     let mechanism =
         properties.remove("sasl.mechanism").or_else(|| properties.remove("sasl.mechanisms"));
     let mechanism = mechanism.unwrap_or_default().to_uppercase();
@@ -106,7 +108,7 @@ fn login(properties: &mut Properties) -> Result<Login, String> {
     if options.get("tokenauth").is_some_and(|it| it.eq_ignore_ascii_case("true")) {
         return Err("delegation tokens are not supported: give a user's name and password".into());
     }
-    // The second names are librdkafka's.
+    // Fall back to librdkafka's `sasl.username` and `sasl.password`.
     let mut take =
         |name: &str| options.remove(name).or_else(|| properties.remove(&format!("sasl.{name}")));
     match (take("username"), take("password")) {
@@ -115,7 +117,8 @@ fn login(properties: &mut Properties) -> Result<Login, String> {
     }
 }
 
-/// The PEM of a trust store or a key store: from the file that `STORE.location` names, or from the keys `inline`.
+/// Returns the PEM of a trust store or key store, from the file named by `STORE.location` or else from the properties
+/// listed in `inline`.
 fn pem(
     properties: &mut Properties,
     store: &str,
@@ -124,7 +127,7 @@ fn pem(
     properties.remove(&format!("{store}.type"));
     let texts: Vec<_> = inline.iter().filter_map(|key| properties.remove(*key)).collect();
     let Some(file) = properties.remove(&format!("{store}.location")) else {
-        // A value that is continued over lines has lost their ends.
+        // A value that is continued over several lines has lost its line breaks, so restore those that PEM needs.
         let blocks =
             texts.concat().replace("-----BEGIN", "\n-----BEGIN").replace("-----END", "\n-----END");
         let blocks = blocks
@@ -182,7 +185,7 @@ fn tls(properties: &mut Properties) -> Result<ClientConfig, String> {
     Ok(config.with_client_cert_resolver(Arc::new(identity)))
 }
 
-/// The certificates and the key in the PEM of the key store.
+/// Reads the certificate chain and the private key from the key store's PEM.
 fn client_identity(pem: &[u8], properties: &mut Properties) -> Result<CertifiedKey, String> {
     let password = properties.get("ssl.key.password").map(String::as_str);
     let key = match encrypted_key::decrypt(pem, password)? {

@@ -1,11 +1,11 @@
-//! Which of the source's topics are copied.
+//! Selects the source topics to copy.
 
 /// Patterns that choose topics. Each is a name, or a prefix followed by `*`.
 #[derive(Debug, Clone, Default)]
 pub struct TopicSelection {
-    /// An empty list chooses all topics.
+    /// The patterns of the topics to copy. An empty list selects all topics.
     pub included: Vec<String>,
-    /// Takes precedence over `included`.
+    /// The patterns of the topics to skip. These take precedence over `included`.
     pub excluded: Vec<String>,
 }
 

@@ -1,4 +1,5 @@
-//! The state of the source: its topics, then the groups' positions, then the offsets of the partitions.
+//! Reads the state of the source cluster: first its topics, then the groups' committed offsets, and then the
+//! partitions' offsets.
 
 use super::brokers::{Brokers, Listing, SourceTopic, kafka_name};
 use super::earlier::EarlierCopies;
@@ -12,10 +13,10 @@ use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 use kafka_protocol::messages::{BrokerId, ListOffsetsRequest};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Kafka's timestamps for the first and the next offset.
+/// The special `ListOffsets` timestamps for the log start offset and the log end offset.
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
-/// Where Confluent's registry has its schemas.
+/// The topic in which Confluent's Schema Registry stores its schemas.
 pub const SCHEMAS_TOPIC: &str = "_schemas";
 
 pub(super) struct Survey {
@@ -31,7 +32,7 @@ pub(super) struct Survey {
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Ends {
     pub start: Offset,
-    /// Where the oldest open transaction begins; else `end`.
+    /// The first offset of the oldest open transaction, or `end` if there is none.
     pub stable: Offset,
     pub end: Offset,
 }
@@ -41,7 +42,8 @@ fn changed(what: String) -> Result<(), KafkaError> {
 }
 
 impl Survey {
-    /// Fails unless each topic and group of the `earlier` copies is either in the survey or known to be deleted.
+    /// Reads the state of the source. Fails unless each topic and group of the `earlier` copies is either in the survey
+    /// or known to be deleted.
     pub async fn take(brokers: &Brokers<'_>, earlier: &EarlierCopies) -> Result<Self, KafkaError> {
         let attempt = async || {
             let listing = brokers.listing().await?;
@@ -65,7 +67,7 @@ impl Survey {
         Box::pin(brokers.patiently(attempt)).await
     }
 
-    /// How many offsets there are to copy.
+    /// Returns the number of offsets to copy.
     pub fn offsets(&self) -> u64 {
         self.ends.values().flatten().map(|it| it.stable.0 - it.start.0).sum()
     }
@@ -86,7 +88,8 @@ impl Survey {
         }
     }
 
-    /// Checks that no records of another topic of the same name were read.
+    /// Checks that no topic was recreated since the survey, in which case records of a different topic may have been
+    /// read.
     pub fn check_same_topics(&self, now: &Listing) -> Result<(), KafkaError> {
         let is_other =
             |name, was: &SourceTopic| now.topics.get(name).is_some_and(|it| it.uuid != was.uuid);
@@ -97,7 +100,7 @@ impl Survey {
         }
     }
 
-    /// Checks that nothing has moved but the starts, which retention moves.
+    /// Checks that nothing has changed except the start offsets, which retention advances.
     pub fn check_same(&self, after: &Self) -> Result<(), KafkaError> {
         let shape = |of: &Self, name| {
             of.topics.get(name).map(|it: &SourceTopic| (it.uuid, it.leaders.len()))
@@ -178,7 +181,7 @@ async fn ends(
         .collect())
 }
 
-/// Where a partition begins now.
+/// Returns the current start offset of a partition.
 pub(super) async fn start_of(
     brokers: &Brokers<'_>,
     leader: &str,
@@ -187,7 +190,7 @@ pub(super) async fn start_of(
     Ok(offsets(brokers, leader, &[partition], (EARLIEST, false)).await?[0])
 }
 
-/// Where the committed records of a partition end now.
+/// Returns the current last stable offset of a partition.
 pub(super) async fn stable_end_of(
     brokers: &Brokers<'_>,
     leader: &str,
@@ -196,7 +199,7 @@ pub(super) async fn stable_end_of(
     Ok(offsets(brokers, leader, &[partition], (LATEST, true)).await?[0])
 }
 
-/// One offset for each of the partitions, which are sorted by topic.
+/// Returns one offset for each of the partitions, which must be sorted by topic.
 async fn offsets(
     brokers: &Brokers<'_>,
     address: &str,

@@ -8,7 +8,7 @@ use duramen_model::{Chance, Offset, Record, Timestamp};
 const TRANSACTIONAL: u8 = 0x10;
 const DELETE_HORIZON: u8 = 0x40;
 
-/// A batch of `count` records, whose values and times are their offsets, and which covers `span` offsets.
+/// Builds a batch that covers `span` offsets and has `count` records, whose values and timestamps equal their offsets.
 fn batch_at(base: u64, (count, span): (u64, u64), producer: i64, flags: u8) -> Vec<u8> {
     let mut builder = BatchBuilder::new();
     for offset in base..base + count.max(1) {
@@ -31,11 +31,11 @@ fn batch_at(base: u64, (count, span): (u64, u64), producer: i64, flags: u8) -> V
     bytes
 }
 
-/// A log as Kafka may have it, with its batches' ends.
+/// A model of a Kafka log. Each batch is stored with its end offset.
 #[derive(Default)]
 struct Log {
     batches: Vec<(u64, Vec<u8>)>,
-    /// First offset, producer, and the offset of the marker.
+    /// The first offset, producer id and marker offset of each aborted transaction.
     aborted: Vec<(i64, i64, u64)>,
     committed: Vec<u64>,
     end: u64,
@@ -78,7 +78,7 @@ impl Log {
         log
     }
 
-    /// The first batch whole, and `more` bytes.
+    /// Simulates a fetch that returns the whole first batch plus `more` bytes.
     fn fetch(&self, from: u64, more: usize) -> (Bytes, Vec<(i64, i64)>) {
         let rest: Vec<_> =
             self.batches.iter().filter(|(end, _)| *end > from).map(|it| &it.1[..]).collect();

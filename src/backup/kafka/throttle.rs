@@ -1,5 +1,6 @@
-//! Kafka's quotas. A broker that enforces one names a pause in its response, and reads nothing from the connection
-//! until that has passed. It responds to a fetch without records if those would exceed the quota (KIP-219).
+//! Handles Kafka's quotas. A broker that enforces a quota puts a throttle time in its response, and reads nothing from
+//! the connection until that time has passed. A fetch that would exceed the quota gets a response without records
+//! (KIP-219).
 
 use kafka_protocol::messages::{
     DescribeClusterResponse, DescribeConfigsResponse, FetchResponse, ListGroupsResponse,
@@ -8,13 +9,13 @@ use kafka_protocol::messages::{
 use std::cell::Cell;
 use std::time::Duration;
 
-/// The range of what one fetch requests. Kafka sends the first batch whatever its size.
+/// The bounds on the size of one fetch. Kafka always sends the first batch, whatever its size.
 const FETCH_BYTES_MAX: i32 = 4 << 20;
 const FETCH_BYTES_MIN: i32 = 16 << 10;
 
 /// A response that can ask the client to pause.
 pub(super) trait ThrottleTime {
-    /// Zero unless the client has exceeded a quota.
+    /// Returns the throttle time, which is zero unless the client has exceeded a quota.
     fn throttle_time(&self) -> Duration;
 }
 
@@ -38,8 +39,8 @@ impl_throttle_time!(
     OffsetFetchResponse
 );
 
-/// How much a fetch requests. The partitions share one quota, so they share this size: otherwise one that requests more
-/// than the others leave would never get its turn.
+/// The number of bytes that a fetch requests. The partitions share one quota, so they also share this size. Otherwise a
+/// partition that requests more than the others leave over would starve.
 pub(super) struct FetchSize(Cell<i32>);
 
 impl Default for FetchSize {

@@ -1,4 +1,4 @@
-//! When the last backup was made. The client tells every node, and each keeps the time in its data directory.
+//! Tracks the time of the last backup. The client reports it to every node, which stores it in its data directory.
 
 use crate::history::runner::Holds;
 use crate::log::disk::Disk;
@@ -25,7 +25,7 @@ pub(crate) struct LastBackup {
 }
 
 impl LastBackup {
-    /// Blocks. A file that cannot be read counts as no backup.
+    /// Loads the time of the last backup. An unreadable file counts as no backup. This function blocks.
     pub fn load(context: &PartitionContext, clock: &Arc<dyn Clock>) -> Arc<Self> {
         let (disk, path) = (Arc::clone(&context.disk), context.settings.data_dir.join(NAME));
         let read = stable::read(&*disk, &path, MAGIC, VERSION).ok();
@@ -35,16 +35,16 @@ impl LastBackup {
         Arc::new(Self { disk, path, clock, holds, at, writing })
     }
 
-    /// Notes a backup of the state at this time. Blocks.
+    /// Records that a backup was taken at this time. This function blocks.
     pub(super) fn note(&self, taken: Timestamp) -> Result<(), LogError> {
         let _writing = self.writing.lock();
-        // A client whose clock is ahead must not hide that later backups fail.
+        // Clamp the time, so that a client whose clock is ahead cannot hide the failure of later backups.
         let taken = taken.min(self.clock.wall());
         *self.at.lock() = Some(taken);
         stable::write(&*self.disk, &self.path, MAGIC, VERSION, &taken.0.to_be_bytes())
     }
 
-    /// `None`: there was no backup yet.
+    /// Returns the age of the last backup, or `None` if there has been none.
     pub fn age_ms(&self) -> Option<u64> {
         let at = (*self.at.lock())?;
         Some(self.clock.wall().0.saturating_sub(at.0).max(0).unsigned_abs())

@@ -1,5 +1,5 @@
-//! A node's part in a backup: it keeps its records, reports the ends of the partitions that it leads, and reads them
-//! up to there. The client, `crate::backup`, decides the order of the steps.
+//! The node's side of a backup. The node retains its records, reports the end offsets of the partitions that it leads,
+//! and serves reads up to those offsets. The client, `crate::backup`, decides the order of the steps.
 
 mod last;
 mod noted;
@@ -37,14 +37,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// How long a step waits for majorities.
+/// The maximum time that a step waits for confirmation by a majority.
 const CONFIRM_MAX: Duration = Duration::from_secs(10);
-/// About how much one answer of a read holds.
+/// The approximate size of one read response.
 const READ_BYTES: usize = 1 << 20;
-/// For how long after a read a backup counts as running: the command may store the records on the same disk.
+/// The time after a read for which a backup still counts as running, because the command may be storing the records on
+/// the same disk.
 const STORING_TIME: Duration = Duration::from_secs(1);
 
-/// Cheap to clone.
+/// Serves the backup requests of one node. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct NodeBackups(Arc<Inner>);
 
@@ -57,7 +58,7 @@ struct Inner {
     access: pb::AccessSetting,
     disk: Arc<dyn Disk>,
     directory: PathBuf,
-    /// With less free space a hold ends: twice the reserve at which appends are rejected.
+    /// The free space below which a hold is released. This is twice the reserve at which appends are rejected.
     free_bytes_min: u64,
     logger: Logger,
 }
@@ -101,7 +102,7 @@ impl NodeBackups {
 
     async fn check_disk(&self) -> Result<(), Refusal> {
         let node = Arc::clone(&self.0);
-        // If the file system does not answer, appends report why.
+        // Ignore errors from the file system here, because appends will report them.
         let free =
             blocking(move || node.disk.free_bytes(&node.directory).unwrap_or(u64::MAX)).await;
         if free >= self.0.free_bytes_min {
@@ -113,7 +114,7 @@ impl NodeBackups {
         )))
     }
 
-    /// The catalogue and the users, with all changes that were acknowledged before.
+    /// Returns a snapshot of the catalogue and the users that includes all changes acknowledged before this call.
     async fn catalogue(&self) -> Result<Bytes, &'static str> {
         let control = self.0.topics.control();
         let confirmed = timeout(CONFIRM_MAX, control.confirm()).await;
@@ -126,7 +127,7 @@ impl NodeBackups {
         Ok(CatalogueRecord::Snapshot { catalogue, users, at: Offset(0) }.encode())
     }
 
-    /// The cuts of those partitions of the topics that this node is confirmed to lead.
+    /// Returns the cuts of the given topics' partitions that this node is confirmed to lead.
     async fn cuts(&self, topics: &[u32]) -> Vec<pb::PartitionCut> {
         let topics: BTreeSet<u32> = topics.iter().copied().collect();
         let mut cutting = FuturesUnordered::new();
@@ -183,7 +184,8 @@ impl NodeBackups {
         let open: Vec<_> = open.collect();
         let max_bytes = if from.next() == end { 1 } else { READ_BYTES };
         let chunk = replica.read_at_cut((from, end), &open, max_bytes).await?;
-        // Checked afterwards. A hold that has ended, or a snapshot of another replica, can lead to this.
+        // Check this after the read. It can happen if the hold has expired, or if a snapshot from another replica was
+        // installed.
         if replica.compacted().0 > cut.compacted.max(cut.stable) {
             return Err(Refusal::not_found("the partition was compacted beyond the cut"));
         }
@@ -201,14 +203,15 @@ impl NodeBackups {
     }
 }
 
-/// `None` unless the replica leads, and knows its start.
+/// Returns the partition's cut, or `None` unless the replica is the leader and knows its start offset.
 async fn cut_of(
     topic: TopicId,
     partition: u32,
     replica: PartitionHandle,
 ) -> Option<pb::PartitionCut> {
     let confirmed = confirm_leadership(&replica, replica.leads()?).await.ok()?;
-    // In this order. A transaction that ends between the two is aborted, because commits are paused.
+    // Read the end before the open transactions. A transaction that completes between the two reads must be an abort,
+    // because commits are paused.
     let end = Some(replica.high_watermark()).filter(|end| *end >= confirmed)?;
     let open = replica.open_transactions().into_iter().filter(|open| open.first_offset < end);
     let open: Vec<_> = open
@@ -250,7 +253,7 @@ struct Held {
 }
 
 impl Held {
-    /// The error says why the cut must be taken again.
+    /// Performs one step of a cut. The error says why the cut must be taken again.
     async fn cut(
         &mut self,
         step: pb::HoldStep,

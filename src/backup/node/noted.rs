@@ -1,5 +1,5 @@
-//! The cuts that this node has seen, kept in its data directory. By them a backup knows that the directory was not put
-//! back from a copy since an earlier one.
+//! Records the ids of the cuts that this node has taken part in, in its data directory. A backup uses them to verify
+//! that the directory has not been restored from a copy since an earlier backup.
 
 use crate::log::disk::Disk;
 use crate::log::{LogError, stable};
@@ -10,15 +10,16 @@ use std::path::Path;
 const NAME: &str = "backup-cuts";
 const MAGIC: [u8; 4] = *b"DCUT";
 const VERSION: u32 = 1;
-/// So many are kept. A backup that builds on an older cut compares all records.
+/// The maximum number of cuts that are kept. A backup that builds on an older cut compares all records.
 const CUTS_MAX: usize = 1024;
 
-/// Read from the disk at the first cut.
+/// The recorded cuts, which are loaded from disk at the first cut.
 #[derive(Default)]
 pub(super) struct NotedCuts(Mutex<Option<pb::NotedCuts>>);
 
 impl NotedCuts {
-    /// Adds a cut. Returns all, and whether they were saved. Blocks. A file that cannot be read counts as empty.
+    /// Records a cut. Returns all recorded cuts, and the result of saving them. An unreadable file counts as empty.
+    /// This function blocks.
     pub fn note(
         &self,
         disk: &dyn Disk,

@@ -1,4 +1,4 @@
-//! A node's part in restoring a topic into its cluster: it takes the files of partitions that no node has yet.
+//! The node's side of restoring a topic into its cluster: it accepts the files of partitions that no node has yet.
 
 use crate::backup::restore::uploads::{PartitionUploads, UploadError, Uploads};
 use crate::tree::task::blocking;
@@ -10,7 +10,7 @@ use duramen_model::{GroupId, Offset, Term, TopicId, TopicName, with_causes};
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
 
-/// Cheap to clone.
+/// Serves the restore requests of one node. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct NodeRestores {
     pub uploads: Arc<Uploads>,
@@ -18,8 +18,8 @@ pub(crate) struct NodeRestores {
 }
 
 impl NodeRestores {
-    /// Works on the uploads of a partition, with its topic's name and its first term. Does nothing if a node has filled
-    /// it. Blocks.
+    /// Calls `work` with the partition's uploads, its topic's name and its first term. Does nothing if a node has
+    /// already filled the partition. This function blocks.
     fn unless_filled<T: Default>(
         &self,
         (topic, partition): (u32, u32),

@@ -1,4 +1,4 @@
-//! Whether the clients of the new cluster need a permission. Pure.
+//! Decides whether access control is on in the new cluster. This module does no I/O.
 
 use crate::backup::SettingsAccess;
 use duramen_metadata::access::Policy;
@@ -7,18 +7,19 @@ use duramen_metadata::cluster::{Catalogue, Users};
 /// Access control in the new cluster, compared with the old one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RestoredAccess {
-    /// On or off, as it was.
+    /// Access control is on or off, as it was in the old cluster.
     Same,
-    /// It is on, because an old node had it on by its settings.
+    /// Access control is on, because an old node's settings had enabled it.
     TurnedOn,
-    /// It is off, and an old node had policy files.
+    /// Access control is off, but an old node used policy files.
     LacksFiles,
-    /// It is off. There are users or rules, and the source does not say whether settings had turned it on.
+    /// Access control is off. There are users or ACLs, but the source does not record whether settings had enabled it.
     Doubtful,
 }
 
 impl RestoredAccess {
-    /// For an old cluster. `settings`: the access control that came from its nodes' settings, if that is known.
+    /// Derives the outcome from the old cluster's state. `settings` is the access control that its nodes' settings
+    /// configured, if known.
     pub fn of(old: &Catalogue, users: &Users, settings: Option<SettingsAccess>) -> Self {
         let is_used = !users.by_name.is_empty() || old.access.policy != Policy::default();
         match settings {

@@ -1,4 +1,4 @@
-//! The catalogue of the new cluster. Pure.
+//! Builds the catalogue of the new cluster. This module does no I/O.
 
 use super::RestoreError;
 use duramen_api::schemas;
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 /// The only node of the new cluster.
 pub(super) const NODE: NodeId = NodeId(1);
 
-/// Whether a topic gets its records. No names choose all topics.
+/// Returns whether a topic's records are restored. An empty `chosen` selects all topics.
 pub(super) fn keeps_records(name: &TopicName, topic: &Topic, chosen: &[TopicName]) -> bool {
     match topic.internal() {
         Some(transactions::SERVICE) => false,
@@ -24,13 +24,15 @@ pub(super) fn keeps_records(name: &TopicName, topic: &Topic, chosen: &[TopicName
     }
 }
 
-/// The term at which all groups begin. `seen`: the highest one that the source knows besides the catalogue.
+/// Returns the term in which all Raft groups start. `seen` is the highest term that the source has seen outside the
+/// catalogue.
 pub(super) fn first_term(old: &Catalogue, seen: Term) -> Term {
     let seen = seen.max(old.controller.term);
     old.partitions().map(|(.., placement)| placement.term).fold(seen, Term::max).after_restore()
 }
 
-/// The old topics, with their numbers, settings and wanted replicas, and the old rules, on one new node.
+/// Returns a catalogue with a single new node that keeps the old ACLs and the old topics, including their ids, settings
+/// and replication factors.
 pub(super) fn renewed(
     old: &Catalogue,
     chosen: &[TopicName],
@@ -71,7 +73,7 @@ pub(super) fn renewed(
     fault.map_or(Ok(new), |reason| Err(RestoreError::Catalogue { reason }))
 }
 
-/// The node reports its name and addresses when it starts.
+/// Returns a placeholder for the new node, which reports its name and addresses when it starts.
 fn unstarted_node(uuid: &str) -> Node {
     Node {
         uuid: uuid.to_owned(),

@@ -1,4 +1,4 @@
-//! Why no directory was built.
+//! The error type of an offline restore.
 
 use crate::backup::BackupError;
 use crate::log::LogError;
@@ -6,7 +6,8 @@ use duramen_ops::data_dir::DataDirError;
 use duramen_store::StoreError;
 use std::path::PathBuf;
 
-/// After each of these, no node starts on what was written, and the source is as it was.
+/// An error that prevented building a data directory. After any of these errors, no node starts on the partly written
+/// directory, and the source is unchanged.
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages explain the variants and their fields")]
 pub enum RestoreError {

@@ -1,4 +1,4 @@
-//! A backup as the source.
+//! Builds a new node's data directory from a backup.
 
 use super::catalogue::keeps_records;
 use super::node::{NewNode, Origin};
@@ -17,10 +17,10 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use tokio::runtime::Handle;
 
-/// Files in memory at a time, of about 16 MiB each.
+/// The maximum number of files in memory at a time. Each has about 16 MiB.
 const FILES_AT_ONCE: usize = 6;
 
-/// Turns retention off in the users' topics of a backup that is about to be restored.
+/// Disables retention for the user topics of a backup that is about to be restored.
 ///
 /// # Errors
 /// [`RestoreError::Catalogue`].
@@ -33,7 +33,7 @@ pub fn end_retention(manifest: &mut Manifest) -> Result<(), RestoreError> {
     Ok(())
 }
 
-/// Builds a node from a backup: from all of it, or from the `chosen` topics. Another thread must drive `runtime`.
+/// Builds a node from a whole backup, or from its `chosen` topics. Another thread must drive `runtime`.
 ///
 /// # Errors
 /// [`RestoreError`]. Missing objects are found before anything is written.
@@ -48,7 +48,8 @@ pub fn restore(
     build((store, runtime, None), manifest, chosen, path, on_progress)
 }
 
-/// As [`restore`]. `standby`: the directory of the store, if that is a standby's. Its files are then linked.
+/// Builds a node like [`restore`]. If the store belongs to a standby, `standby` is the store's directory, and its files
+/// are hard-linked instead of copied.
 pub(super) fn build(
     (store, runtime, standby): (&Store, &Handle, Option<&Path>),
     mut manifest: Manifest,
@@ -63,7 +64,7 @@ pub(super) fn build(
     }
     let mut chosen = chosen.to_vec();
     if chosen.is_empty() && CopyKind::of(&manifest).is_some() {
-        // The node would take Kafka's topic of this name for its audit log.
+        // The node would mistake a Kafka topic of this name for its own audit log.
         chosen.extend(catalogue.topics.keys().filter(|name| name.as_str() != AUDIT_TOPIC).cloned());
     }
     let chosen = chosen.as_slice();
@@ -95,7 +96,7 @@ pub(super) fn build(
     in_parallel(FILES_AT_ONCE, files.len(), &|number| {
         let (replica, partition, stored) = files[number];
         let key = partition.key(stored);
-        // Some file systems have no links.
+        // Fall back to copying, because some file systems do not support hard links.
         if !standby.is_some_and(|root| link(replica, &root.join(&key), stored)) {
             let bytes = runtime.block_on(backup::load(store, partition, stored))?;
             let damaged = |reason| BackupError::Damaged { object: store.name(&key), reason };
@@ -116,7 +117,8 @@ fn describes(stored: &StoredFile, file: &ColdFile) -> bool {
     file.name() == stored.name && (file.base, file.end) == (stored.base, stored.end)
 }
 
-/// Gives the replica a file that was checked and synced when it arrived. Returns whether that was possible.
+/// Hard-links a file, which was verified and synced when it was downloaded, into the replica. Returns whether that
+/// succeeded.
 fn link(replica: &NewReplica, from: &Path, stored: &StoredFile) -> bool {
     let file = ColdReader::open(&RealDisk, from, None).map(|reader| *reader.file());
     let is_linked = |file: &ColdFile| {
@@ -125,7 +127,8 @@ fn link(replica: &NewReplica, from: &Path, stored: &StoredFile) -> bool {
     file.ok().filter(is_linked).map(|file| replica.list(&file)).is_some()
 }
 
-/// Without this, a node that has no store would take the offsets before the first record for those of objects.
+/// Advances the start offsets of tiered topics to their first restored record. Otherwise a node without a store would
+/// assume that the earlier offsets are in the object store.
 fn fix_tiered_starts(catalogue: &mut Catalogue, manifest: &Manifest) {
     for topic in catalogue.topics.values_mut().filter(|topic| topic.settings.is_tiered()) {
         for stored in manifest.partitions.iter().filter(|stored| stored.topic == topic.id) {

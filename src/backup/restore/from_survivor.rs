@@ -1,4 +1,5 @@
-//! A stopped node of a cluster that has lost its majority as the source. Its files are only read.
+//! Builds a new node's data directory from a survivor: a stopped node of a cluster that has lost its majority. The
+//! survivor's files are never modified.
 
 use super::catalogue::keeps_records;
 use super::node::{NewNode, Origin};
@@ -30,33 +31,33 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use tokio::runtime::Handle;
 
-/// A new cold file takes no further batch beyond this size. It is built in memory.
+/// The size at which a new cold file, which is built in memory, is closed.
 const FILE_BYTES: u64 = 32 << 20;
-/// Partitions that are copied at a time.
+/// The maximum number of partitions that are copied concurrently.
 const COPIED_AT_ONCE: usize = 4;
 
 /// The old cluster's store for tiered topics, and a runtime that another thread drives.
 pub type Tier<'t> = Option<(&'t Store, &'t Handle)>;
 
-/// What a survivor has, and what may be missing.
+/// A report of the data that a survivor has, and of what may be missing.
 #[derive(Debug, Default, Serialize)]
 pub struct Findings {
-    /// The id of its cluster.
+    /// The id of the survivor's cluster.
     pub cluster_id: String,
-    /// Its name there.
+    /// The survivor's node name in that cluster.
     pub node: String,
     /// All partitions whose records would be kept.
     pub partitions: Vec<FoundPartition>,
-    /// The positions that would be lowered.
+    /// The committed offsets that would be lowered.
     pub lowered_positions: Vec<LoweredPosition>,
 }
 
-/// What a survivor has of a partition.
+/// The state of one partition on a survivor.
 #[derive(Debug, Serialize)]
 pub struct FoundPartition {
-    /// Its topic.
+    /// The topic name.
     pub topic: TopicName,
-    /// Its number.
+    /// The partition number.
     pub partition: u32,
     /// The service that keeps its state in the topic, if any.
     pub service: Option<String>,
@@ -68,27 +69,27 @@ pub struct FoundPartition {
     pub other_nodes: Vec<String>,
     /// The first offset on the survivor.
     pub start: u64,
-    /// The offset after its last record, or after the last one in the store.
+    /// The offset after the last record on the survivor or in the store, whichever is higher.
     pub end: u64,
-    /// The end of its records in the store, if it is tiered and a store was given.
+    /// The end offset of the records in the store, if the topic is tiered and a store was given.
     pub tiered_end: Option<u64>,
-    /// Transactions without a marker here. Their records are dropped.
+    /// The number of transactions without a marker on the survivor. Their records are dropped.
     pub open_transactions: usize,
-    /// The size of its files.
+    /// The total size of the partition's files.
     pub bytes: u64,
     #[serde(skip)]
     group: GroupId,
 }
 
-/// The directory of a stopped node. No node starts on it while this value lives.
+/// The data directory of a stopped node. No node can start on it while this value exists.
 #[derive(Debug)]
 pub struct Survivor<'s> {
-    /// What it has.
+    /// The data that was found in the directory.
     pub findings: Findings,
     path: PathBuf,
     tier: Tier<'s>,
     journal: JournalFiles,
-    /// The replicas whose files are there.
+    /// The replicas whose files are present.
     replicas: BTreeMap<GroupId, ReplicaId>,
     catalogue: Catalogue,
     users: Users,
@@ -97,10 +98,10 @@ pub struct Survivor<'s> {
 }
 
 impl<'s> Survivor<'s> {
-    /// Reads the directory. The partitions in `without`, as `orders/3`, count as not there.
+    /// Reads the directory. The partitions in `without`, written like `orders/3`, are treated as missing.
     ///
     /// # Errors
-    /// [`RestoreError`]: a node runs on it, or it cannot be read.
+    /// [`RestoreError`]: a node is running on the directory, or the directory cannot be read.
     pub fn open(path: &Path, without: &[String], tier: Tier<'s>) -> Result<Self, RestoreError> {
         let cluster = data_dir::inspect(path)?;
         let node = cluster.ok_or_else(|| RestoreError::NoMember { path: path.to_owned() })?.node;
@@ -136,13 +137,14 @@ impl<'s> Survivor<'s> {
         Ok(survivor)
     }
 
-    /// The survivor has the mark also if only its settings turned access control on.
+    /// Returns the access control that the survivor's marker file indicates. The file exists even if only the node's
+    /// settings enabled access control.
     fn settings_access(&self) -> Result<SettingsAccess, RestoreError> {
         let is_marked = self.path.join(MARK).try_exists().map_err(at(&self.path))?;
         Ok(if is_marked { SettingsAccess::Enabled } else { SettingsAccess::Off })
     }
 
-    /// Access control in the cluster that [`Survivor::recover`] makes.
+    /// Returns the state of access control in the cluster that [`Survivor::recover`] creates.
     ///
     /// # Errors
     /// The directory cannot be read.
@@ -150,7 +152,8 @@ impl<'s> Survivor<'s> {
         Ok(RestoredAccess::of(&self.catalogue, &self.users, Some(self.settings_access()?)))
     }
 
-    /// Another store would list nothing, and the new cluster would lack all tiered records.
+    /// Checks that the store is the old cluster's. A different store would list nothing, and the new cluster would lack
+    /// all tiered records.
     fn check_store(&self) -> Result<(), RestoreError> {
         let is_needed = self.catalogue.topics.values().any(|topic| topic.settings.is_tiered());
         let marked = self.tier.zip(self.catalogue.store_marker()).filter(|_| is_needed);
@@ -162,7 +165,7 @@ impl<'s> Survivor<'s> {
         }
     }
 
-    /// Checks that the new directory is not part of this one.
+    /// Checks that the new directory is not inside the old one.
     ///
     /// # Errors
     /// [`RestoreError::InsideSurvivor`].
@@ -177,7 +180,7 @@ impl<'s> Survivor<'s> {
         }
     }
 
-    /// Builds a node from all that was found.
+    /// Builds a node from all data that was found.
     ///
     /// # Errors
     /// [`RestoreError`].
@@ -262,7 +265,8 @@ impl<'s> Survivor<'s> {
         self.catalogue.nodes.get(&node).map_or_else(|| node.to_string(), |it| it.name.clone())
     }
 
-    /// Opened for each use: thousands of logs at once would exceed the limit of open files.
+    /// Opens a replica's log. Logs are opened for each use, because thousands at once would exceed the limit on open
+    /// files.
     fn log(
         &self,
         group: GroupId,
@@ -330,7 +334,7 @@ fn copy_records(
     open.map_or(Ok(()), |encoder| replica.add(encoder))
 }
 
-/// The catalogue after all records of the controller's log, the users, and the log's last term.
+/// Replays the controller's log, and returns the resulting catalogue, the users and the log's last term.
 fn read_catalogue(
     path: &Path,
     journal: &JournalFiles,
@@ -356,7 +360,8 @@ fn read_catalogue(
     Ok((catalogue.without_restoring().unwrap_or(catalogue), replay.users().clone(), log.last_term))
 }
 
-/// Keeps nodes out by a shared lock, which needs no write. A copy of a directory may lack the file.
+/// Takes a shared lock, which keeps nodes from starting and needs no write access. A copy of a directory may lack the
+/// lock file.
 #[allow(clippy::disallowed_methods, reason = "the lock of a data directory")]
 fn keep_stopped(path: &Path) -> Result<Option<File>, RestoreError> {
     let Ok(lock) = File::open(path.join(LOCK)) else { return Ok(None) };

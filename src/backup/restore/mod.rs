@@ -1,8 +1,8 @@
-//! Builds the data directory of the first node of a new cluster, offline: from a backup, or from a stopped survivor
-//! of a cluster that has lost its majority. Everything here blocks.
+//! Builds the data directory of a new cluster's first node, offline. The source is either a backup or a stopped
+//! survivor of a cluster that has lost its majority. All functions in this module block.
 //!
-//! A source gives the old catalogue, and cold files for each partition. `node.rs` does the rest.
-//! `uploads.rs` builds single replicas in the same way on a running node.
+//! Each source provides the old catalogue and the cold files of each partition, and `node.rs` does the rest.
+//! `uploads.rs` builds individual replicas in the same way on a running node.
 
 mod access;
 mod catalogue;
@@ -32,10 +32,11 @@ pub use target::check_target;
 use duramen_model::TopicName;
 use serde::Serialize;
 
-/// Called after each step with the bytes done and all bytes, from any thread.
+/// A callback that receives the completed and the total number of bytes after each step. It may be called from any
+/// thread.
 pub type OnProgress<'p> = &'p (dyn Fn(u64, u64) + Sync);
 
-/// What the new directory holds.
+/// A summary of the new data directory.
 #[derive(Debug, Serialize)]
 pub struct Restored {
     /// The id of the new cluster.
@@ -44,23 +45,23 @@ pub struct Restored {
     pub old_cluster_id: String,
     /// The size of all records.
     pub bytes: u64,
-    /// All partitions, internal ones too.
+    /// All partitions, including internal ones.
     pub partitions: Vec<RestoredPartition>,
     /// The topics that were not chosen.
     pub omitted_topics: Vec<TopicName>,
-    /// Positions of groups that lay beyond their partition's end.
+    /// Committed offsets that were lowered because they lay beyond their partition's end.
     pub lowered_positions: Vec<LoweredPosition>,
 }
 
 /// A partition of the new node.
 #[derive(Debug, Serialize)]
 pub struct RestoredPartition {
-    /// Its topic.
+    /// The topic name.
     pub topic: TopicName,
-    /// Its number.
+    /// The partition number.
     pub partition: u32,
-    /// Its first offset on the node.
+    /// The partition's first offset on the node.
     pub start: u64,
-    /// The offset of its next record.
+    /// The offset that the next record will get.
     pub end: u64,
 }

@@ -1,4 +1,5 @@
-//! What both sources share: the new node's catalogue, its replicas, and the order in which its directory is written.
+//! The steps that both sources share: creating the new node's catalogue and replicas, and writing its directory in the
+//! right order.
 
 use super::catalogue::{NODE, first_term, renewed};
 use super::parallel::{WAITING_THREADS, in_parallel};
@@ -22,20 +23,20 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Where the controller's log begins. From offset 0, nodes would expect the commands that founded the cluster.
+/// The first offset of the controller's log. At offset 0, nodes would expect the commands that founded the cluster.
 const CATALOGUE_AT: Offset = Offset(1);
 
-/// What a source knows of the old cluster.
+/// The information that a source provides about the old cluster.
 pub(super) struct Origin<'o> {
     pub catalogue: &'o Catalogue,
     pub users: &'o Users,
-    /// The topics that are wanted; all if there is none.
+    /// The topics to restore. An empty list selects all topics.
     pub chosen: &'o [TopicName],
-    /// The highest term that the catalogue may not know.
+    /// The highest term seen in the source, which the catalogue may not include.
     pub term: Term,
-    /// About the size of the records.
+    /// The approximate size of the records.
     pub bytes: u64,
-    /// The access control that came from the nodes' settings, if that is known.
+    /// The access control that the nodes' settings configured, if known.
     pub settings_access: Option<SettingsAccess>,
 }
 
@@ -52,7 +53,8 @@ pub(super) struct NewNode<'n> {
 }
 
 impl<'n> NewNode<'n> {
-    /// Takes the directory, and creates an empty replica of each partition. A standby's has the records already.
+    /// Claims the directory, and creates an empty replica of each partition. A standby's directory already contains the
+    /// records, so it needs no space for them.
     pub fn begin(
         (path, is_standby): (&Path, bool),
         origin: Origin<'n>,
@@ -90,18 +92,18 @@ impl<'n> NewNode<'n> {
         Ok(Self { origin, catalogue, term, replicas, done_bytes, on_progress, data_dir, target })
     }
 
-    /// The replica of a partition that keeps its records.
+    /// Returns the replica of a partition whose records are restored.
     pub fn replica(&self, group: GroupId) -> &NewReplica {
         &self.replicas[&group]
     }
 
-    /// Reports that so many more bytes were copied.
+    /// Reports that another `bytes` bytes were copied.
     pub fn advance(&self, bytes: u64) {
         let done_bytes = self.done_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         (self.on_progress)(done_bytes, self.origin.bytes.max(done_bytes));
     }
 
-    /// Writes the logs and the node's own files, and lets nodes start on the directory.
+    /// Writes the logs and the node's own files, and makes the directory ready for a node to start on.
     pub fn finish(self) -> Result<Restored, RestoreError> {
         let lowered_positions = self.finish_replicas()?;
         self.write_controller()?;

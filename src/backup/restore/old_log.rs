@@ -1,4 +1,4 @@
-//! One log of a survivor, as a start would find it, with all its entries taken as committed.
+//! Reads one log of a survivor as recovery would find it, treating all its entries as committed.
 
 use super::overlay::Overlay;
 use super::replica::{STEP_BYTES, TakeBatches};
@@ -15,13 +15,13 @@ use std::sync::Arc;
 
 /// The largest frame that any settings allow.
 const FRAME_BYTES_MAX: u64 = 1 << 30;
-/// Entries that are read at a time.
+/// The maximum number of entries that are read at a time.
 const ENTRIES_MAX: u64 = 4096;
 
 #[derive(Debug)]
 pub(super) struct OldLog {
     pub cold: ColdStore,
-    /// The records that are not deleted.
+    /// The offset range of the records that are not deleted.
     pub offsets: Range<Offset>,
     pub last_term: Term,
     view: Arc<LogView>,
@@ -29,7 +29,7 @@ pub(super) struct OldLog {
 }
 
 impl OldLog {
-    /// Recovers the log in memory. The records before `deleted` do not count.
+    /// Recovers the log in memory. Records before `deleted` are ignored.
     pub fn open(
         directory: &Path,
         (journal, key): (&JournalFiles, LogKey),
@@ -65,7 +65,7 @@ impl OldLog {
         Ok(Self { cold, offsets, last_term, view, transactions })
     }
 
-    /// The transactions that have records here, but no marker.
+    /// Returns the number of transactions that have records in this log, but no marker.
     pub fn open_transactions(&self) -> usize {
         self.transactions.open.len()
     }
@@ -74,14 +74,14 @@ impl OldLog {
         self.cold.view().size_bytes() + self.view.size_bytes()
     }
 
-    /// The cold files that hold any of [`OldLog::offsets`].
+    /// Returns the cold files that overlap [`OldLog::offsets`].
     pub fn cold_files(&self) -> Vec<ColdFile> {
         let mut files = self.cold.view().list().files.clone();
         files.retain(|file| file.end > self.offsets.start);
         files
     }
 
-    /// Gives `take` all records, first those of the cold files.
+    /// Passes all records to `take`, starting with those in cold files.
     pub fn read_all(&self, take: TakeBatches<'_>) -> Result<(), LogError> {
         let (mut from, end) = (self.offsets.start, self.cold.view().end());
         while from < end
@@ -101,13 +101,13 @@ impl OldLog {
         Local { log: Arc::clone(&self.view), cold: self.cold.view() }
     }
 
-    /// The first offset that is read from the segments.
+    /// Returns the first offset that is read from the segments instead of cold files.
     pub fn after_cold(&self) -> Offset {
         self.offsets.start.max(self.cold.view().end())
     }
 
-    /// Reads on from `from`, and moves it. Leaves out markers, and the batches of aborted and open transactions.
-    /// `None` at the end.
+    /// Reads the next batches at `from` and advances it. Markers and the batches of aborted or open transactions are
+    /// omitted. Returns `None` at the end of the log.
     pub fn next_batches(
         &self,
         from: &mut Offset,

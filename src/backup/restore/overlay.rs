@@ -1,5 +1,5 @@
-//! A disk that reads real files and keeps all changes in memory. On it, a survivor's log is recovered by the same code
-//! as at a start, and its files stay as they are. They may also lie on a read-only file system.
+//! A disk that reads real files and keeps all changes in memory. It lets the normal recovery code run on a survivor's
+//! log without modifying the files, which may even be on a read-only file system.
 
 use crate::log::disk::{Disk, DiskFile, Map, RealDisk};
 use parking_lot::Mutex;
@@ -24,17 +24,17 @@ enum Name {
     Present { changes: Arc<Mutex<Changes>>, real: Option<(PathBuf, Weak<File>)> },
 }
 
-/// How a file differs from the real one.
+/// The differences between an overlay file and the real file.
 #[derive(Debug, Default)]
 struct Changes {
     len_bytes: u64,
-    /// So much of the real file is still part of it.
+    /// The length of the real file's prefix that has not been truncated away.
     real_bytes: u64,
-    /// Whole pages, by number. They are zero beyond the file's end.
+    /// The modified pages, by page number. Bytes beyond the end of the file are zero.
     pages: BTreeMap<u64, Vec<u8>>,
 }
 
-/// An open file, or a mapping of it. Only these keep the real file open.
+/// An open file, or a memory map of one. The real file stays open only as long as such a value exists.
 #[derive(Debug, Clone)]
 struct OverlayFile {
     real: Option<Arc<File>>,
@@ -43,7 +43,7 @@ struct OverlayFile {
 }
 
 impl Overlay {
-    /// Enters a real file, if the name has not been used yet.
+    /// Registers a real file, unless its path is already known to the overlay.
     fn enter(names: &mut BTreeMap<PathBuf, Name>, path: &Path) -> io::Result<()> {
         if let Entry::Vacant(vacant) = names.entry(path.to_owned()) {
             let len_bytes = path.metadata()?.len();
@@ -131,7 +131,7 @@ impl Disk for Overlay {
 }
 
 impl OverlayFile {
-    /// Reads zeros beyond the end.
+    /// Fills `buffer` from `position`. Bytes beyond the end of the file read as zeros.
     fn fill(&self, changes: &Changes, buffer: &mut [u8], position: u64) -> io::Result<()> {
         let end = position + buffer.len() as u64;
         let (real, rest) =
@@ -174,7 +174,7 @@ impl DiskFile for OverlayFile {
                 let mut page = vec![0; PAGE_BYTES as usize];
                 self.fill(&changes, &mut page, number * PAGE_BYTES)?;
                 let target = &mut page[within as usize..][..part.len()];
-                // Recovery writes unsynced frames again as they are, which then takes no memory.
+                // Recovery rewrites unsynced frames unchanged. Skipping such writes saves memory.
                 if target != part {
                     target.copy_from_slice(part);
                     changes.pages.insert(number, page);
@@ -215,7 +215,8 @@ impl DiskFile for OverlayFile {
     }
 }
 
-/// Only indexes are mapped. They are hints: after a failed read or write here, the log walks its frames.
+/// Only indexes are mapped, and they are only hints: after a failed read or write here, the log scans its frames
+/// instead.
 impl Map for OverlayFile {
     fn len(&self) -> usize {
         self.mapped_bytes

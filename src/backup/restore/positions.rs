@@ -1,4 +1,5 @@
-//! The records that a partition of the groups' topic needs at its end, to fit the other restored partitions.
+//! Computes the records to append to a partition of the groups topic, so that its committed offsets are consistent with
+//! the other restored partitions.
 
 use super::LoweredPosition;
 use crate::log::LogError;
@@ -9,15 +10,15 @@ use duramen_services::fold::Change;
 use duramen_services::groups::{Correction, correction};
 use std::collections::BTreeMap;
 
-/// The number of each topic, and the ends of its partitions.
+/// The id of each topic, and the end offsets of its partitions.
 pub(super) type Ends = BTreeMap<TopicName, (TopicId, Vec<Offset>)>;
 
-/// Keeps only the keys whose newest record needs a correction.
+/// The corrections for the keys whose newest record needs one.
 #[derive(Debug, Default)]
 pub(super) struct Corrections(BTreeMap<Bytes, Correction>);
 
 impl Corrections {
-    /// Takes the next batches of the partition.
+    /// Processes the next batches of the partition.
     pub fn note(&mut self, batches: &Bytes, ends: &Ends) -> Result<(), LogError> {
         let end_of = |topic: &TopicName, partition: u32| {
             let (id, ends) = ends.get(topic)?;
@@ -29,7 +30,7 @@ impl Corrections {
             offset = at.next();
             let key = record.key.unwrap_or_default();
             match record.value.and_then(|value| correction(&key, &value, &end_of, now)) {
-                // A copy, which does not keep the whole read in memory.
+                // Copy the key, so that it does not keep the whole read buffer in memory.
                 Some(needed) => self.0.insert(Bytes::copy_from_slice(&key), needed),
                 None => self.0.remove(&key.0),
             };
@@ -37,7 +38,7 @@ impl Corrections {
         Ok(())
     }
 
-    /// The records to append, and the positions that they lower.
+    /// Returns the records to append, and the committed offsets that they lower.
     pub fn finish(self) -> (Vec<Record>, Vec<LoweredPosition>) {
         let now = SystemClock::new().wall();
         let (mut records, mut lowered) = (Vec::new(), Vec::new());

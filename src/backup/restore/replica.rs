@@ -1,4 +1,4 @@
-//! One replica of the new node: cold files, and a log that begins behind them.
+//! Builds one replica of the new node: its cold files, and a log that starts after them.
 
 use super::RestoreError;
 use super::target::at;
@@ -18,17 +18,17 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// How much is read at a time.
+/// The number of bytes that are read at a time.
 pub(super) const STEP_BYTES: usize = 1 << 20;
-/// An entry of the new log takes no further record beyond this size.
+/// The size at which an entry of the new log is closed.
 const ENTRY_BYTES: usize = 256 << 10;
-/// The log begins after this entry. After entry 0, a leader would send joining replicas no snapshot.
+/// The index after which the new log starts. If it were 0, a leader would not send a snapshot to joining replicas.
 const SNAPSHOT_INDEX: RaftIndex = RaftIndex(1);
 
-/// Takes whole batches, in the order of their offsets.
+/// A callback that receives whole batches in offset order.
 pub(super) type TakeBatches<'t> = &'t mut dyn FnMut(&Bytes) -> Result<(), LogError>;
 
-/// A replica that is being filled, by any number of threads.
+/// A replica that is being filled, possibly by several threads at once.
 #[derive(Debug)]
 pub(super) struct NewReplica {
     pub record: ReplicaRecord,
@@ -39,7 +39,7 @@ pub(super) struct NewReplica {
 }
 
 impl NewReplica {
-    /// Creates and marks the directory. `start`: the records before it were deleted.
+    /// Creates the replica's directory and writes its mark. Records before `start` count as deleted.
     pub fn create(
         (disk, directory): (Arc<dyn Disk>, PathBuf),
         record: ReplicaRecord,
@@ -53,7 +53,7 @@ impl NewReplica {
         Ok(replica)
     }
 
-    /// Raises the first offset and the end.
+    /// Raises the start and end offsets to at least those of `offsets`.
     pub fn cover(&self, offsets: Range<Offset>) {
         let mut list = self.list.lock();
         list.start = list.start.max(offsets.start);
@@ -70,7 +70,8 @@ impl NewReplica {
         self.list.lock().size_bytes()
     }
 
-    /// Writes a file whose bytes were checked. No node sees the directory yet, so it needs no temporary name.
+    /// Writes a file whose bytes were already verified. No temporary name is needed, because no node uses the directory
+    /// yet.
     pub fn put(&self, file: &ColdFile, bytes: &[u8]) -> Result<(), RestoreError> {
         let path = self.path_of(file);
         let handle = self.disk.create_new(&path).map_err(at(&path))?;
@@ -79,26 +80,26 @@ impl NewReplica {
         Ok(())
     }
 
-    /// Adds a file that is in the directory under its name, and synced.
+    /// Adds a file to the list. The file must already be in the directory under its final name, and synced.
     pub fn list(&self, file: &ColdFile) {
         let mut list = self.list.lock();
         let place = list.files.partition_point(|other| other.base < file.base);
         list.files.insert(place, *file);
     }
 
-    /// Where a file belongs.
+    /// Returns the path of a cold file in this replica.
     pub fn path_of(&self, file: &ColdFile) -> PathBuf {
         self.directory.join(file.name())
     }
 
-    /// Adds what the encoder holds, as a file that ends with its last batch.
+    /// Writes the encoder's content as a cold file that ends with its last batch.
     pub fn add(&self, encoder: ColdEncoder) -> Result<(), RestoreError> {
         let end = encoder.next();
         let encoded = encoder.finish(end, SystemClock::new().wall());
         encoded.map_or(Ok(()), |(file, bytes)| self.put(&file, &bytes))
     }
 
-    /// Copies a file of another replica, and checks all of it.
+    /// Copies a cold file from another replica, and verifies all of it.
     pub fn copy(&self, from: &ColdStore, file: &ColdFile) -> Result<(), RestoreError> {
         let mut incoming = self.store.receive(file)?;
         while !incoming.is_complete() {
@@ -115,12 +116,13 @@ impl NewReplica {
         Ok(())
     }
 
-    /// Notes that the records before its start are in the store, so that a missing object counts as damage.
+    /// Records that the offsets before the replica's start are in the object store, so that a missing object counts as
+    /// damage.
     pub fn expect_tiered_records(&self) -> Result<(), LogError> {
         crate::tiering::save_floor(&*self.disk, &self.directory, Offset(0))
     }
 
-    /// The error for a failed read of the survivor's replica of this partition.
+    /// Returns the error for a failed read of the survivor's replica of this partition.
     pub fn unreadable(&self, source: LogError) -> RestoreError {
         let partition = format!("{}/{}", self.record.topic, self.record.partition);
         RestoreError::Unreadable { partition, source }
@@ -132,22 +134,24 @@ impl NewReplica {
         list.files.iter().try_for_each(|file| self.read_file(file, take))
     }
 
-    /// Lists the files, which all end after the start, and writes the log with these records after them.
+    /// Saves the list of cold files, and writes the log that follows them with `records` as its content. All files must
+    /// end after the start offset.
     pub fn finish(&self, term: Term, records: &[Record]) -> Result<(), RestoreError> {
         let Range { start, end } = self.offsets();
         if start < end {
             self.fill_last_offset(end)?;
         }
         let list = Some(self.list.lock().clone()).filter(|list| !list.is_empty());
-        // Opening a log removes a list that was saved ahead.
+        // Open the log first, because opening it removes a list that was saved ahead.
         let log = new_log(&self.disk, &self.directory)?;
         self.store.save_ahead(&list.unwrap_or_default())?;
         write_log((log, &*self.disk, &self.directory), self.record.replica, term, end, records)?;
-        // Removes a file that was written again with a marker.
+        // Reloading removes the old version of a file that was rewritten with a marker.
         Ok(self.store.reload()?)
     }
 
-    /// Kafka's consumers move on only by batches: they would never reach the end behind a hole. A marker fills it.
+    /// Stores a transaction marker at the last offset if that offset has no record. Kafka's consumers advance only by
+    /// batches, so they would never reach an end offset that follows a gap.
     fn fill_last_offset(&self, end: Offset) -> Result<(), RestoreError> {
         let last_offset = Offset(end.0 - 1);
         let last_file = self.list.lock().files.last().copied().filter(|file| file.end == end);
@@ -159,7 +163,8 @@ impl NewReplica {
             self.read_file(&file, &mut |batches| encoder.push(batches))?;
             self.list.lock().files.pop();
         }
-        // The time of the records before it, so that it neither holds back retention nor answers a search by time.
+        // Use the timestamp of the preceding records, so that the marker neither delays retention nor matches a search
+        // by time.
         let before = last_file.or_else(|| self.list.lock().files.last().copied());
         let time = before.map_or_else(|| SystemClock::new().wall(), |file| file.newest);
         let marker = Marker { producer_id: 0, epoch: 0, number: 1, is_commit: true };
@@ -189,7 +194,7 @@ pub(super) fn new_log(disk: &Arc<dyn Disk>, directory: &Path) -> Result<Log, Log
     Ok(Log::open(disk, clock, directory, LogOptions::default(), &mut |_, _| {})?.0)
 }
 
-/// Writes the log and the vote of a group's only voter. The log begins at `offset`, with these records.
+/// Writes the log and the hard state of a Raft group's only voter. The log starts at `offset` and contains `records`.
 pub(super) fn write_log(
     (mut log, disk, directory): (Log, &dyn Disk, &Path),
     me: ReplicaId,
@@ -212,7 +217,7 @@ pub(super) fn write_log(
     write_vote((disk, directory), me, term, commit)
 }
 
-/// Writes the vote of a group's only voter.
+/// Writes the hard state of a Raft group's only voter.
 pub(super) fn write_vote(
     (disk, directory): (&dyn Disk, &Path),
     me: ReplicaId,

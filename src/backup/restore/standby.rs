@@ -1,5 +1,6 @@
-//! The directory of a standby. Its folder `STANDBY` is a store with one backup, and keeps nodes out. Finishing restores
-//! that backup beside the folder with links to its files, which takes no time to speak of, and no room.
+//! The data directory of a standby. Its `STANDBY` subdirectory is a store that holds one backup, and prevents nodes
+//! from starting there. Finishing restores that backup next to the subdirectory using hard links, which takes almost no
+//! time or space.
 
 #![allow(clippy::disallowed_methods, reason = "the edge that owns the new data directory")]
 
@@ -17,9 +18,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// Locked by the process that wants to finish. So the request ends with that process, however it ends.
+/// The file that a process locks to request finishing. Because it is a lock, the request disappears with that process,
+/// however it exits.
 const FINISH: &str = "FINISH";
-/// How long that process waits for the follower to end: so many pauses.
+/// The maximum number of times that the finishing process polls for the follower's exit.
 const LOOKS_MAX: u32 = 1500;
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -27,7 +29,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 #[derive(Debug)]
 pub struct Standby {
     path: PathBuf,
-    /// Holds its backup.
+    /// The store that holds the standby's backup.
     pub store: Store,
     finish: File,
     _lock: File,
@@ -47,10 +49,10 @@ fn waits_for_lock(file: &File) -> bool {
 }
 
 impl Standby {
-    /// Takes a directory that is missing, empty or a standby's, to follow backups there.
+    /// Claims a directory for following backups. It must be missing, empty or already a standby's.
     ///
     /// # Errors
-    /// [`RestoreError::NotEmpty`], [`RestoreError::InUse`], or it cannot be written.
+    /// [`RestoreError::NotEmpty`], [`RestoreError::InUse`], or the directory cannot be written.
     pub fn follow(path: &Path) -> Result<Self, RestoreError> {
         check_entries(path, true)?;
         let path = create_target(path)?;
@@ -60,15 +62,15 @@ impl Standby {
         Self::locked(path, |_, lock| try_lock(lock))
     }
 
-    /// Takes a standby's directory to finish it, and has its follower end.
+    /// Claims a standby's directory in order to finish it, and makes its follower exit.
     ///
     /// # Errors
-    /// [`RestoreError::NoStandby`]; [`RestoreError::InUse`] if the follower does not end.
+    /// [`RestoreError::NoStandby`], or [`RestoreError::InUse`] if the follower does not exit.
     pub fn stop_following(path: &Path) -> Result<Self, RestoreError> {
         let path = std::path::absolute(path).map_err(at(path))?;
         let own = path.join(STANDBY);
         let why = if path.join(VERSION).exists() {
-            // A kill may have come before this.
+            // An earlier run may have been killed before it removed this subdirectory.
             let _ = fs::remove_dir_all(own);
             "it is a node's directory already"
         } else if !own.is_dir() {
@@ -93,30 +95,31 @@ impl Standby {
         if !take(&finish, &lock) {
             return Err(RestoreError::InUse { path });
         }
-        // It may have been finished meanwhile.
+        // Check again, because the standby may have been finished in the meantime.
         check_entries(&path, true)?;
         let store =
             Store::open(&Location::parse(&own.to_string_lossy())?, &StoreOptions::default())?;
         Ok(Self { path, store, finish, _lock: lock })
     }
 
-    /// For the follower: whether another process waits to finish.
+    /// Returns whether another process is waiting to finish the standby, in which case the follower must exit.
     pub fn is_asked_to_end(&self) -> bool {
         let is_free = try_lock(&self.finish);
         let _ = flock(&self.finish, FlockOperation::Unlock);
         !is_free
     }
 
-    /// The free space of its disk.
+    /// Returns the free space on the standby's disk.
     pub fn free_bytes(&self) -> u64 {
-        // If the file system does not answer, writes report why.
+        // Ignore errors from the file system here, because writes will report them.
         RealDisk.free_bytes(&self.path).unwrap_or(u64::MAX)
     }
 
-    /// Makes it the directory of a node, as [`super::restore`] does. `manifest`: the backup that it holds.
+    /// Turns the standby into a node's data directory, like [`super::restore`]. `manifest` is the backup that the
+    /// standby holds.
     ///
     /// # Errors
-    /// [`RestoreError`]. It is still a standby then.
+    /// [`RestoreError`]. The directory then remains a standby.
     pub fn finish(
         self,
         runtime: &Handle,

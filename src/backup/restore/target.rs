@@ -1,5 +1,6 @@
-//! The directory that is being built. All is written into a subdirectory, and then moved up, `VERSION` last. Nodes of
-//! every release reject a directory that has other entries but no `VERSION`. The directory itself may be a mount point.
+//! The directory that is being built. Everything is written into a staging subdirectory and then moved up, with
+//! `VERSION` last. Nodes of every release reject a directory that has other entries but no `VERSION`. The directory
+//! itself may be a mount point.
 
 #![allow(clippy::disallowed_methods, reason = "the edge that owns the new data directory")]
 
@@ -16,27 +17,28 @@ use std::path::{Path, PathBuf};
 
 pub(super) const LOCK: &str = "LOCK";
 pub(super) const VERSION: &str = "VERSION";
-/// What is moved before `VERSION`. Only the mark of access control may be missing.
+/// The entries that are moved before `VERSION`. Only the access control marker file is optional.
 const PARTS: [&str; 6] = [PARTITIONS, CONTROLLER, MARK, "NODE", "replicas.json", "CLUSTER"];
-/// Records and users' keys are for the node's user alone.
+/// The directory mode. Only the node's user may access the records and the users' keys.
 const OWN_MODE: u32 = 0o700;
 
-/// A locked directory without data. Dropped before [`Target::publish`], it frees the space again.
+/// A locked directory without data. If it is dropped before [`Target::publish`], everything that was written is
+/// removed.
 #[derive(Debug)]
 pub(super) struct Target {
     path: PathBuf,
     lock: File,
 }
 
-/// Checks that a directory is missing, empty, or holds only what an interrupted run has left. Changes nothing.
+/// Checks that a directory is missing, empty, or holds only the leftovers of an interrupted run. Changes nothing.
 ///
 /// # Errors
-/// [`RestoreError::NotEmpty`], or it cannot be read.
+/// [`RestoreError::NotEmpty`], or the directory cannot be read.
 pub fn check_target(path: &Path) -> Result<(), RestoreError> {
     check_entries(path, false)
 }
 
-/// As [`check_target`]. A standby's directory also has its backup.
+/// Checks a directory like [`check_target`], but lets a standby's directory contain its backup.
 pub(super) fn check_entries(path: &Path, is_standby: bool) -> Result<(), RestoreError> {
     let entries = match fs::read_dir(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -54,7 +56,7 @@ pub(super) fn check_entries(path: &Path, is_standby: bool) -> Result<(), Restore
 }
 
 impl Target {
-    /// Creates the directory if it is missing, locks it, and removes what an interrupted run has left.
+    /// Creates the directory if it is missing, locks it, and removes the leftovers of an interrupted run.
     pub fn begin(path: &Path, needed_bytes: u64, is_standby: bool) -> Result<Self, RestoreError> {
         check_entries(path, is_standby)?;
         let path = create_target(path)?;
@@ -64,7 +66,7 @@ impl Target {
         if flock(&lock, FlockOperation::NonBlockingLockExclusive).is_err() {
             return Err(RestoreError::InUse { path });
         }
-        // A node may have taken the directory before the lock.
+        // Check again, because a node may have claimed the directory before it was locked.
         check_entries(&path, is_standby)?;
         let target = Self { path, lock };
         if !target.staging().exists() {
@@ -79,12 +81,12 @@ impl Target {
         Ok(target)
     }
 
-    /// Where the data directory is built.
+    /// Returns the staging directory, in which the data directory is built.
     pub fn staging(&self) -> PathBuf {
         self.path.join(UNFINISHED)
     }
 
-    /// Moves the finished parts into place, durably.
+    /// Durably moves the finished entries into place.
     pub fn publish(self, after_step: &dyn Fn()) -> Result<(), RestoreError> {
         let staging = self.staging();
         for name in PARTS.into_iter().chain([VERSION]) {
@@ -95,12 +97,12 @@ impl Target {
             let moved = fs::rename(staging.join(name), self.path.join(name));
             moved.and_then(|()| sync_directory(&self.path)).map_err(at(&self.path))?;
         }
-        // It holds only its own lock file, and nodes ignore it.
+        // The staging directory now holds only its own lock file, and nodes ignore it.
         let _ = fs::remove_dir_all(staging);
         Ok(())
     }
 
-    /// Leaves the staging directory itself, which keeps nodes out.
+    /// Removes everything that was written, except the staging directory itself, which prevents nodes from starting.
     fn clear(&self) -> io::Result<()> {
         let staged = fs::read_dir(self.staging())?.map(|entry| entry.map(|entry| entry.path()));
         for path in staged.chain(PARTS.map(|name| Ok(self.path.join(name)))) {
@@ -121,7 +123,7 @@ impl Drop for Target {
         if matches!(self.path.join(VERSION).try_exists(), Ok(false)) {
             let _ = self.clear(); // else the next run does it
         }
-        // Closing is not enough while another thread starts a child process.
+        // Unlock explicitly, because closing the file is not enough while another thread is spawning a child process.
         let _ = flock(&self.lock, FlockOperation::Unlock);
     }
 }

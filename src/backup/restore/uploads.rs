@@ -1,8 +1,9 @@
-//! The files of partitions that are restored into the running cluster, until a replica starts on them.
+//! Stages the files of partitions that are being restored into a running cluster, until a replica starts on them.
 //!
-//! Each partition has a directory in `restoring/`. A file is `NAME.part` while it arrives, and `NAME.upload` once it is
-//! checked and synced. Sealing makes a replica's directory of them, with the vote last. The replica's id is not known
-//! before the catalogue has it, so adopting writes vote and mark again, and then moves the directory into place.
+//! Each partition has a directory in `restoring/`. A file is named `NAME.part` while it is uploaded, and `NAME.upload`
+//! once it is verified and synced. Sealing turns the files into a replica directory, and writes the hard state last.
+//! The replica's id is unknown until the catalogue assigns it, so adopting rewrites the hard state and the mark, and
+//! then moves the directory into place.
 
 use super::RestoreError;
 use super::replica::{NewReplica, write_vote};
@@ -27,17 +28,17 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 const DIRECTORY: &str = "restoring";
 const PART: &str = ".part";
 const UPLOAD: &str = ".upload";
-/// What an upload leaves free beyond the log's reserve, so that it stops before appends are rejected.
+/// The space that uploads leave free in addition to the log's reserve, so that they stop before appends are rejected.
 const SPARE_BYTES: u64 = 48 << 20;
 
-/// The uploads of a node. Everything blocks, unless it says otherwise.
+/// The uploads of a node. All methods block unless documented otherwise.
 #[derive(Debug)]
 pub(crate) struct Uploads {
     disk: Arc<dyn Disk>,
     space: Arc<SpaceAccount>,
     root: PathBuf,
     free_bytes_min: u64,
-    /// Held while names in the directories change.
+    /// Held while files are created, renamed or removed.
     changing: Mutex<()>,
     may_have_any: AtomicBool,
 }
@@ -50,7 +51,7 @@ pub(crate) struct PartitionUploads<'u> {
     _changing: MutexGuard<'u, ()>,
 }
 
-/// Why an upload was not stored.
+/// An error that prevented an upload from being stored.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UploadError {
     #[error("{0}")]
@@ -70,7 +71,7 @@ fn is_file_name(name: &str) -> bool {
     name.len() < 100 && ColdFile::is_name(name) && name.bytes().all(is_plain)
 }
 
-/// [`Disk::list`] leaves directories out.
+/// Lists the entries of `root`. [`Disk::list`] cannot be used, because it omits directories.
 #[allow(clippy::disallowed_methods, reason = "the edge that owns this directory")]
 fn directories(root: &Path) -> io::Result<Vec<String>> {
     let entries = match std::fs::read_dir(root) {
@@ -82,7 +83,7 @@ fn directories(root: &Path) -> io::Result<Vec<String>> {
 }
 
 impl Uploads {
-    /// Does not block.
+    /// Creates the upload state without blocking.
     pub fn new(disk: Arc<dyn Disk>, space: Arc<SpaceAccount>, settings: &Settings) -> Self {
         let root = settings.data_dir.join(DIRECTORY);
         let free_bytes_min = settings.log.reserve_free_bytes.bytes().saturating_add(SPARE_BYTES);
@@ -96,7 +97,8 @@ impl Uploads {
         }
     }
 
-    /// Locks a partition's directory. Read the catalogue afterwards, so that no file arrives after its sweep.
+    /// Locks a partition's directory. The caller must read the catalogue only afterwards, so that no file arrives after
+    /// the directory was swept.
     pub fn of(&self, group: GroupId) -> PartitionUploads<'_> {
         let (topic, partition) = group.partition().unwrap_or((TopicId(0), 0));
         let directory = self.root.join(format!("{}-{partition}", topic.0));
@@ -105,12 +107,12 @@ impl Uploads {
         PartitionUploads { uploads: self, group, directory, _changing }
     }
 
-    /// Whether a sweep has anything to look at. Does not block.
+    /// Returns whether there may be directories to sweep. Does not block.
     pub fn may_have_any(&self) -> bool {
         self.may_have_any.load(Relaxed)
     }
 
-    /// Removes the directories of restores that have ended, and of partitions that another node has filled.
+    /// Removes the directories of restores that are over, and of partitions that another node has filled.
     pub fn sweep(&self, catalogue: &Catalogue, me: NodeId) -> io::Result<()> {
         let _changing = self.changing.lock();
         let mut is_any_kept = false;
@@ -148,7 +150,7 @@ impl PartitionUploads<'_> {
         self.disk().exists(&self.directory.join(HARD_STATE_FILE))
     }
 
-    /// Appends to a file, which begins anew at position 0.
+    /// Appends to a file. A write at position 0 starts the file from scratch.
     pub fn write(&self, name: &str, position_bytes: u64, bytes: &[u8]) -> Result<(), UploadError> {
         let (disk, path) = (self.disk(), self.path(name, PART));
         if !is_file_name(name) {
@@ -175,7 +177,7 @@ impl PartitionUploads<'_> {
         Ok(file.write_at(&[bytes], position_bytes)?)
     }
 
-    /// Checks a file that has all its parts, and keeps it.
+    /// Verifies and syncs a file whose parts have all arrived, and marks it as complete.
     pub fn complete(&self, name: &str) -> Result<(), UploadError> {
         let (disk, path) = (self.disk(), self.path(name, PART));
         let checked = ColdReader::open(disk, &path, None).and_then(|it| it.verify().map(|()| it));
@@ -184,14 +186,14 @@ impl PartitionUploads<'_> {
             return Err(UploadError::Invalid("the name is that of another file"));
         }
         if let Err(error) = disk.open(&path)?.sync_data() {
-            // A second sync would succeed without writing.
+            // Remove the file, because a second sync would report success without writing the data.
             disk.remove(&path)?;
             return Err(error.into());
         }
         Ok(disk.rename(&path, &self.path(name, UPLOAD))?)
     }
 
-    /// Writes a replica with these files and offsets. If some files are missing, it only returns their names.
+    /// Writes a replica with these files and offsets. If some files are missing, returns their names instead.
     pub fn seal(
         &self,
         topic: &TopicName,
@@ -200,12 +202,12 @@ impl PartitionUploads<'_> {
         term: Term,
     ) -> Result<Vec<String>, UploadError> {
         if self.is_sealed()? {
-            // The partition may have lost another node's replica since, which has raised its term.
+            // The partition may have lost another node's replica in the meantime, which raised its term.
             if let Some(vote) = self.vote()?.filter(|vote| vote.term < term) {
                 write_vote((self.disk(), &self.directory), ReplicaId::FIRST, term, vote.commit)
                     .map_err(RestoreError::from)?;
             }
-            // A kill may have come before that sync.
+            // The node may have been killed before it synced the directory.
             return Ok(self.disk().sync_dir(&self.directory).map(|()| Vec::new())?);
         }
         if !names.iter().all(|name| is_file_name(name)) {
@@ -232,7 +234,7 @@ impl PartitionUploads<'_> {
         Ok(Vec::new())
     }
 
-    /// Undoes a sealing that was interrupted, and removes what is not wanted. Returns the names that are there.
+    /// Rolls back an interrupted sealing, and removes unwanted files. Returns the names of the files that are present.
     fn only_uploads(&self, wanted: &BTreeSet<&str>) -> io::Result<BTreeSet<String>> {
         let (disk, mut present) = (self.disk(), BTreeSet::new());
         for found in files::names(disk, &self.directory)? {
@@ -275,8 +277,8 @@ impl PartitionUploads<'_> {
         replica.finish(term, &[])
     }
 
-    /// Moves the sealed directory to `target`, as that of the replica `me`. May be repeated. If there is none,
-    /// `target` stays without a mark, like a replica whose files are gone.
+    /// Moves the sealed directory to `target`, as the directory of replica `me`. This is idempotent. If there is no
+    /// sealed directory, `target` is left without a mark, like a replica that has lost its files.
     pub fn adopt(&self, me: ReplicaId, target: &Path) -> io::Result<()> {
         let (disk, mark) = (self.disk(), Mark::new(self.group, me));
         let parent = target.parent().unwrap_or(target);
@@ -291,11 +293,12 @@ impl PartitionUploads<'_> {
             disk.rename(&self.directory, target)?;
         }
         disk.sync_dir(parent)?;
-        // Otherwise a power cut could bring back the old name, whose sweep would empty the replica.
+        // Sync the old parent too. Otherwise a power cut could bring back the old name, and sweeping it would empty the
+        // replica.
         if disk.exists(&self.uploads.root)? { disk.sync_dir(&self.uploads.root) } else { Ok(()) }
     }
 
-    /// `None` if it is missing or damaged.
+    /// Reads the hard state, or returns `None` if it is missing or damaged.
     fn vote(&self) -> io::Result<Option<HardState>> {
         let path = self.directory.join(HARD_STATE_FILE);
         match stable::read(self.disk(), &path, HARD_STATE_MAGIC, HARD_STATE_VERSION) {
