@@ -1,4 +1,4 @@
-//! How much freed memory the C library keeps for itself.
+//! Limits how much freed memory the C library's allocator retains.
 
 pub use here::{give_back, keep_little};
 
@@ -8,27 +8,29 @@ mod here {
     use std::convert::Infallible;
     use std::time::Duration;
 
-    /// An allocation of this size or more gets pages of its own, which return to the system when it is freed.
-    /// At the heap's end no more than this is kept free (unit: bytes). Batches of common sizes are smaller.
+    /// The size from which an allocation gets its own pages, which return to the system when it is freed. This is also
+    /// the maximum free memory kept at the end of the heap. Batches of common sizes are smaller.
     const KEPT_BYTES_MAX: libc::c_int = 4 << 20;
-    /// glibc creates up to eight heaps (arenas) for each processor, and threads cannot use free memory
-    /// of another heap. One arena for this many processors is enough for what is allocated here.
-    /// That makes as many arenas as a node has shards by default.
+    /// The number of processors per arena. By default glibc creates up to eight arenas for each processor, and threads
+    /// cannot use the free memory of another arena. This value is enough for a node's allocations, and gives as many
+    /// arenas as a node has shards by default.
     const PROCESSORS_PER_ARENA: usize = 2;
-    /// The most arenas on any machine.
+    /// The maximum number of arenas on any machine.
     const ARENAS_MAX: usize = 64;
-    /// How often the size of the process is checked.
+    /// The interval between checks of the process's resident size.
     const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-    /// If a trim returns less than this (unit: bytes), the rest is in use, and the interval doubles …
+    /// If a trim releases fewer bytes than this, the rest is in use, and the check interval doubles.
     const GIVEN_BYTES_MIN: u64 = 1 << 20;
-    /// … up to this.
+    /// The maximum interval between checks.
     const LOOK_INTERVAL_MAX: Duration = Duration::from_secs(3);
-    /// No trim while the process has grown by less than this since the start (unit: bytes), as under steady load.
+    /// The minimum growth since startup that triggers a trim. Under steady load the process grows less than this.
     const GROWN_BYTES_MIN: u64 = 8 << 20;
 
-    /// Makes glibc keep little freed memory. Must be called before there is a second thread. By default glibc raises
-    /// its thresholds to the largest allocation that was freed, up to 32 MiB, and keeps twice as much. One flood of
-    /// large messages would then cost a node memory for as long as it runs (mallopt(3), `M_MMAP_THRESHOLD`).
+    /// Configures glibc to retain little freed memory. Must be called before a second thread is started.
+    ///
+    /// By default glibc raises its thresholds to the largest allocation that was freed, up to 32 MiB, and retains twice
+    /// as much. One burst of large messages would then cost a node memory for as long as it runs. See
+    /// `M_MMAP_THRESHOLD` in mallopt(3).
     pub fn keep_little() {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let arenas = processors.div_ceil(PROCESSORS_PER_ARENA).min(ARENAS_MAX) as libc::c_int;
@@ -46,10 +48,12 @@ mod here {
         }
     }
 
-    /// Returns free memory between allocations to the system, again and again while the process is larger than
-    /// when this was called. glibc itself returns memory only from the heap's end, so each flood of small requests
-    /// would leave the process a little larger. A trim takes a tenth of a millisecond, or some milliseconds after
-    /// a flood or with thousands of partitions. It runs less often while it frees little. Does not resolve.
+    /// Periodically returns free memory between allocations to the system, while the process is larger than it was at
+    /// this call. This future never completes.
+    ///
+    /// glibc itself releases memory only from the end of the heap, so each burst of small requests would leave the
+    /// process a little larger. A trim takes about 0.1 ms, or a few milliseconds after a burst or with thousands of
+    /// partitions. Trims become less frequent while they release little.
     pub async fn give_back() -> Infallible {
         let Some(least) = resident_bytes() else { return std::future::pending().await };
         let mut interval = LOOK_INTERVAL;
@@ -75,7 +79,7 @@ mod here {
     }
 }
 
-/// Other C libraries are left as they are.
+/// The fallback for other C libraries, which are not tuned.
 #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
 mod here {
     use std::convert::Infallible;
@@ -83,7 +87,7 @@ mod here {
     /// Does nothing.
     pub fn keep_little() {}
 
-    /// Does not resolve.
+    /// Never completes.
     pub async fn give_back() -> Infallible {
         std::future::pending().await
     }

@@ -1,8 +1,9 @@
-//! Examples for the help of each command, which can be typed as they are. A test parses each of them.
+//! The examples in each command's help. They can be typed as they are, and a test parses each of them.
 
 use clap::Command;
 
-/// The words of a command, and its examples; the first has no indentation. No words: `duramen` itself.
+/// Each subcommand's path with its examples, of which the first line is not indented. The empty path stands for
+/// `duramen` itself.
 const EXAMPLES: &[(&str, &str)] = &[
     (
         "",
@@ -413,7 +414,7 @@ mod tests {
     use crate::cli::Cli;
     use clap::CommandFactory;
 
-    /// The arguments of each `duramen` in a text, as a shell would split them.
+    /// Returns the arguments of each `duramen` command in a text, split as a shell would split them.
     fn lines(examples: &str) -> Vec<Vec<String>> {
         let joined = examples.replace("\\\n", " ");
         let is_command = |line: &&str| line.starts_with("  ") && !line.starts_with("      ");

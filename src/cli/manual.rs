@@ -1,5 +1,5 @@
-//! The pages of the manual that `duramen mcp` offers. They are part of the program, so they describe its version. Only
-//! the root package can include them: the others are packaged without `docs/`.
+//! The manual pages that `duramen mcp` serves. They are embedded in the binary, so they always match its version. Only
+//! the root package can include them, because the other crates are packaged without `docs/`.
 //!
 //! The README is left out: editing it would rebuild the program.
 
@@ -11,7 +11,7 @@ macro_rules! pages {
     };
 }
 
-/// File names and texts. A test compares them with the directory.
+/// The file name and text of each page. A test compares the list with the directory.
 pub static PAGES: Pages = pages![
     "access",
     "agents",

@@ -58,7 +58,7 @@ fn topic(text: &str) -> Result<TopicName, String> {
     TopicName::new(text).map_err(|error| error.to_string())
 }
 
-/// Mirrors until a signal. Blocks.
+/// Runs a mirror until it receives a signal. This function blocks.
 pub fn run(args: MirrorArgs) -> Result<(), Failure> {
     let MirrorArgs { from, topic, data_dir, rpc_addr, http_addr, config, log, log_format, .. } =
         args;

@@ -1,5 +1,7 @@
-//! The command line of the one binary, and the subcommands that need the engine or a front end. The others are in the
-//! crates `duramen-commands` and `duramen-data-commands`.
+//! The command line of the `duramen` binary, and the subcommands that need the engine or a front end. The other
+//! subcommands are in the crates `duramen-commands` and `duramen-data-commands`.
+//!
+//! Start reading at `run`, which parses the arguments and dispatches to a subcommand. `serve/` runs a node.
 
 mod allocator;
 mod backup;
@@ -82,10 +84,11 @@ impl Cli {
     }
 }
 
-/// Parses a command that handles records or jobs; `words` begins with its name. Scripts call these commands in loops, and
-/// the unoptimised code that builds the tree of all commands would take longer than their request.
+/// Parses a command that handles records or jobs, without building the full command tree. `words` begins with the
+/// command's name. Scripts call these commands in loops, and the unoptimised code that builds the tree would take
+/// longer than their request.
 ///
-/// Returns `None` for other commands, for `--help` and for wrong usage: the whole tree provides those texts.
+/// Returns `None` for other commands, for `--help` and for usage errors, whose texts come from the full tree.
 fn data_command(words: &[OsString]) -> Option<Command> {
     match words.first()?.to_str()? {
         "produce" => parsed_alone(words).map(Command::Produce),
@@ -104,7 +107,8 @@ fn parsed_alone<A: Args>(words: &[OsString]) -> Option<A> {
     A::from_arg_matches_mut(&mut matches).ok()
 }
 
-/// The command line as `--help` shows it: with examples, and with a node's flags under `serve` only.
+/// Returns the command definition as `--help` shows it: with examples, and with a node's flags listed only under
+/// `serve`.
 fn with_help<P: Parser>() -> clap::Command {
     examples::added_to(P::command().mut_args(|flag| flag.hide(true)))
 }
@@ -221,7 +225,7 @@ enum Command {
     Version(version::VersionArgs),
 }
 
-/// As [`run`], for a program that is linked statically.
+/// Like [`run`], but for a statically linked binary.
 pub fn run_static() -> ExitCode {
     resolver::use_builtin_name_services();
     run()
@@ -232,7 +236,7 @@ pub fn run() -> ExitCode {
     allocator::keep_little();
     let args = as_getservers(std::env::args_os().collect());
     let cli = Cli::of(&args).unwrap_or_else(|error| {
-        // It quotes the arguments, which may contain control characters.
+        // The error quotes the arguments, which may contain control characters.
         let rendered = error.render().to_string();
         match escape::lines(&rendered) {
             Cow::Owned(plain) if error.use_stderr() => {
@@ -249,7 +253,8 @@ pub fn run() -> ExitCode {
     match dispatch(cli) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            // Other commands wait for a slow reader, such as a pager. A signal must end a process in any case.
+            // Servers must not block on a slow reader, and neither must a process that was told to stop by a signal.
+            // Other commands wait for the reader, which may be a pager.
             if is_server || matches!(failure.class, Class::Signal(_)) {
                 duramen_ops::output::print_last_error(failure.to_string());
             } else {
@@ -315,7 +320,8 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
     }
 }
 
-/// The book's program `getservers` is a link to this one. Its flag has one hyphen: `getservers -addr :8400`.
+/// Rewrites the arguments if the binary was called through a link named `getservers`, like proglog's program. That
+/// program's flag has a single hyphen: `getservers -addr :8400`.
 fn as_getservers(args: Vec<OsString>) -> Vec<OsString> {
     let name = args.first().and_then(|path| Path::new(path).file_stem());
     if name.is_none_or(|name| name != "getservers") {

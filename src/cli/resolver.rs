@@ -1,8 +1,10 @@
-//! Where the statically linked program looks up names.
+//! Configures name lookups for the statically linked binary.
 
-/// Makes glibc look up hosts in `/etc/hosts` and DNS, and users (for the home directory) in `/etc/passwd`, whatever
-/// `/etc/nsswitch.conf` says. Other sources are shared libraries of the machine: a static glibc loads them too, and
-/// can crash in them. Must be called before there is a second thread. Other C libraries are left as they are.
+/// Makes glibc look up hosts in `/etc/hosts` and DNS, and users (for the home directory) in `/etc/passwd`, regardless
+/// of `/etc/nsswitch.conf`. Other sources are implemented by the machine's shared libraries, which a static glibc also
+/// loads and can crash in.
+///
+/// Must be called before a second thread is started. Has no effect with other C libraries.
 pub fn use_builtin_name_services() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     #[allow(unsafe_code, reason = "neither std nor libc declares this function of <nss.h>")]

@@ -1,4 +1,4 @@
-//! The flags with which `backup`, `restore` and `recover` reach a bucket.
+//! The flags that configure access to a bucket for `backup`, `restore` and `recover`.
 
 use duramen_commands::support::exit::{Class, Failure};
 use duramen_commands::support::path;
@@ -37,8 +37,8 @@ pub struct StoreFlags {
 const HEADING: &str = "Object storage";
 
 impl StoreFlags {
-    /// The store at `url`, without a request. Take the URL from clap as a `String`: clap's errors
-    /// would repeat a password in it.
+    /// Opens the store at `url` without sending a request. Callers must take the URL from clap as a `String`, because
+    /// clap's errors would echo a password in it.
     pub fn open(&self, url: &str) -> Result<Store, Failure> {
         let url = path::of_home(url.as_ref()).map_err(|why| Failure::new(Class::BadInput, why))?;
         let location = Location::parse(&url.to_string_lossy())
@@ -67,7 +67,7 @@ impl StoreFlags {
     }
 }
 
-/// Prints a note about the store. On a terminal it takes the place of the progress, which is then drawn again.
+/// Prints a note about the store. On a terminal, the note overwrites the progress bar, which is then redrawn.
 pub fn note(text: &str) {
     let erase = if std::io::stderr().is_terminal() { "\r\x1b[K" } else { "" };
     eprintln!("{erase}note: {}", escape::one_line(text));

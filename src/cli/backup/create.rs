@@ -1,4 +1,4 @@
-//! `duramen backup create`: one backup or one after the other, of a cluster or of Apache Kafka.
+//! `duramen backup create`: backs up a cluster or Apache Kafka, once or periodically.
 
 use super::report::{Created, Deleted, Summary, age_ms, behind};
 use super::{Place, delete, failure, interval, metered};
@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// For how long a request to Kafka is repeated. It notices a dead broker within seconds.
+/// The maximum time for which a request to Kafka is retried. Kafka detects a dead broker within seconds.
 const KAFKA_PATIENCE: Duration = Duration::from_secs(60);
 const KAFKA: &str = "Apache Kafka as the source";
 
@@ -66,7 +66,7 @@ struct KafkaArgs {
     record_bytes_max: Option<usize>,
 }
 
-/// A file with such a batch must still be readable from a store.
+/// Parses a size limit. The maximum ensures that a file with such a batch can still be read from a store.
 fn limit(text: &str) -> Result<usize, String> {
     let size = text
         .parse::<ByteSize>()
@@ -135,13 +135,13 @@ struct Runs<'a> {
     args: &'a CreateArgs,
     origin: Origin,
     store: Store,
-    /// Of the last backup.
+    /// The time of the last backup made by this process.
     taken_ms: Option<i64>,
     not_copied: Vec<String>,
 }
 
 impl Runs<'_> {
-    /// Ends only if the first backup fails in a way that waiting does not mend.
+    /// Makes a backup at every interval. Returns only if the first backup fails with an error that waiting cannot fix.
     async fn every(&mut self, interval: Duration) -> Failure {
         loop {
             let began = Instant::now();
@@ -175,7 +175,7 @@ impl Runs<'_> {
         if self.taken_ms.is_some()
             && let Origin::Cluster(source) = &mut self.origin
         {
-            // The node that could serve the last backup may not be able to now.
+            // Choose the nodes again, because the one that served the last backup may no longer be able to.
             source.addresses = self.args.cluster.nodes().await?.0;
         }
         let created = match &self.origin {

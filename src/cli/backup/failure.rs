@@ -1,4 +1,4 @@
-//! The exit codes and the advice for what can go wrong with backups.
+//! Maps backup errors to exit codes and advice.
 
 use super::report::Verdict;
 use duramen::backup::BackupError;
@@ -122,7 +122,7 @@ pub(super) fn not_pruned(name: &str, error: BackupError) -> Failure {
     because(format!("the backup {name} is stored, but older ones were not all deleted"), error)
 }
 
-/// Fails with the first fault, if there is any.
+/// Fails with the first problem that was found in any of the backups.
 pub(super) fn unless_whole(verdicts: &[Verdict]) -> Result<(), Failure> {
     let first = verdicts.iter().find_map(|verdict| Some((&verdict.name, verdict.faults.first()?)));
     first.map_or(Ok(()), |(name, fault)| {

@@ -16,7 +16,8 @@ use report::{Deleted, Listed, Summary, Verdict, Verified};
 use std::io::IsTerminal;
 use std::time::Duration;
 
-/// How often the progress is shown on a terminal, and once in how many of these times elsewhere.
+/// The interval between progress updates on a terminal. Elsewhere, a line is printed once every `TICKS_PER_LINE`
+/// intervals.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 const TICKS_PER_LINE: u64 = 150;
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -112,7 +113,7 @@ pub fn run(args: BackupArgs) -> Result<(), Failure> {
     }
 }
 
-/// Shows the progress and the notes of `work`. `first`: what it does until it knows its size.
+/// Runs `work`, and shows its progress and warnings. `first` is the label shown until the total size is known.
 pub(super) async fn metered<T>(meter: &Meter, first: &str, work: impl Future<Output = T>) -> T {
     let (progress, mut work, mut tick) = (Progress::begin(Some(0)), Box::pin(work), 0_u64);
     loop {
@@ -131,7 +132,7 @@ pub(super) async fn metered<T>(meter: &Meter, first: &str, work: impl Future<Out
     }
 }
 
-/// Reads the time between two runs.
+/// Parses the interval between two runs.
 pub(super) fn interval(text: &str) -> Result<Duration, String> {
     let time = duramen_commands::support::duration::duration(text)?;
     (time >= INTERVAL_MIN).then_some(time).ok_or_else(|| format!("give at least {INTERVAL_MIN:?}"))
@@ -161,7 +162,7 @@ async fn list(place: &Place, topic: Option<&TopicName>) -> Result<(), Failure> {
                 }
                 None => listed.backups.push(Summary::of(&manifest)),
             },
-            // It was deleted since the listing.
+            // The backup was deleted after it was listed.
             Err(BackupError::Unknown { .. }) => {}
             Err(error) if error.is_of_store() => return Err(failure::of_backup(error)),
             Err(error) => listed.unreadable.push(Verdict { name, faults: vec![error.to_string()] }),

@@ -1,4 +1,4 @@
-//! What the commands for backups print, as JSON and for people.
+//! The output of the backup commands, as JSON and as human-readable text.
 
 use duramen::backup::Manifest;
 use duramen_commands::support::table::align;
@@ -20,12 +20,12 @@ pub(super) struct Summary {
 #[derive(Serialize)]
 pub(super) struct Created<'d> {
     pub backup: Summary,
-    /// Null without `--keep`.
+    /// The result of deleting old backups, or null without `--keep`.
     pub pruned: Option<&'d Deleted>,
-    /// With `--every`: the age of its cut.
+    /// The age of the backup's cut. Present only with `--every`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub behind_ms: Option<u64>,
-    /// With `--from-kafka`.
+    /// The items that were not copied. Present only with `--from-kafka`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub not_copied: Option<Vec<String>>,
 }
@@ -41,7 +41,7 @@ pub(super) struct Verified {
     pub backups: Vec<Verdict>,
 }
 
-/// A backup, and what is wrong with its objects.
+/// The name of a backup, and the problems found in its objects.
 #[derive(Serialize)]
 pub(super) struct Verdict {
     pub name: String,
@@ -56,7 +56,7 @@ pub(super) struct Deleted {
     pub running: u64,
 }
 
-/// How long ago a backup was taken, by this machine's clock.
+/// Returns the age of a backup according to this machine's clock.
 pub fn age_ms(taken_ms: i64) -> u64 {
     SystemClock::new().wall().0.saturating_sub(taken_ms).max(0).cast_unsigned()
 }
@@ -84,7 +84,8 @@ impl Summary {
 }
 
 impl Created<'_> {
-    /// `printed`: the entries of `not_copied` that an earlier backup of this run has printed.
+    /// Formats the result. Entries of `not_copied` that are in `printed` are skipped, because an earlier backup of this
+    /// run has printed them.
     pub fn text(&self, printed: &[String]) -> String {
         let Summary { name, partitions, records, bytes, added_bytes, .. } = &self.backup;
         let mut text = format!(

@@ -31,7 +31,7 @@ use std::time::Duration;
 
 /// The default address of an edge.
 const LISTEN_DEFAULT: &str = "127.0.0.1:8088";
-/// How long an edge may take to list what it holds.
+/// The timeout for an edge to list its cache entries.
 const LIST_MAX: Duration = Duration::from_secs(10);
 
 /// Arguments of `duramen edge`.
@@ -85,7 +85,7 @@ fn origin(text: &str) -> Result<Uri, &'static str> {
     uri.ok_or("expected http:// or https:// with a host and no path, such as http://127.0.0.1:3000")
 }
 
-/// Runs an edge until a signal, or the subcommand. Blocks.
+/// Runs the subcommand, or without one, runs an edge until it receives a signal. This function blocks.
 pub fn run(args: EdgeArgs) -> Result<(), Failure> {
     match args.action {
         Some(Act::Purge(purge)) => block_on(purges::purge(*purge)),
@@ -119,7 +119,7 @@ async fn serve_clients(args: EdgeArgs, logger: &Logger) -> Result<(), Failure> {
     let address = socket.local_addr().unwrap_or(address);
     let clock = Arc::new(SystemClock::new());
     let edge = Arc::new(Edge::new(origin, capacity.bytes(), clock, logger.clone()));
-    // Before the first answer is stored, so that no purge of it is missed.
+    // Start following before the first response is cached, so that no purge for it is missed.
     let follower = Follower::begin(purges, logger.clone()).await;
     tokio::spawn(follower.follow(Arc::clone(&edge)));
     info!(logger, "ready"; "listen" => %address, "origin" => %address_of_origin);
@@ -162,7 +162,7 @@ async fn listing(address: SocketAddr) -> Result<CacheListing, Failure> {
     let body = Empty::<Bytes>::new().map_err(|never| match never {}).boxed_unsync();
     let request = Request::get(LIST_PATH).body(body).expect("it is a path");
     let answer = edge.ask(request, LIST_MAX).await;
-    // The error itself speaks of an origin.
+    // Prefer the error's source, because its own message refers to an origin server.
     let cause = |error: OriginError| error.source().map_or_else(|| error.to_string(), with_causes);
     let answer = answer.map_err(|error| failed(cause(error)))?;
     let body = answer.collect().await.map_err(|error| failed(error.to_string()))?.to_bytes();

@@ -1,4 +1,4 @@
-//! Purges are records of a topic. Each edge follows it from the moment before its first answer.
+//! Distributes purges as records of a topic. Each edge starts following the topic before it serves its first response.
 
 use bytes::Bytes;
 use clap::Args;
@@ -18,15 +18,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tonic::Code;
 
-/// How long purges are kept. Answers leave an edge after a day, with or without a purge.
+/// The retention of the purge topic. An edge drops a cached response after a day, with or without a purge.
 const RETENTION: (&str, &str) = ("retention_age", "7d");
 /// How long to wait for the leader of a new topic.
 const LEADER_MAX: Duration = Duration::from_secs(5);
-/// How long an edge waits for a node before it serves without purges.
+/// The time that an edge waits for a node at startup before it serves without purges.
 const FIRST_MAX: Duration = Duration::from_secs(5);
-/// How long nodes may be away before that is logged.
+/// The time for which the nodes may be unreachable before a warning is logged.
 const AWAY_MAX: Duration = Duration::from_secs(2);
-/// How soon to try again.
+/// The pause before a retry.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
 /// Where purges go.
@@ -53,7 +53,7 @@ fn topic(text: &str) -> Result<TopicName, String> {
     TopicName::new(text).map_err(|error| error.to_string())
 }
 
-/// Path and query of a URL, as browsers send them.
+/// Returns the path and query of a URL, encoded as browsers send them.
 fn purged(text: &str) -> Result<String, &'static str> {
     let text = text.trim();
     let encoded = |byte: u8| match byte {
@@ -67,7 +67,7 @@ fn purged(text: &str) -> Result<String, &'static str> {
 }
 
 impl PurgeTopic {
-    /// Connects, and creates the topic if there is none.
+    /// Connects to the cluster, and creates the topic if it does not exist.
     async fn connect(&self) -> Result<ClusterClient, Failure> {
         let cluster = self.cluster.connect(None).await?;
         if cluster.partitions(self.purge_topic.as_str()).await.is_none() {
@@ -86,7 +86,7 @@ impl PurgeTopic {
         Ok(cluster)
     }
 
-    /// Reads the purges from an offset on, or those that come from now on.
+    /// Starts reading purges at `next`, or at the end of the topic if `next` is `None`.
     async fn open(&self, next: Option<Offset>) -> Result<ClusterChunks, Failure> {
         let options = FetchOptions {
             position: next.map_or(Position::End, Position::Offset),
@@ -119,14 +119,14 @@ pub struct Follower {
     topic: PurgeTopic,
     logger: Logger,
     open: Option<ClusterChunks>,
-    /// Where to continue after the nodes were away; `None`: nobody knows.
+    /// The offset at which to resume after an outage, or `None` if it is unknown.
     next: Option<Offset>,
-    /// Purges do not arrive, and that is logged.
+    /// Whether purges are currently not arriving and a warning has been logged.
     is_away: bool,
 }
 
 impl Follower {
-    /// Finds the end of the topic. Without a node, [`Follower::follow`] tries again.
+    /// Starts reading at the end of the topic. If no node is reachable, [`Follower::follow`] retries.
     pub async fn begin(topic: PurgeTopic, logger: Logger) -> Self {
         let mut new = Self { topic, logger, open: None, next: None, is_away: false };
         let opened = tokio::time::timeout(FIRST_MAX, new.topic.open(None)).await;
@@ -137,7 +137,7 @@ impl Follower {
         new
     }
 
-    /// Follows the topic for ever.
+    /// Follows the topic forever.
     pub async fn follow(mut self, edge: Arc<Edge>) {
         loop {
             let failure = match &mut self.open {
@@ -163,7 +163,7 @@ impl Follower {
                 },
             };
             if failure.class == Class::BadInput {
-                // The topic was deleted, or its records from `next` on.
+                // Either the topic or the record at `next` was deleted.
                 self.next = None;
             }
             self.open = None;

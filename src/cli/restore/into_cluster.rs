@@ -19,7 +19,7 @@ use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// For how long failures are repeated while nothing is achieved.
+/// The maximum time for which failures are retried without any progress.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure> {
@@ -97,7 +97,8 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
     stdout::write_text(&text)
 }
 
-/// `names`: each topic's name in the backup and in the cluster.
+/// Warns that `retention_age` may remove restored records. `names` holds each topic's name in the backup and in the
+/// cluster.
 fn note_retention(manifest: &Manifest, names: &[(TopicName, TopicName)]) {
     let topics = manifest.snapshot().map(|(catalogue, _)| catalogue.topics).unwrap_or_default();
     let (setting, unlimited) = UNLIMITED[0];
@@ -117,12 +118,12 @@ fn note_retention(manifest: &Manifest, names: &[(TopicName, TopicName)]) {
     }
 }
 
-/// The topics of `--all-topics`.
+/// Returns the topics that `--all-topics` selects.
 fn of_users(manifest: &Manifest) -> BTreeSet<TopicName> {
     let mut topics = manifest.snapshot().map(|(catalogue, _)| catalogue.topics).unwrap_or_default();
     topics.retain(|name, topic| {
         let has_records = || manifest.files().any(|(of, _)| of.topic == topic.id);
-        // The restored topics bring their part of these services along.
+        // The committed offsets and schemas of the restored topics are restored along with them.
         let is_included = matches!(topic.internal(), Some(groups::SERVICE | schemas::SERVICE));
         match topic.internal() {
             Some(_) if !is_included && has_records() => {

@@ -1,5 +1,5 @@
-//! `duramen restore`: builds the data directory of a new cluster's first node from a backup, keeps one current, or
-//! brings topics into the running cluster.
+//! `duramen restore`: builds the data directory of a new cluster's first node from a backup, keeps a standby up to
+//! date, or restores topics into a running cluster.
 
 mod into_cluster;
 mod notes;
@@ -30,7 +30,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// How many backups are searched for a topic that the chosen one lacks, and how many of them are named.
+/// The maximum number of backups that are searched for a topic that the chosen backup lacks. The error names up to
+/// `NAMED_MAX` of them.
 const SEARCHED_MAX: usize = 1000;
 const NAMED_MAX: usize = 3;
 const INTO_CLUSTER: &str = "Into the running cluster";
@@ -118,7 +119,7 @@ pub fn run_restore(args: RestoreArgs) -> Result<(), Failure> {
 }
 
 impl RestoreArgs {
-    /// The backup to restore. It has the wanted topics.
+    /// Loads the backup to restore, and checks that it has the requested topics.
     async fn chosen(&self, store: &Store) -> Result<Manifest, Failure> {
         let manifest = backup::open(store, self.backup.as_deref()).await.map_err(of_backup)?;
         if self.backup.is_none() {
@@ -132,7 +133,7 @@ impl RestoreArgs {
         Ok(manifest)
     }
 
-    /// Has `build` make the new node's directory from the manifest, and prints the outcome.
+    /// Calls `build` to create the new node's directory from the manifest, and prints the result.
     fn build(
         &self,
         mut manifest: Manifest,
@@ -167,7 +168,7 @@ impl RestoreArgs {
     }
 }
 
-/// The failure for a topic that the chosen backup lacks. It names the newest backups that have it.
+/// Returns the error for a topic that the chosen backup lacks. It names the newest backups that have the topic.
 async fn lacking(store: &Store, chosen: &Manifest, topic: &TopicName) -> Failure {
     let (names, mut found) = (backup::names(store).await.unwrap_or_default(), Vec::new());
     for name in names.iter().rev().take(SEARCHED_MAX) {
@@ -191,7 +192,8 @@ async fn lacking(store: &Store, chosen: &Manifest, topic: &TopicName) -> Failure
     .advice(advice)
 }
 
-/// Says which backup is taken, if the newest may not be the wanted one.
+/// Tells the user which backup is restored if the store has backups of several clusters, because the newest may not be
+/// the intended one.
 async fn note_other_clusters(store: &Store, chosen: &Manifest) {
     let (others, fault) = other_clusters(store, chosen).await;
     if !others.is_empty() {

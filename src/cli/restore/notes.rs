@@ -1,4 +1,5 @@
-//! What an operator must know before a restore: how current the backup is, and which steps remain for its topics.
+//! The warnings that an operator sees before a restore: how current the backup is, and which manual steps remain for
+//! its topics.
 
 use crate::cli::store_flags::note;
 use duramen::backup::kafka::{CopyKind, SCHEMAS_TOPIC};
@@ -9,9 +10,9 @@ use duramen_metadata::access::AUDIT_TOPIC;
 use duramen_model::{Timestamp, TopicName};
 use duramen_store::Store;
 
-/// Warns if the newest backup is not the last one that was begun.
+/// Warns if a backup that started after the newest complete one has not finished.
 pub(super) async fn warn_of_later_attempt(store: &Store, newest: &Manifest) {
-    // A store that fails is reported by the restore itself.
+    // Ignore store errors here, because the restore itself reports them.
     if let Ok(Some(later)) = backup::unfinished_after(store, &newest.name).await {
         eprintln!(
             "warning: the later backup {later} has failed or is still running, so an earlier one is \
@@ -21,7 +22,7 @@ pub(super) async fn warn_of_later_attempt(store: &Store, newest: &Manifest) {
     }
 }
 
-/// The topics that a new node gets, in the form that [`before_restore`] takes.
+/// Returns the topics that a new node gets, in the form that [`before_restore`] takes.
 pub(super) fn topics_of_new_node(
     manifest: &Manifest,
     chosen: &[TopicName],
@@ -42,10 +43,10 @@ pub(super) fn topics_of_new_node(
     names.into_iter().map(|name| (name.clone(), name)).collect()
 }
 
-/// Prints the notes and warnings. `names`: each topic's name in the backup and after the restore.
+/// Prints the notes and warnings. `names` holds each topic's name in the backup and after the restore.
 ///
 /// # Errors
-/// A topic of Kafka would become the audit log.
+/// A topic copied from Kafka would become the audit log.
 pub(super) fn before_restore(
     manifest: &Manifest,
     names: &[(TopicName, TopicName)],

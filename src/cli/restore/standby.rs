@@ -21,15 +21,15 @@ use tokio::net::TcpListener;
 use tokio::time::sleep;
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
-/// The pause doubles with each failure in a row, up to this.
+/// The maximum pause between attempts. The pause doubles with each consecutive failure.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-/// How often the follower looks whether it is to end.
+/// The interval at which the follower checks whether it should exit.
 const END_LOOK: Duration = Duration::from_millis(50);
 
-/// What the metrics show.
+/// The values of the standby's metrics.
 #[derive(Default)]
 struct Figures {
-    /// When the backup in the directory was taken, and its size.
+    /// The time and the size of the backup in the directory.
     held: Cell<Option<(i64, u64)>>,
     failures: Cell<u64>,
 }
@@ -106,7 +106,7 @@ pub(super) async fn follow(
     }
 }
 
-/// Ends only if there is no backup in the directory, and waiting would not bring one.
+/// Keeps the standby up to date. Gives up only if the directory has no backup and waiting would not help.
 async fn keep_current(
     args: &RestoreArgs,
     store: &Store,
@@ -172,7 +172,8 @@ async fn keep_current(
     }
 }
 
-/// The backup of `--backup`. A standby that `has_one` goes on without it: it may be deleted by now, or the store away.
+/// Loads the backup named by `--backup`. If the standby already has a backup (`has_one`), errors are ignored, because
+/// the named backup may have been deleted or the store may be unreachable.
 async fn backup_named(
     args: &RestoreArgs,
     store: &Store,

@@ -1,4 +1,4 @@
-//! The cold files of `duramen segment dump` and `verify`.
+//! Handles cold files for `duramen segment dump` and `duramen segment verify`.
 
 use super::{file_name, push_records_json, push_records_text, unreadable};
 use duramen::log::batch;
@@ -10,18 +10,18 @@ use duramen_model::{Offset, with_causes};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
-/// How much is read at a time. Rows are printed in batches of this size.
+/// The number of bytes that are read at a time. Fixed-length rows are printed in batches of this size.
 const STEP_BYTES: usize = 64 << 10;
 
-/// A cold file, and what its list says of it.
+/// The path of a cold file, and its entry in the log's list of cold files.
 pub type Listed = (PathBuf, Option<ColdFile>);
 
-/// True when `path` names one cold file.
+/// Returns whether `path` names a single cold file.
 pub fn is_file(path: &Path) -> bool {
     ColdFile::is_name(&file_name(path)) && !path.is_dir()
 }
 
-/// The file itself, or those that a log's directory lists.
+/// Returns the cold file at `path`, or the listed cold files if `path` is a log's directory.
 pub fn files(path: &Path) -> Result<Vec<Listed>, LogError> {
     if is_file(path) && !path.exists() {
         return Err(LogError::FileMissing { file: path.display().to_string() });
@@ -33,7 +33,8 @@ pub fn files(path: &Path) -> Result<Vec<Listed>, LogError> {
     Ok(list.files.iter().map(|file| (path.join(file.name()), Some(*file))).collect())
 }
 
-/// Checks the cold files at `path`, and that they reach the log, which began at `log_start` before this call. Blocks.
+/// Verifies the cold files at `path`, and checks that they leave no gap before `log_start`, the log's start offset as
+/// read before this call. This function blocks.
 pub fn verify(path: &Path, log_start: Option<Offset>) -> Result<Vec<Report>, LogError> {
     let mut reports: Vec<Report> = files(path)?.into_iter().map(Report::of).collect();
     if !path.is_dir() {
@@ -51,7 +52,7 @@ pub fn verify(path: &Path, log_start: Option<Offset>) -> Result<Vec<Report>, Log
     }
 }
 
-/// What the check of one file found.
+/// The result of verifying one cold file.
 pub struct Report {
     pub path: PathBuf,
     file: Option<ColdFile>,
@@ -59,14 +60,14 @@ pub struct Report {
 }
 
 impl Report {
-    /// Checks all of a file. Blocks.
+    /// Verifies a whole file. This function blocks.
     fn of((path, listed): Listed) -> Self {
         let reader = ColdReader::open(&RealDisk, &path, listed.as_ref());
         let file = listed.or(reader.as_ref().ok().map(|reader| *reader.file()));
         Self { path, file, damage: reader.and_then(|reader| reader.verify()).err() }
     }
 
-    /// The verdict, and its reason.
+    /// Returns the file's status and the reason for it.
     pub fn verdict(&self) -> (&'static str, String) {
         match &self.damage {
             None => ("whole", String::new()),
@@ -90,7 +91,8 @@ impl Report {
         format!("{name} {verdict}{reason}: offsets {base}..{end}, {records} {kind}, {bytes} bytes")
     }
 
-    /// Has the fields of a store's report too, so that scripts can treat both alike.
+    /// Formats the report as JSON. It includes the fields of a store file's report, so that scripts can treat both
+    /// alike.
     pub fn json(&self) -> String {
         let ((verdict, reason), file) = (self.verdict(), self.file.as_ref());
         json!({
@@ -112,7 +114,7 @@ impl Report {
     }
 }
 
-/// How to print a batch.
+/// The options for printing a batch.
 #[derive(Clone, Copy)]
 pub struct Style {
     pub as_json: bool,
@@ -120,7 +122,7 @@ pub struct Style {
     pub for_terminal: bool,
 }
 
-/// Gives `print` the text of each batch, up to the first damaged block. Returns false as soon as `print` does.
+/// Calls `print` with the text of each batch, up to the first damaged block. Returns false as soon as `print` does.
 pub fn dump(
     (path, listed): &Listed,
     style: Style,

@@ -8,10 +8,11 @@ use duramen_model::with_causes;
 use serde_json::json;
 use std::path::Path;
 
-/// A running node writes rounds and reuses files while they are read, so a finding must repeat this often.
+/// The number of reads that must all fail before damage is reported, because a running node writes and reuses journal
+/// files while they are read.
 const READS: usize = 3;
 
-/// Prints one line if the journal holds entries or is damaged. Blocks.
+/// Prints one line if the journal holds entries or is damaged. This function blocks.
 pub fn verify(data_dir: &Path, as_json: bool) -> Result<(), Failure> {
     let read = || JournalFiles::read(&RealDisk, data_dir);
     let found = (1..READS).fold(read(), |found, _| found.or_else(|_| read()));
@@ -19,7 +20,7 @@ pub fn verify(data_dir: &Path, as_json: bool) -> Result<(), Failure> {
     match found {
         Ok(files) => {
             let (logs, entries) = files.logs().fold((0, 0), |sum, (_, n)| (sum.0 + 1, sum.1 + n));
-            // Each line of the JSON output is about a file of a log, unless it reports damage.
+            // JSON output has one line per log file, so it mentions the journal only to report damage.
             if entries == 0 || as_json {
                 return Ok(());
             }

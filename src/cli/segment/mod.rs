@@ -22,7 +22,7 @@ use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Where a data directory keeps the topic `log`.
+/// The path of the topic `log` within a data directory.
 const LOG_BELOW_DATA_DIR: &str = "partitions/log/0";
 
 /// Arguments of `duramen segment`.
@@ -58,7 +58,7 @@ enum SegmentCommand {
     },
 }
 
-/// Runs the subcommand. Blocks.
+/// Runs the subcommand. This function blocks.
 pub fn run(args: SegmentArgs) -> Result<(), Failure> {
     match args.command {
         SegmentCommand::Dump { path, json, records } => dump(&resolve(path), json, records),
@@ -66,7 +66,7 @@ pub fn run(args: SegmentArgs) -> Result<(), Failure> {
     }
 }
 
-/// The log's directory, also if `path` is a data directory.
+/// Returns the directory of the topic `log` if `path` is a data directory, and otherwise `path` itself.
 fn resolve(path: PathBuf) -> PathBuf {
     let below = path.join(LOG_BELOW_DATA_DIR);
     if below.is_dir() { below } else { path }
@@ -222,7 +222,7 @@ fn kind_name(kind: FrameKind) -> &'static str {
     }
 }
 
-/// Calls `take` for each record of the batches. `place` names them in an error.
+/// Calls `take` for each record of the batches. `place` describes their location in error messages.
 fn each_record(
     batches: &Bytes,
     place: &str,

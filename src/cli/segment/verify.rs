@@ -13,15 +13,15 @@ use serde_json::json;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-/// A data directory has at least one of these, whatever it has lost.
+/// The entries that identify a data directory. Even a damaged one has at least one of them.
 const OF_DATA_DIR: [&str; 3] = [CONTROLLER, PARTITIONS, "replicas.json"];
 const ADVICE_DAMAGED: &str =
     "copy the directory before anything else; `duramen segment dump` prints the undamaged part";
 const ADVICE_NEWER: &str = "a newer version of duramen wrote it: use that version";
 
-/// Prints a line for each cold file and store file. Blocks.
+/// Prints a line for each cold file and store file. This function blocks.
 pub fn run(path: &Path, as_json: bool) -> Result<(), Failure> {
-    // Like a node, this has all segments of a log open at once.
+    // Like a node, this command keeps all segments of a log open at once.
     raise_open_files(&slog::Logger::root(slog::Discard, slog::o!()));
     if OF_DATA_DIR.iter().any(|name| path.join(name).exists()) {
         return all_logs(path, as_json).and(super::journal::verify(path, as_json));
@@ -45,13 +45,13 @@ pub fn run(path: &Path, as_json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The class of a failure, and its reason.
+/// Returns the failure class and the message for an error.
 fn refusal(error: &LogError) -> (Class, String) {
     let is_newer = matches!(error, LogError::UnknownVersion { .. });
     (if is_newer { Class::Config } else { Class::Io }, with_causes(error))
 }
 
-/// Goes on after a damaged log, and names all of them at the end.
+/// Verifies all logs of a data directory. Continues after a damaged log, and lists all damaged logs at the end.
 fn all_logs(data_dir: &Path, as_json: bool) -> Result<(), Failure> {
     let name = |path: &Path| path.strip_prefix(data_dir).unwrap_or(path).display().to_string();
     let logs = expected_logs(data_dir, logs_in(data_dir)?)?;
@@ -97,7 +97,7 @@ fn all_logs(data_dir: &Path, as_json: bool) -> Result<(), Failure> {
     Err(Failure::new(class, error).cause(causes).advice(advice))
 }
 
-/// The directories of all logs of a data directory.
+/// Returns the directories of all logs in a data directory.
 fn logs_in(data_dir: &Path) -> Result<Vec<PathBuf>, Failure> {
     let mut logs = Vec::from_iter(Some(data_dir.join(CONTROLLER)).filter(|log| log.is_dir()));
     for topic in directories_in(&data_dir.join(PARTITIONS))? {
@@ -123,7 +123,7 @@ fn directories_in(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
 /// Checks all files of a log in a data directory.
 fn check(log: &Path) -> Result<(Vec<cold::Report>, Vec<StoreReport>), LogError> {
     let reports = match inspect::verify(&RealDisk, log) {
-        // Neither a store nor a checkpoint: the node stopped before it first opened the log.
+        // There is neither a store file nor a checkpoint, so the node stopped before it first opened the log.
         Err(LogError::FileMissing { .. }) => Vec::new(),
         verified => verified?,
     };
@@ -131,7 +131,7 @@ fn check(log: &Path) -> Result<(Vec<cold::Report>, Vec<StoreReport>), LogError> 
     Ok((cold::verify(log, reports.first().map(|first| first.base))?, reports))
 }
 
-/// Checks the vote of a log, and its table of producers.
+/// Checks a log's Raft hard state and its producer table.
 fn check_small_files(log: &Path) -> Result<(), LogError> {
     check_vote(log)?;
     producers::load(&RealDisk, log, RaftIndex(0), RaftIndex(0)).map(drop)
@@ -158,7 +158,7 @@ fn print(
     stdout::write_as(as_json, &text)
 }
 
-/// The name of a tail, and its reason.
+/// Returns the status of a store file's tail, and the reason for it.
 fn tail(report: &StoreReport) -> (&'static str, String) {
     match &report.tail {
         Tail::End => ("whole", String::new()),
@@ -208,7 +208,8 @@ fn report_json(report: &StoreReport) -> String {
     .to_string()
 }
 
-/// Cold files are complete before they are listed, so any fault is a failure.
+/// Fails if any cold file is damaged. Cold files are complete before they are listed, so a crash cannot explain any
+/// damage.
 fn cold_verdict(reports: &[cold::Report]) -> Result<(), Failure> {
     let damaged = reports.iter().find_map(|report| Some((report, report.damage.as_ref()?)));
     let Some((report, damage)) = damaged else { return Ok(()) };
@@ -218,7 +219,8 @@ fn cold_verdict(reports: &[cold::Report]) -> Result<(), Failure> {
     Err(Failure::new(class, error).cause(report.verdict().1).advice(advice))
 }
 
-/// A crash leaves a torn end, which recovery cuts off. Damage to durable data is a failure.
+/// Fails if durable data is damaged. A torn tail is not a failure, because a crash leaves one and recovery truncates
+/// it.
 fn verdict(reports: &[StoreReport]) -> Result<(), Failure> {
     let damaged = |report: &&StoreReport| {
         matches!(report.tail, Tail::Corrupt { .. } | Tail::UnknownVersion { .. })

@@ -1,4 +1,4 @@
-//! Why a node did not start, with what to try.
+//! Maps a node's startup errors to exit codes and advice.
 
 use duramen::log::LogError;
 use duramen::node::NodeError;

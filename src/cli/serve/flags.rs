@@ -17,7 +17,7 @@ impl ServeArgs {
         let list = |parts: &[String]| (!parts.is_empty()).then(|| parts.join(","));
         let discover = self.discover.then(|| MULTICAST_GROUP.to_owned());
         let gossip_key = self.gossip_key_file.as_deref().map(read_key).transpose()?;
-        // An empty name means none, as in the book *Distributed Services with Go*.
+        // As in proglog, an empty file name means no file.
         let named = |file: &Option<String>| {
             file.clone().map(|file| if file.is_empty() { "none".to_owned() } else { file })
         };
@@ -63,7 +63,7 @@ impl ServeArgs {
     }
 }
 
-/// Reads the key from its file: on the command line everyone on the machine could see it.
+/// Reads the gossip key from a file, because a key on the command line would be visible to every user of the machine.
 #[allow(clippy::disallowed_methods, reason = "the edge where the file of the key is read")]
 fn read_key(file: &Path) -> Result<String, Failure> {
     let what = format!("cannot read the gossip key from {}", file.display());
@@ -130,7 +130,7 @@ mod tests {
         "acl-policy-file",
     ];
 
-    /// A configuration file with the book's names, each with a path of its own below `dir`.
+    /// Returns a configuration file with proglog's setting names, each set to its own path below `dir`.
     fn books_file(dir: &str) -> Option<(PathBuf, String)> {
         let lines = BOOKS.map(|name| format!("{name}: {dir}/{name}\n"));
         Some(("config.yaml".into(), lines.concat()))

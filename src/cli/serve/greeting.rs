@@ -6,7 +6,7 @@ use duramen_ops::settings::{KafkaAddr, Settings};
 use std::io::{self, IsTerminal};
 use std::net::{IpAddr, SocketAddr};
 
-/// Greets, if standard output is a terminal.
+/// Prints the startup banner if standard output is a terminal.
 pub async fn print(node: &Node, settings: &Settings) {
     if io::stdout().is_terminal() {
         let program = std::env::args().next().unwrap_or_else(|| "duramen".into());
@@ -14,7 +14,8 @@ pub async fn print(node: &Node, settings: &Settings) {
         let all = node.ports().listening().map(|(port, addr)| (port.title, addr));
         let others = all.filter(|(_, addr)| ![rpc, http].contains(addr));
         let others: Vec<_> = others.chain(node.ports().listeners()).collect();
-        // A terminal that has gone away needs no greeting, and one that is paused must not stop the node.
+        // Write in the background and ignore errors: a paused terminal must not block the node, and a closed one needs
+        // no banner.
         let _ = stdout::write_in_background(text(&program, rpc, http, &others, settings)).await;
     }
 }

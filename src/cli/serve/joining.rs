@@ -1,4 +1,4 @@
-//! Detects a node that would wait for ever to join, because nobody gossips at the given ports.
+//! Detects a node that would wait forever to join, because none of the given addresses is a gossip port.
 
 use duramen::node::Node;
 use duramen_commands::Failure;
@@ -6,7 +6,7 @@ use duramen_commands::support::misdirected;
 use duramen_ops::settings::GossipSettings;
 use std::time::Duration;
 
-/// How long a node tries to join before the ports are checked; doubles with each check.
+/// The time for which a node tries to join before the ports are checked. It doubles after each check.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Resolves if the node can never join, because none of the given ports is for gossip.

@@ -141,7 +141,7 @@ pub struct ServeArgs {
     pub(super) temporary: TemporaryArgs,
 }
 
-/// Serves until a signal or a failure that the node cannot contain. Blocks.
+/// Runs a node until it receives a signal or hits a fatal failure. This function blocks.
 pub fn run(args: ServeArgs) -> Result<(), Failure> {
     match args.temporary.children() {
         Some(count) => temporary::cluster::run(&args, count),
@@ -149,11 +149,11 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
     }
 }
 
-/// As [`run`], or as a mirror if `mirror` is given. Blocks.
+/// Like [`run`], but runs a mirror if `mirror` is given. This function blocks.
 pub(super) fn run_as(args: ServeArgs, mirror: Option<MirrorPlan>) -> Result<(), Failure> {
     let mut sources = Sources::gather(args.flags()?, args.config.as_deref())?;
     let startup = args.temporary.is_on.then(|| Startup::of(&args.temporary));
-    // The directory is removed at the end of this function, when the node's threads have ended.
+    // The temporary directory is removed at the end of this function, after the node's threads have exited.
     let ((_directory, ignored), input) = match args.temporary.is_on {
         true => (temporary::isolate(&args, &mut sources)?, Input::watch()?),
         false => ((None, Vec::new()), Input::IGNORED),
@@ -164,7 +164,7 @@ pub(super) fn run_as(args: ServeArgs, mirror: Option<MirrorPlan>) -> Result<(), 
         return dry_run(&loaded);
     }
     let (logger, handle) = logger::start(&loaded.settings.logger, Arc::new(SystemClock::new()));
-    // The libraries have no logger yet: this is the first of the process.
+    // This is the first logger of the process, so the libraries do not have one yet.
     handle.control().install_for_libraries(logger.clone());
     first_lines(&logger, &loaded);
     raise_open_files(&logger);
@@ -179,7 +179,7 @@ pub(super) fn run_as(args: ServeArgs, mirror: Option<MirrorPlan>) -> Result<(), 
     outcome
 }
 
-/// Checks what a start checks, and changes nothing.
+/// Runs the startup checks without changing anything.
 fn dry_run(loaded: &Loaded) -> Result<(), Failure> {
     let settings = &loaded.settings;
     let (logger, handle) = logger::start(&settings.logger, Arc::new(SystemClock::new()));
@@ -227,7 +227,8 @@ fn warnings(logger: &Logger, loaded: &Loaded) {
     }
 }
 
-/// Segments and connections are files; the soft limit of 1,024 is a relic of `select`.
+/// Raises the soft limit on open files to the hard limit. Every segment and connection needs a file descriptor, and the
+/// usual soft limit of 1,024 is a relic of `select`.
 pub(super) fn raise_open_files(logger: &Logger) {
     let limit = getrlimit(Resource::Nofile);
     if limit.current == limit.maximum {

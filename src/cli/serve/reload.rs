@@ -1,4 +1,5 @@
-//! Handles SIGHUP: reads the configuration again, applies what can change while the node runs, and names the rest.
+//! Handles SIGHUP: reloads the configuration, applies the settings that can change at runtime, and logs those that need
+//! a restart.
 
 use duramen_ops::logger::LoggerHandle;
 use duramen_ops::settings::fields::{self, Applies};
@@ -6,7 +7,7 @@ use duramen_ops::settings::{Flag, Loaded, Settings, SettingsError, Sources};
 use slog::{Logger, error, info, warn};
 use std::path::PathBuf;
 
-/// Reads the configuration again as it was read at the start.
+/// Reloads the configuration from the same sources as at startup.
 #[derive(Debug)]
 pub struct Reloader {
     flags: Vec<Flag>,
@@ -15,22 +16,22 @@ pub struct Reloader {
 }
 
 impl Reloader {
-    /// The configuration in use, and its sources.
+    /// Creates a reloader from the configuration's sources and the configuration in use.
     pub fn new(flags: Vec<Flag>, config: Option<PathBuf>, running: Loaded) -> Self {
         Self { flags, config, running }
     }
 
-    /// The settings in use.
+    /// Returns the settings in use.
     pub fn settings(&self) -> &Settings {
         &self.running.settings
     }
 
-    /// The settings in use, with their origin.
+    /// Returns the settings in use, with the origin of each.
     pub fn loaded(&self) -> &Loaded {
         &self.running
     }
 
-    /// Reads and applies it; an invalid configuration changes nothing. Blocks shortly.
+    /// Reloads and applies the configuration. An invalid configuration changes nothing. This function blocks briefly.
     pub fn reload(&mut self, handle: &LoggerHandle, logger: &Logger) {
         let newer = match self.read() {
             Ok(newer) => newer,

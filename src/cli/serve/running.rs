@@ -18,7 +18,7 @@ use std::time::Duration;
 /// How often the progress of recovery is reported to the service manager.
 const RECOVERY_NOTICE_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Runs a node from its start to its end. Needs an actix system. Only a temporary node has a [`Startup`].
+/// Runs a node from startup to shutdown. Requires a running actix system. Only a temporary node has a [`Startup`].
 pub(super) async fn serve(
     reloader: Reloader,
     mirror: Option<MirrorPlan>,
@@ -26,7 +26,8 @@ pub(super) async fn serve(
     logger: &Logger,
     handle: &LoggerHandle,
 ) -> Result<(), Failure> {
-    // Listen first: a signal during the start must not kill the process before it can stop in order.
+    // Install the handlers first, so that a signal during startup leads to a clean shutdown instead of killing the
+    // process.
     let mut signals =
         Signals::listen().map_err(|error| Failure::io("cannot listen for signals", &error))?;
     let settings = reloader.settings().clone();
@@ -60,7 +61,7 @@ pub(super) async fn serve(
     }
 }
 
-/// Waits for a second signal to stop.
+/// Waits for a second stop signal.
 async fn second_stop(signals: &mut Signals) -> StopSignal {
     loop {
         if let Request::Drain(signal) | Request::LeaveNow(signal) = signals.next().await {
@@ -79,7 +80,7 @@ struct RunningNode<'n> {
 }
 
 impl RunningNode<'_> {
-    /// Handles signals until one asks to stop (`Ok`) or the node fails.
+    /// Handles signals until a stop is requested, which returns `Ok`, or the node fails.
     async fn handle_signals(
         &mut self,
         signals: &mut Signals,
@@ -87,7 +88,7 @@ impl RunningNode<'_> {
     ) -> Result<(), Failure> {
         let (node, notifier) = (self.node, self.notifier.clone());
         let (settings, logger) = (self.settings.clone(), self.logger);
-        // The controller runs on this thread, and has not had a turn yet.
+        // The controller runs on this thread and has not run yet, so it cannot have founded or joined a cluster.
         let is_restart = node.data_dir().cluster().is_some();
         let mut announced = pin!(async {
             announce(node, &notifier, logger).await;
@@ -137,7 +138,7 @@ impl RunningNode<'_> {
         self.reloader.reload(self.handle, self.logger);
         self.node.show_settings(self.reloader.loaded());
         self.node.advertise_kafka(self.reloader.settings().kafka.advertised_addr.as_ref());
-        // This notice also says "ready": send it only when that is true.
+        // This notification also reports readiness, so send it only once the node is ready.
         if is_announced {
             self.notifier.ready("serving");
         }
@@ -178,7 +179,7 @@ async fn announce(node: &Node, notifier: &Notifier, logger: &Logger) {
         }
     };
     if let Err(error) = node.data_dir().write_addresses(node.ports().addresses()) {
-        // The disk may be full. The node serves all the same, and its addresses are logged below.
+        // The disk may be full. The node serves anyway, and its addresses are logged below.
         warn!(logger, "cannot write ports.json to the data directory"; "error" => %error);
     }
     if !node.data_dir().keeps_names() {

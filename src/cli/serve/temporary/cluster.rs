@@ -1,5 +1,6 @@
-//! `--nodes`: runs each node as a child process, so that a test can kill it and start it again. This process owns the
-//! directory, and so can remove it even if the test runner is killed. Each child ends when its pipe from here closes.
+//! `--nodes`: runs each node as a child process, so that a test can kill and restart it. This process owns the
+//! directory, so it can remove it even if the test runner is killed. Each child exits when its pipe from this process
+//! closes.
 
 use super::input::{Command, Input};
 use super::{Member, directory};
@@ -22,9 +23,9 @@ use tokio::net::TcpSocket;
 use tokio::process::{Child, ChildStdin};
 use tokio::sync::mpsc;
 
-/// The ports that a node keeps through a restart, by their keys in its line.
+/// The ports that a node keeps across a restart, named by their keys in its JSON startup line.
 const PORTS: [&str; 5] = ["rpc", "http", "kafka", "gossip", "dns"];
-/// How much of its log is shown if a node does not start (unit: bytes).
+/// The maximum number of log bytes that are shown if a node fails to start.
 const LOG_BYTES_SHOWN: u64 = 4000;
 
 struct Cluster {
@@ -37,15 +38,16 @@ struct ChildNode {
     data_dir: PathBuf,
     log: PathBuf,
     tls_dir: Option<PathBuf>,
-    /// What it printed at its last start.
+    /// The JSON line that the node printed at its last start.
     line: Value,
-    /// The pipe is held apart, because waiting for a child would close it.
+    /// The child process and its standard input. The pipe is stored separately, because waiting for the child would
+    /// close it.
     process: Option<(Child, Option<ChildStdin>)>,
-    /// Keep other processes from getting its ports while it is down.
+    /// Sockets that keep other processes from taking the node's ports while it is down.
     reserved: Vec<TcpSocket>,
 }
 
-/// Runs `count` nodes until standard input closes or a signal comes. Blocks.
+/// Runs `count` nodes until standard input closes or a signal arrives. This function blocks.
 pub fn run(args: &ServeArgs, count: u8) -> Result<(), Failure> {
     check(args, count)?;
     let tls_dirs = tls_dirs(args, count)?;
@@ -58,7 +60,7 @@ pub fn run(args: &ServeArgs, count: u8) -> Result<(), Failure> {
         let outcome = tokio::select! {
             failure = cluster.serve(lines) => failure,
             () = input.closed() => Ok(()),
-            // SIGHUP too: the terminal is gone.
+            // SIGHUP also stops the cluster, because it means that the terminal is gone.
             () = async {
                 while matches!(signals.next().await, Request::DumpTree | Request::ReopenFiles) {}
             } => Ok(()),
@@ -97,8 +99,9 @@ fn check(args: &ServeArgs, count: u8) -> Result<(), Failure> {
         )))
 }
 
-/// Each node's own `--tls-dir`, if it needs one: a certificate proves one node's name. `duramen tls init` writes the
-/// first node's files to the directory itself, and `duramen tls node` those of the others below it.
+/// Returns each node's own `--tls-dir` if it needs one, because a certificate is valid for only one node name. `duramen
+/// tls init` writes the first node's files to the directory itself, and `duramen tls node` writes the others' to
+/// subdirectories.
 fn tls_dirs(args: &ServeArgs, count: u8) -> Result<Vec<Option<PathBuf>>, Failure> {
     // A node reports invalid settings itself.
     let tls = Sources::gather(args.flags()?, args.config.as_deref())?.layer().ok();
@@ -137,10 +140,10 @@ impl Cluster {
         }
     }
 
-    /// Starts all nodes, then answers commands. Returns only with a failure.
+    /// Starts all nodes, and then executes commands from standard input. Returns only on failure.
     async fn serve(&mut self, mut lines: mpsc::Receiver<String>) -> Result<(), Failure> {
         let count = self.nodes.len();
-        // One after another: nodes get their numbers in the order in which they join.
+        // Start the nodes one at a time, because they get their ids in the order in which they join.
         for at in 0..count {
             self.start(at, if at + 1 == count { Member::Last } else { Member::Joined }).await?;
         }
@@ -201,7 +204,8 @@ impl Cluster {
 }
 
 impl ChildNode {
-    /// Starts the program with this process's arguments, and waits for its line. Later flags override earlier ones.
+    /// Starts the node with this process's arguments, and waits for its JSON startup line. Later flags override earlier
+    /// ones.
     #[allow(clippy::disallowed_methods, reason = "the edge where a child's log is opened")]
     async fn start(&mut self, member: Member, seeds: Vec<String>) -> io::Result<()> {
         let mut command = tokio::process::Command::new(std::env::current_exe()?);
@@ -226,22 +230,22 @@ impl ChildNode {
         Ok(())
     }
 
-    /// Sends a signal if it runs, and waits for its end.
+    /// Sends a signal to the node if it is running, and waits for it to exit.
     async fn end(&mut self, signal: Signal) {
         let pid = self.pid().and_then(|pid| Pid::from_raw(pid.cast_signed()));
         if let (Some(pid), Some((child, _))) = (pid, &mut self.process) {
-            // Either fails only if it has ended.
+            // These calls fail only if the process has already exited.
             let _ = kill_process(pid, signal);
             let _ = child.wait().await;
         }
         self.process = None;
-        // Elsewhere such a socket would leave clients without an answer, and keep the node from binding.
+        // On other systems, such a socket would make clients hang and prevent the node from binding.
         if cfg!(target_os = "linux") && self.reserved.is_empty() {
             self.reserved = self.addresses().filter_map(|(_, addr)| reserve(addr).ok()).collect();
         }
     }
 
-    /// `None` if it has ended.
+    /// Returns the node's process id, or `None` if it is not running.
     fn pid(&mut self) -> Option<u32> {
         let (child, _) = self.process.as_mut()?;
         child.try_wait().is_ok_and(|status| status.is_none()).then(|| child.id())?
@@ -259,7 +263,7 @@ impl ChildNode {
         shown
     }
 
-    /// The end of what it has logged since the log had so many bytes.
+    /// Returns the tail of what the node has logged since byte position `start`.
     #[allow(clippy::disallowed_methods, reason = "the edge where a child's log is read")]
     fn log_from(&self, start: u64) -> io::Result<String> {
         let log = File::open(&self.log)?;
@@ -271,7 +275,8 @@ impl ChildNode {
     }
 }
 
-/// Binds without listening: clients are refused, the system gives the port to nobody, and the node can listen on it.
+/// Binds the address without listening. Clients are refused, the system does not assign the port to another process,
+/// and the node can still listen on it.
 fn reserve(addr: SocketAddr) -> io::Result<TcpSocket> {
     let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;

@@ -1,20 +1,21 @@
-//! Standard input of a temporary node. A test runner holds the other end of the pipe, which closes however it ends.
+//! Watches the standard input of a temporary node. A test runner holds the other end of the pipe, which closes however
+//! the runner exits.
 
 use duramen_commands::Failure;
 use rustix::fs::{FileType, fstat};
 use std::io::{self, BufRead, Read};
 use tokio::sync::{mpsc, watch};
 
-/// The longest line that is kept of a command (unit: bytes).
+/// The maximum length of a command line. The rest of a longer line is discarded.
 const LINE_BYTES_MAX: u64 = 256;
-/// Commands that may wait for an earlier one. Beyond that, standard input is not read.
+/// The maximum number of queued commands. While the queue is full, standard input is not read.
 const COMMANDS_MAX: usize = 1024;
 
-/// Tells when standard input has closed.
+/// Signals when standard input has closed.
 #[derive(Debug)]
 pub struct Input(Option<watch::Receiver<()>>);
 
-/// What a line asks of the node with this number.
+/// A command from standard input, with the number of the node that it applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Command {
     Kill(usize),
@@ -23,10 +24,10 @@ pub(super) enum Command {
 }
 
 impl Input {
-    /// For a node that standard input does not end.
+    /// An input that never closes, for a node that does not stop when standard input does.
     pub const IGNORED: Self = Self(None);
 
-    /// Discards what arrives. A terminal or a file is not read.
+    /// Watches standard input and discards its content. A terminal or a file is not read.
     pub fn watch() -> Result<Self, Failure> {
         match is_pipe() {
             true => Self::read(|| drop(io::copy(&mut io::stdin(), &mut io::sink()))),
@@ -34,7 +35,7 @@ impl Input {
         }
     }
 
-    /// Passes on the lines that arrive.
+    /// Watches standard input, and forwards its lines to the returned channel.
     pub(super) fn with_lines() -> Result<(Self, mpsc::Receiver<String>), Failure> {
         let (sender, lines) = mpsc::channel(COMMANDS_MAX);
         let input = Self::read(move || {
@@ -56,7 +57,7 @@ impl Input {
         Ok(Self(Some(closed)))
     }
 
-    /// Resolves once the pipe has closed; never if it is none.
+    /// Completes once the pipe has closed. Never completes if standard input is not a pipe.
     pub async fn closed(&mut self) {
         match &mut self.0 {
             // Nothing is ever sent: the error is the signal.
@@ -66,13 +67,13 @@ impl Input {
     }
 }
 
-/// Node.js gives its children sockets for pipes.
+/// Returns whether standard input is a pipe. Sockets count too, because Node.js uses them as pipes to its children.
 fn is_pipe() -> bool {
     let kind = fstat(io::stdin()).map(|status| FileType::from_raw_mode(status.st_mode));
     matches!(kind, Ok(FileType::Fifo | FileType::Socket))
 }
 
-/// The beginning of the next line; `None` at the end of the input.
+/// Reads the next line, truncated to `LINE_BYTES_MAX`. Returns `None` at the end of the input.
 fn next_line(input: &mut impl BufRead) -> io::Result<Option<String>> {
     let mut line = Vec::new();
     if input.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line)? == 0 {
@@ -85,7 +86,7 @@ fn next_line(input: &mut impl BufRead) -> io::Result<Option<String>> {
 }
 
 impl Command {
-    /// Reads `kill 2` or `kill n2`, in a cluster of so many nodes.
+    /// Parses a command such as `kill 2` or `kill n2`, for a cluster of `nodes` nodes.
     pub fn read(line: &str, nodes: usize) -> Result<Self, String> {
         let expected =
             || format!("expected `kill N`, `stop N` or `start N`, with N from 1 to {nodes}");

@@ -1,4 +1,5 @@
-//! `duramen serve --temporary`: a node for a test, which takes free ports, prints them, and leaves nothing behind.
+//! `duramen serve --temporary`: runs a node for a test. The node picks free ports, prints them, and leaves no files
+//! behind.
 //!
 //! ```text
 //! startup.rs   what the node waits for and creates before it prints its line
@@ -20,11 +21,11 @@ use duramen_model::TopicName;
 use duramen_ops::settings::{Flag, Origin, Sources};
 use tempfile::TempDir;
 
-/// A free port of this machine.
+/// A loopback address with a port that the system chooses.
 const FREE_PORT: &str = "127.0.0.1:0";
 
-/// What `--temporary` sets unless a flag does. A file or variable that is meant for a real node must not lead a test to
-/// that node's data, store, ports or cluster.
+/// The settings that `--temporary` forces unless a flag sets them. A configuration file or environment variable meant
+/// for a real node must not point a test at that node's data, store, ports or cluster.
 const ISOLATED: [(&str, &str); 14] = [
     ("rpc.addr", FREE_PORT),
     ("http.addr", FREE_PORT),
@@ -67,11 +68,11 @@ pub struct TemporaryArgs {
     member: Option<Member>,
 }
 
-/// A topic of `--topic`.
+/// A topic to create, as given by `--topic`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct NewTopic {
     name: TopicName,
-    /// `None`: as `kafka.num_partitions` says.
+    /// The partition count, or `None` to use `kafka.num_partitions`.
     partitions: Option<u32>,
 }
 
@@ -99,13 +100,13 @@ impl NewTopic {
 }
 
 impl TemporaryArgs {
-    /// How many nodes this process is to run as its children.
+    /// Returns the number of nodes that this process runs as children, or `None` if it is a node itself.
     pub fn children(&self) -> Option<u8> {
         self.nodes.filter(|_| self.member.is_none())
     }
 }
 
-/// A new directory, which is removed when the value is dropped.
+/// Creates a temporary directory, which is removed when the returned value is dropped.
 fn directory() -> Result<TempDir, Failure> {
     tempfile::Builder::new().prefix("duramen-").tempdir().map_err(|error| {
         Failure::new(Class::CannotCreate, "cannot create a temporary directory")
@@ -114,8 +115,8 @@ fn directory() -> Result<TempDir, Failure> {
     })
 }
 
-/// Adds the flags that `--temporary` stands for. Returns the data directory if it has made one, and a warning for each
-/// setting of a file or variable that does not apply.
+/// Adds the flags that `--temporary` implies. Returns the data directory if one was created, and a warning for each
+/// setting from a file or environment variable that is ignored.
 pub(super) fn isolate(
     args: &ServeArgs,
     sources: &mut Sources,

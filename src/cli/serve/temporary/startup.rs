@@ -1,5 +1,5 @@
-//! What a temporary node waits for and creates before it prints its addresses. After that line a test can produce at
-//! once, and kill any one node of three.
+//! Waits until a temporary node is ready, creates its topics, and prints its addresses as one JSON line. After that
+//! line, a test can produce immediately, and can kill any one of three nodes.
 
 use super::{Member, NewTopic, TemporaryArgs};
 use duramen::log::disk::{Disk, RealDisk};
@@ -14,19 +14,19 @@ use serde_json::json;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long the node waits for anything while nothing moves on.
+/// The maximum time that startup waits without making progress.
 const STANDSTILL_MAX: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// A controller with so many voters survives the loss of one.
+/// The number of controller voters needed to survive the loss of one.
 const VOTERS_NEEDED: usize = 3;
 
-/// What is to be done between a node's start and its line.
+/// The work to do between a node's start and printing its JSON line.
 #[derive(Debug)]
 pub struct Startup {
     topics: Vec<NewTopic>,
     member: Option<Member>,
-    /// How many members the cluster is to have.
+    /// The expected number of cluster members.
     nodes: usize,
 }
 
@@ -39,7 +39,8 @@ impl Startup {
         Self { topics, member: args.member, nodes }
     }
 
-    /// Prints the line once the node is ready for a test. `is_restart`: it was a member before this start.
+    /// Prints the JSON line once the node is ready for a test. `is_restart` says whether the node was already a cluster
+    /// member before this start.
     pub async fn run(
         &self,
         node: &Node,
@@ -49,7 +50,8 @@ impl Startup {
         if !is_restart {
             check_free_space(settings)?;
         }
-        // The caller may start the others of a cluster only after this node's line.
+        // Do not wait for a majority after a restart, because the caller may start the other nodes only after this
+        // node's line.
         let lacks_others = is_restart && !node.cluster().control.is_current();
         let member = self.member.unwrap_or(match lacks_others && self.topics.is_empty() {
             true => Member::Recovered,
@@ -91,7 +93,7 @@ fn check_free_space(settings: &Settings) -> Result<(), Failure> {
         ))
 }
 
-/// Waits until `check` succeeds. Its error says what is missing.
+/// Polls until `check` succeeds. An error from `check` describes what is still missing.
 async fn until<T>(check: impl Fn() -> Result<T, String>) -> Result<T, Failure> {
     let (mut last, mut since) = (String::new(), Instant::now());
     loop {
@@ -149,7 +151,7 @@ fn partitions_serve(node: &Node, nodes: usize) -> Result<(), String> {
     Ok(())
 }
 
-/// Creates a topic, unless it exists as it is wanted.
+/// Creates a topic, unless it already exists with the requested partition count.
 async fn create(node: &Node, settings: &Settings, wanted: &NewTopic) -> Result<(), Failure> {
     let (control, name) = (&node.cluster().control, &wanted.name);
     let failure = |class| Failure::new(class, format!("cannot create the topic {name}"));
