@@ -1,4 +1,5 @@
-//! The services of users on this node. The registrations are in an internal topic, which most nodes have a copy of.
+//! Hosts the directory of user-registered services on this node. The registrations are stored in an internal topic, of
+//! which most nodes have a replica.
 
 use super::hosts::{Hosts, NotCreated, Place};
 use super::leader_wait::LeaderWait;
@@ -17,15 +18,15 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Marks the internal topic.
+/// The service name that marks the internal topic.
 const SERVICE: &str = "directory";
 const PARTITION: u32 = 0;
-/// As many copies as a partition can have: a node with a copy answers without asking another one.
+/// The maximum replication factor, because a node with a replica can serve lookups without contacting another node.
 const REPLICATION_FACTOR: u32 = 7;
-/// How long the first registration may take until its topic can be used.
+/// The timeout for a request, including the creation of the topic at the first registration.
 const CREATION_MAX: Duration = Duration::from_secs(10);
 
-/// Cheap to clone.
+/// A handle to this node's service directory. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct NodeDirectory {
     topics: NodeTopics,
@@ -55,7 +56,7 @@ impl NodeDirectory {
         task::spawn(root, "directory", move || Arc::clone(&hosts).run(place.clone()));
     }
 
-    /// The internal topic, if there is one.
+    /// Returns the id of the internal topic, if it exists.
     fn topic(&self) -> Option<TopicId> {
         let catalogue = self.topics.control().catalogue();
         let topic = catalogue.topics.get(DIRECTORY_TOPIC)?;
@@ -77,13 +78,15 @@ impl NodeDirectory {
         })
     }
 
-    /// Asks this node's replica, as soon as it is known which node leads.
+    /// Waits until a leader is known, and passes the request to the local replica. Fails with the leader's address if
+    /// another node leads.
     async fn ask_leader(&self, request: DirectoryRequest) -> DirectoryAnswer {
         if self.topic().is_none() {
             if matches!(request, DirectoryRequest::Register { .. }) {
                 self.create().await?;
             } else {
-                // Without the topic nothing was ever registered, but this node may not have heard of it yet.
+                // If the topic does not exist, nothing was ever registered. Confirm that first, because this node's
+                // catalogue may be stale.
                 self.topics.control().confirm().await.map_err(|_| DirectoryError::Busy)?;
                 if self.topic().is_none() {
                     return Ok(Vec::new());

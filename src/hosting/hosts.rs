@@ -1,7 +1,7 @@
 //! Runs a service on this node: one host for each replica of the internal topics that hold the service's state.
 //!
-//! Each host is an actor below `services`, so a panic restarts only that one. It serves only while the service's task
-//! runs: taking the task out of service takes all its hosts out.
+//! Each host is an actor below `services`, so a panic restarts only that host. A host serves only while the service's
+//! task runs, so taking the task out of service stops all its hosts.
 
 use crate::actors::task::recorder;
 use crate::replicas::topics::NodeTopics;
@@ -24,18 +24,18 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Pause after a topic that is created on demand could not be created. Clients ask for it all the time.
+/// The pause after failing to create a topic on demand, because clients keep requesting it.
 const REJECTED_PAUSE: Duration = Duration::from_secs(5);
-/// Pause after a replica has ended. It stays in the node's table for a moment.
+/// The pause after a replica has stopped, because it stays in the node's replica table for a moment.
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
 
-/// Why there is no topic for a service.
+/// An error that prevented the creation of a service's topic.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NotCreated {
-    /// Some nodes do not know internal topics yet.
+    /// Some nodes do not support internal topics yet.
     #[error("upgrade all nodes, then type `duramen cluster finish-upgrade`")]
     TooEarly,
-    /// Users or another service have a topic of this name.
+    /// The name belongs to a user's topic or to another service.
     #[error("there is another topic of this name")]
     NameTaken,
     /// The catalogue was not changed.
@@ -47,11 +47,12 @@ pub(crate) enum NotCreated {
 type HostedPartition = (TopicId, u32);
 type Running<S> = BTreeMap<HostedPartition, ServiceHandle<S>>;
 
-/// Where the hosts of a service run.
+/// The supervisor and the thread on which a service's hosts run.
 #[derive(Debug, Clone)]
 pub(crate) struct Place {
     parent: Supervisor,
-    /// `None` for the control thread. Weak, because a task on the shard has this, and a shard runs while it is held.
+    /// The shard, or `None` for the control thread. The reference is weak because a task on the shard holds this value,
+    /// and a strong reference would keep the shard running.
     shard: Option<Weak<Shard>>,
 }
 
@@ -64,13 +65,13 @@ impl Place {
         Self { parent, shard }
     }
 
-    /// The shard is gone only when the node is.
+    /// Returns the thread for the hosts. The shard disappears only when the node shuts down.
     pub fn thread(&self) -> ActorThread {
         self.shard.as_ref().and_then(Weak::upgrade).map_or(ActorThread::Control, ActorThread::Shard)
     }
 }
 
-/// Runs a function when it is dropped, also by a panic or the end of an actor.
+/// Runs a function when dropped, including on a panic or when an actor stops.
 struct OnDrop<F: FnMut()>(F);
 
 impl<F: FnMut()> Drop for OnDrop<F> {
@@ -80,16 +81,16 @@ impl<F: FnMut()> Drop for OnDrop<F> {
 }
 
 pub(crate) struct Hosts<S: Service> {
-    /// Marks the topics of the service.
+    /// The service name that marks the service's internal topics.
     service: &'static str,
     topics: NodeTopics,
     clock: Arc<dyn Clock>,
-    /// Makes the empty service for a partition, at each start.
+    /// Creates an empty state machine for a partition. Called at each start.
     create: Box<dyn Fn(TopicId, u32) -> S + Send + Sync>,
     running: ArcSwap<Running<S>>,
-    /// The hosts in the tree. They stay there while the task restarts.
+    /// The paths of the host actors in the supervision tree. The actors stay there while the task restarts.
     actors: Mutex<BTreeMap<HostedPartition, ActorPath>>,
-    /// Which start of the task runs, if any.
+    /// The incarnation of the task that is currently running, if any.
     task: watch::Sender<Option<u64>>,
     task_starts: AtomicU64,
 }
@@ -106,13 +107,13 @@ impl<S: Service> Hosts<S> {
         Arc::new(Self { service, topics, clock, create, running, actors, task, task_starts })
     }
 
-    /// The service on a partition, if a replica is here.
+    /// Returns the service's handle for a partition, if this node has a replica of it.
     pub fn get(&self, topic: TopicId, partition: u32) -> Option<ServiceHandle<S>> {
         self.running.load().get(&(topic, partition)).cloned()
     }
 
-    /// For a request that this node has rejected because it does not lead the partition. Waits until the next leader is
-    /// known, so that the client finds that one when it asks.
+    /// Waits until the partition's next leader is known. Call this before rejecting a request because this node is not
+    /// the leader, so that the client's next lookup finds the new leader.
     pub async fn until_elected(&self, topic: TopicId, partition: u32) {
         self.topics
             .groups
@@ -122,12 +123,12 @@ impl<S: Service> Hosts<S> {
             .await;
     }
 
-    /// The service on all partitions that have a replica here.
+    /// Returns the service's handles for all partitions with a replica on this node.
     pub fn all(&self) -> Vec<ServiceHandle<S>> {
         self.running.load().values().cloned().collect()
     }
 
-    /// The topics of the service.
+    /// Returns the service's internal topics.
     pub fn topics_in<'c>(
         &self,
         catalogue: &'c Catalogue,
@@ -136,14 +137,14 @@ impl<S: Service> Hosts<S> {
         catalogue.topics.iter().filter(move |(_, topic)| topic.internal() == Some(service))
     }
 
-    /// Whether this node knows all topics.
+    /// Returns whether this node's catalogue is current, so that it knows all topics.
     pub fn knows_all(&self) -> bool {
         let control = self.topics.control();
         control.is_current() && control.catalogue().is_founded()
     }
 
-    /// Creates a topic of the service on behalf of a client, or finds the one of this name. Returns its number. Waits
-    /// until this node knows all topics, the new one included; the caller limits the time.
+    /// Creates a topic for the service on behalf of a client, or finds the existing one with this name, and returns its
+    /// id. Waits until this node knows all topics, including the new one. The caller must apply a timeout.
     pub async fn create_topic(
         &self,
         name: TopicName,
@@ -176,8 +177,8 @@ impl<S: Service> Hosts<S> {
         topic.map(|topic| topic.id).ok_or(NotCreated::NameTaken)
     }
 
-    /// Creates the service's one topic unless it exists, under the first of `names` that users do not own, or else the
-    /// last with a number. A failure is logged as that of `what`.
+    /// Creates the service's single topic unless it exists. The topic gets the first of `names` that is free, or else
+    /// the last name with a numeric suffix. `what` names the feature in the log message for a failure.
     pub async fn create_missing(
         &self,
         names: &[&str],
@@ -205,11 +206,11 @@ impl<S: Service> Hosts<S> {
         }
     }
 
-    /// Keeps a host for each replica that the catalogue places here, until the node stops.
+    /// Keeps a host running for each replica that the catalogue places on this node, until the node stops.
     pub async fn run(self: Arc<Self>, place: Place) {
         let start = self.task_starts.fetch_add(1, Ordering::Relaxed);
         self.task.send_replace(Some(start));
-        // A task on a thread that has hung ends long after its successor has started.
+        // Clear only our own incarnation: a task on a hung thread may exit long after its successor has started.
         let _running = OnDrop(|| {
             self.task.send_if_modified(|task| task.take_if(|it| *it == start).is_some());
         });
@@ -224,7 +225,8 @@ impl<S: Service> Hosts<S> {
         }
     }
 
-    /// Returns false if a host is missing, because one of another service still has its name.
+    /// Starts and removes hosts to match the catalogue. Returns false if a host could not be started because another
+    /// service's host still has its name.
     async fn follow(self: &Arc<Self>, catalogue: &Catalogue, place: &Place) -> bool {
         let parent = &place.parent;
         let (me, mut wanted) = (self.topics.control().node(), BTreeMap::new());
@@ -235,14 +237,14 @@ impl<S: Service> Hosts<S> {
             wanted.extend(here.map(|(partition, _)| ((topic.id, partition), name)));
         }
         let known = self.actors.lock().clone();
-        // First, because a new topic may have the name of a deleted one.
+        // Remove old hosts first, because a new topic may have the name of a deleted one.
         for (hosted, path) in known.iter().filter(|(hosted, _)| !wanted.contains_key(hosted)) {
-            // It fails if an earlier start of the task has removed it, or the node is stopping.
+            // This fails if an earlier incarnation of the task has removed the host, or if the node is stopping.
             let _ = parent.handle().remove(path).await;
             self.actors.lock().remove(hosted);
         }
         for (hosted, topic) in wanted.iter().filter(|(hosted, _)| !known.contains_key(hosted)) {
-            // Not `TOPIC/N`, which commands take as the short name of a partition.
+            // The name must not be `TOPIC/N`, which commands interpret as the short name of a partition.
             let (name, hosted, this) = (format!("{topic}-{}", hosted.1), *hosted, Arc::clone(self));
             let path = parent.path().child(&name);
             if task::try_spawn(parent, name, place.thread(), move || Arc::clone(&this).host(hosted))
@@ -254,7 +256,7 @@ impl<S: Service> Hosts<S> {
         self.actors.lock().len() == wanted.len()
     }
 
-    /// Serves one partition whenever the task runs and the replica is here.
+    /// Serves one partition whenever the task is running and the replica is on this node.
     async fn host(self: Arc<Self>, hosted: HostedPartition) {
         let mut task = self.task.subscribe();
         while task.wait_for(Option::is_some).await.is_ok() {

@@ -1,4 +1,4 @@
-//! The wait between two attempts of a request that needs the leader of a service's partition.
+//! Waits between the attempts of a request that needs the leader of a service's partition.
 
 use crate::replicas::topics::NodeTopics;
 use duramen_api::leadership::Leadership;
@@ -10,15 +10,15 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// Nothing signals that a known leader has loaded its state, or that the connection to it is back. So a request is
-/// also repeated after these pauses.
+/// The backoff after which a request is retried anyway, because nothing signals that a known leader has loaded its
+/// state or is reachable again.
 const BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(2), Duration::from_millis(100));
 
 /// Wakes a request as soon as its topic exists or its partition has a new leader.
 pub(crate) struct LeaderWait<'t> {
     leadership: &'t Leadership,
     catalogues: watch::Receiver<Arc<Catalogue>>,
-    /// The leader that the request has been woken for.
+    /// The leader for which the request was last woken.
     last_leader: Option<(Term, ReplicaId)>,
     backoff: Backoff,
 }

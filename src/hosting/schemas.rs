@@ -14,13 +14,14 @@ use duramen_supervision::Supervisor;
 use std::fmt;
 use std::sync::Arc;
 
-/// Names for the internal topic: users may own any. `_schemas` belongs to registries that run beside the cluster.
+/// The candidate names for the internal topic, since a user's topic may have either. `_schemas` is left to external
+/// registries that run next to the cluster.
 const NAMES: [&str; 2] = ["__duramen_schemas", "__duramen_schema_registry"];
 const PARTITION: u32 = 0;
-/// As many copies as a partition can have, so that `recover` finds the schemas on any survivor.
+/// The maximum replication factor, so that `recover` finds the schemas on any survivor.
 const REPLICATION_FACTOR: u32 = 7;
 
-/// Cheap to clone.
+/// A handle to this node's schema registry. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct NodeSchemas {
     topics: NodeTopics,
@@ -52,7 +53,7 @@ impl NodeSchemas {
         self.hosts.topics_in(&catalogue).next().map(|(name, topic)| (name.clone(), topic.id))
     }
 
-    /// This node's replica, unless another one leads.
+    /// Returns the local host of the registry, or an error if another node leads.
     fn host(
         &self,
         (name, id): &(TopicName, TopicId),
@@ -67,7 +68,7 @@ impl NodeSchemas {
 
     async fn snapshot(self) -> Result<Arc<Registry>, SchemasError> {
         if self.topic().is_none() {
-            // This node may not have heard of the topic yet.
+            // This node's catalogue may not include the topic yet.
             self.topics.control().confirm().await.map_err(|_| SchemasError::NoLeader)?;
         }
         let Some(topic) = self.topic() else { return Ok(Arc::default()) };

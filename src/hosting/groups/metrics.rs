@@ -1,5 +1,5 @@
-//! Metrics, histories and alerts of the consumer groups that this node coordinates. Coordinators and other nodes have to
-//! be asked for them, so they are gathered now and then, in ways that wake no Raft group.
+//! Metrics, lag histories and alerts for the consumer groups that this node coordinates. Collecting them takes requests
+//! to coordinators and other nodes, so it is done periodically, in ways that wake no Raft group.
 
 use crate::hosting::groups::stuck_group::{LastActivity, StuckAlert};
 use arc_swap::ArcSwap;
@@ -16,12 +16,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// So many groups with members are watched for alerts.
+/// The maximum number of groups with members that are monitored for alerts.
 const GROUPS_IN_USE_MAX: usize = 10_000;
-/// So many pairs of a group and a topic have a series. Groups without members are looked at only while there are fewer
-/// groups than this.
+/// The maximum number of (group, topic) pairs with a metric series. Groups without members are checked only while there
+/// are fewer groups than this.
 const SERIES_MAX: usize = 1_000;
-/// So many partitions have a history, in all groups together. Each takes about a kilobyte.
+/// The maximum number of partitions with a history, across all groups. Each history takes about a kilobyte.
 const WATCHED_MAX: usize = 20_000;
 
 #[derive(Debug)]
@@ -33,17 +33,17 @@ pub(crate) struct GroupMetrics {
 
 #[derive(Debug, Default)]
 struct Gathered {
-    /// The time since the last commit of each group that had an alert at the previous look.
+    /// The time since the last commit, for each group that had an alert in the previous collection.
     commit_ages: BTreeMap<String, Duration>,
     states: [u64; 4],
     members: u64,
     series: Vec<Series>,
-    /// Groups that lack series because of the limit.
+    /// The number of groups that lack metric series because of the limit.
     omitted: usize,
     histories: BTreeMap<String, History>,
-    /// Some groups have no history because of the limits.
+    /// Whether some groups have no history because of the limits.
     is_full: bool,
-    /// By group.
+    /// The active alerts, by group name.
     alerts: BTreeMap<String, StuckAlert>,
 }
 
@@ -52,7 +52,7 @@ enum Description {
     Share(Box<ShareGroup>),
 }
 
-/// A group in a topic.
+/// The metrics of one group for one topic.
 #[derive(Debug)]
 struct Series {
     group: String,
@@ -60,7 +60,7 @@ struct Series {
     lag: Option<u64>,
     unread: u64,
     oldest: Option<Duration>,
-    /// Of a share group: records in flight, redelivered and dropped.
+    /// For a share group, the numbers of in-flight, redelivered and dropped records.
     deliveries: Option<[u64; 3]>,
 }
 
@@ -147,12 +147,12 @@ impl GroupMetrics {
         self.latest.store(Arc::new(gathered));
     }
 
-    /// One for each group that is stuck.
+    /// Returns an alert condition for each stuck group.
     pub fn conditions(&self) -> Vec<Condition> {
         self.latest.load().alerts.values().map(|alert| alert.condition.clone()).collect()
     }
 
-    /// How many groups there are, for people; `None` if there are none.
+    /// Returns a human-readable count of groups and members, or `None` if there are no groups.
     pub fn content(&self) -> Option<String> {
         let latest = self.latest.load();
         let (groups, members) = (latest.states.iter().sum::<u64>(), latest.members);
@@ -246,7 +246,7 @@ impl Gathered {
         self.extend_series(topics);
     }
 
-    /// Continues the history of a group, and its alert.
+    /// Updates a group's history and its alert.
     fn watch(
         &mut self,
         before: &Self,
@@ -268,7 +268,7 @@ impl Gathered {
         self.histories.insert(name, history);
     }
 
-    /// Raises or continues the alert of a group that is stuck.
+    /// Raises or renews the alert for a stuck group.
     fn raise(
         &mut self,
         before: &Self,
@@ -283,7 +283,7 @@ impl Gathered {
         self.alerts.extend(alert.map(|alert| (name.to_owned(), alert)));
     }
 
-    /// Adds the series of one group, as far as there is room.
+    /// Adds the series of one group, up to `SERIES_MAX` in total.
     fn extend_series(&mut self, series: impl Iterator<Item = Series>) {
         self.series.extend(series);
         if self.series.len() > SERIES_MAX {
@@ -293,9 +293,9 @@ impl Gathered {
     }
 }
 
-/// Returns the groups to look at, the most important first: stuck ones, those with members, and then the others by their
-/// last commit. Consumers that choose their own partitions commit without being members, while abandoned groups stay for
-/// days.
+/// Returns the groups to check, most important first: stuck groups, then groups with members, and then the others by
+/// most recent commit. The commit time matters because consumers with manually assigned partitions commit without being
+/// members, while abandoned groups linger for days.
 fn choose(mut listed: Vec<ListedGroup>, before: &Gathered) -> Vec<ListedGroup> {
     let is_stuck = |group: &ListedGroup| before.alerts.contains_key(&group.group);
     let rank = |group: &ListedGroup| match group.members {
@@ -309,7 +309,8 @@ fn choose(mut listed: Vec<ListedGroup>, before: &Gathered) -> Vec<ListedGroup> {
     listed
 }
 
-/// Returns a group's description and its partitions, which are not measured yet. `None` if it has gone.
+/// Returns a group's description and its partitions, whose lag is not measured yet. Returns `None` if the group no
+/// longer exists.
 async fn describe(
     groups: &dyn GroupsApi,
     ends: &dyn EndsApi,
@@ -344,7 +345,8 @@ mod tests {
     use std::future::ready;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    /// So many groups, each at position 1 of two partitions of `a` and one of its own topic. A member reads `a/0`.
+    /// A fake with the given number of groups. Each has committed offset 1 in two partitions of `a` and in one
+    /// partition of its own topic. A member reads `a/0`.
     #[derive(Debug)]
     struct Fake(usize);
 
@@ -407,7 +409,7 @@ mod tests {
         }
     }
 
-    /// All partitions end at 5. Counts the requests.
+    /// A fake in which all partitions end at offset 5, and which counts requests.
     #[derive(Debug, Default)]
     struct Ends(AtomicUsize);
 
@@ -457,8 +459,8 @@ mod tests {
         assert_eq!(alerts, [0, 0, 1, 0, 0]);
     }
 
-    /// Returns how many alerts there are at five looks, a minute apart. A record arrives before the fourth. The member
-    /// has never committed in its partition.
+    /// Returns the number of alerts at each of five checks, a minute apart. A record arrives before the fourth check.
+    /// The member has never committed an offset for its partition.
     fn alerts_without_commits(offset_elsewhere: Option<i64>) -> Vec<usize> {
         let mut before = Gathered::default();
         let mut raised = Vec::new();

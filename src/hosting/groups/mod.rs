@@ -1,5 +1,5 @@
-//! Consumer groups on this node. Each group belongs to a partition of an internal topic, and the node that leads
-//! the partition coordinates the group. The topic is created when a client first asks for a group.
+//! Hosts the group coordinators on this node. Each group maps to a partition of an internal topic, and the leader of
+//! that partition coordinates the group. The topic is created at the first request for a group.
 
 pub(crate) mod metrics;
 mod share;
@@ -40,18 +40,18 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The first protocol whose nodes read positions with the number of their topic.
+/// The first cluster protocol whose nodes can read committed offsets that include a topic id.
 const NUMBERED_SINCE: u32 = 7;
-/// How long a list of groups waits for coordinators that are loading or being elected …
+/// The maximum time that a request waits for coordinators that are loading or being elected.
 const LOADING_MAX: Duration = Duration::from_secs(1);
-/// … and how often it asks them meanwhile.
+/// The interval at which a group listing polls coordinators that are still loading.
 const LOADING_LOOK: Duration = Duration::from_millis(50);
 /// How often a request checks whether the replica and host of its coordinator have started. Neither signals that.
 const START_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long to wait for the controller to confirm the catalogue.
 const CONFIRM_MAX: Duration = Duration::from_secs(1);
 
-/// Cheap to clone.
+/// A handle to this node's group coordinators. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct NodeGroups(Arc<Inner>);
 
@@ -61,16 +61,16 @@ struct Inner {
     logger: Logger,
     /// The coordinators on this node.
     hosts: Arc<Hosts<Groups>>,
-    /// A client has asked for a group, and there is no internal topic yet.
+    /// Notified when a client requests a group while the internal topic does not exist.
     wanted: Notify,
     metrics: Arc<GroupMetrics>,
 }
 
-/// Whether a coordinator confirms that it leads before it answers.
+/// Whether a coordinator confirms its leadership before it responds.
 #[derive(Clone, Copy)]
 enum Confirmation {
     Needed,
-    /// For metrics, which must not wake the partition's Raft group.
+    /// Used for metrics, which must not wake the partition's Raft group.
     Skipped,
 }
 
@@ -105,7 +105,7 @@ impl NodeGroups {
     ) -> Self {
         let (wall, rebalances) = (Arc::clone(&clock), Arc::clone(&metrics.rebalances));
         let known: Arc<dyn Topics> = Arc::new(topics.clone());
-        // Each coordinator in turn needs a seed of its own: member ids are made from it.
+        // Each successive coordinator needs a different seed, because member ids are derived from it.
         let create = move |_, partition: u32| {
             let seed = seed ^ u64::from(partition) ^ wall.wall().0 as u64;
             Groups::new(options, Arc::clone(&known), seed, Arc::clone(&rebalances))
@@ -114,7 +114,7 @@ impl NodeGroups {
         Self(Arc::new(Inner { topics, links, logger, hosts, wanted: Notify::new(), metrics }))
     }
 
-    /// Runs the coordinators below `root`. `ends` is for their metrics.
+    /// Runs the coordinators below `root`. `ends` provides the end offsets for their lag metrics.
     pub fn spawn(&self, root: &Supervisor, place: Place, ends: Arc<dyn EndsApi>) {
         let groups = self.clone();
         task::spawn(root, "coordinator", move || {
@@ -130,8 +130,8 @@ impl NodeGroups {
         });
     }
 
-    /// Creates the internal topic when it is needed. Has the coordinators clean up when they begin to lead, and when
-    /// topics are deleted.
+    /// Creates the internal topic on demand. Also makes coordinators clean up when they become leaders and when topics
+    /// are deleted.
     async fn run(self) {
         let Inner { topics, hosts, wanted, logger, .. } = &*self.0;
         let mut catalogues = topics.control().watch();
@@ -153,7 +153,7 @@ impl NodeGroups {
         }
     }
 
-    /// The partitions of the internal topic that this node leads, with the terms.
+    /// Returns the partitions of the internal topic that this node leads, with their terms.
     fn led_here(&self, catalogue: &Catalogue) -> Vec<(TopicId, u32, Term)> {
         let Some((_, topic)) = self.topic(catalogue) else { return Vec::new() };
         let leadership = &self.0.topics.groups.view.leadership;
@@ -164,7 +164,8 @@ impl NodeGroups {
         led.collect()
     }
 
-    /// Has the catalogue confirmed, and these coordinators compare their groups with it. Returns whether all do.
+    /// Confirms that the catalogue is current, and makes these coordinators reconcile their groups with it. Returns
+    /// whether all of them did.
     async fn clean_up(&self, led: &[(TopicId, u32, Term)]) -> bool {
         let Inner { topics, hosts, .. } = &*self.0;
         if led.is_empty() {
@@ -179,8 +180,8 @@ impl NodeGroups {
         join_all(asked).await.iter().all(Option::is_some)
     }
 
-    /// The groups that this node coordinates, and whether these are all: each partition with a replica here has
-    /// answered, or is led by another node.
+    /// Returns the groups that this node coordinates, and whether the list is complete. It is complete if every
+    /// partition with a local replica has responded or is led by another node.
     async fn listed(&self, confirmation: Confirmation) -> (Vec<(ListedGroup, GroupType)>, bool) {
         let Inner { topics, hosts, .. } = &*self.0;
         if topics.read_only.is_some() || !hosts.knows_all() {
@@ -199,7 +200,8 @@ impl NodeGroups {
         (answers.into_iter().flatten().flatten().collect(), is_whole)
     }
 
-    /// The groups of a partition that this node coordinates; `None` if it may be about to.
+    /// Returns the groups that this node coordinates in one partition, or `None` if the node may be about to become
+    /// their coordinator.
     async fn listed_in(
         &self,
         topic: TopicId,
@@ -216,7 +218,7 @@ impl NodeGroups {
         (leader.is_some() && leader != topics.control().node()).then(Vec::new)
     }
 
-    /// Why this node will not find a coordinator however often it is asked, if that is so.
+    /// Returns a permanent error if retrying cannot help this node find a coordinator.
     fn never(&self) -> Option<GroupError> {
         let (catalogue, read_only) =
             (self.0.topics.control().catalogue(), &self.0.topics.read_only);
@@ -236,7 +238,8 @@ impl NodeGroups {
         self.0.hosts.topics_in(catalogue).next()
     }
 
-    /// The partition of the internal topic that the group belongs to.
+    /// Returns the partition of the internal topic that the group maps to. If the topic does not exist, triggers its
+    /// creation.
     fn partition_of(&self, group: &str) -> Option<(TopicName, TopicId, u32)> {
         let catalogue = self.0.topics.control().catalogue();
         let Some((name, topic)) = self.topic(&catalogue) else {
@@ -247,7 +250,7 @@ impl NodeGroups {
         Some((name.clone(), topic.id, partition_of_group(group, partitions)))
     }
 
-    /// The group's coordinator, if this node may be it.
+    /// Returns the local host of the group's partition, if this node may be the coordinator.
     fn host_of(&self, group: &str) -> Result<ServiceHandle<Groups>, GroupError> {
         let Some((_, topic, partition)) = self.partition_of(group) else {
             return Err(self.never().unwrap_or(GroupError::Loading));
@@ -256,14 +259,14 @@ impl NodeGroups {
         if self.0.hosts.knows_all() {
             return Ok(host);
         }
-        // A coordinator with an old catalogue would take topics for deleted.
+        // A coordinator with a stale catalogue would wrongly treat topics as deleted.
         Err(match self.coordinator(group) {
             node if node.is_some() && node == self.0.topics.control().node() => GroupError::Loading,
             _ => GroupError::NotCoordinator,
         })
     }
 
-    /// Whether clients are sent to this node for the group, which it has yet to serve.
+    /// Returns whether clients are directed to this node for the group, although its coordinator is not serving yet.
     fn is_starting(&self, group: &str) -> bool {
         let Inner { topics, hosts, .. } = &*self.0;
         let Some((name, topic, partition)) = self.partition_of(group) else { return false };
@@ -273,7 +276,8 @@ impl NodeGroups {
             && topics.leader(name.as_str(), partition).is_some_and(is_me)
     }
 
-    /// As [`NodeGroups::host_of`], after a wait for its start: librdkafka's admin client does not ask again.
+    /// Like [`NodeGroups::host_of`], but first waits for a starting coordinator, because librdkafka's admin client does
+    /// not retry.
     async fn started_host_of(&self, group: &str) -> Result<ServiceHandle<Groups>, GroupError> {
         let until = Instant::now() + LOADING_MAX;
         while self.is_starting(group) && Instant::now() < until {
@@ -282,7 +286,7 @@ impl NodeGroups {
         self.host_of(group)
     }
 
-    /// The error for a group that this node does not coordinate, once it is known which node does.
+    /// Waits until the group's new coordinator is known, and then returns `NotCoordinator`.
     async fn not_coordinator(&self, group: &str) -> GroupError {
         if let Some((_, topic, partition)) = self.partition_of(group) {
             self.0.hosts.until_elected(topic, partition).await;
@@ -298,7 +302,8 @@ impl NodeGroups {
         confirmation: Confirmation,
     ) -> Answering<GroupAnswer> {
         let (this, group, control) = (self.clone(), group.to_owned(), self.0.topics.control());
-        // The topic may have been created anew just now. Without a controller that cannot happen, and consumers go on.
+        // Confirm the catalogue, because the topic may just have been recreated. If the controller is unavailable, that
+        // cannot have happened, so consumers proceed anyway.
         let confirmed = matches!(request, GroupRequest::Fetch(Some(_))).then(|| control.confirm());
         Box::pin(async move {
             let coordinator = this.started_host_of(&group).await?;

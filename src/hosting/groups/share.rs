@@ -1,4 +1,4 @@
-//! Brings requests to the coordinators of share groups, on this node or on another.
+//! Routes requests to the coordinators of share groups, on this node or on another.
 
 use super::{Confirmation, Inner, NodeGroups};
 use duramen_api::groups::share::{
@@ -14,7 +14,7 @@ use duramen_services::host::NotServed;
 use futures_util::future::try_join_all;
 
 impl NodeGroups {
-    /// Whether the cluster has nodes that may not know share groups.
+    /// Returns whether the cluster may have nodes that do not support share groups.
     fn is_before_shares(&self) -> bool {
         self.0.hosts.knows_all()
             && self.0.topics.control().catalogue().protocol < SHARE_GROUPS_SINCE
@@ -73,7 +73,7 @@ impl NodeGroups {
         topics.other(node, links).share(group, &request).await
     }
 
-    /// The groups with settings, from all coordinators.
+    /// Collects the names of the groups that have settings from all coordinators.
     async fn configured(&self) -> Result<RelayedAnswer, RelayError> {
         let catalogue = self.0.topics.control().catalogue();
         let partitions = self.topic(&catalogue).into_iter().flat_map(|(name, topic)| {

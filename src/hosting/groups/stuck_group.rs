@@ -1,17 +1,17 @@
-//! Decides when the alert `stuck_group` begins and ends. Pure.
+//! Decides when the `stuck_group` alert is raised and cleared. This module does no I/O.
 
 use duramen_api::groups::MemberExit;
 use duramen_api::lag::{self, Finding, Kind};
 use duramen_observe::alerts::{Condition, Culprit, STUCK_GROUP};
 use std::time::Duration;
 
-/// A member that is stuck for so long raises an alert. Some clients commit only once a minute.
+/// The time for which a member must be stuck before an alert is raised. Some clients commit only once a minute.
 pub(crate) const ALERT_AFTER: Duration = Duration::from_secs(60);
-/// How exactly the time for which a member was stuck is known: both ends are seen up to one look late, and an automatic
-/// commit can follow the last poll.
+/// The uncertainty in the measured time for which a member was stuck. Both its start and its end are observed up to one
+/// check interval late, and an automatic commit can follow the last poll.
 const TIMING_TOLERANCE: Duration = Duration::from_secs(15);
 
-/// What the members of a group did last.
+/// The most recent activity of a group's members.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct LastActivity {
     pub exit: Option<MemberExit>,
@@ -23,14 +23,14 @@ pub(crate) struct LastActivity {
 #[derive(Debug, Clone)]
 pub(crate) struct StuckAlert {
     pub condition: Condition,
-    /// Since when records have waited without a commit (monotonic).
+    /// The monotonic time since which records have waited without a commit.
     stuck_since: Duration,
-    /// The stuck member has dropped out, and the group is empty.
+    /// Whether the stuck member has dropped out and left the group empty.
     has_dropped_out: bool,
 }
 
 impl StuckAlert {
-    /// Returns a group's alert after a look with these findings.
+    /// Returns the group's alert, if any, given the previous alert and the findings of the latest check.
     pub fn next(
         before: Option<&Self>,
         name: &str,
@@ -43,7 +43,7 @@ impl StuckAlert {
                 (Kind::Stuck, _) if before.is_some() || finding.since >= Some(ALERT_AFTER) => {
                     now.saturating_sub(finding.since.unwrap_or_default())
                 }
-                // A client that hangs drops out of its group in the end, and its records still wait.
+                // A hung client eventually drops out of its group while its records still wait, so keep the alert.
                 (Kind::NoMembers, Some(before))
                     if !finding.partitions.is_empty() && !before.was_closed(activity, now) =>
                 {
@@ -62,11 +62,11 @@ impl StuckAlert {
         })
     }
 
-    /// Whether the last member of the group, which is empty now, was closed on purpose.
+    /// Returns whether the last member of the now empty group was closed deliberately.
     ///
-    /// librdkafka sends the same request when it is closed as when its application hangs. Only the moment differs: in the
-    /// second case it leaves `max.poll.interval.ms` after its last poll. That poll was when records began to wait, or, if
-    /// the record in hand was committed automatically, just before the last commit.
+    /// librdkafka sends the same request when it is closed as when its application hangs. Only the timing differs: a
+    /// hung consumer leaves `max.poll.interval.ms` after its last poll. That poll happened when records began to wait
+    /// or, if the record being processed was committed automatically, just before the last commit.
     fn was_closed(&self, activity: LastActivity, now: Duration) -> bool {
         let Some(MemberExit::Left { poll_interval }) = activity.exit else { return false };
         let is_poll_interval = |age: Duration| age.abs_diff(poll_interval) <= TIMING_TOLERANCE;
@@ -95,7 +95,7 @@ mod tests {
         }]
     }
 
-    /// Whether the alert is active at the first look after the member's exit, and an hour later.
+    /// Returns whether the alert is active at the first check after the member's exit, and an hour later.
     fn is_active_after(exit: MemberExit, stuck_seconds: u64, commit_seconds: u64) -> [bool; 2] {
         let stuck_for = Duration::from_secs(stuck_seconds);
         let stuck = finding(Kind::Stuck, Some(stuck_for));

@@ -1,4 +1,4 @@
-//! Metrics that name the queue. Clients choose the names, so only a bounded number of queues get them.
+//! Per-queue metrics. Clients choose the queue names, so only a bounded number of queues get their own series.
 
 use duramen_api::queue::{DEAD_SUFFIX, QueueStatus};
 use duramen_model::{TopicName, escape};
@@ -8,9 +8,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Queues that a node names in its metrics.
+/// The maximum number of queues with their own series on one node.
 const QUEUES_MAX: usize = 200;
-/// So many of them are chosen by their dead letters. Those stay for long, and must not displace all other queues.
+/// The maximum number of those queues that are selected for their dead letters. Dead letters stay for a long time, and
+/// must not displace all other queues.
 const BY_DEAD_LETTERS_MAX: usize = QUEUES_MAX / 2;
 pub(super) const STATES: [&str; 4] = ["ready", "delayed", "leased", "dead"];
 
@@ -24,13 +25,13 @@ pub(super) struct Backlogs {
 /// A queue together with its dead-letter queue.
 #[derive(Debug, Default)]
 struct Backlog {
-    /// In the order of [`STATES`].
+    /// The message counts, in the order of [`STATES`].
     messages: [usize; 4],
     ready_for: Duration,
 }
 
 impl Backlogs {
-    /// Adds the queues of a namespace. One that is in several shards has a status for each.
+    /// Adds the queues of a namespace. A queue that spans several shards has one status per shard.
     pub fn add<'s>(
         &mut self,
         namespace: &TopicName,

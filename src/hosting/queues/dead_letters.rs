@@ -1,4 +1,4 @@
-//! Finds queues with new dead letters, by comparing their numbers from one look to the next. Pure.
+//! Finds queues with new dead letters by comparing their counts between consecutive checks. This module does no I/O.
 
 use duramen_api::lag::quoted;
 use duramen_api::queue::{DEAD_SUFFIX, QueueStatus};
@@ -7,23 +7,24 @@ use duramen_observe::alerts::{Condition, Culprit, DEAD_LETTERS};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// For so long a dead letter is new.
+/// The time for which a dead letter counts as new.
 const NEW_FOR: Duration = Duration::from_secs(300);
 
-/// The dead letters in the shards that this node leads, at one look. It has an entry for each queue that those shards
-/// keep in memory anyway, and no limit of its own: old dead letters would use up the room for new ones.
+/// The dead-letter counts of the shards that this node leads, at one check. There is one entry per queue, and those
+/// shards keep each queue in memory anyway. The map has no limit of its own, because old dead letters would crowd out
+/// new ones.
 #[derive(Debug, Default)]
 pub(crate) struct DeadLetters(BTreeMap<(String, usize), Watched>);
 
 #[derive(Debug)]
 struct Watched {
     count: usize,
-    /// When the count last grew.
+    /// The time at which the count last increased.
     grew: Option<Duration>,
 }
 
 impl DeadLetters {
-    /// Adds the queues of a namespace's shards. `None`: another node leads the shard.
+    /// Adds the queues of a namespace's shards. A shard is `None` if another node leads it.
     pub fn add(
         &mut self,
         before: &Self,
@@ -41,7 +42,7 @@ impl DeadLetters {
                 let key = (format!("{namespace}/{queue}"), shard);
                 let grew = match before.0.get(&key) {
                     Some(known) if count <= known.count => known.grew,
-                    // After a start or a failover, old dead letters are no news.
+                    // Do not report old dead letters as new after a restart or a failover.
                     None if status.ready_for.is_some_and(|age| age >= NEW_FOR) => None,
                     _ => Some(now),
                 };
@@ -51,7 +52,7 @@ impl DeadLetters {
         }
     }
 
-    /// One for each queue with new dead letters.
+    /// Returns an alert condition for each queue with new dead letters.
     pub fn conditions(&self) -> Vec<Condition> {
         let mut queues = BTreeMap::<&str, (usize, bool)>::new();
         for ((queue, _), watched) in &self.0 {

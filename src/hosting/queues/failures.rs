@@ -1,4 +1,4 @@
-//! The partitions to which results of the work queue keep failing to be appended, for the log and for `explain`.
+//! Tracks the partitions to which the work queue repeatedly fails to append results, for the log and for `explain`.
 
 use crate::diagnosis::explain::ResultFacts;
 use duramen_model::LogThrottle;
@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Shorter failures are ordinary, as at a change of leaders.
+/// The time for which failures must last before they are reported. Shorter ones are normal, for example during a leader
+/// change.
 const REPORTED_AFTER: Duration = Duration::from_secs(2);
 /// How often a series of failures is logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
@@ -25,7 +26,7 @@ impl ResultFailures {
         self.0.lock()
     }
 
-    /// The series that are reported now.
+    /// Returns the failure series that are currently reported.
     pub fn list(&self) -> Vec<ResultFacts> {
         self.lock().values().cloned().collect()
     }
@@ -36,7 +37,7 @@ impl ResultFailures {
     }
 }
 
-/// Failures without a success between them. Dropping it ends the report.
+/// A run of consecutive failures. Dropping it clears the report.
 pub(crate) struct Series {
     all: Arc<ResultFailures>,
     key: Key,

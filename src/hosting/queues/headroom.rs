@@ -9,15 +9,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// How much may be enqueued before the file system is asked again.
+/// The number of bytes that may be enqueued before the free space is checked again.
 const REFRESH_BYTES: u64 = 1 << 20;
-/// About what a stored message takes beside its payload and metadata.
+/// The approximate size of a stored message, excluding its payload and metadata.
 const OVERHEAD_BYTES: usize = 256;
 
 pub(crate) struct Headroom {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
-    /// Twice the reserve at which all appends are rejected.
+    /// The space that must stay free, which is twice the reserve at which all appends are rejected.
     kept_bytes: u64,
     /// Bytes that are known to fit.
     budget_bytes: AtomicU64,
@@ -42,7 +42,7 @@ impl Headroom {
             return Ok(());
         }
         let (disk, directory) = (Arc::clone(&self.disk), self.directory.clone());
-        // If the file system does not answer, the append reports why.
+        // Ignore errors from the file system here, because the append will report them.
         let free = task::blocking(move || disk.free_bytes(&directory).unwrap_or(u64::MAX)).await;
         let left = free.saturating_sub(self.kept_bytes).checked_sub(needed);
         self.budget_bytes.store(left.unwrap_or(0).min(REFRESH_BYTES), Relaxed);

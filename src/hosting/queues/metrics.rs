@@ -1,4 +1,5 @@
-//! Metrics of the shards that this node leads, by namespace. They are gathered now and then, and metrics show the latest.
+//! Per-namespace metrics of the shards that this node leads. They are collected periodically, and a scrape returns the
+//! latest values.
 
 use super::backlogs::{Backlogs, STATES};
 use crate::hosting::queues::NodeQueues;
@@ -19,7 +20,8 @@ use tokio::time::Instant;
 
 /// How often the metrics are gathered.
 const GATHER_INTERVAL: Duration = Duration::from_secs(5);
-/// Namespaces that have series: those with the most messages. Alerts cover all.
+/// The maximum number of namespaces with metric series. Those with the most messages are chosen, but alerts cover all
+/// namespaces.
 const NAMESPACES_MAX: usize = 1_000;
 
 #[derive(Debug, Default)]
@@ -27,9 +29,9 @@ pub(crate) struct QueueMetrics {
     latest: ArcSwap<Vec<NamespaceMetrics>>,
     backlogs: ArcSwap<Backlogs>,
     dead_letters: ArcSwap<DeadLetters>,
-    /// Set at the first look.
+    /// The time of the first collection.
     began: OnceLock<Instant>,
-    /// For `explain`.
+    /// The failures to append results, for `explain`.
     pub failures: Arc<ResultFailures>,
     pub slow_shards: SlowShards,
 }
@@ -39,7 +41,7 @@ struct NamespaceMetrics {
     namespace: TopicName,
     /// Messages by state.
     messages: [usize; 4],
-    /// How long the next message of any queue has been ready.
+    /// The longest time for which the next message of any queue has been ready.
     ready_for: Duration,
 }
 
@@ -54,7 +56,7 @@ impl QueueMetrics {
             for namespace in queue.namespaces().into_iter().flatten() {
                 let shards =
                     (0..namespace.shards.used).map(|shard| queue.queues_hint(&namespace, shard));
-                // No answer means that another node leads the shard, or that it is about to start.
+                // No response means that another node leads the shard, or that the shard is still starting.
                 let shards = join_all(shards).await;
                 dead.add(&before, &namespace.name, &shards, now);
                 let led: Vec<_> = shards.into_iter().flatten().collect();
@@ -71,7 +73,7 @@ impl QueueMetrics {
         }
     }
 
-    /// One for each queue with new dead letters.
+    /// Returns an alert condition for each queue with new dead letters.
     pub fn conditions(&self) -> Vec<Condition> {
         self.dead_letters.load().conditions()
     }

@@ -42,23 +42,23 @@ use tokio::sync::Notify;
 
 /// How often the leader of a draining shard checks whether it is empty.
 const RETIRE_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a new namespace may take until it can be used.
+/// The timeout for a new namespace to become usable.
 const CREATION_MAX: Duration = Duration::from_secs(10);
 
-/// A namespace's topic, and the number of a shard.
+/// A namespace's topic id and a shard number.
 type ShardAt = (TopicId, u32);
 
-/// Cheap to clone.
+/// A handle to this node's work queue. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct NodeQueues {
     topics: NodeTopics,
     hosts: Arc<Hosts<QueueShard>>,
     headroom: Arc<Headroom>,
-    /// Replicas of a new namespace, as far as there are nodes.
+    /// The replication factor of new namespaces, if there are enough nodes.
     replication_factor: u32,
-    /// Messages that were read from the log.
+    /// A cache of messages that were read ahead from the log.
     ahead: Arc<Mutex<Recent>>,
-    /// A message was finished with a result that is to be appended.
+    /// Notified when a message is finished with a result that must be appended.
     results_wanted: Arc<Notify>,
     metrics: Arc<QueueMetrics>,
 }
@@ -80,7 +80,7 @@ impl NodeQueues {
         seed: u64,
     ) -> Self {
         let wall = Arc::clone(&clock);
-        // Each leader in turn needs a seed of its own: ids are made from it.
+        // Each successive leader needs a different seed, because message ids are derived from it.
         let create = move |topic: TopicId, partition| {
             let number = MessageId::shard(topic.0, partition).unwrap_or_default();
             QueueShard::new(number, seed ^ u64::from(number) << 32 ^ wall.wall().0 as u64)
@@ -98,7 +98,7 @@ impl NodeQueues {
         }
     }
 
-    /// What appends the results of finished messages.
+    /// Returns the task that appends the results of finished messages.
     pub fn results(
         &self,
         route: Route,
@@ -112,8 +112,8 @@ impl NodeQueues {
         QueueResults { hosts, route, control, wanted, failures, clock, logger }
     }
 
-    /// Runs the namespaces below `root`. On the shard's thread, a request changes threads on its way only if it
-    /// came by HTTP.
+    /// Runs the namespaces below `root`. They run on the shard's thread, so only requests that arrive over HTTP have to
+    /// change threads.
     pub fn spawn(
         &self,
         root: &Supervisor,
@@ -145,7 +145,7 @@ impl NodeQueues {
         })
     }
 
-    /// As [`QueueApi::queues`], for metrics: it does not wake the shard's Raft group.
+    /// Like [`QueueApi::queues`], but does not wake the shard's Raft group. Used for metrics.
     pub async fn queues_hint(&self, namespace: &Namespace, shard: u32) -> Option<Vec<QueueStatus>> {
         let host = self.hosts.get(TopicId(namespace.id), shard)?;
         match host.ask_hint(Request::Queues).await {
@@ -166,7 +166,7 @@ impl NodeQueues {
                 let (topic, generation) = (TopicId(id), shards.generation);
                 let sealed = self.ask((topic, shard), Request::Seal(generation)).await;
                 if matches!(sealed, Ok(Answer::Sealed(true))) {
-                    // If this fails, the next round tries again.
+                    // If this fails, the next iteration retries.
                     let _ = control.change(Command::RetireShard { topic, shard, generation }).await;
                 }
             }
@@ -178,11 +178,11 @@ impl NodeQueues {
         }
     }
 
-    /// Resolves when a namespace has been resized since it was found.
+    /// Completes once the namespace has been resized beyond `generation`.
     async fn resized(&self, name: &TopicName, generation: u64) {
         let is_newer = |topic: &Topic| topic.shards().generation > generation;
         let mut catalogues = self.topics.control().watch();
-        // An error means that the node stops.
+        // An error means that the node is stopping.
         let _ = catalogues.wait_for(|now| now.topics.get(name).is_some_and(is_newer)).await;
     }
 
@@ -209,7 +209,7 @@ impl NodeQueues {
         self.started(&name).await
     }
 
-    /// A namespace, once each of its shards has a leader.
+    /// Waits until each of a namespace's shards has a leader, and returns the namespace.
     async fn started(&self, name: &TopicName) -> Result<Namespace, QueueError> {
         let namespace = self.namespace(name.as_str())?;
         for shard in 0..namespace.shards.active {
@@ -225,16 +225,16 @@ impl NodeQueues {
     }
 }
 
-/// Why a namespace was not created, resized or deleted.
+/// Converts an error from creating, resizing or deleting a namespace.
 fn not_changed(error: ControlError) -> QueueError {
     match error {
-        // Asking again does no harm.
+        // The request is safe to retry.
         ControlError::Unavailable { .. } | ControlError::Unknown { .. } => QueueError::Busy,
         error => QueueError::NotNow(error.to_string()),
     }
 }
 
-/// A topic as a namespace, if it is one.
+/// Returns the namespace that a topic represents, if any.
 fn namespace((name, topic): (&TopicName, &Topic)) -> Option<Namespace> {
     let is_one = topic.internal() == Some(SERVICE);
     is_one.then(|| Namespace { id: topic.id.0, name: name.clone(), shards: topic.shards() })
@@ -304,7 +304,7 @@ impl QueueApi for NodeQueues {
     }
 
     fn namespace(&self, asked: &str) -> Result<Namespace, QueueError> {
-        // Asked first: the catalogue may catch up between the two.
+        // Check this before reading the catalogue, which may catch up between the two calls.
         let knows_all = self.hosts.knows_all();
         let catalogue = self.topics.control().catalogue();
         let named = catalogue.topics.get_key_value(asked).and_then(namespace);

@@ -6,13 +6,14 @@ use duramen_api::partition::PartitionApi;
 use duramen_api::queue::{Delivery, QueueError, Xid};
 use duramen_services::queue::{Leased, Request};
 
-/// Messages read from the log at a time, and about how many bytes of them.
+/// The maximum number of messages, and the approximate number of bytes, in one read from the log.
 const READ_AT_ONCE: (usize, usize) = (100, 1 << 20);
-/// A message can be moved within the log while it is read; then it is looked for again, so often.
+/// The maximum number of attempts to read a message, which can be moved within the log during a read.
 const READS_MAX: usize = 3;
 
 impl NodeQueues {
-    /// The deliveries of messages. Those that cannot be read now are ready again at once, if they were leased.
+    /// Loads the payloads of messages and returns their deliveries. Leased messages that cannot be read now become
+    /// ready again immediately.
     pub(super) async fn deliveries(
         &self,
         at: ShardAt,
@@ -26,7 +27,7 @@ impl NodeQueues {
                 stored => stored,
             };
             match stored {
-                // A message that a newer program has stored is left to it: the lease ends by itself.
+                // A message in a newer version's format is skipped, and its lease simply expires.
                 Some(stored) => deliveries.extend(message.delivery(stored)),
                 None => undelivered.push(message.id.xid),
             }
@@ -38,7 +39,7 @@ impl NodeQueues {
         if is_unread && deliveries.is_empty() { Err(QueueError::Busy) } else { Ok(deliveries) }
     }
 
-    /// Reads a message from the log, with those behind it: as a rule, these are delivered next.
+    /// Reads a message from the log, and caches the messages that follow it, because they are usually delivered next.
     async fn stored(&self, at: ShardAt, id: Xid) -> Option<Bytes> {
         let ahead = || self.ahead.lock();
         let found = ahead().take(id);

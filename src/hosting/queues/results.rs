@@ -1,7 +1,9 @@
-//! Appends the results of finished messages to their topics. The leader of a shard does so as an idempotent producer,
-//! and numbers the results in the shard's log: one that is sent again after a crash is stored once.
+//! Appends the results of finished messages to their topics. A shard's leader acts as an idempotent producer, and
+//! stores the results' sequence numbers in the shard's log, so a result that is resent after a crash is stored only
+//! once.
 //!
-//! Each shard and target partition has a task of its own while results wait, so a partition that hangs delays no other.
+//! While results are waiting, each pair of a shard and a target partition has its own task, so a hung partition does
+//! not delay the others.
 
 use super::failures::{ResultFailures, Series};
 use crate::hosting::hosts::Hosts;
@@ -28,17 +30,17 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-/// How often a leader looks for results that an earlier leader has left, and tries again what failed.
+/// The interval at which a leader checks for results left by an earlier leader, and retries failed appends.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a leader may take to answer. Then the result is sent again, with the same number.
+/// The timeout for the target partition's leader to respond. The result is then resent with the same sequence number.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
-/// Tasks that may ask their shards at a time. Clients' requests wait in the same mailbox.
+/// The maximum number of tasks with a request to their shard in flight. Client requests wait in the same mailbox.
 const ASKING_MAX: usize = 1_000;
-/// Keeps the ids of these producers apart from other numbers that are drawn from small seeds.
+/// A salt that keeps these producer ids apart from other numbers that are derived from small seeds.
 const PRODUCERS: u64 = 0x7175_6575_6500_0000;
-/// The cluster protocol from which an epoch of results may begin at any number.
+/// The first cluster protocol in which a producer epoch for results may begin at any sequence number.
 const FIRST_NUMBER_SINCE: u32 = 7;
-/// Why a new epoch does not help before that protocol.
+/// The error reported when a new epoch cannot help, because the cluster runs an older protocol.
 const NOT_UPGRADED: &str = "they need new sequence numbers, and too many wait for the cluster's protocol to \
                             allow that: upgrade all nodes, then type `duramen cluster finish-upgrade`";
 
@@ -47,7 +49,7 @@ pub(crate) struct QueueResults {
     pub hosts: Arc<Hosts<QueueShard>>,
     pub route: Route,
     pub control: Arc<dyn ControlApi>,
-    /// A message was finished with a result.
+    /// Notified when a message is finished with a result.
     pub wanted: Arc<Notify>,
     pub failures: Arc<ResultFailures>,
     pub clock: Arc<dyn Clock>,
@@ -63,7 +65,7 @@ struct Appender {
     target: Target,
 }
 
-/// Why a result was not appended.
+/// An error that prevented a result from being appended.
 #[derive(Debug, thiserror::Error)]
 enum NotAppended {
     #[error("its topic was deleted")]
@@ -81,7 +83,7 @@ impl NotAppended {
         matches!(self, Self::NotTaken(NotTaken::Produce(AppendError::InvalidTimestamp { .. })))
     }
 
-    /// `None`: the same result may be accepted later.
+    /// Returns the cause to report to the shard, or `None` if the same result may be accepted later.
     fn cause(&self) -> Option<Cause> {
         use ProduceError::{Denied, Invalid, Sequence, TooLarge};
         match self {
@@ -122,7 +124,7 @@ impl QueueResults {
                 }
             }
             let first = tokio::select! {
-                // A result may have come while its task ended.
+                // Check again when a task exits, because a result may have arrived just then.
                 Some(ended) = tasks.join_next() => Some(ended),
                 () = self.wanted.notified() => None,
                 () = sleep(LOOK_INTERVAL) => None,
@@ -139,7 +141,7 @@ impl QueueResults {
 }
 
 impl Appender {
-    /// Runs until no result waits, or the shard does not answer.
+    /// Runs until no results are waiting or the shard stops responding.
     async fn run(self) {
         let QueueResults { failures, clock, logger, .. } = &self.results;
         let (mut appended, mut refused) = (Vec::new(), None);
@@ -185,7 +187,8 @@ impl Appender {
         }
     }
 
-    /// Tells the shard what became of results. Returns the next ones; `None` if it does not answer.
+    /// Reports the outcome of the previous results to the shard. Returns the next results, or `None` if the shard does
+    /// not respond.
     async fn advance(&self, appended: Vec<Xid>, refused: Option<Refused>) -> Option<Vec<Outgoing>> {
         let _permit = self.asking.acquire().await.ok()?;
         let is_upgraded = self.is_upgraded();
@@ -200,11 +203,12 @@ impl Appender {
         self.results.control.catalogue().protocol >= FIRST_NUMBER_SINCE
     }
 
-    /// Appends results, and returns how many of the first ones are stored. The error is that of the very first: the
-    /// others may be stored or fail because of it, and are judged when it is their turn.
+    /// Appends results, and returns the length of the prefix that was stored. An error applies only to the first
+    /// result. The others may have been stored or may have failed because of it, and are handled when their turn comes.
     async fn append_some(&self, next: &[Outgoing]) -> Result<usize, NotAppended> {
         let (mut outcome, mut next) = (self.append_together(next).await, Cow::Borrowed(next));
-        // They have waited longer than the topic permits. By its number, one that is stored already is still recognised.
+        // The results are older than the topic allows, so retry with the current time. A result that is already stored
+        // is still recognised by its sequence number.
         if outcome.as_ref().is_err_and(NotAppended::is_invalid_timestamp) {
             let now = self.results.clock.wall();
             for outgoing in next.to_mut() {
@@ -213,7 +217,7 @@ impl Appender {
             outcome = self.append_together(&next).await;
         }
         match outcome {
-            // A rejection may be meant for another result in the same write.
+            // The rejection may apply to another result in the same write, so retry the first one alone.
             Err(error) if next.len() > 1 && error.cause() == Some(Cause::Rejected) => {
                 self.append_together(&next[..1]).await
             }
@@ -264,7 +268,7 @@ impl Appender {
         topic_with_number(&self.results.control.catalogue(), self.target.0)
     }
 
-    /// The target, for people.
+    /// Returns a human-readable name of the target partition.
     fn partition(&self) -> String {
         let (topic, partition) = self.target;
         match self.topic() {
@@ -277,7 +281,7 @@ impl Appender {
 fn topic_with_number(catalogue: &Catalogue, number: u32) -> Result<TopicName, NotAppended> {
     match catalogue.topics.iter().find(|(_, topic)| topic.id.0 == number) {
         Some((name, _)) => Ok(name.clone()),
-        // Numbers are given out in order, and never again.
+        // Topic ids are assigned in order and never reused.
         None if number <= catalogue.last_topic => Err(NotAppended::Deleted),
         None => Err(NotAppended::NotKnownYet),
     }

@@ -1,5 +1,5 @@
-//! The shards of the work queue that respond late to this node's requests. Dequeues leave such a shard out and succeed,
-//! so its messages starve while no client sees an error.
+//! Tracks the work queue shards that respond late to this node's requests. Dequeues skip such a shard and still
+//! succeed, so its messages starve without any client seeing an error.
 
 use duramen_model::TopicName;
 use duramen_observe::alerts::kinds::SLOW_QUEUE_SHARD;
@@ -8,10 +8,11 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A shard counts as slow for this long after a late response. Busy workers ask a slow shard more often than that.
+/// The time for which a shard counts as slow after a late response. Busy workers poll a slow shard more often than
+/// this.
 const REMEMBERED: Duration = Duration::from_secs(30);
 
-/// When each shard was last late (monotonic), by namespace and number.
+/// The monotonic time at which each shard was last late, by namespace and shard number.
 #[derive(Debug, Default)]
 pub(crate) struct SlowShards(Mutex<BTreeMap<(TopicName, u32), Duration>>);
 
