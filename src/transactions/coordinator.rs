@@ -1,5 +1,5 @@
-//! Transactions on this node. Each transactional id belongs to a partition of an internal topic, and the node that
-//! leads the partition coordinates it. The topic is created when a client first asks for a coordinator.
+//! Hosts the transaction coordinators on this node. Each transactional id maps to a partition of an internal topic, and
+//! the leader of that partition is its coordinator. The topic is created when a client first looks up a coordinator.
 
 use crate::hosting::hosts::Hosts;
 use crate::hosting::leader_wait::LeaderWait;
@@ -28,14 +28,14 @@ use tokio::sync::{Notify, RwLock};
 use tokio::time::{Instant, timeout};
 
 use duramen_services::transactions::SERVICE;
-/// Partitions of the internal topic. They decide which id belongs where, so their number never changes.
+/// The partition count of the internal topic. It never changes, because it determines which partition an id maps to.
 pub(super) const PARTITIONS: u32 = 8;
 /// How long a request waits for a coordinator that is being created or elected.
 const ELECTION_MAX: Duration = Duration::from_secs(2);
-/// How long a request waits for markers. Then its client is asked to try again.
+/// The maximum time that a request waits for its markers. After that, the client is told to retry.
 const MARKING_MAX: Duration = Duration::from_secs(3);
 
-/// Cheap to clone.
+/// A handle to this node's transaction coordinators. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct NodeTransactions(pub(super) Arc<Inner>);
 
@@ -45,9 +45,9 @@ pub(super) struct Inner {
     links: NodeLinks,
     /// The coordinators on this node.
     pub(super) hosts: Arc<Hosts<Transactions>>,
-    /// A client has asked for a coordinator, and there is no internal topic yet.
+    /// Notified when a client looks up a coordinator while the internal topic does not exist.
     pub(super) wanted: Notify,
-    /// Shared while a commit is decided; exclusive during the cut of a backup.
+    /// Held shared while a commit is decided, and exclusively during a backup's cut.
     pub(super) commits: Arc<RwLock<()>>,
     pub(super) metrics: Arc<TransactionMetrics>,
     pub(super) clock: Arc<dyn Clock>,
@@ -72,7 +72,7 @@ impl NodeTransactions {
         clock: Arc<dyn Clock>,
         logger: Logger,
     ) -> Self {
-        // Not the node's seed, which may be given: producer ids must differ between all nodes and starts.
+        // Do not use the node's seed, which may be configured: producer ids must differ across all nodes and restarts.
         let seeds = Mutex::new(Chance::new(uuid::Uuid::new_v4().as_u64_pair().0));
         let outcomes = Arc::clone(&metrics.outcomes);
         let create = move |_, _| Transactions::new(seeds.lock().next_u64(), Arc::clone(&outcomes));
@@ -91,14 +91,14 @@ impl NodeTransactions {
         }))
     }
 
-    /// The internal topic. If two nodes have each created one, the first counts.
+    /// Returns the internal topic. If two nodes have each created one, the older topic wins.
     pub(super) fn topic(&self) -> Option<(TopicName, TopicId)> {
         let catalogue = self.0.topics.control().catalogue();
         let first = self.0.hosts.topics_in(&catalogue).min_by_key(|(_, topic)| topic.id);
         first.map(|(name, topic)| (name.clone(), topic.id))
     }
 
-    /// As [`NodeTransactions::topic`], with the reason why there is none.
+    /// Like [`NodeTransactions::topic`], but returns an error that explains why there is no usable topic.
     fn usable_topic(&self) -> Result<TopicId, TransactionError> {
         let Inner { topics, hosts, .. } = &*self.0;
         if topics.read_only.is_some() {
@@ -110,7 +110,8 @@ impl NodeTransactions {
         self.topic().map(|(_, topic)| topic).ok_or(missing)
     }
 
-    /// The internal topic; `None` if the controller confirms that there is none, so no id exists.
+    /// Returns the internal topic, or `None` if the controller confirms that it does not exist, in which case no
+    /// transactional id exists either.
     async fn confirmed_topic(&self) -> Result<Option<TopicId>, TransactionError> {
         if self.topic().is_none() && self.0.topics.read_only.is_none() {
             let confirmed = timeout(ELECTION_MAX, self.0.topics.control().confirm()).await;
@@ -123,7 +124,7 @@ impl NodeTransactions {
         Ok((self.usable_topic()?, partition_of(id)))
     }
 
-    /// The node that leads a partition, if it is known and can be reached.
+    /// Returns the leader of a partition, if it is known and reachable.
     pub(super) fn leader(&self, (topic, partition): Coordinator) -> Option<NodeId> {
         self.0.topics.groups.view.leader(GroupId::partition_of(topic, partition)).0
     }
@@ -136,12 +137,12 @@ impl NodeTransactions {
         self.0.topics.control().node() == Some(node)
     }
 
-    /// The Raft group of a partition of the internal topic; `None` while there is no such topic.
+    /// Returns the Raft group of a partition of the internal topic, or `None` if the topic does not exist.
     fn group(&self, partition: u32) -> Option<GroupId> {
         self.topic().map(|(_, topic)| GroupId::partition_of(topic, partition))
     }
 
-    /// The other node that leads a partition of the internal topic; `None` if this one does.
+    /// Returns the leader of a partition of the internal topic, or `None` if this node leads it.
     pub(super) fn elsewhere(&self, shard: Coordinator) -> Result<Option<NodeId>, TransactionError> {
         let leader = self.leader(shard).ok_or(TransactionError::Loading)?;
         Ok(Some(leader).filter(|leader| !self.is_me(*leader)))
@@ -168,7 +169,7 @@ impl NodeTransactions {
         by: Requester,
     ) -> Result<Granted, TransactionError> {
         let shard = self.shard_of(id)?;
-        // The first round may only finish the transaction before.
+        // The first iteration may only finish the previous transaction.
         for _ in 0..2 {
             let asked = Request::Id(id.to_owned(), request.clone(), by.clone());
             let is_commit = matches!(request, TransactionRequest::End(end) if end.is_commit);
@@ -203,8 +204,8 @@ impl NodeTransactions {
         }
     }
 
-    /// The ids of one partition of the internal topic. A list of this node's ids has none of it, if another node
-    /// leads it.
+    /// Lists the transactional ids in one partition of the internal topic. With `Scope::Here`, a partition that another
+    /// node leads contributes nothing.
     async fn list_shard(
         &self,
         shard: Coordinator,
@@ -291,7 +292,8 @@ impl TransactionsApi for NodeTransactions {
     fn enlist(&self, id: &str, enlist: Enlist, by: Requester) -> Answering<u32> {
         let (this, id) = (self.clone(), id.to_owned());
         Box::pin(async move {
-            // No answer to a batch can send its producer to another coordinator, so this node follows a hand-over.
+            // A produce response cannot redirect the producer to another coordinator, so this node follows a leader
+            // change itself.
             let mut until = None;
             let mut wait = LeaderWait::new(&this.0.topics);
             loop {

@@ -1,14 +1,15 @@
-//! Names the transaction that holds a partition's readers back.
+//! Explains which transaction is blocking a partition's readers.
 
 use crate::diagnosis::explain::rules::ALSO_MAX;
 use crate::diagnosis::explain::wording::{blank, plural, time};
 use crate::diagnosis::explain::{Explanation, Facts, MarkerFacts, PartitionFacts, Reason};
 use std::time::Duration;
 
-/// A transaction that is open for longer counts as a problem. It is the default timeout of Kafka's clients.
+/// The age at which an open transaction counts as a problem. This is the default transaction timeout of Kafka's
+/// clients.
 const OPEN_LONG: Duration = Duration::from_secs(60);
 
-/// A sentence about the oldest open transaction, and its age.
+/// Returns a description of the oldest open transaction, and its age.
 fn oldest(known: &PartitionFacts, facts: &Facts) -> Option<(String, Duration)> {
     let open = known.oldest_transaction?;
     let age = Duration::from_millis(facts.wall.0.saturating_sub(open.since.0).max(0) as u64);
@@ -27,7 +28,7 @@ fn oldest(known: &PartitionFacts, facts: &Facts) -> Option<(String, Duration)> {
     Some((sentence, age))
 }
 
-/// The finding for the oldest open transaction. It is no problem while the transaction is young.
+/// Returns the explanation for the oldest open transaction. A young transaction is not reported as a problem.
 pub(crate) fn holds_back(known: &PartitionFacts, facts: &Facts) -> Option<Explanation> {
     let (sentence, age) = oldest(known, facts)?;
     let reason = if age >= OPEN_LONG { Reason::BadClient } else { Reason::Serving };
@@ -40,7 +41,7 @@ pub(crate) fn holds_back(known: &PartitionFacts, facts: &Facts) -> Option<Explan
     })
 }
 
-/// The first few transactions whose markers this node cannot deliver.
+/// Returns explanations for the first few transactions whose markers this node cannot deliver.
 pub(crate) fn unmarked(facts: &Facts) -> impl Iterator<Item = Explanation> {
     facts.cluster.markers.iter().take(ALSO_MAX).map(|MarkerFacts { id, participant, error, lasts }| {
         let advice = match participant.starts_with("partition ") {

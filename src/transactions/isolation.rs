@@ -1,4 +1,4 @@
-//! Leaves out of a read what its isolation does not see: open transactions, aborted ones, and markers.
+//! Filters a read according to its isolation level, which may hide open transactions, aborted transactions and markers.
 
 use crate::log::batch::BatchHeader;
 use crate::partition::handle::PartitionHandle;
@@ -20,14 +20,14 @@ impl PartitionHandle {
             self.readable()?;
         }
         let settled = self.inner.published.settled();
-        // Objects and restored cold files may have markers of transactions that this replica has never seen.
+        // Tiered objects and restored cold files may contain markers of transactions that this replica has never seen.
         let is_plain = !settled.has_transactions
             && self.inner.published.tier().is_none()
             && self.inner.published.history().view().is_none();
         if is_plain || isolation == Isolation::Everything {
             return self.read_stored(from, settled.high_watermark, max_bytes).await;
         }
-        // The log is read by whole entries, and the stable offset may lie inside one.
+        // The log is read in whole entries, and the stable offset may lie inside one.
         let is_held = (settled.stable..settled.high_watermark).contains(&from);
         let until = if is_held { from } else { settled.high_watermark };
         let chunk = self.read_stored(from, until, max_bytes).await?;
@@ -35,8 +35,8 @@ impl PartitionHandle {
     }
 }
 
-/// The committed batches of a chunk that was read at `from`. Copies only if a batch between two others is left out.
-/// `open`: further transactions to leave out, by producer and first offset.
+/// Returns the committed batches of a chunk that was read at `from`. The data is copied only if a batch between two
+/// visible ones is removed. `open` lists additional transactions to hide, by producer id and first offset.
 pub(crate) fn visible(
     chunk: Chunk,
     from: Offset,

@@ -4,8 +4,8 @@ use crate::partition::handle::PartitionHandle;
 use duramen_api::partition::PartitionApi;
 use duramen_observe::metrics::{Snapshot, catalogue as of};
 
-/// The series of one partition, or of several together. Unless `whole`, only partitions that have seen a
-/// transaction have any.
+/// Adds the series for one partition, or for the aggregate of several. Unless `whole` is set, series are added only if
+/// one of the partitions has seen a transaction.
 pub(crate) fn read(
     snapshot: &mut Snapshot,
     place: [&str; 2],

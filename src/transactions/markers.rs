@@ -1,4 +1,4 @@
-//! Delivers the markers of a transaction: to all its participants at once, and again to those that fail.
+//! Delivers a transaction's markers to all its participants concurrently, and retries those that fail.
 
 use super::coordinator::NodeTransactions;
 use crate::log::batch::Marker;
@@ -18,19 +18,21 @@ use tokio::time::{sleep, timeout};
 /// The pauses before markers are sent again.
 const RETRIES: RetryPolicy =
     RetryPolicy::doubling(Duration::from_millis(10), Duration::from_millis(500));
-/// How long a participant may take. Less than the other node waits, so that it learns which one is slow.
+/// The timeout for one participant to store its marker. It is shorter than the calling node's timeout, so that the
+/// caller learns which participant is slow.
 const MARK_MAX: Duration = CALL_MAX.saturating_sub(Duration::from_secs(1));
 
-/// Participants without their marker, and why.
+/// The participants that have not stored their marker, each with the error.
 pub(super) type Unmarked = Vec<(Participant, String)>;
 
 impl NodeTransactions {
-    /// Returns when all markers are committed. The caller limits the time.
+    /// Delivers the markers, and returns once all are committed. The caller must apply a timeout.
     pub(super) async fn finish(&self, host: &ServiceHandle<Transactions>, delivery: Delivery) {
         self.finish_reporting(host, delivery, &mut |_| true).await;
     }
 
-    /// As [`NodeTransactions::finish`]. `failed` learns of each failed attempt, and says whether to go on.
+    /// Like [`NodeTransactions::finish`], but calls `failed` after each failed attempt, which returns whether to
+    /// continue.
     pub(super) async fn finish_reporting(
         &self,
         host: &ServiceHandle<Transactions>,
@@ -48,11 +50,12 @@ impl NodeTransactions {
             participants = unmarked.into_iter().map(|(participant, _)| participant).collect();
             sleep(RETRIES.pause(failures, 0.0)).await;
         }
-        // The first poll queues it before the producer's next request. If it is lost, the markers are sent again.
+        // A single poll enqueues this request ahead of the producer's next one. If it is lost, the markers are sent
+        // again.
         let _ = host.ask_hint(Request::Marked(id, marker)).now_or_never();
     }
 
-    /// Tries each participant once, at its leader.
+    /// Sends the marker once to the leader of each participant, and returns those that failed.
     async fn mark_all(&self, marker: Marker, participants: Vec<Participant>) -> Unmarked {
         let mut by_leader: BTreeMap<Option<NodeId>, Vec<Participant>> = BTreeMap::new();
         for participant in participants {
@@ -74,7 +77,7 @@ impl NodeTransactions {
         failed.filter(|(participant, _)| !self.is_deleted(participant)).collect()
     }
 
-    /// For each participant, why it does not have the marker.
+    /// Stores the marker in participants that this node leads. Returns, for each participant, the error if it failed.
     pub(super) async fn mark_all_here(
         &self,
         marker: Marker,
@@ -108,7 +111,7 @@ impl NodeTransactions {
         }
     }
 
-    /// Numbers of topics are given out in order, and never again.
+    /// Returns whether the participant's topic was deleted. Topic ids are assigned in order and never reused.
     fn is_deleted(&self, participant: &Participant) -> bool {
         let catalogue = self.0.topics.control().catalogue();
         matches!(participant, Participant::Partition(topic, _)

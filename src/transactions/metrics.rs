@@ -1,4 +1,5 @@
-//! What metrics and `explain` show of the transactions that this node coordinates. The node's task keeps it current.
+//! The state that metrics and `explain` report for the transactions that this node coordinates. The node's transaction
+//! task keeps it up to date.
 
 use crate::diagnosis::explain::{MarkerFacts, TransactionNames};
 use duramen_observe::metrics::Snapshot;
@@ -12,9 +13,9 @@ use std::sync::Arc;
 pub(crate) struct TransactionMetrics {
     pub outcomes: Arc<Outcomes>,
     pub summary: Mutex<Summary>,
-    /// By transactional id: markers that keep failing.
+    /// The markers that keep failing, by transactional id.
     pub failures: Mutex<BTreeMap<Arc<str>, MarkerFacts>>,
-    /// Of transactions that stay open in partitions here, whichever node coordinates them.
+    /// The names of the transactions that stay open in local partitions, whichever node coordinates them.
     pub names: Mutex<TransactionNames>,
 }
 

@@ -1,13 +1,15 @@
-//! Transactions in a running node. The coordinator's decisions are the pure state machine
-//! [`duramen_services::transactions`]; this module runs it, and holds the partitions' side.
+//! Transactions in a running node. The coordinator's decisions are made by the pure state machine in
+//! [`duramen_services::transactions`]. This module runs that state machine, and implements the partition side of
+//! transactions.
 //!
-//! Start with `coordinator.rs`, which takes the requests of clients. `markers.rs` then delivers the outcome to the
-//! participants, `watch.rs` finishes what timed out or what an earlier coordinator left, and `pause.rs` holds commits
-//! back for a backup.
+//! Start reading at `coordinator.rs`, which handles client requests. `markers.rs` delivers the outcome to the
+//! participants, `watch.rs` finishes transactions that timed out or were left by an earlier coordinator, and `pause.rs`
+//! pauses commits for a backup.
 //!
-//! In a partition, `propose.rs` passes batches and markers to the raft actor, which admits them by `sequences/` and
-//! publishes the result (`raft_actor.rs`, `settled.rs`). `isolation.rs` hides open and aborted transactions from
-//! readers, and `open_log.rs` keeps the log from losing what they need. The stored form is [`crate::log::producers`].
+//! In a partition, `propose.rs` passes batches and markers to the raft actor, which admits them by the rules in
+//! `sequences/` and publishes the result (`raft_actor.rs`, `settled.rs`). `isolation.rs` hides open and aborted
+//! transactions from readers, and `open_log.rs` keeps the data that transactions need durable. The on-disk format is in
+//! [`crate::log::producers`].
 
 pub(crate) mod coordinator;
 pub(crate) mod explain;

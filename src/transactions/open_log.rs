@@ -1,4 +1,4 @@
-//! What an open log does differently for a partition with transactions.
+//! The parts of `OpenLog` that handle partitions with transactions.
 
 use crate::actors::log::open_log::OpenLog;
 use crate::log::producers::{self, ProducerTable};
@@ -6,8 +6,8 @@ use crate::log::{Entry, EntryPayload, LogError};
 use duramen_model::{Durability, Offset, RaftIndex};
 
 impl OpenLog {
-    /// How safe these entries must be. Transactions are synced at every durability: a power cut must take neither
-    /// a marker, nor a record that is committed afterwards.
+    /// Returns the durability that these entries require. Transactional entries are always synced, because a power cut
+    /// must lose neither a marker nor a record whose transaction commits afterwards.
     pub fn durability_of(&self, entries: &[Entry]) -> Durability {
         let has_transactions = |entry: &Entry| match &entry.payload {
             EntryPayload::Data(groups) => groups.iter().any(|group| group.has_transactions()),
@@ -20,7 +20,8 @@ impl OpenLog {
         }
     }
 
-    /// Publishes the table of a snapshot. Call it after the log's reset to `start`, before the high watermark moves.
+    /// Publishes a snapshot's producer table. Call this after the log is reset to `start`, and before the high
+    /// watermark advances.
     pub fn publish_installed(&self, table: &ProducerTable, start: Offset) {
         let published = self.plan.published.transactions();
         published.saved_upto(start);
@@ -29,14 +30,14 @@ impl OpenLog {
         }
     }
 
-    /// Saves the table of producers, which has the entries up to `upto`.
+    /// Saves the producer table, which covers the entries up to `upto`.
     pub fn save_producers(
         &mut self,
         upto: RaftIndex,
         table: &ProducerTable,
     ) -> Result<(), LogError> {
         if table.has_transactions() {
-            // After a power cut the log must not end before the table.
+            // Sync first, so that after a power cut the log does not end before the table.
             let _synced = self.log.sync()?;
         }
         producers::save(self.plan.disk.as_ref(), &self.plan.directory, upto, table)?;

@@ -1,5 +1,5 @@
-//! Pauses commits for the cut of a backup. Meanwhile each committed transaction has its marker in all participants, and
-//! each other one has a commit marker in none.
+//! Pauses commits for a backup's cut. During the pause, every committed transaction has its marker in all participants,
+//! and no other transaction has a commit marker in any.
 
 use super::coordinator::{Coordinator, NodeTransactions, PARTITIONS};
 use crate::diagnosis::explain::MarkerFacts;
@@ -16,28 +16,29 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-/// The longest that a commit waits for a backup.
+/// The maximum time that a commit waits for a backup.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
-/// Time between two looks at the commits under way.
+/// The interval at which commits in progress are polled.
 const LOOK_INTERVAL: Duration = Duration::from_millis(2);
 
-/// How many stuck commits a node names.
+/// The maximum number of stuck commits that a node reports.
 const NAMED_MAX: usize = 3;
 
-/// Commits go on when it is dropped, or after [`PAUSE_MAX`].
+/// A pause of commits. Commits resume when it is dropped, or after [`PAUSE_MAX`].
 pub(crate) struct Pause {
     transactions: NodeTransactions,
-    /// Closed when the time has run out.
+    /// The channel that releases the pause. Its receiver is dropped when the pause expires.
     release: oneshot::Sender<()>,
     /// The coordinators on this node, with their terms.
     pub coordinators: Vec<(TopicName, TopicId, u32, Term)>,
 }
 
 impl NodeTransactions {
-    /// Lets the coordinators on this node decide no commit, and waits for the markers of those that are decided.
+    /// Stops the coordinators on this node from deciding commits, and waits for the markers of the commits that are
+    /// already decided.
     ///
     /// # Errors
-    /// Why that was not possible in time.
+    /// The commits did not finish in time, or a coordinator is changing.
     #[allow(clippy::disallowed_methods, reason = "only ends one pause, in two seconds at most")]
     pub async fn pause(&self) -> Result<Pause, &'static str> {
         let until = Instant::now() + PAUSE_MAX;
@@ -47,7 +48,8 @@ impl NodeTransactions {
         let (release, mut released) = oneshot::channel();
         tokio::spawn(async move {
             let _ = timeout_at(until, &mut released).await;
-            // In this order: while the channel is open, no commit has been decided.
+            // Close the channel before releasing the lock, so that an open channel proves that no commit has been
+            // decided.
             drop(released);
             drop(closed);
         });
@@ -67,7 +69,7 @@ impl NodeTransactions {
         Ok(Pause { transactions: self.clone(), release, coordinators })
     }
 
-    /// Describes the commits of this node's coordinators that a pause would wait for in vain. Holds nothing back.
+    /// Describes the commits of this node's coordinators that would make a pause time out. Does not block any commit.
     pub async fn stuck_commits(&self) -> Vec<String> {
         let Some((_, topic)) = self.topic() else { return Vec::new() };
         let led =
@@ -76,7 +78,8 @@ impl NodeTransactions {
         stuck.into_iter().flatten().take(NAMED_MAX).collect()
     }
 
-    /// Watches the commits that are decided now, until they have finished, one is known to fail, or the time is up.
+    /// Watches the commits that are currently decided until they finish, one is known to fail, or the timeout expires.
+    /// Returns a description of each stuck commit.
     async fn stuck_at(&self, shard: Coordinator) -> Vec<String> {
         let until = Instant::now() + PAUSE_MAX;
         let filter = Filter { phases: vec![Phase::Committing], ..Filter::default() };
@@ -107,7 +110,7 @@ impl NodeTransactions {
         }
     }
 
-    /// Why a commit cannot finish, if its markers keep failing.
+    /// Returns the reason why a commit cannot finish, if its markers keep failing.
     fn failing(&self, commit: &Described) -> Option<String> {
         let failures = self.0.metrics.failures.lock();
         let MarkerFacts { id, participant, error, .. } = failures.get(commit.id.as_str())?;
@@ -116,7 +119,8 @@ impl NodeTransactions {
         ))
     }
 
-    /// Waits until the commits of a coordinator have all their markers. False if it does not answer.
+    /// Waits until all of a coordinator's commits have their markers. Returns false if the coordinator does not
+    /// respond.
     async fn until_marked(&self, topic: TopicId, partition: u32) -> bool {
         let filter =
             Filter { phases: vec![Phase::Committing], limit: Some(1), ..Filter::default() };
@@ -131,10 +135,10 @@ impl NodeTransactions {
 }
 
 impl Pause {
-    /// Lets commits go on.
+    /// Resumes commits.
     ///
     /// # Errors
-    /// Why one may have been decided during the pause.
+    /// A commit may have been decided during the pause, because the pause expired or a coordinator changed.
     pub async fn end(self) -> Result<(), &'static str> {
         let Self { transactions, release, coordinators } = self;
         release.send(()).map_err(|()| "the cut took longer than commits wait: two seconds")?;

@@ -53,7 +53,7 @@ impl PartitionHandle {
         open
     }
 
-    /// For how long a transaction has been open.
+    /// Returns the age of an open transaction.
     pub(crate) fn age_ms(&self, open: &OpenTransaction) -> i64 {
         self.inner.clock.wall().0.saturating_sub(open.since.0)
     }

@@ -1,5 +1,5 @@
-//! The raft actor's part in transactions: it publishes them for readers, keeps the table of producers small and
-//! saved, and lets markers pass a full disk.
+//! The raft actor's handling of transactions. It publishes them for readers, prunes and saves the producer table, and
+//! accepts markers even when the disk is full.
 
 use crate::actors::raft::{AppendRefused, ListProducers, RaftActor};
 use crate::log::producers::ProducerTable;
@@ -9,7 +9,7 @@ use duramen_api::producers::ProducerState;
 use duramen_model::{Disposition, RaftIndex};
 
 impl RaftActor {
-    /// Applies committed entries to the table of producers. Call it before the high watermark passes them.
+    /// Applies committed entries to the producer table. Call this before the high watermark passes them.
     pub(crate) fn apply_producers(&mut self, index: RaftIndex) {
         let ended = self.sequences.commit(index);
         self.plan.published.transactions().count_markers(ended);
@@ -22,22 +22,23 @@ impl RaftActor {
         }
     }
 
-    /// Whether the table has transactions, and is that of a snapshot to which the log is not reset yet. It may lack
-    /// aborted transactions of the old log, so it is neither published nor saved.
+    /// Returns whether the table has transactions and comes from a snapshot to which the log has not been reset yet.
+    /// Such a table may lack aborted transactions of the old log, so it is neither published nor saved.
     pub(crate) fn is_table_ahead(&self) -> bool {
         let is_in_flight = self.appending.as_ref().is_some_and(|one| one.installed.is_some());
         (is_in_flight || self.writes.install.is_some())
             && self.sequences.committed().has_transactions()
     }
 
-    /// Only recovery can tell which table belongs to a log whose reset may have failed.
+    /// Restarts the actor after a log reset may have failed, because only recovery can tell which table matches the
+    /// log.
     pub(crate) fn restart_for_table(&self, refusal: &AppendRefused, context: &mut Context<Self>) {
         let reason = format!("the leader's snapshot was not stored: {}", refusal.reason);
         self.env.fail(reason, Disposition::RebuildActor);
         context.stop();
     }
 
-    /// The table, if housekeeping must save it.
+    /// Returns the producer table if housekeeping must save it.
     pub(crate) fn table_to_save(&mut self) -> Option<(RaftIndex, ProducerTable)> {
         if self.is_table_ahead() {
             return None;
@@ -45,7 +46,7 @@ impl RaftActor {
         self.sequences.take_unsaved()
     }
 
-    /// Drops from the table what housekeeping has made superfluous.
+    /// Removes the table entries that housekeeping has made obsolete.
     pub(crate) fn after_retention(&mut self) {
         let Some(view) = &self.view else { return };
         if !self.sequences.committed().has_transactions() || self.is_table_ahead() {
@@ -54,15 +55,15 @@ impl RaftActor {
         self.sequences.forget_old(view.start(), self.env.clock().wall());
         self.publish_transactions();
         let published = &self.plan.published;
-        // The table was not saved, or entries were committed since. It holds retention back.
+        // Either the table was not saved, or entries were committed since. An outdated saved table blocks retention.
         if published.transactions().saved_end() < published.high_watermark() {
             self.sequences.save_again();
         }
         published.transactions().set_needs_housekeeping(self.sequences.needs_housekeeping());
     }
 
-    /// Rejects the pending proposals. A leader still stores markers, in the disk's reserve: an open
-    /// transaction holds retention back, so the disk would stay full.
+    /// Rejects the pending proposals while the disk is full. A leader still stores markers, using the disk's reserve,
+    /// because an open transaction blocks retention and the disk would stay full.
     pub(crate) fn propose_while_full(&mut self, full: &ProduceError, context: &mut Context<Self>) {
         let answers = self.proposals.refuse_pending_records(full);
         self.record_answers(answers);
@@ -98,7 +99,7 @@ impl Handler<ListProducers> for RaftActor {
                 open_from,
             });
         });
-        // A caller that has gone is no error.
+        // The caller may have stopped waiting, which is not an error.
         let _ = answer.send(all);
     }
 }

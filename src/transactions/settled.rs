@@ -1,4 +1,4 @@
-//! What a partition publishes of its transactions, and how far its records are settled.
+//! The transaction state that a partition publishes to readers, including its last stable offset.
 
 use crate::log::producers::{Aborted, TransactionView};
 use crate::partition::published::Published;
@@ -7,28 +7,28 @@ use parking_lot::RwLock;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// With more aborted transactions than this in its log, a partition removes their records.
+/// The number of aborted transactions in a log above which the partition removes their records.
 const ABORTED_KEPT: usize = 10_000;
 
-/// Part of [`Published`].
+/// The transaction state within [`Published`].
 #[derive(Debug, Default)]
 pub struct PublishedTransactions {
-    /// Whether there ever was one. Until then readers take no lock.
+    /// Whether the partition has ever seen a transaction. Until then, readers take no lock.
     is_used: AtomicBool,
     view: RwLock<Option<Arc<TransactionView>>>,
-    /// The saved table of producers accounts for all records below this offset.
+    /// The offset below which all records are covered by the saved producer table.
     saved_end: AtomicU64,
     needs_housekeeping: AtomicBool,
     commits: AtomicU64,
     aborts: AtomicU64,
 }
 
-/// The ends of a partition at one moment. Take it before a read: it has all aborted transactions that the log has
-/// from then on below `stable`.
+/// A snapshot of a partition's high watermark, stable offset and aborted transactions. Take it before a read: it then
+/// includes every aborted transaction below `stable` that the read can find in the log.
 #[derive(Debug, Clone)]
 pub struct Settled {
     pub high_watermark: Offset,
-    /// All transactions with records below this offset have ended.
+    /// The last stable offset. All transactions with records below it have ended.
     pub stable: Offset,
     pub aborted: Aborted,
     /// False if the partition has neither transactional batches nor markers.
@@ -36,12 +36,12 @@ pub struct Settled {
 }
 
 impl PublishedTransactions {
-    /// `None` until the partition has seen a transaction.
+    /// Returns the current view, or `None` until the partition has seen a transaction.
     pub(crate) fn view(&self) -> Option<Arc<TransactionView>> {
         self.is_used.load(Ordering::Acquire).then(|| self.view.read().clone()).flatten()
     }
 
-    /// Replaces the view, unless the new one is older: a partition that restarts reads its table again.
+    /// Replaces the view, unless the new one is older, which can happen when a restarted partition rereads its table.
     pub(crate) fn publish(&self, new: TransactionView) {
         let new = Arc::new(new);
         let mut view = self.view.write();
@@ -59,7 +59,7 @@ impl PublishedTransactions {
         self.saved_end.store(end.0, Ordering::Relaxed);
     }
 
-    /// Whether housekeeping has work even if nothing is appended.
+    /// Returns whether housekeeping has work to do even if nothing is appended.
     pub(crate) fn needs_housekeeping(&self) -> bool {
         self.needs_housekeeping.load(Ordering::Relaxed)
     }
@@ -68,7 +68,7 @@ impl PublishedTransactions {
         self.needs_housekeeping.store(is_needed, Ordering::Relaxed);
     }
 
-    /// The markers that this replica has applied since the node started: commits and aborts.
+    /// Returns the numbers of commit markers and abort markers that this replica has applied since the node started.
     pub fn markers(&self) -> (u64, u64) {
         (self.commits.load(Ordering::Relaxed), self.aborts.load(Ordering::Relaxed))
     }
@@ -82,9 +82,9 @@ impl PublishedTransactions {
 }
 
 impl Published {
-    /// The partition's ends and its aborted transactions at this moment.
+    /// Returns the partition's current high watermark, stable offset and aborted transactions.
     pub fn settled(&self) -> Settled {
-        // In this order: the transactions are published before the high watermark that they cover.
+        // Read the high watermark first, because transactions are published before the high watermark that covers them.
         let high_watermark = self.high_watermark();
         let view = self.transactions().view();
         let first_open = view.as_ref().and_then(|view| view.first_open);
@@ -96,15 +96,16 @@ impl Published {
         }
     }
 
-    /// The log may lose the records below this offset. A start could not tell what became of later ones.
+    /// Returns the offset below which records may be removed from the log. Without the later records, recovery could
+    /// not determine the outcome of their transactions.
     pub fn removable(&self) -> Offset {
         let Settled { stable, has_transactions, .. } = self.settled();
         if has_transactions { stable.min(self.transactions().saved_end()) } else { stable }
     }
 
-    /// Whether so many aborted transactions end below the stable offset that their records should be removed.
+    /// Returns whether enough aborted transactions end below the stable offset that their records should be removed.
     pub fn wants_purge(&self, Settled { stable, aborted, .. }: &Settled) -> bool {
-        // Those below the log's start are about to be dropped.
+        // Do not count transactions below the log's start, which are about to be dropped.
         let start = self.view().map_or(Offset(0), |view| view.start());
         aborted.count_before(*stable).saturating_sub(aborted.count_before(start)) > ABORTED_KEPT
     }

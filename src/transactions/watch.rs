@@ -1,5 +1,5 @@
-//! The node's task for transactions. It creates the internal topic, finishes the transactions that no request finishes,
-//! and gathers what metrics and `explain` show. Without the topic it does nothing.
+//! The node's background task for transactions. It creates the internal topic, finishes transactions that no request is
+//! finishing, and collects the data for metrics and `explain`. It is idle while the topic does not exist.
 
 use super::coordinator::{Coordinator, NodeTransactions, PARTITIONS};
 use super::markers::Unmarked;
@@ -22,19 +22,21 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-/// The name that Kafka's tools know. If users own it, a number is added.
+/// The topic name that Kafka's tools expect. If a user's topic has this name, a numeric suffix is added.
 const NAME: &str = "__transaction_state";
-/// How often coordinators are polled. A service begins to lead, and so to run its timers, only at a request.
+/// The interval at which coordinators are polled. A service starts leading, and therefore running its timers, only when
+/// it receives a request.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Transactions that the task finishes at a time.
+/// The maximum number of transactions that the task finishes concurrently.
 const FINISHING_MAX: usize = 1_000;
-/// Shorter failures are ordinary, as at a change of leaders.
+/// The time for which failures must last before they are reported. Shorter ones are normal, for example during a leader
+/// change.
 const REPORTED_AFTER: Duration = Duration::from_secs(2);
 /// How often a series of failures is logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
-/// How often the transactions that hold readers back are looked for …
+/// The interval between searches for transactions that block readers.
 const NAMING_INTERVAL: Duration = Duration::from_secs(2);
-/// … and how many of them get a name.
+/// The maximum number of such transactions whose transactional id is looked up.
 const NAMED_MAX: usize = 100;
 
 impl NodeTransactions {
@@ -56,7 +58,7 @@ impl NodeTransactions {
         });
     }
 
-    /// Returns when the internal topic exists, and creates it if a client needs it.
+    /// Waits until the internal topic exists, and creates it if a client needs it.
     async fn until_topic(&self) {
         let mut catalogues = self.0.topics.control().watch();
         while self.topic().is_none() {
@@ -71,7 +73,7 @@ impl NodeTransactions {
         self.elsewhere(shard) == Ok(None)
     }
 
-    /// Delivers the markers after a timeout, after a failover, and when a client has given up.
+    /// Delivers the markers that are left over after a timeout, after a failover, or when a client has given up.
     async fn finish_overdue(&self) {
         let (mut tasks, mut running) = (JoinSet::new(), HashSet::<Arc<str>>::new());
         self.0.metrics.failures.lock().clear();
@@ -114,7 +116,8 @@ impl NodeTransactions {
         }
     }
 
-    /// Reports a failure that repeats. Returns the transactional id.
+    /// Delivers a transaction's markers for as long as this node leads its coordinator, and reports persistent
+    /// failures. Returns the transactional id.
     async fn finish_while_leading(
         self,
         shard: Coordinator,
@@ -142,7 +145,7 @@ impl NodeTransactions {
         id
     }
 
-    /// A participant, for people.
+    /// Returns a human-readable name of a participant.
     fn named(&self, participant: &Participant) -> String {
         let catalogue = self.0.topics.control().catalogue();
         match participant {
@@ -154,7 +157,8 @@ impl NodeTransactions {
         }
     }
 
-    /// Asks the coordinators whose transactions stay open in the partitions here. Those know only producer ids.
+    /// Periodically looks up the transactional ids of transactions that stay open in local partitions. Partitions know
+    /// only producer ids, so this queries the coordinators.
     async fn name_open(&self) {
         let mut before = BTreeSet::new();
         loop {

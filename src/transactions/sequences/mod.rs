@@ -1,9 +1,10 @@
-//! Tracks the batches of a group's idempotent producers: those that are committed, those in the log that may
-//! yet be, and those that the leader has in progress. So it can distinguish a repeated batch from a new one. Pure.
+//! Tracks the batches of a partition's idempotent producers, in order to distinguish duplicates from new batches. It
+//! covers committed batches, uncommitted batches in the log, and batches that the leader has in flight. This module
+//! does no I/O.
 //!
-//! The table is made from committed entries alone, in the order of the log, so it is
-//! the same on every replica. A leader keeps the batches in progress beside it. It
-//! forgets them when it steps down: the next leader's table shows what became of them.
+//! The producer table is built only from committed entries, in log order, so it is identical on every replica. A leader
+//! tracks its in-flight batches separately, and forgets them when it steps down, because the next leader's table shows
+//! their outcome.
 
 mod rules;
 
@@ -16,18 +17,18 @@ use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{Offset, RaftIndex, Timestamp};
 use std::collections::{BTreeMap, VecDeque};
 
-/// An empty table is saved only after this many entries. So a start has few entries
-/// to read, and a partition without idempotent producers writes hardly anything.
+/// The number of entries after which an empty table is saved. This keeps recovery short, while a partition without
+/// idempotent producers rarely writes the table.
 const SAVE_EMPTY_AFTER: u64 = 1024;
 
-/// The state of idempotent producers that a start finds on disk.
+/// The state of idempotent producers that recovery finds on disk.
 #[derive(Debug, Default)]
 pub struct ProducersFound {
-    /// The entries up to here are applied to the table.
+    /// The index of the last entry that is applied to the table.
     pub upto: RaftIndex,
     /// The producers as of `upto`.
     pub table: ProducerTable,
-    /// Later entries with idempotent batches, in order: index, base offset and those batches.
+    /// The later entries with idempotent batches, in order, each as its index, its base offset and those batches.
     pub behind: Vec<(RaftIndex, Offset, Vec<ProducerBatch>)>,
 }
 
@@ -35,30 +36,31 @@ pub struct ProducersFound {
 #[derive(Debug)]
 struct UncommittedEntry {
     index: RaftIndex,
-    /// Known once it is in the log.
+    /// The entry's base offset, which is known once the entry is in the log.
     base: Option<Offset>,
     facts: Vec<ProducerBatch>,
 }
 
-/// What a front end knows of a batch.
+/// The information that a front end supplies with a batch.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Claim {
-    /// The transaction in which the coordinator has enlisted the partition.
+    /// The number of the transaction in which the coordinator has enlisted the partition.
     pub number: Option<u32>,
-    /// No earlier batch is missing, so a producer that is not known may go on at this one.
+    /// Whether no earlier batch is missing, so that an unknown producer may resume with this batch.
     pub may_resume: bool,
 }
 
 /// The decision about an idempotent batch or a marker.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Judged {
-    /// It must be stored, and counts as in progress from now on.
+    /// The batch must be stored, and counts as in flight from now on.
     New,
-    /// It is already stored, from this offset on.
+    /// The batch is a duplicate of one that is stored at this base offset.
     Stored(Offset),
-    /// The same batch is in progress.
+    /// The same batch is already in flight.
     UnderWay,
-    /// A marker whose transaction has ended here. It is acknowledged and not stored, so it cannot end the next one.
+    /// A marker whose transaction has already ended in this partition. It is acknowledged but not stored, so that it
+    /// cannot end the next transaction.
     Superseded,
     Refused(AppendError),
 }
@@ -66,22 +68,22 @@ pub(crate) enum Judged {
 #[derive(Debug, Default)]
 pub(crate) struct Sequences {
     committed: ProducerTable,
-    /// The entries up to here are applied.
+    /// The index of the last applied entry.
     upto: RaftIndex,
     uncommitted: VecDeque<UncommittedEntry>,
-    /// Batches in progress by producer, oldest first. The limit of proposals bounds them.
+    /// The in-flight batches of each producer, oldest first. The limit on pending proposals bounds their number.
     under_way: BTreeMap<i64, VecDeque<ProducerBatch>>,
-    /// As leader: the table is complete once this entry is applied.
+    /// On a leader, the entry that must be applied before the table is complete.
     leads_from: RaftIndex,
-    /// The last entry in the table that was handed out to be saved.
+    /// The index of the last entry in the table that was most recently handed out for saving.
     saved: RaftIndex,
-    /// The table must be saved again, also if no entry is applied.
+    /// Whether the table must be saved again, even if no further entry is applied.
     is_unsaved: bool,
-    /// The table's transactions have changed since they were handed out for readers.
+    /// Whether the table's transactions have changed since they were last published to readers.
     is_unpublished: bool,
 }
 
-/// Whether the answer for `earlier` is also the answer for `batch`.
+/// Returns whether `batch` duplicates `earlier`, so that both get the same response.
 pub(crate) fn stands_for(earlier: &ProducerBatch, batch: &ProducerBatch) -> bool {
     let key = |facts: &BatchFacts| (facts.epoch, facts.first_sequence, facts.record_count);
     earlier.facts.producer_id == batch.facts.producer_id
@@ -110,7 +112,7 @@ fn facts_of(payload: &EntryPayload) -> Vec<ProducerBatch> {
 }
 
 impl Sequences {
-    /// The state after a start. Entries after the saved table are applied only when they are committed.
+    /// Builds the state after recovery. Entries after the saved table are applied only once they are committed.
     pub fn recovered(found: ProducersFound) -> Self {
         let ProducersFound { upto, table, behind } = found;
         let uncommitted = behind.into_iter().map(|(index, base, facts)| UncommittedEntry {
@@ -123,12 +125,12 @@ impl Sequences {
         Self { committed: table, upto, uncommitted, saved: upto, is_unpublished, ..Self::default() }
     }
 
-    /// The table of committed batches.
+    /// Returns the producer table of the committed batches.
     pub fn committed(&self) -> &ProducerTable {
         &self.committed
     }
 
-    /// Starts again after this entry, with the leader's table, because the log is reset.
+    /// Resets the state to the leader's table as of entry `index`. Called when the log is reset.
     pub fn begin_anew(&mut self, index: RaftIndex, table: ProducerTable) {
         *self = Self { committed: table, upto: index, saved: index, ..Self::default() };
     }
@@ -149,7 +151,7 @@ impl Sequences {
         }
     }
 
-    /// Records the place of an entry in the log.
+    /// Records the base offset at which an entry was written to the log.
     pub fn placed(&mut self, placed: &Placed) {
         if let Ok(at) =
             self.uncommitted.binary_search_by_key(&placed.index, |uncommitted| uncommitted.index)
@@ -158,8 +160,8 @@ impl Sequences {
         }
     }
 
-    /// Applies all entries up to `index`, which are committed and in the log.
-    /// Returns how many markers that applied: commits and aborts.
+    /// Applies all entries up to `index`, which must be committed and in the log. Returns the numbers of commit markers
+    /// and abort markers that were applied.
     pub fn commit(&mut self, index: RaftIndex) -> (u64, u64) {
         let (mut commits, mut aborts) = (0, 0);
         while let Some(uncommitted) =
@@ -182,7 +184,7 @@ impl Sequences {
         (commits, aborts)
     }
 
-    /// The committed transactions for readers, if they have changed since the last call.
+    /// Returns the view of transactions for readers, if it has changed since the last call.
     pub fn take_unpublished(&mut self, now: impl FnOnce() -> Timestamp) -> Option<TransactionView> {
         std::mem::take(&mut self.is_unpublished).then(|| {
             self.committed.date_open(now());
@@ -190,7 +192,7 @@ impl Sequences {
         })
     }
 
-    /// Forgets aborted transactions below the log's start, and producers that have been idle for long.
+    /// Forgets aborted transactions below the log's start, and producers that have been idle for a long time.
     pub fn forget_old(&mut self, log_start: Offset, now: Timestamp) {
         let has_dropped = self.committed.forget_aborted(log_start);
         self.is_unpublished |= has_dropped;
@@ -202,7 +204,7 @@ impl Sequences {
         self.is_unsaved = true;
     }
 
-    /// Whether housekeeping has work here even if nothing more is appended.
+    /// Returns whether housekeeping has work to do even if nothing more is appended.
     pub fn needs_housekeeping(&self) -> bool {
         self.is_unsaved || self.committed.is_over_limit()
     }
@@ -218,24 +220,24 @@ impl Sequences {
         }
     }
 
-    /// This replica leads from now on; `last` is the newest entry of its log.
+    /// Records that this replica has become the leader. `last` is the newest entry of its log.
     pub fn lead(&mut self, last: RaftIndex) {
         self.under_way.clear();
         self.leads_from = last;
     }
 
-    /// Forgets the batches in progress. They may or may not be stored in the end.
+    /// Forgets the in-flight batches, which may or may not end up being stored.
     pub fn forget_under_way(&mut self) {
         self.under_way.clear();
     }
 
-    /// Whether the table has all batches that earlier leaders stored. Before that, no batch can be judged.
+    /// Returns whether the table includes all batches that earlier leaders stored. Until then, no batch can be checked.
     pub fn is_complete(&self) -> bool {
         self.upto >= self.leads_from
     }
 
-    /// Decides about a batch or a marker, as the leader. Only the leader decides: tables apply whatever is committed,
-    /// so replicas of any version agree.
+    /// Decides whether to store a batch or a marker. Only the leader decides. Tables apply whatever is committed, so
+    /// replicas of any version agree.
     pub fn judge(&mut self, batch: &ProducerBatch, claim: Claim) -> Judged {
         let id = batch.facts.producer_id;
         let under_way = self.under_way.get(&id).into_iter().flatten();
@@ -249,7 +251,7 @@ impl Sequences {
             {
                 Judged::Superseded
             }
-            // Never fenced: the transaction would stay open.
+            // A marker is never fenced, because its transaction would stay open.
             BatchKind::Marker { .. } => Judged::New,
             BatchKind::Plain | BatchKind::Transactional => self.judge_records(batch, claim, state),
         };
@@ -274,7 +276,8 @@ impl Sequences {
             (_, None) => self.committed.check(facts),
         };
         let verdict = match verdict {
-            // That epoch comes from a plain batch, which any client can send. The coordinator has accepted this one.
+            // The fencing epoch comes from a non-transactional batch, which any client can send, whereas the
+            // coordinator has accepted this batch's epoch.
             Verdict::Fenced { .. } if claim.number.is_some() && state.epoch.is_none() => {
                 match facts.first_sequence {
                     0 => Verdict::New,
@@ -300,7 +303,7 @@ impl Sequences {
         }
     }
 
-    /// The verdict of the table, if `newest` were already in it.
+    /// Returns the table's verdict on `batch` as if the in-flight batch `newest` were already applied.
     fn beside(&self, newest: &BatchFacts, batch: &BatchFacts) -> Verdict {
         if batch.epoch < newest.epoch {
             return Verdict::Fenced { epoch: newest.epoch };
@@ -318,8 +321,8 @@ impl Sequences {
         }
     }
 
-    /// The table, to be saved before retention removes entries, and
-    /// the last entry in it. `None` if the saved one is recent enough.
+    /// Returns the table with the index of its last entry, to be saved before retention removes entries. Returns `None`
+    /// if the saved table is recent enough.
     pub fn take_unsaved(&mut self) -> Option<(RaftIndex, ProducerTable)> {
         let since = self.upto.0.saturating_sub(self.saved.0);
         let is_empty = self.committed.is_empty() && !self.committed.has_transactions();

@@ -1,4 +1,4 @@
-//! Whether a batch fits the state of its producer's transactions.
+//! Checks whether a batch is valid for its producer's transaction state.
 
 use crate::log::batch::{BatchFacts, BatchKind, ProducerBatch};
 use crate::log::producers::TransactionState;
@@ -8,15 +8,16 @@ use duramen_api::producers::TransactionFault;
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use std::time::Duration;
 
-/// With this many open transactions in a partition, no other opens.
+/// The maximum number of open transactions in a partition.
 pub(super) const OPEN_MAX: usize = 10_000;
-/// Nor with this many aborted ones in its log. A pass removes them far earlier, unless an open transaction holds
-/// it back. With this limit the table fits into a snapshot.
+/// The number of aborted transactions in a partition's log at which no new transaction can open. A compaction run
+/// removes them much earlier, unless an open transaction blocks it. This limit ensures that the table fits into a
+/// snapshot.
 pub(super) const ABORTED_MAX: usize = 1_000_000;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Checks a batch that is neither fenced nor a duplicate. `number`: the transaction it was enlisted in. `state`
-/// includes what is in flight. The last argument has the partition's open and aborted transactions.
+/// Checks a batch that is neither fenced nor a duplicate. `number` is the transaction that it was enlisted in, and
+/// `state` includes in-flight batches. The last argument holds the partition's counts of open and aborted transactions.
 pub(super) fn admit(
     batch: &ProducerBatch,
     number: Option<u32>,
@@ -25,7 +26,8 @@ pub(super) fn admit(
 ) -> Result<(), AppendError> {
     let BatchFacts { producer_id: id, epoch, .. } = batch.facts;
     if batch.kind == BatchKind::Plain {
-        // Only the coordinator raises such a producer's epoch. Otherwise any client could fence it.
+        // Only the coordinator may raise a transactional producer's epoch. Otherwise any client could fence that
+        // producer.
         if state.open_epoch.is_some() || state.epoch.is_some_and(|known| epoch > known) {
             let why = format!(
                 "producer {id} uses transactions, and the batch is in none; send it inside one"
@@ -35,7 +37,7 @@ pub(super) fn admit(
         return Ok(());
     }
     match (number, state.open_epoch) {
-        // It would open a transaction that nobody ends, or join a later one.
+        // A late batch would open a transaction that nobody ends, or join a later one.
         (Some(number), _)
             if number <= state.last_marker && !is_injected(InjectedBug::StoreLateBatches) =>
         {

@@ -16,7 +16,7 @@ fn facts(id: i64, epoch: i16, sequence: i32, records: usize) -> ProducerBatch {
     batch(id, epoch, sequence, records).producer_batches().next().unwrap()
 }
 
-/// Entry `index` with these batches is appended, and lies at `base`.
+/// Appends entry `index` with these batches at offset `base`.
 pub(super) fn store(sequences: &mut Sequences, index: u64, base: u64, batches: Vec<ValidBatches>) {
     let payload = EntryPayload::Data(batches);
     let (index, records) = (RaftIndex(index), payload.records() as u32);

@@ -48,7 +48,7 @@ impl Leader {
         }
     }
 
-    /// The rules must hold for what is in flight as for what is committed.
+    /// Optionally commits the log, because the rules must hold for both in-flight and committed batches.
     fn commit_if(&mut self, commits: bool) {
         if commits {
             self.sequences.commit(RaftIndex(self.log.len() as u64));
@@ -157,9 +157,9 @@ const PRODUCERS: usize = 3;
 struct World {
     leader: Leader,
     committed: usize,
-    /// The transaction that each entry was sent for.
+    /// The number of the transaction that each entry was sent for.
     sent_for: Vec<u32>,
-    /// Of each producer: its last transaction that has ended, and its next sequence.
+    /// For each producer, its last finished transaction and its next sequence number.
     producers: [(u32, i32); PRODUCERS],
     /// All requests that were ever sent.
     network: Vec<(ValidBatches, u32)>,
@@ -167,7 +167,7 @@ struct World {
     stable: usize,
 }
 
-/// The coordinator's decision.
+/// Returns whether the coordinator commits the transaction with this number.
 fn commits(number: u32) -> bool {
     !number.is_multiple_of(3)
 }
@@ -201,7 +201,7 @@ impl World {
         self.committed = upto;
     }
 
-    /// A new leader has the first `kept` entries.
+    /// Simulates a failover to a new leader that has the first `kept` entries.
     fn fail_over(&mut self, kept: usize) {
         self.leader.log.truncate(kept);
         self.sent_for.truncate(kept);
@@ -218,7 +218,7 @@ impl World {
         self.leader.sequences = Sequences::recovered(ProducersFound { upto, table, behind });
     }
 
-    /// Starts again from a snapshot at `index`, whose table is ahead of it.
+    /// Installs a snapshot at `index` whose table is ahead of that index.
     fn install(&mut self, index: usize) {
         let table = self.leader.sequences.committed().clone();
         self.saved = (RaftIndex(index as u64), table.clone());
@@ -228,7 +228,7 @@ impl World {
         }
     }
 
-    /// Each record has the outcome of the transaction that it was sent for.
+    /// Checks that each record has the outcome of the transaction that it was sent for.
     fn check(&mut self, seed: u64) {
         let view = self.leader.sequences.committed().transaction_view();
         let aborted = view.aborted.within(Offset(0)..Offset(u64::MAX));
