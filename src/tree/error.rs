@@ -1,4 +1,4 @@
-//! Why a node does not start.
+//! The error type for starting a node.
 
 use duramen_guards::tls::TlsError;
 use duramen_ops::data_dir::DataDirError;
@@ -6,20 +6,20 @@ use duramen_ops::telemetry::TelemetryError;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-/// Why a node does not start.
+/// An error that prevents a node from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
     /// The data directory cannot be used.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
-    /// A port cannot be listened on.
+    /// The node cannot listen on a port.
     #[error("cannot listen on {addr} for {what}")]
     Listen {
-        /// The address asked for.
+        /// The requested address.
         addr: SocketAddr,
-        /// Which front end.
+        /// The name of the front end.
         what: &'static str,
-        /// What the system said.
+        /// The error from the operating system.
         source: std::io::Error,
     },
     /// The record file of the DNS port cannot be used.
@@ -27,7 +27,7 @@ pub enum NodeError {
     DnsRecords {
         /// The file.
         file: PathBuf,
-        /// The line, and what is wrong with it.
+        /// The invalid line, and what is wrong with it.
         cause: String,
     },
     /// The log's settings contradict each other, or the journal cannot be read.

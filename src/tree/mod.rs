@@ -1,5 +1,5 @@
-//! What every part of a node uses to join the supervision tree: the settings of a supervisor, background tasks
-//! (`task.rs`), and the error of a start. `node/start/` builds the tree itself.
+//! Helpers that a node's components use to join the supervision tree: supervisor settings, background tasks and the
+//! startup error type. Start reading at `task.rs`. The tree itself is built in `node/start/`.
 
 mod error;
 pub(crate) mod task;
@@ -15,10 +15,10 @@ use std::time::Duration;
 /// Extra time after the clients' grace period, in which a front end closes the remaining connections.
 pub(crate) const CLOSE_GRACE: Duration = Duration::from_secs(1);
 
-/// An object that must be gone once a node has stopped, with its name: for leak checks.
+/// A named weak reference to an object that must be dropped once a node has stopped. Used for leak checks.
 pub type Trace = (&'static str, Weak<dyn Any + Send + Sync>);
 
-/// A supervisor with the node's limits on restarts.
+/// Returns the specification of a supervisor with the node's restart limits.
 pub(crate) fn supervisor(
     name: &'static str,
     strategy: Strategy,

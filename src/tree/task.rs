@@ -1,5 +1,5 @@
-//! Background tasks of the node, supervised like front ends: restarted after a panic, ended when the node stops. One
-//! that keeps crashing is taken out of service, unless it is added through [`Supervisor::vital`].
+//! Background tasks of a node. Like front ends, they are restarted after a panic and stopped when the node stops. A
+//! task that keeps crashing is taken out of service, unless it was added through [`Supervisor::vital`].
 
 use super::CLOSE_GRACE;
 use crate::actors::task::{self as task_actor, Draining, Serve, Serving, TaskActor};
@@ -18,7 +18,7 @@ pub(crate) fn spawn<F: Future<Output = ()> + 'static>(
     spawn_on(root, name, ActorThread::Control, work);
 }
 
-/// As [`spawn`], on the given thread.
+/// Like [`spawn`], but on the given thread.
 pub(crate) fn spawn_on<F: Future<Output = ()> + 'static>(
     root: &Supervisor,
     name: &'static str,
@@ -28,7 +28,7 @@ pub(crate) fn spawn_on<F: Future<Output = ()> + 'static>(
     try_spawn(root, name.into(), place, work).expect("the tasks of a node have names of their own");
 }
 
-/// As [`spawn_on`], for a task that comes and goes. Fails if the name is taken.
+/// Like [`spawn_on`], but for a task that is added and removed at runtime. Fails if the name is taken.
 pub(crate) fn try_spawn<F: Future<Output = ()> + 'static>(
     parent: &Supervisor,
     name: String,
@@ -39,7 +39,7 @@ pub(crate) fn try_spawn<F: Future<Output = ()> + 'static>(
     try_spawn_boxed(parent, name, place, Box::new(work))
 }
 
-/// The part of [`try_spawn`] that is compiled once, instead of once for each task.
+/// The non-generic part of [`try_spawn`], which is compiled once instead of once per task.
 fn try_spawn_boxed(
     parent: &Supervisor,
     name: String,
@@ -51,7 +51,7 @@ fn try_spawn_boxed(
     parent.try_child(spec, place, move |_, env| TaskActor::new(env, serve.clone())).map(drop)
 }
 
-/// Works until the node stops, or until the work ends.
+/// Runs `work` until it completes or the node stops.
 pub(crate) fn until_stopped(
     mut draining: Draining,
     work: impl Future<Output = Result<(), String>> + 'static,
