@@ -1,4 +1,4 @@
-//! What an actor gets from the tree: its path, its generation, and a way to report that it failed.
+//! The environment that the tree gives an actor: its path, its generation, and a way to report a failure.
 
 use super::instance::InstanceState;
 use super::{ActorPath, ActorRef, Envelope, ExitReason, InstanceAddr, Receives};
@@ -9,12 +9,12 @@ use slog::Logger;
 use std::fmt;
 use std::sync::Arc;
 
-/// An actor that the tree can supervise: any on actix's own context.
+/// An actor that the tree can supervise, which is any actor that runs in actix's `Context`.
 pub trait Child: Actor<Context = Context<Self>> {}
 
 impl<A: Actor<Context = Context<A>>> Child for A {}
 
-/// Given to the factory at each start, and kept by the actor.
+/// An actor's environment. The tree passes it to the factory at each start, and the actor keeps it.
 pub struct ActorEnv<A: Child> {
     pub(super) me: ActorRef<A>,
     pub(super) generation: u64,
@@ -44,7 +44,8 @@ impl<A: Child> fmt::Debug for ActorEnv<A> {
 }
 
 impl<A: Child> ActorEnv<A> {
-    /// The generation of this instance, from 1. Fences the writers that it starts.
+    /// Returns the generation of this instance, starting at 1. The generation fences the writers that the instance
+    /// starts.
     pub fn generation(&self) -> u64 {
         self.generation
     }
@@ -54,7 +55,7 @@ impl<A: Child> ActorEnv<A> {
         self.me.path()
     }
 
-    /// A reference to the actor itself, for completions.
+    /// Returns a reference to the actor itself, for sending completions.
     pub fn me(&self) -> &ActorRef<A> {
         &self.me
     }
@@ -69,12 +70,12 @@ impl<A: Child> ActorEnv<A> {
         &self.logger
     }
 
-    /// Records the actor's messages.
+    /// Returns the recorder of the actor's messages.
     pub fn recorder(&self) -> &Arc<Recorder> {
         self.me.slot().state.recorder()
     }
 
-    /// An address of exactly this instance.
+    /// Returns an address that reaches only this instance and does not follow restarts.
     pub fn addr(&self, context: &Context<A>) -> InstanceAddr<A> {
         InstanceAddr::new(context.address(), Arc::clone(&self.mailbox))
     }
@@ -84,7 +85,7 @@ impl<A: Child> ActorEnv<A> {
         self.addr(context)
     }
 
-    /// Sends the actor a message from itself, which comes after all that is in the mailbox.
+    /// Sends the actor a message from itself, which is handled after the messages already in the mailbox.
     pub fn notify<M: Mail>(&self, context: &mut Context<A>, message: M)
     where
         A: Receives<M>,
@@ -92,15 +93,16 @@ impl<A: Child> ActorEnv<A> {
         context.notify(Envelope::seal(message, &self.mailbox));
     }
 
-    /// Reports why this instance ends; the caller then stops its context. Only the first
-    /// reason counts. With [`Disposition::Quarantine`] there is no restart: the fault
-    /// domain is quarantined, or its supervisor escalates. Anything else counts as a crash.
+    /// Records the reason for this instance's exit. The caller must then stop its context.
+    ///
+    /// Only the first reason is kept. With [`Disposition::Quarantine`] there is no restart: the fault domain is
+    /// quarantined, or its supervisor escalates. Any other disposition counts as a crash.
     pub fn fail(&self, reason: impl Into<String>, disposition: Disposition) {
         self.state.set_reason(ExitReason::Failed { reason: reason.into(), disposition });
     }
 
-    /// Reports that a worker thread of this instance has died. The instance then ends as
-    /// if it had panicked itself. The caller must see to it that the context is stopped.
+    /// Reports that a worker thread of this instance has died. The instance then exits as if it had panicked itself.
+    /// The caller must stop the context.
     pub fn worker_died(&self, worker: &str, exit: ExitReason) {
         self.state.set_reason(match exit {
             ExitReason::Panic { message, location, backtrace } => {
@@ -111,8 +113,7 @@ impl<A: Child> ActorEnv<A> {
         });
     }
 
-    /// Reports progress, from within long work that answers
-    /// no request. Answers count as progress by themselves.
+    /// Reports progress during long-running work that sends no replies. Sending a reply already counts as progress.
     pub fn progress(&self) {
         self.state.account.note_progress();
     }

@@ -1,5 +1,5 @@
-//! The envelope of every message between actors. Here alone a message
-//! is stamped when it is sent, and recorded when it is handled.
+//! The envelope that wraps every message between actors. This is the only place where a message is stamped when it is
+//! sent and recorded when it is handled.
 
 use super::env::Child;
 use actix::Handler;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 /// [`super::InstanceAddr`], [`super::ActorEnv::notify`]. Opened by the code that `receives!` generates.
 pub struct Envelope<M> {
     stamp: Stamp,
-    /// Counts it in its mailbox.
+    /// Counts the message as queued in its mailbox.
     posted: Posted,
     message: M,
 }
@@ -21,13 +21,13 @@ impl<M: Mail> actix::Message for Envelope<M> {
 }
 
 impl<M: Mail> Envelope<M> {
-    /// Stamps a message that the calling thread sends now.
+    /// Wraps a message and stamps it as sent now by the calling thread.
     pub(super) fn seal(message: M, mailbox: &Arc<Mailbox>) -> Self {
         let stamp = Stamp::now(&**mailbox.recorder().clock());
         Self { stamp, posted: mailbox.post(), message }
     }
 
-    /// Lets the actor handle the message, and records that.
+    /// Passes the message to the actor's handler and records that it was handled.
     pub fn open<A>(self, actor: &mut A, context: &mut A::Context)
     where
         A: Child + Handler<M, Result = ()>,
@@ -60,8 +60,8 @@ pub trait Receives<M: Mail>: Child + Handler<Envelope<M>> {}
 
 impl<A: Child + Handler<Envelope<M>>, M: Mail> Receives<M> for A {}
 
-/// Declares the types of messages that an actor receives. It
-/// handles each as an [`actix::Handler`] of the bare message.
+/// Declares the message types that an actor receives. The actor must implement [`actix::Handler`] for each unwrapped
+/// message type.
 #[macro_export]
 macro_rules! receives {
     ($actor:ty: $($message:ty),+ $(,)?) => {$(

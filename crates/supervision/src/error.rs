@@ -1,5 +1,5 @@
-//! Errors for callers and operators. A caller must know whether its
-//! message may have had an effect: after [`Refused`] it had none.
+//! Errors for callers and operators. They tell a caller whether its message may have had an effect. After [`Refused`],
+//! it had none.
 
 use super::ActorPath;
 use duramen_model::{Disposition, Timestamp};
@@ -11,9 +11,9 @@ use std::time::Duration;
 pub enum Load {
     /// The number of requests in progress.
     Messages,
-    /// The bytes of requests in progress.
+    /// The total size in bytes of the requests in progress.
     Bytes,
-    /// The mailbox.
+    /// The capacity of the mailbox.
     Mailbox,
 }
 
@@ -35,7 +35,7 @@ pub enum Refused {
     Restarting {
         /// The receiver of the message.
         path: ActorPath,
-        /// A hint, not a promise.
+        /// The suggested delay before a retry, which may still fail.
         retry_after: Duration,
     },
     /// The actor has too many requests in progress.
@@ -46,12 +46,12 @@ pub enum Refused {
     Overloaded {
         /// The receiver of the message.
         path: ActorPath,
-        /// A hint, not a promise.
+        /// The suggested delay before a retry, which may still fail.
         retry_after: Duration,
         /// The limit reached.
         what: Load,
     },
-    /// The actor has ended and will not come back.
+    /// The actor has stopped and will not be restarted.
     #[error("{path} is stopped; nothing was done")]
     Stopped {
         /// The receiver of the message.
@@ -65,9 +65,9 @@ pub enum Refused {
     Quarantined {
         /// The receiver of the message.
         path: ActorPath,
-        /// Why it was quarantined.
+        /// The reason for the quarantine.
         reason: String,
-        /// When it was quarantined.
+        /// The time at which the quarantine began.
         since: Timestamp,
     },
 }
@@ -83,7 +83,7 @@ impl Refused {
         }
     }
 
-    /// When a retry may succeed; `None` if waiting does not help.
+    /// Returns the suggested delay before a retry, or `None` if waiting does not help.
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::Restarting { retry_after, .. } | Self::Overloaded { retry_after, .. } => {
@@ -93,89 +93,89 @@ impl Refused {
         }
     }
 
-    /// Who must act.
+    /// Returns how the error must be handled, which is always by the caller.
     pub fn disposition(&self) -> Disposition {
         Disposition::TellCaller
     }
 }
 
-/// Why a request has no answer.
+/// The reason that a request got no reply.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AskError {
-    /// Not delivered.
+    /// The request was not delivered.
     #[error(transparent)]
     Refused(#[from] Refused),
-    /// Delivered, and the actor died, or dropped the request, before it answered.
+    /// The request was delivered, but the actor died or dropped it before replying.
     #[error("{path} died before it answered; the outcome is unknown, look before trying again")]
     Died {
         /// The receiver of the message.
         path: ActorPath,
     },
-    /// Delivered, and not answered in time.
+    /// The request was delivered, but the actor did not reply in time.
     #[error("{path} did not answer within {after:?}; the outcome is unknown")]
     Deadline {
         /// The receiver of the message.
         path: ActorPath,
-        /// The time limit.
+        /// The timeout that expired.
         after: Duration,
     },
 }
 
 impl AskError {
-    /// Whether the request certainly had no effect.
+    /// Returns whether the request is certain to have had no effect.
     pub fn is_definite(&self) -> bool {
         matches!(self, Self::Refused(_))
     }
 
-    /// Who must act.
+    /// Returns how the error must be handled, which is always by the caller.
     pub fn disposition(&self) -> Disposition {
         Disposition::TellCaller
     }
 }
 
-/// Why the tree rejects an operator's command.
+/// The reason that the tree rejected an operator's command.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TreeError {
-    /// There is nothing at this path.
+    /// No actor or supervisor exists at this path.
     #[error("there is no {path} in the tree; `duramen ps` lists what there is")]
     Unknown {
-        /// The path asked for.
+        /// The requested path.
         path: ActorPath,
     },
-    /// The name is taken.
+    /// A child with this name already exists.
     #[error("{path} exists already; remove it first")]
     Exists {
-        /// The path asked for.
+        /// The requested path.
         path: ActorPath,
     },
-    /// The command is not possible in the present state.
+    /// The command is not allowed in the current state.
     #[error("{path} is {state}: cannot {verb} it")]
     NotNow {
-        /// The path asked for.
+        /// The requested path.
         path: ActorPath,
         /// The command.
         verb: &'static str,
-        /// The present state.
+        /// The current state.
         state: String,
     },
-    /// The tree has ended.
+    /// The tree has stopped.
     #[error("the tree has ended")]
     Ended,
 }
 
 impl TreeError {
-    /// Who must act.
+    /// Returns how the error must be handled, which is always by the caller.
     pub fn disposition(&self) -> Disposition {
         Disposition::TellCaller
     }
 }
 
-/// The root supervisor gave up: the process ends with an exit code of its own.
+/// A failure that the root supervisor gave up on. The process then exits with a dedicated exit code.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{path} failed beyond what its supervisors put up with: {reason}")]
 pub struct Escalation {
-    /// The child whose exit was one too many.
+    /// The child whose exit caused the escalation.
     pub path: ActorPath,
-    /// Why it exited.
+    /// The reason for the child's exit.
     pub reason: String,
 }

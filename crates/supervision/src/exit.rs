@@ -1,4 +1,4 @@
-//! How an actor ended, and the panic hook, which keeps what unwinding alone would lose: location and backtrace.
+//! Exit reasons, and the panic hook that captures the location and backtrace, which unwinding would otherwise lose.
 
 use duramen_model::Disposition;
 use std::any::Any;
@@ -8,50 +8,50 @@ use std::fmt;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
-/// Why an actor or a supervisor ended.
+/// The reason that an actor or a supervisor exited.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ExitReason {
-    /// It ended by itself, or was asked to.
+    /// The actor stopped by itself or on request.
     Normal,
     /// A handler, a future, the factory or a destructor panicked.
     Panic {
-        /// The panic's text.
+        /// The panic message.
         message: String,
-        /// `file:line:column`.
+        /// The location of the panic, as `file:line:column`.
         location: String,
-        /// Resolved only when shown, because that takes long.
+        /// The backtrace. Resolving it is slow, so that happens only when it is displayed.
         backtrace: Option<PanicTrace>,
     },
-    /// It reported that it cannot go on.
+    /// The actor reported that it cannot continue.
     Failed {
-        /// Why.
+        /// A description of the failure.
         reason: String,
         /// Whether a restart may help ([`Disposition::RebuildActor`]) or not
         /// ([`Disposition::Quarantine`]).
         disposition: Disposition,
     },
-    /// It was aborted, or its thread ended.
+    /// The actor was aborted, or its thread exited.
     Killed,
-    /// It made no progress although it had work to do.
+    /// The actor made no progress although it had work to do.
     Hung {
-        /// For how long.
+        /// The time since the actor last made progress.
         silent_for: Duration,
     },
-    /// Its thread was abandoned because of another actor.
+    /// The actor's thread was abandoned because of another actor.
     Abandoned,
 }
 
 impl ExitReason {
-    /// Whether this is a crash: anything but a normal end.
+    /// Returns whether this is a crash, meaning anything but a normal exit.
     pub fn is_crash(&self) -> bool {
         *self != Self::Normal
     }
 
-    /// All names that [`ExitReason::kind`] gives.
+    /// All names that [`ExitReason::kind`] can return.
     pub const KINDS: [&'static str; 6] =
         ["normal", "panic", "failed", "killed", "hung", "abandoned"];
 
-    /// The name in reports.
+    /// Returns the name of this kind of exit, as used in reports.
     pub const fn kind(&self) -> &'static str {
         match self {
             Self::Normal => "normal",
@@ -85,8 +85,8 @@ impl fmt::Display for ExitReason {
     }
 }
 
-/// A backtrace that is resolved only when it is shown. All compare
-/// as equal, because the location shows where a panic came from.
+/// A backtrace that is resolved only when it is displayed. All values compare equal, because the panic's location
+/// already identifies its origin.
 #[derive(Clone)]
 pub struct PanicTrace(Arc<Backtrace>);
 
@@ -115,13 +115,13 @@ struct Note {
 }
 
 thread_local! {
-    /// How many supervised calls are on this thread's stack.
+    /// The number of supervised calls on this thread's stack.
     static SUPERVISED: Cell<u32> = const { Cell::new(0) };
     static LAST: RefCell<Option<Note>> = const { RefCell::new(None) };
 }
 
-/// Installs the panic hook, once in a process. It notes panics of supervised
-/// code, which the tree logs once. All others go to the previous hook.
+/// Installs the panic hook, once per process. The hook records panics in supervised code so that the tree can log each
+/// of them once. It passes all other panics to the previous hook.
 pub(super) fn install_hook() {
     static INSTALLED: Once = Once::new();
     INSTALLED.call_once(|| {
@@ -137,13 +137,14 @@ pub(super) fn install_hook() {
     });
 }
 
-/// Runs supervised code and turns a panic into the reason of an exit.
+/// Runs supervised code and converts a panic into an exit reason.
 ///
 /// # Errors
 /// The panic, as [`ExitReason::Panic`].
 pub fn contain<T>(run: impl FnOnce() -> T) -> Result<T, ExitReason> {
     SUPERVISED.set(SUPERVISED.get() + 1);
-    // The caller drops what the closure leaves behind, and never uses it again.
+    // Asserting unwind safety is fine: after a panic, the caller drops the state that the closure touched and never
+    // uses it again.
     let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(run));
     SUPERVISED.set(SUPERVISED.get() - 1);
     outcome.map_err(reason_of)

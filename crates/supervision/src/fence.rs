@@ -1,15 +1,15 @@
-//! Keeps writers of earlier generations from the disk.
+//! Prevents writers of earlier generations from writing to the disk.
 //!
-//! A hung thread cannot be ended, and may wake at any time in the middle of its work. So
-//! every call that changes the disk is made inside a [`FenceGuard`], and a restarted
-//! writer first [advances](Fence::advance) the fence. From then on older generations are
-//! rejected for ever, and the new one gets its pass only when no older guard is held.
+//! A hung thread cannot be killed, and may resume its work at any time. Every call that modifies the disk is therefore
+//! made while holding a [`FenceGuard`], and a restarted writer first [advances](Fence::advance) the fence. From then
+//! on, older generations are rejected permanently, and the new generation gets its token only once no older guard is
+//! held.
 
 use parking_lot::{Condvar, Mutex};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// One partition's fence. Outlives its writers.
+/// The fence of one partition. It outlives the partition's writers.
 #[derive(Debug, Default)]
 pub struct Fence {
     state: Mutex<State>,
@@ -18,17 +18,17 @@ pub struct Fence {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The newest generation that was announced; older ones are rejected.
+    /// The newest generation that has advanced the fence. Older generations are rejected.
     current: u64,
-    /// The generation that holds guards, and how many. Never two generations at a time.
+    /// The generation that holds guards, which `held` counts. Two generations never hold guards at the same time.
     holder: u64,
     held: usize,
 }
 
-/// Why a writer may not write.
+/// The reason that a writer is not allowed to write.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FenceError {
-    /// The writer is of an earlier generation: it must stop, for ever.
+    /// The writer belongs to an earlier generation and must stop permanently.
     #[error("generation {generation} is fenced off by generation {current}; it must not write")]
     Fenced {
         /// The writer's generation.
@@ -46,23 +46,24 @@ pub enum FenceError {
         generation: u64,
         /// The generation inside the call.
         holder: u64,
-        /// How long the writer waited.
+        /// The time that the writer waited.
         waited: Duration,
     },
 }
 
 impl Fence {
-    /// A fence that no generation has passed.
+    /// Creates a fence that no generation has advanced yet.
     pub fn new() -> Arc<Self> {
         Arc::new(Self::default())
     }
 
-    /// Rejects all earlier generations from now on, and waits until none of
-    /// them is inside a disk call: at most `wait`, blocking the calling thread.
+    /// Rejects all earlier generations from now on, and blocks the calling thread for at most `wait` until none of them
+    /// is inside a disk call.
     ///
     /// # Errors
-    /// [`FenceError::Fenced`] when this or a newer generation has advanced before; [`FenceError::Busy`]
-    /// when the wait was too short (older ones stay rejected, and a later generation may try again).
+    /// Returns [`FenceError::Fenced`] if this or a newer generation has already advanced the fence. Returns
+    /// [`FenceError::Busy`] if the wait times out. In that case older generations stay rejected, and a later generation
+    /// may retry.
     #[allow(clippy::disallowed_methods, reason = "a condition variable waits in real time")]
     pub fn advance(
         self: &Arc<Self>,
@@ -88,11 +89,11 @@ impl Fence {
         Ok(FencePass { fence: Arc::clone(self), generation })
     }
 
-    /// Enters for one call that changes the disk. Use [`FencePass::enter`] if there is a pass.
+    /// Acquires a guard for one call that modifies the disk. Prefer [`FencePass::enter`] if you have a token.
     ///
     /// # Errors
-    /// [`FenceError::Fenced`] unless this generation was the last to
-    /// advance; [`FenceError::Busy`] while an earlier one is inside.
+    /// Returns [`FenceError::Fenced`] unless this generation was the last to advance the fence, and
+    /// [`FenceError::Busy`] while an earlier generation holds a guard.
     pub fn enter(&self, generation: u64) -> Result<FenceGuard<'_>, FenceError> {
         let mut state = self.state.lock();
         if generation != state.current {
@@ -108,7 +109,7 @@ impl Fence {
     }
 }
 
-/// The proof that a generation has advanced, kept by its writer.
+/// A token that proves that a generation has advanced the fence. The writer keeps it.
 #[derive(Debug, Clone)]
 pub struct FencePass {
     fence: Arc<Fence>,
@@ -116,21 +117,21 @@ pub struct FencePass {
 }
 
 impl FencePass {
-    /// The generation it was given to.
+    /// Returns the generation that this token was issued to.
     pub fn generation(&self) -> u64 {
         self.generation
     }
 
-    /// Enters for one call that changes the disk.
+    /// Acquires a guard for one call that modifies the disk.
     ///
     /// # Errors
-    /// As [`Fence::enter`].
+    /// See [`Fence::enter`].
     pub fn enter(&self) -> Result<FenceGuard<'_>, FenceError> {
         self.fence.enter(self.generation)
     }
 }
 
-/// Held while a call changes the disk.
+/// A guard that must be held while a call modifies the disk.
 #[must_use = "the call must happen while the guard is held"]
 #[derive(Debug)]
 pub struct FenceGuard<'a> {
@@ -141,7 +142,8 @@ impl Drop for FenceGuard<'_> {
     fn drop(&mut self) {
         let mut state = self.fence.state.lock();
         state.held -= 1;
-        // Only a newer generation can be waiting. Notifying is a system call, also if none is.
+        // Only a newer generation can be waiting. The check saves a system call, which notifying makes even without
+        // waiters.
         if state.held == 0 && state.current != state.holder {
             self.fence.released.notify_all();
         }
@@ -193,8 +195,8 @@ mod tests {
         assert!(new.enter().is_ok());
     }
 
-    /// Goal: with real threads, no write of an older generation follows one of a newer. Method:
-    /// each thread is a generation that advances and writes its number until it is rejected.
+    /// With real threads, no write of an older generation follows a write of a newer one. Each thread is a generation
+    /// that advances the fence and writes its number until it is rejected.
     #[test]
     fn writes_of_many_threads_never_go_back_in_generation() {
         let fence = Fence::new();
@@ -217,8 +219,8 @@ mod tests {
     }
 
     proptest! {
-        /// Goal: in any interleaving of calls only one generation is inside, and never one that was
-        /// replaced before it entered. Method: random calls that do not wait, compared with a model.
+        /// In any interleaving, only one generation holds guards, and a generation that has been replaced cannot enter.
+        /// Compares random non-blocking calls with a model.
         #[test]
         fn no_interleaving_lets_an_old_generation_in(
             calls in prop::collection::vec((0..3u8, 1..6u64), 0..60),

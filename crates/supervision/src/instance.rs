@@ -1,7 +1,8 @@
 //! One instance of an actor, from the factory call to the report of its exit.
 //!
-//! Our own future drives the actor's context, not actix's `start`. So a panic is caught with its reason,
-//! and an abort is possible. The exit is always reported, because dropping the last field does it.
+//! The actor's context is driven by our own future instead of actix's `start`. This lets us catch a panic with its
+//! reason and abort an actor. The exit is always reported, because the destructor of the future's last field reports
+//! it.
 
 use super::env::{ActorEnv, Child};
 use super::exit::contain;
@@ -31,33 +32,34 @@ pub enum Fault {
     Panic(String),
     /// Blocks the actor's thread for this long.
     Hang(Duration),
-    /// Stops as if by itself.
+    /// Stops the actor as if it had stopped by itself.
     Exit,
     /// Rejects requests for this long, as if overloaded.
     Fill {
-        /// The limit reached. A full mailbox still accepts one message at a time.
+        /// The limit to simulate. A full mailbox still accepts one message at a time.
         what: Load,
-        /// For how long.
+        /// The duration of the overload.
         time: Duration,
     },
 }
 
-/// A message from the tree to an instance. Never more than a stop, one ping and what tests inject.
+/// A control message from the tree to an instance. At most one stop, one ping and the faults that tests inject are ever
+/// queued.
 pub(super) enum Control {
     Stop,
     Ping(u64),
     Inject(Fault),
 }
 
-/// What the instance and the tree both record about it.
+/// The state of an instance that both the instance and the tree write to.
 pub(super) struct InstanceState {
     pub(super) account: Arc<Account>,
-    // Both boxed: empty until the instance ends.
+    // Both fields are boxed because they stay empty until the instance exits.
     reason: Mutex<Option<Box<ExitReason>>>,
     last: Mutex<Option<Box<LastReading>>>,
 }
 
-/// The last reading of an instance. Its end would clear the values.
+/// The final statistics of an instance, saved because its exit clears them.
 #[derive(Debug, Clone, Default)]
 pub(super) struct LastReading {
     pub(super) reading: Reading,
@@ -65,12 +67,12 @@ pub(super) struct LastReading {
 }
 
 impl InstanceState {
-    /// Records why the instance ends, unless a reason is known.
+    /// Records the exit reason, unless one is already recorded.
     pub(super) fn set_reason(&self, reason: ExitReason) {
         self.reason.lock().get_or_insert_with(|| Box::new(reason));
     }
 
-    /// Records the present reading, unless there is one.
+    /// Saves the current statistics, unless they have already been saved.
     pub(super) fn save_reading(&self, recorder: &Recorder) {
         self.last.lock().get_or_insert_with(|| {
             let (reading, in_flight) = (recorder.reading(), self.account.in_flight());
@@ -87,7 +89,7 @@ impl InstanceState {
     }
 }
 
-/// Signs of progress that other threads can see.
+/// Progress indicators that other threads can read.
 #[derive(Default)]
 pub(super) struct Progress {
     pub(super) answered: AtomicU64,
@@ -115,18 +117,18 @@ impl Drop for InPoll<'_> {
     }
 }
 
-/// How the tree controls an instance.
+/// The handle through which the tree controls an instance.
 pub(super) struct InstanceHandle {
     pub(super) generation: u64,
     pub(super) control: mpsc::UnboundedSender<Control>,
     pub(super) kill: Option<oneshot::Sender<()>>,
     pub(super) state: Arc<InstanceState>,
     pub(super) progress: Arc<Progress>,
-    /// The thread that it runs on, if that can be abandoned.
+    /// The thread that the instance runs on, if that thread can be abandoned.
     pub(super) thread: Option<(Arc<Shard>, u64)>,
 }
 
-/// A child of any type, as the tree starts it.
+/// A type-erased child that the tree can start.
 pub(super) trait Runner: Send {
     /// Starts an instance; its exit is sent to the inbox.
     fn start(&self, id: u64, generation: u64, inbox: &Inbox, logger: &Logger) -> InstanceHandle;
@@ -136,7 +138,7 @@ pub(super) trait Runner: Send {
 
 type Factory<A> = dyn Fn(&mut Context<A>, ActorEnv<A>) -> A + Send + Sync;
 
-/// A child of a known type.
+/// The `Runner` for actors of type `A`.
 pub(super) struct TypedRunner<A: Child> {
     pub(super) slot: Arc<Slot<A>>,
     pub(super) mailbox_len_max: usize,
@@ -161,7 +163,7 @@ impl<A: Child> Runner for TypedRunner<A> {
             last: Mutex::new(None),
         });
         let progress = Arc::new(Progress { thread_polls: polls, ..Progress::default() });
-        // Not tokio's channel: it keeps room for 32 messages, which a thousand idle actors never need.
+        // tokio's channel preallocates room for 32 messages, which would be wasted on a thousand idle actors.
         let (control, received) = mpsc::unbounded();
         let (kill, killed) = oneshot::channel();
         let init = Box::new(InstanceInit {
@@ -202,7 +204,7 @@ impl<A: Child> Runner for TypedRunner<A> {
     }
 }
 
-/// Reports the end of the instance to the tree when it is dropped.
+/// Reports the instance's exit to the tree when dropped.
 struct ExitGuard<A: Child> {
     id: u64,
     generation: u64,
@@ -223,7 +225,7 @@ impl<A: Child> Drop for ExitGuard<A> {
     }
 }
 
-/// All that an instance needs to start, sent to its thread.
+/// Everything that an instance needs to start. It is sent to the instance's thread.
 struct InstanceInit<A: Child> {
     exit_guard: ExitGuard<A>,
     mailbox: Arc<Mailbox>,
@@ -236,15 +238,16 @@ struct InstanceInit<A: Child> {
 }
 
 impl<A: Child> InstanceInit<A> {
-    /// Boxed, and consumed at the first step: a task keeps room for its arguments until it ends.
+    /// Runs the instance. `self` is boxed and consumed first because a task reserves space for its arguments until it
+    /// completes.
     async fn run(self: Box<Self>) {
-        // With `if let`, each actor's task would keep room for two instances.
+        // With `if let`, each actor's task would reserve space for two instances.
         let Some(instance) = self.begin() else { return };
         instance.await;
     }
 
-    /// Builds the actor; `None` if that fails. The exit guard is
-    /// dropped last, when all the rest of the instance is gone.
+    /// Builds the actor, or returns `None` if that fails. The exit guard is dropped last, after the rest of the
+    /// instance.
     fn begin(self) -> Option<Instance<A>> {
         let Self {
             exit_guard,
@@ -339,14 +342,14 @@ fn apply<A: Child>(control: Control, ctx: &mut Context<A>, progress: &Progress, 
     }
 }
 
-/// Drives the actor; completes when nothing of it is left.
+/// The future that drives an actor. It completes once the actor has been dropped.
 struct Instance<A: Child> {
-    /// Boxed: the other fields are moved, and would take its size twice.
+    /// Boxed because the instance is moved, which would otherwise take the actor's size twice.
     actor: Option<Box<ContextFut<A, Context<A>>>>,
     killed: Option<oneshot::Receiver<()>>,
     progress: Arc<Progress>,
     begun: bool,
-    /// The last field, so that it is dropped last.
+    /// This must be the last field, so that it is dropped last.
     exit_guard: ExitGuard<A>,
 }
 
@@ -369,8 +372,8 @@ impl<A: Child> Instance<A> {
         }
     }
 
-    /// Drops what is left of the actor. After a crash its `stopping` and
-    /// `stopped` are not called, because its state may be half changed.
+    /// Drops the actor. After a crash, its `stopping` and `stopped` hooks are not called, because its state may be
+    /// inconsistent.
     fn drop_actor(&mut self, reason: ExitReason) -> ExitReason {
         let Some(mut actor) = self.actor.take() else { return reason };
         self.exit_guard.state.save_reading(self.exit_guard.slot.state.recorder());
@@ -419,7 +422,7 @@ impl<A: Child> Future for Instance<A> {
 impl<A: Child> Drop for Instance<A> {
     fn drop(&mut self) {
         if self.actor.is_some() {
-            // Its thread ends before the actor.
+            // The thread is exiting while the actor is still alive.
             let reason = self.drop_actor(ExitReason::Killed);
             self.exit_guard.state.set_reason(reason);
         }

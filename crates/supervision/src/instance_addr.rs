@@ -1,4 +1,4 @@
-//! An address of exactly one instance of an actor, for messages that must not reach a later one.
+//! The address of a single actor instance, for messages that must not reach a later instance.
 
 use super::env::Child;
 use super::{Envelope, Receives};
@@ -7,9 +7,10 @@ use duramen_observe::{Mail, Mailbox};
 use std::fmt;
 use std::sync::Arc;
 
-/// An address that does *not* follow an actor's restarts: messages to an ended instance are
-/// dropped. It is for completions of work that the instance started: after a log is
-/// recovered, an older flush says nothing about it. Cheap to clone; callable from any thread.
+/// An address that does *not* follow an actor's restarts. Messages to an instance that has exited are dropped.
+///
+/// Use it for completions of work that the instance started. For example, a flush that began before a log was recovered
+/// says nothing about the recovered log. The address is cheap to clone and can be used from any thread.
 pub struct InstanceAddr<A: Child> {
     addr: Addr<A>,
     mailbox: Arc<Mailbox>,
@@ -20,7 +21,8 @@ impl<A: Child> InstanceAddr<A> {
         Self { addr, mailbox }
     }
 
-    /// Delivers the outcome of work. It is never rejected for load, but dropped if the instance has ended.
+    /// Delivers a completion. The message is never rejected because of load, but it is dropped if the instance has
+    /// exited.
     #[allow(
         clippy::disallowed_methods,
         reason = "completions are bounded by the work under way, and losing one would hang it"

@@ -64,7 +64,7 @@
 //!
 //! - Callers use an [`ActorRef`]. It limits the requests in progress, and its errors
 //!   say whether a request may have had an effect ([`AskError`]).
-//! - An actor gets an [`ActorEnv`] from its factory, and answers through a [`Reply`].
+//! - An actor gets an [`ActorEnv`] from its factory, and responds through a [`Reply`].
 //! - [`ChildSpec`] and [`SupervisorSpec`] say which children restart, when, and how often.
 //! - An actor that may block belongs on a [`Shard`], whose thread is replaced if it hangs.
 //! - A [`TreeHandle`] inspects and controls the running tree.
@@ -120,6 +120,6 @@ pub use supervisor::{Environment, Supervisor};
 pub use tally::Tally;
 pub use tree::TreeHandle;
 
-// Former names: `duramen::testing` reaches these types through `TreeHandle`.
+// Aliases for the former names, kept because `duramen::testing` exposes these types through `TreeHandle`.
 #[doc(hidden)]
 pub use {ActorEnv as Seat, ActorThread as Place, InstanceAddr as Line};

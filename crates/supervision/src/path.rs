@@ -1,4 +1,4 @@
-//! The name of an actor or supervisor, the same in logs, answers, status and on the command line.
+//! The path that identifies an actor or supervisor in logs, responses, status and on the command line.
 
 use std::fmt;
 use std::sync::Arc;
@@ -24,12 +24,12 @@ impl ActorPath {
         &self.0
     }
 
-    /// The last part of the path: the kind of actor.
+    /// Returns the last segment of the path, which names the kind of actor.
     pub fn name(&self) -> &str {
         self.0.rsplit('/').next().unwrap_or(&self.0)
     }
 
-    /// Whether this is `other` or below it.
+    /// Returns whether this path equals `other` or is a descendant of it.
     pub fn is_within(&self, other: &Self) -> bool {
         self.0.strip_prefix(&*other.0).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     }

@@ -1,4 +1,5 @@
-//! The reference to an actor: valid through restarts, from any thread, with limits before the mailbox.
+//! Actor references, which stay valid across restarts, work from any thread, and apply admission limits before a
+//! message reaches the mailbox.
 
 use super::env::Child;
 use super::reply::{Pending, Reply};
@@ -11,7 +12,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The way to call an actor. Cheap to clone; callable from any thread and runtime.
+/// A reference through which an actor is called. It is cheap to clone, and can be used from any thread and runtime.
 ///
 /// Messages from one sender stay in order until the actor restarts.
 pub struct ActorRef<A: Child> {
@@ -39,11 +40,11 @@ impl<A: Child> ActorRef<A> {
         &self.slot
     }
 
-    /// Asks for room for one request of `bytes`. The permit
-    /// must travel inside the message (a [`Reply`] holds one).
+    /// Acquires a permit for one request of `bytes` bytes. The permit must be sent inside the message, usually as part
+    /// of a [`Reply`].
     ///
     /// # Errors
-    /// When the actor is not there, or has too many requests in progress.
+    /// Fails if the actor is not running or has too many requests in progress.
     pub fn admit(&self, bytes: usize) -> Result<Permit, Refused> {
         self.slot.reach(false, |live| {
             live.account
@@ -52,19 +53,19 @@ impl<A: Child> ActorRef<A> {
         })
     }
 
-    /// Asks for room, and creates both ends of an answer: the reply goes into the message.
+    /// Acquires a permit and creates both ends of a reply channel. The `Reply` goes into the message.
     ///
     /// # Errors
-    /// As [`ActorRef::admit`].
+    /// See [`ActorRef::admit`].
     pub fn open<R>(&self, bytes: usize) -> Result<(Reply<R>, Pending<R>), Refused> {
         Ok(Reply::new(self.admit(bytes)?, self.slot.state.path.clone()))
     }
 
-    /// Puts a message into the mailbox, without waiting. Its
-    /// permit should be inside; else only the mailbox limits it.
+    /// Puts a message into the mailbox without waiting. The message should contain its permit, or else only the mailbox
+    /// capacity limits it.
     ///
     /// # Errors
-    /// When the actor is not there, or its mailbox is full. The message was not delivered.
+    /// Fails if the actor is not running or its mailbox is full. The message was then not delivered.
     pub fn tell<M: Mail>(&self, message: M) -> Result<(), Refused>
     where
         A: Receives<M>,
@@ -78,11 +79,11 @@ impl<A: Child> ActorRef<A> {
         })
     }
 
-    /// Delivers the outcome of work that the actor started itself. It is never
-    /// rejected for load, and also delivered while the actor is stopping.
+    /// Delivers the completion of work that the actor started itself. The message is never rejected because of load,
+    /// and is delivered even while the actor is stopping.
     ///
     /// # Errors
-    /// When there is no live actor.
+    /// Fails if the actor has no live instance.
     #[allow(
         clippy::disallowed_methods,
         reason = "completions are bounded by the work under way, and losing one would hang it"
@@ -100,11 +101,11 @@ impl<A: Child> ActorRef<A> {
         })
     }
 
-    /// Sends a request of `bytes` and waits for its answer, `deadline` at most. Needs a tokio
-    /// timer on the calling thread.
+    /// Sends a request of `bytes` bytes and waits at most `deadline` for the reply. The calling thread must have a
+    /// tokio timer.
     ///
     /// # Errors
-    /// [`AskError::Refused`] when the request had no effect; else the outcome is unknown.
+    /// [`AskError::Refused`] means that the request had no effect. After any other error, the outcome is unknown.
     pub async fn ask<M, R>(
         &self,
         bytes: usize,
@@ -123,7 +124,8 @@ impl<A: Child> ActorRef<A> {
         }
     }
 
-    /// Whether anybody would notice if messages of this kind did not pass the actor: see `Recorder::is_watched`.
+    /// Returns whether messages of type `M` are being observed, so that bypassing the actor would be noticed. See
+    /// `Recorder::is_watched`.
     pub fn is_watched<M: Mail>(&self) -> bool {
         let watched = |live: &Live<A>| Ok(live.mailbox.recorder().is_watched(M::NAME));
         self.slot.reach(false, watched).unwrap_or(true)
@@ -134,22 +136,22 @@ impl<A: Child> ActorRef<A> {
         &self.slot.state.path
     }
 
-    /// The generation of its newest instance; 0 before the first. It never decreases.
+    /// Returns the generation of the newest instance, or 0 before the first start. The generation never decreases.
     pub fn generation(&self) -> u64 {
         self.slot.state.lifecycle().generation
     }
 
-    /// How often it was restarted.
+    /// Returns the number of times the actor has been restarted.
     pub fn restarts(&self) -> u64 {
         self.slot.state.lifecycle().restarts
     }
 
-    /// Its present state.
+    /// Returns the actor's current state.
     pub fn state(&self) -> State {
         self.slot.state.lifecycle().state.clone()
     }
 
-    /// How many messages were rejected so far.
+    /// Returns the number of messages rejected so far.
     pub fn refused(&self) -> u64 {
         self.slot.state.refused()
     }
@@ -159,12 +161,12 @@ impl<A: Child> ActorRef<A> {
         self.slot.admission
     }
 
-    /// The bytes of all admitted requests that are not yet answered.
+    /// Returns the total size in bytes of the admitted requests that await a reply.
     pub fn in_flight_bytes(&self) -> usize {
         self.slot.state.in_flight_bytes()
     }
 
-    /// How many admitted requests are not yet answered.
+    /// Returns the number of admitted requests that await a reply.
     pub fn in_flight(&self) -> usize {
         self.slot.state.in_flight()
     }

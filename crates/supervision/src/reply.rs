@@ -1,4 +1,4 @@
-//! The answer to a request, and the wait for it.
+//! The two ends of a request's reply channel.
 
 use super::shard::thread_is_abandoned;
 use super::slot::{Account, Permit};
@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use tokio::sync::oneshot;
 
-/// The sending end of an answer. It holds the request's permit: if it is dropped
-/// without an answer, it frees the permit, and the caller gets [`AskError::Died`].
+/// The sending end of a reply channel, which holds the request's permit. Dropping it without replying releases the
+/// permit, and the caller gets [`AskError::Died`].
 #[must_use = "a dropped reply reports an unknown outcome to the caller"]
 pub struct Reply<R> {
     answer: oneshot::Sender<R>,
@@ -25,27 +25,27 @@ impl<R> Reply<R> {
         (Self { answer, permit }, Pending { path, account, answered, key: None })
     }
 
-    /// A pair without an actor's admission limit: for tests, and for calls inside one actor.
+    /// Creates a reply channel that no admission limit applies to, for tests and for calls within one actor.
     pub fn detached(path: ActorPath) -> (Self, Pending<R>) {
         let unlimited = Admission { messages_max: usize::MAX, bytes_max: usize::MAX };
         let permit = Account::open().admit(0, unlimited).expect("an unlimited account has room");
         Self::new(permit, path)
     }
 
-    /// Answers. It is no error if the caller has gone.
+    /// Sends the reply. It is not an error if the caller has stopped waiting.
     pub fn send(self, answer: R) {
         if !thread_is_abandoned() {
-            // The caller may have gone; the work is done all the same.
+            // The caller may have stopped waiting, but the work is done regardless.
             drop(self.answer.send(answer));
         }
     }
 
-    /// Whether the caller still waits. If not, the work may be skipped.
+    /// Returns whether the caller is still waiting. If not, the work may be skipped.
     pub fn is_awaited(&self) -> bool {
         !self.answer.is_closed()
     }
 
-    /// The bytes that the request was admitted with.
+    /// Returns the size in bytes with which the request was admitted.
     pub fn bytes(&self) -> usize {
         self.permit.bytes()
     }
@@ -57,8 +57,8 @@ impl<R> fmt::Debug for Reply<R> {
     }
 }
 
-/// Waits for an answer, without a deadline. Ends with [`AskError::Died`]
-/// if the actor dies, or its thread is abandoned, before it answers.
+/// A future that waits for a reply, without a timeout. It resolves to [`AskError::Died`] if the actor dies, or its
+/// thread is abandoned, before it replies.
 #[must_use = "an answer that nobody awaits is lost"]
 pub struct Pending<R> {
     path: ActorPath,
@@ -68,7 +68,7 @@ pub struct Pending<R> {
 }
 
 impl<R> Pending<R> {
-    /// The actor that is to answer.
+    /// Returns the path of the actor that is expected to reply.
     pub fn path(&self) -> &ActorPath {
         &self.path
     }

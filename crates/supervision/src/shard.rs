@@ -1,4 +1,4 @@
-//! Where actors run: on the control thread, or on a shard, whose thread can be abandoned and replaced.
+//! The threads that actors run on: the control thread, and shards, whose threads can be abandoned and replaced.
 
 use actix_rt::{Arbiter, ArbiterHandle};
 use parking_lot::Mutex;
@@ -7,12 +7,12 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-/// Where an actor runs.
+/// The thread that an actor runs on.
 #[derive(Clone, Debug)]
 pub enum ActorThread {
-    /// On the thread that runs the tree. Nothing can be done about an actor that hangs there.
+    /// The thread that runs the tree. There is no recovery from an actor that hangs on it.
     Control,
-    /// On a shard, with other actors.
+    /// A shard, whose thread is shared with other actors.
     Shard(Arc<Shard>),
 }
 
@@ -20,15 +20,16 @@ thread_local! {
     static FENCE: OnceCell<Arc<AtomicBool>> = const { OnceCell::new() };
 }
 
-/// Whether the shard has abandoned the calling thread: nothing that it still does may reach anybody.
+/// Returns whether the calling thread has been abandoned by its shard. Nothing that such a thread does may reach other
+/// threads.
 pub(super) fn thread_is_abandoned() -> bool {
     FENCE.with(|fence| fence.get().is_some_and(|fence| fence.load(Ordering::Acquire)))
 }
 
 /// An event loop on a thread that several actors share. The thread is replaced when it hangs.
 ///
-/// A hung thread cannot be ended, only abandoned. It is never joined and gets no more messages.
-/// References to its actors reject calls, and its writers are fenced off ([`super::Fence`]).
+/// A hung thread cannot be killed, only abandoned. It is never joined and receives no more messages. References to its
+/// actors reject calls, and its writers are fenced off ([`super::Fence`]).
 pub struct Shard {
     name: String,
     number: u32,
@@ -45,18 +46,17 @@ struct Current {
 struct Thread {
     arbiter: Arbiter,
     fence: Arc<AtomicBool>,
-    /// How often a supervised task was run on it.
+    /// The number of times a supervised task was polled on this thread.
     polls: Arc<AtomicU64>,
 }
 
 impl Shard {
-    /// A shard whose thread starts when it is first needed. The
-    /// first 15 bytes of the name become the thread's name.
+    /// Creates a shard whose thread starts on first use. The first 15 bytes of `name` become the thread's name.
     pub fn new(name: impl Into<String>) -> Arc<Self> {
         Self::numbered(name, 0)
     }
 
-    /// As [`Shard::new`], for one of several. Reports name it by this number.
+    /// Like [`Shard::new`], but with a number that identifies the shard in reports.
     pub fn numbered(name: impl Into<String>, number: u32) -> Arc<Self> {
         Arc::new(Self {
             name: name.into(),
@@ -76,10 +76,10 @@ impl Shard {
         self.number
     }
 
-    /// The present thread and its generation. Starts a thread if there is none, and blocks meanwhile.
+    /// Returns the generation and handle of the current thread. If there is no thread, blocks while one is started.
     ///
     /// # Panics
-    /// When the calling thread belongs to no actix system, or a thread cannot be started.
+    /// Panics if the calling thread belongs to no actix system, or if a thread cannot be spawned.
     pub fn current(&self) -> (u64, ArbiterHandle) {
         let mut current = self.current.lock();
         if current.thread.as_ref().is_some_and(|thread| !thread.arbiter.alive()) {
@@ -95,14 +95,14 @@ impl Shard {
         (generation, thread.arbiter.handle())
     }
 
-    /// The count of supervised calls on the present thread.
+    /// Returns the poll counter of the current thread.
     pub(super) fn polls(&self) -> Arc<AtomicU64> {
         let current = self.current.lock();
         current.thread.as_ref().map(|thread| Arc::clone(&thread.polls)).unwrap_or_default()
     }
 
-    /// Abandons the thread of this generation; the next [`Shard::current`]
-    /// starts another. Returns false if it was abandoned before.
+    /// Abandons the thread of the given generation, so that the next [`Shard::current`] starts a new one. Returns
+    /// `false` if it was already abandoned.
     pub fn abandon(&self, generation: u64) -> bool {
         let mut current = self.current.lock();
         if current.generation != generation {
@@ -111,24 +111,24 @@ impl Shard {
         current.generation += 1;
         if let Some(thread) = current.thread.take() {
             thread.fence.store(true, Ordering::Release);
-            // If the thread ever wakes, its event loop ends. It is not joined.
+            // If the thread ever resumes, its event loop exits. It is not joined.
             thread.arbiter.stop();
             self.abandoned.fetch_add(1, Ordering::Relaxed);
         }
         true
     }
 
-    /// Counts the threads that still run; outlives the shard.
+    /// Returns a handle that counts the threads that are still running. It remains valid after the shard is dropped.
     pub fn threads(&self) -> ShardThreads {
         ShardThreads(vec![Arc::clone(&self.threads)])
     }
 
-    /// How many threads were abandoned so far.
+    /// Returns the number of threads abandoned so far.
     pub fn abandoned(&self) -> u64 {
         self.abandoned.load(Ordering::Relaxed)
     }
 
-    /// Ends the thread at the next turn of its event loop; its actors are killed.
+    /// Stops the thread at the next iteration of its event loop, which kills its actors.
     pub fn stop(&self) {
         let mut current = self.current.lock();
         if let Some(thread) = current.thread.take() {
@@ -138,7 +138,7 @@ impl Shard {
     }
 }
 
-/// Knows which threads of one or more shards still run: the present ones, and abandoned ones.
+/// Tracks which threads of one or more shards are still running, including abandoned threads.
 #[derive(Clone, Debug, Default)]
 pub struct ShardThreads(Vec<Arc<Threads>>);
 
@@ -146,7 +146,7 @@ pub struct ShardThreads(Vec<Arc<Threads>>);
 #[derive(Debug, Default)]
 struct Threads {
     fences: Mutex<Vec<Weak<AtomicBool>>>,
-    /// The system's id of the newest; 0 if it is not known.
+    /// The OS id of the newest thread, or 0 if unknown.
     newest: AtomicU32,
 }
 
@@ -163,12 +163,13 @@ impl Threads {
 }
 
 impl ShardThreads {
-    /// How many still run. A thread holds its fence until its very end.
+    /// Returns the number of threads that are still running. A thread holds its fence flag until it exits.
     pub fn alive(&self) -> usize {
         self.0.iter().map(|threads| threads.alive()).sum()
     }
 
-    /// The system's id of each shard's newest thread; `None` if it never had one, or without procfs.
+    /// Returns the OS id of each shard's newest thread, or `None` if the shard never had a thread or procfs is
+    /// unavailable.
     pub fn system_ids(&self) -> Vec<Option<u32>> {
         let ids = self.0.iter().map(|threads| threads.newest.load(Ordering::Relaxed));
         ids.map(|id| (id != 0).then_some(id)).collect()
@@ -205,12 +206,12 @@ fn start(name: &str, threads: Arc<Threads>) -> Thread {
     Thread { arbiter, fence, polls: Arc::default() }
 }
 
-/// The system's id of the calling thread.
+/// Returns the OS id of the calling thread.
 fn system_id() -> Option<u32> {
     std::fs::read_link("/proc/thread-self").ok()?.file_name()?.to_str()?.parse().ok()
 }
 
-/// Names the calling thread, as `top -H` shows it. actix chooses the names of its threads itself.
+/// Sets the calling thread's name as shown by `top -H`, because actix does not let us name its threads.
 #[allow(clippy::disallowed_methods, reason = "procfs, not a file of the log")]
 fn name_thread(name: &str) {
     let short: String = name.chars().filter(char::is_ascii).take(15).collect();

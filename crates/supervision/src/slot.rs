@@ -1,8 +1,8 @@
-//! What outlives an actor's restarts: its state as callers see it, and
-//! for each instance the address and the account of requests in progress.
+//! An actor's slot, which outlives its restarts. It holds the state that callers see, and the current instance's
+//! address and account of requests in progress.
 //!
-//! The account belongs to one instance, not to the actor: an abandoned thread keeps its
-//! mailbox for ever, and the messages in it must not count against the next instance.
+//! The account belongs to an instance rather than to the actor. An abandoned thread keeps its mailbox forever, and the
+//! messages in it must not count against the next instance.
 
 use super::env::Child;
 use super::shard::thread_is_abandoned;
@@ -20,11 +20,11 @@ use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 use std::time::Duration;
 
-/// The default time that callers are asked to wait.
+/// The default retry delay that is suggested to callers.
 const RETRY_AFTER: Duration = Duration::from_millis(20);
 
 thread_local! {
-    /// The account of the instance that this thread runs at the moment; 0 is none.
+    /// The id of the instance that this thread is currently running, or 0 if there is none.
     static RUNNING: Cell<u64> = const { Cell::new(0) };
 }
 
@@ -47,15 +47,15 @@ impl Drop for RunningGuard {
 /// Requests in progress at one instance of an actor, and the waiting callers.
 #[derive(Default)]
 pub(super) struct Account {
-    /// Identifies the instance in the whole process.
+    /// An id that is unique within the process.
     instance_id: u64,
     messages: AtomicUsize,
     bytes: AtomicUsize,
-    /// Requests that the instance itself has finished: a sign that it is not hung.
+    /// The number of requests that the instance itself has finished, which shows that it is not hung.
     finished: AtomicU64,
-    /// Requests are rejected, because the instance is about to end. Completions still pass.
+    /// Whether requests are rejected because the instance is about to stop. Completions are still delivered.
     closing: AtomicBool,
-    /// The instance was given up: its requests will never be answered.
+    /// Whether the instance was abandoned, so that its requests will never get a reply.
     ended: AtomicBool,
     waiters: Mutex<Waiters>,
 }
@@ -76,7 +76,7 @@ impl Account {
             return Err(Load::Messages);
         }
         let held = self.bytes.fetch_add(bytes, Ordering::AcqRel);
-        // A request larger than the limit could otherwise never pass: it is admitted alone.
+        // An oversized request is admitted when no other bytes are in flight. Otherwise it could never be admitted.
         if held > 0 && held.saturating_add(bytes) > by.bytes_max {
             self.bytes.fetch_sub(bytes, Ordering::AcqRel);
             self.messages.fetch_sub(1, Ordering::AcqRel);
@@ -116,7 +116,7 @@ impl Account {
         self.ended.load(Ordering::Acquire)
     }
 
-    /// Informs all waiting callers that no answer will come.
+    /// Tells all waiting callers that no reply will come.
     pub(super) fn end(&self) {
         self.close();
         self.ended.store(true, Ordering::Release);
@@ -148,7 +148,7 @@ impl Drop for InjectedLoad {
     }
 }
 
-/// Wakers by small keys, which are reused.
+/// A slab of wakers, whose keys are reused.
 #[derive(Default)]
 struct Waiters {
     wakers: Vec<Option<Waker>>,
@@ -176,8 +176,7 @@ impl Waiters {
     }
 }
 
-/// Permission for one request in progress. It travels inside the
-/// request, and makes room for the next one when it is dropped.
+/// A permit for one request in progress. It is sent inside the request, and releases its capacity when dropped.
 #[must_use = "a permit that is dropped admits nothing"]
 pub struct Permit {
     account: Arc<Account>,
@@ -197,8 +196,8 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        // Only permits that the actor itself drops are its progress:
-        // a caller whose message is rejected drops permits as well.
+        // Only permits that the actor itself drops count as progress, because a caller also drops a permit when its
+        // message is rejected.
         if RUNNING.get() == self.account.instance_id {
             self.account.note_progress();
         }
@@ -213,13 +212,13 @@ impl fmt::Debug for Permit {
     }
 }
 
-/// What is known of an actor or supervisor; written by the tree, read by anyone.
+/// The lifecycle of an actor or supervisor. Only the tree writes it, and anyone may read it.
 #[derive(Debug, Clone)]
 pub(super) struct Lifecycle {
     pub(super) state: State,
     pub(super) generation: u64,
     pub(super) restarts: u64,
-    /// Boxed: most have none.
+    /// Boxed because most actors have never exited.
     pub(super) last_exit: Option<Box<ExitReason>>,
     pub(super) started_at: Option<Duration>,
 }
@@ -228,10 +227,10 @@ pub(super) struct Lifecycle {
 pub(super) struct SlotState {
     pub(super) path: ActorPath,
     pub(super) clock: Arc<dyn Clock>,
-    /// The number of its shard; unset for supervisors and on the control thread.
+    /// The number of the actor's shard. Unset for supervisors and for actors on the control thread.
     pub(super) shard: OnceLock<u32>,
     hub: Arc<Hub>,
-    /// Created when something is recorded: supervisors receive no messages.
+    /// Created lazily, because supervisors receive no messages and need no recorder.
     recorder: OnceLock<Arc<Recorder>>,
     lifecycle: Mutex<Lifecycle>,
     refused: AtomicU64,
@@ -309,7 +308,7 @@ impl SlotState {
     }
 }
 
-/// One instance, as callers reach it.
+/// The handles through which callers reach one instance.
 pub(super) struct Live<A: Child> {
     pub(super) generation: u64,
     pub(super) addr: Addr<A>,
@@ -317,7 +316,7 @@ pub(super) struct Live<A: Child> {
     pub(super) mailbox: Arc<Mailbox>,
 }
 
-/// What every reference to an actor shares.
+/// The state that all references to an actor share.
 pub(super) struct Slot<A: Child> {
     pub(super) state: Arc<SlotState>,
     pub(super) admission: Admission,
@@ -329,7 +328,7 @@ impl<A: Child> Slot<A> {
         Arc::new(Self { state, admission, live: ArcSwapOption::empty() })
     }
 
-    /// Makes an instance reachable, unless there is a newer one or it was given up.
+    /// Makes an instance reachable, unless it has been superseded or abandoned.
     pub(super) fn publish(&self, live: Live<A>) {
         let (generation, account) = (live.generation, Arc::clone(&live.account));
         let live = Arc::new(live);
@@ -337,8 +336,8 @@ impl<A: Child> Slot<A> {
             Some(known) if known.generation > generation => Some(Arc::clone(known)),
             _ => Some(Arc::clone(&live)),
         });
-        // The tree gives up an instance by ending its account and then
-        // retracting it. Whichever side comes last, the instance is unreachable.
+        // The tree abandons an instance by ending its account and then retracting it. Whichever side runs last, the
+        // instance ends up unreachable.
         if account.has_ended() {
             self.retract(generation);
         } else if self.live.load().as_ref().is_some_and(|live| live.generation == generation) {
@@ -346,18 +345,18 @@ impl<A: Child> Slot<A> {
         }
     }
 
-    /// Makes an instance unreachable. Does nothing to a newer one.
+    /// Makes the instance of the given generation unreachable. A newer instance is not affected.
     pub(super) fn retract(&self, generation: u64) {
         self.live.rcu(|live| live.clone().filter(|live| live.generation != generation));
     }
 
-    /// Runs `with` on the present instance; `completing` also reaches one that is about to end.
+    /// Calls `with` on the current instance. If `completing` is set, this includes an instance that is about to stop.
     pub(super) fn reach<T>(
         &self,
         completing: bool,
         with: impl FnOnce(&Live<A>) -> Result<T, Refused>,
     ) -> Result<T, Refused> {
-        // An abandoned thread may wake again: nothing that it sends may arrive.
+        // An abandoned thread may resume, and nothing that it sends may be delivered.
         if thread_is_abandoned() {
             return Err(Refused::Stopped { path: self.state.path.clone() });
         }

@@ -1,62 +1,63 @@
-//! Settings of children and supervisors. Plain values that can be built
-//! in a `const`, so that an actor's policy can be beside the actor.
+//! Settings of children and supervisors. They can be built in a `const`, so that an actor's restart policy can be
+//! declared next to the actor.
 
 use std::borrow::Cow;
 use std::time::Duration;
 
-/// After which exits a child is restarted.
+/// The kinds of exit after which a child is restarted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Restart {
-    /// Every exit.
+    /// Always restart.
     Permanent,
-    /// Every exit but [`super::ExitReason::Normal`].
+    /// Restart after every exit except [`super::ExitReason::Normal`].
     Transient,
-    /// None.
+    /// Never restart.
     Temporary,
 }
 
 /// Which siblings are restarted when a child crashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Strategy {
-    /// None: the children are independent.
+    /// Restart no siblings, because the children are independent.
     OneForOne,
-    /// The children added after it: they depend on it.
+    /// Also restart the children that were added later, which depend on the crashed child.
     RestForOne,
-    /// All.
+    /// Restart all children.
     OneForAll,
 }
 
 /// How a supervisor starts and stops children that do not depend on one another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Order {
-    /// One after another: forward to start, in reverse to stop.
+    /// Start the children one at a time, and stop them in reverse order.
     InTurn,
-    /// All at once. For many like children; only with [`Strategy::OneForOne`].
+    /// Start and stop the children concurrently. This is meant for many similar children, and applies only to
+    /// [`Strategy::OneForOne`].
     Together,
 }
 
-/// The restart limit: more than `restarts_max` crashes within `window` are too many.
+/// The restart limit, which is exceeded by more than `restarts_max` crashes within `window`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Intensity {
     /// Restarts allowed within the window.
     pub restarts_max: u32,
-    /// The window. A child that runs for this long has its backoff reset.
+    /// The period over which crashes are counted. A child that runs for this long has its backoff reset.
     pub window: Duration,
 }
 
-/// How long a crashed child stays down: `min`, doubled at each further crash, up to `max`.
+/// The delay before a crashed child restarts. It starts at `min` and doubles with each further crash, up to `max`.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Backoff {
-    /// The wait after the first crash.
+    /// The delay after the first crash.
     pub min: Duration,
-    /// The longest wait.
+    /// The maximum delay.
     pub max: Duration,
-    /// The largest share of a wait that is randomly taken off, 0 to 1.
+    /// The maximum fraction of a delay that is randomly subtracted, from 0 to 1.
     pub jitter: f64,
 }
 
 impl Backoff {
-    /// 20 ms, doubled up to 5 s, a fifth of it random.
+    /// The default backoff: 20 ms, doubling up to 5 s, with 20% jitter.
     pub const DEFAULT: Self =
         Self { min: Duration::from_millis(20), max: Duration::from_secs(5), jitter: 0.2 };
 }
@@ -64,28 +65,29 @@ impl Backoff {
 /// The limit for requests in progress at one actor. Further requests are rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Admission {
-    /// Requests admitted and not yet answered.
+    /// The maximum number of admitted requests that await a reply.
     pub messages_max: usize,
-    /// Their bytes. One request is admitted to an idle actor whatever its size.
+    /// The maximum total size of those requests. An idle actor admits one request of any size.
     pub bytes_max: usize,
 }
 
 /// The settings of one actor.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ChildSpec {
-    /// The last part of its path.
+    /// The last segment of the actor's path.
     pub name: Cow<'static, str>,
-    /// After which exits it is restarted.
+    /// The kinds of exit after which the actor is restarted.
     pub restart: Restart,
-    /// How long it stays down after a crash.
+    /// The delay before a restart after a crash.
     pub backoff: Backoff,
-    /// How long it may take to stop before it is aborted, and again before its thread is abandoned.
+    /// The time that the actor has to stop before it is aborted. If it has not exited after the same time again, its
+    /// thread is abandoned.
     pub shutdown_grace: Duration,
-    /// How long it may make no progress although it has work to do.
+    /// The time after which an actor that has work but makes no progress counts as hung.
     pub hang_after: Duration,
     /// The limit for requests in progress.
     pub admission: Admission,
-    /// Messages that its mailbox holds before `tell` is rejected; completions are never rejected for this.
+    /// The mailbox capacity, beyond which `tell` fails. Completions are exempt from this limit.
     pub mailbox_len_max: usize,
 }
 
@@ -103,7 +105,7 @@ impl ChildSpec {
         }
     }
 
-    /// The same with another name, for children that are created at run time.
+    /// Replaces the name, for children that are created at run time.
     #[must_use]
     pub fn named(mut self, name: impl Into<Cow<'static, str>>) -> Self {
         self.name = name.into();
@@ -111,36 +113,36 @@ impl ChildSpec {
     }
 }
 
-/// What happens when the restart limit is exceeded, or a child reports that a restart would not help.
+/// The action to take when the restart limit is exceeded, or a child reports that a restart would not help.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exhausted {
-    /// This supervisor fails, and its parent decides. At the root, the process ends.
+    /// This supervisor fails, and its parent decides what to do. At the root, the process exits.
     Escalate,
-    /// The fault domain is quarantined with a reason, until it is released. With [`Strategy::OneForOne`]
-    /// that is the one child (crashes are then counted for each child), else all of them. A
-    /// [vital](super::Supervisor::vital) child escalates all the same.
+    /// The fault domain is quarantined with a reason until it is released. With [`Strategy::OneForOne`], the domain is
+    /// the single child, and crashes are counted per child. Otherwise it is all children. A
+    /// [vital](super::Supervisor::vital) child escalates regardless.
     Quarantine,
 }
 
 /// The settings of a supervisor.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SupervisorSpec {
-    /// The last part of its path.
+    /// The last segment of the supervisor's path.
     pub name: Cow<'static, str>,
     /// Which siblings restart when a child crashes.
     pub strategy: Strategy,
     /// The restart limit.
     pub intensity: Intensity,
-    /// What happens when it is exceeded.
+    /// The action to take when the restart limit is exceeded.
     pub exhausted: Exhausted,
     /// How children start and stop.
     pub order: Order,
-    /// How long this supervisor stays down after it escalated and its parent restarts it.
+    /// The delay before the parent restarts this supervisor after an escalation.
     pub backoff: Backoff,
 }
 
 impl SupervisorSpec {
-    /// A supervisor with default settings: 3 restarts a minute, in turn.
+    /// Creates a spec with the default settings: at most 3 restarts per minute, and children that start sequentially.
     pub const fn new(name: &'static str, strategy: Strategy, exhausted: Exhausted) -> Self {
         Self {
             name: Cow::Borrowed(name),
@@ -157,7 +159,7 @@ impl SupervisorSpec {
         self.strategy != Strategy::OneForOne
     }
 
-    /// The same with another name, for supervisors that are created at run time.
+    /// Replaces the name, for supervisors that are created at run time.
     #[must_use]
     pub fn named(mut self, name: impl Into<Cow<'static, str>>) -> Self {
         self.name = name.into();

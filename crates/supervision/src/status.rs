@@ -1,4 +1,4 @@
-//! The state of the tree at a moment, and its events.
+//! Snapshots of the tree's state, and the events that the tree emits.
 
 use super::{ActorPath, ExitReason};
 use duramen_model::Timestamp;
@@ -21,12 +21,12 @@ pub enum State {
     },
     /// Quarantined until it is released.
     Quarantined {
-        /// Why.
+        /// The reason for the quarantine.
         reason: String,
-        /// Since when.
+        /// The time at which the quarantine began.
         since: Timestamp,
     },
-    /// Ended, and not restarted by itself.
+    /// Stopped, and not restarted automatically.
     Stopped,
 }
 
@@ -43,37 +43,37 @@ impl fmt::Display for State {
     }
 }
 
-/// What a path in the tree belongs to.
+/// The kind of a tree member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Has children.
+    /// A supervisor, which has children.
     Supervisor,
-    /// Does the work.
+    /// An actor, which is a leaf of the tree.
     Actor,
 }
 
-/// An actor or supervisor and all below it, at a moment.
+/// A snapshot of an actor or supervisor and its descendants.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TreeStatus {
-    /// Its path.
+    /// The path in the tree.
     pub path: ActorPath,
-    /// Supervisor or actor.
+    /// Whether this is a supervisor or an actor.
     pub kind: Kind,
-    /// Its state.
+    /// The current state.
     pub state: State,
-    /// Its newest generation.
+    /// The generation of the newest instance.
     pub generation: u64,
-    /// How often it was restarted.
+    /// The number of restarts so far.
     pub restarts: u64,
-    /// How its last instance ended.
+    /// The reason for the most recent exit.
     pub last_exit: Option<ExitReason>,
-    /// How long the present instance has run.
+    /// The uptime of the current instance.
     pub uptime: Option<Duration>,
-    /// Admitted requests that are not yet answered.
+    /// The number of admitted requests that await a reply.
     pub in_flight: usize,
-    /// Messages rejected so far.
+    /// The number of messages rejected so far.
     pub refused: u64,
-    /// The children, in the order of their start.
+    /// The children, in start order.
     pub children: Vec<TreeStatus>,
 }
 
@@ -86,12 +86,12 @@ impl TreeStatus {
         self.children.iter().find_map(|child| child.find(path))
     }
 
-    /// Counts everything at and below this path.
+    /// Returns the number of members in this subtree, including its root.
     pub fn len(&self) -> usize {
         1 + self.children.iter().map(Self::len).sum::<usize>()
     }
 
-    /// Never: a status includes at least itself.
+    /// Always returns `false`, because a status includes at least itself.
     pub fn is_empty(&self) -> bool {
         false
     }
@@ -100,31 +100,31 @@ impl TreeStatus {
 /// The kind of an [`Event`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum EventKind {
-    /// It runs: its factory has returned, or all children of a supervisor were started.
+    /// An actor's factory has returned, or all children of a supervisor have started.
     Started,
-    /// It ended.
+    /// The actor or supervisor exited.
     Exited {
-        /// How.
+        /// The reason for the exit.
         reason: ExitReason,
     },
-    /// It waits for a restart.
+    /// The actor or supervisor is waiting for a restart.
     Restarting {
-        /// Until when at least (monotonic time).
+        /// The earliest restart time, on the monotonic clock.
         until: Duration,
     },
     /// A supervisor gave up and leaves the decision to its parent.
     Escalated {
-        /// The exit that was one too many.
+        /// A description of the exit that caused the escalation.
         reason: String,
     },
-    /// It was quarantined.
+    /// The actor or supervisor was quarantined.
     Quarantined {
-        /// Why.
+        /// The reason for the quarantine.
         reason: String,
     },
     /// A hung thread was abandoned, with this actor on it.
     Abandoned,
-    /// It was released from quarantine.
+    /// The actor or supervisor was released from quarantine.
     Released,
 }
 
@@ -133,10 +133,10 @@ pub enum EventKind {
 pub struct Event {
     /// The actor or supervisor.
     pub path: ActorPath,
-    /// Its generation.
+    /// The generation of the actor or supervisor.
     pub generation: u64,
-    /// When (monotonic time).
+    /// The time of the event, on the monotonic clock.
     pub at: Duration,
-    /// What happened.
+    /// The kind of event.
     pub kind: EventKind,
 }

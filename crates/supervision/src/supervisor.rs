@@ -15,14 +15,14 @@ use duramen_observe::{CrashSink, Hub, HubLimits};
 use slog::{Discard, Logger, o};
 use std::sync::Arc;
 
-/// What the tree needs from outside.
+/// The external dependencies of a tree.
 #[derive(Clone, Debug)]
 pub struct Environment {
-    /// The time for backoffs and restart windows.
+    /// The clock for backoffs and restart windows.
     pub clock: Arc<dyn Clock>,
     /// Seeds the jitter of backoffs.
     pub seed: u64,
-    /// Logs exits and what follows from them, once each.
+    /// The logger for exits and their consequences, each of which is logged once.
     pub logger: Logger,
     /// Records every actor's messages.
     pub hub: Arc<Hub>,
@@ -31,7 +31,7 @@ pub struct Environment {
 }
 
 impl Default for Environment {
-    /// The system's clock and a fixed seed; no log and no crash reports.
+    /// Uses the system clock and a fixed seed, and discards logs and crash reports.
     fn default() -> Self {
         let logger = Logger::root(Discard, o!());
         let hub = Hub::new(logger.clone(), None, HubLimits::default());
@@ -39,8 +39,8 @@ impl Default for Environment {
     }
 }
 
-/// A supervisor, before and after the start of the tree. Children can be added
-/// at any time, and start at once if their supervisor runs. Cheap to clone.
+/// A handle for adding children to a supervisor, before or after the tree has started. A new child starts immediately
+/// if its supervisor is running. The handle is cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Supervisor {
     pub(super) shared: Arc<Shared>,
@@ -51,7 +51,7 @@ pub struct Supervisor {
 }
 
 impl Supervisor {
-    /// The root of a new tree, which is not started.
+    /// Creates the root of a new tree, without starting it.
     pub fn new(spec: SupervisorSpec, environment: Environment) -> Self {
         let shared = Shared::new(environment);
         let path = ActorPath::root(&spec.name);
@@ -64,8 +64,8 @@ impl Supervisor {
         Self { shared, id, path, adds_vital: false }
     }
 
-    /// The same supervisor, for adding children that it cannot do without. When such a child exceeds the restart
-    /// limit, the supervisor escalates, even if it quarantines its other children.
+    /// Returns a handle to this supervisor that adds vital children. When a vital child exceeds the restart limit, the
+    /// supervisor escalates, even if it quarantines its other children.
     #[must_use]
     pub fn vital(&self) -> Self {
         Self { adds_vital: true, ..self.clone() }
@@ -113,7 +113,7 @@ impl Supervisor {
         self.try_child(spec, thread, factory).expect("names below one supervisor differ")
     }
 
-    /// Adds an actor, as [`Supervisor::child`].
+    /// Adds an actor like [`Supervisor::child`], but returns an error instead of panicking.
     ///
     /// # Errors
     /// When the name is taken.
@@ -140,20 +140,20 @@ impl Supervisor {
         Ok(actor)
     }
 
-    /// Its path.
+    /// Returns the supervisor's path.
     pub fn path(&self) -> &ActorPath {
         &self.path
     }
 
-    /// The handle of the tree, also before it is started.
+    /// Returns a handle to the tree. This also works before the tree has started.
     pub fn handle(&self) -> TreeHandle {
         TreeHandle { shared: Arc::clone(&self.shared) }
     }
 
-    /// Starts the whole tree on the current thread's actix system. This becomes the control thread.
+    /// Starts the whole tree on the current thread's actix system. The current thread becomes the control thread.
     ///
     /// # Panics
-    /// When the tree was started before, or there is no actix system on this thread.
+    /// Panics if the tree was already started, or if there is no actix system on this thread.
     #[allow(clippy::disallowed_methods, reason = "the tree itself")]
     pub fn start(&self) -> TreeHandle {
         install_hook();

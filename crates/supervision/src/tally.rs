@@ -1,9 +1,10 @@
-//! Counts exits and restarts for each kind of actor. Counted where they happen, read by anyone.
+//! Counters of exits and restarts for each kind of actor.
 
 use super::{ActorPath, ExitReason};
 use std::collections::BTreeMap;
 
-/// Exits and restarts by kind of actor. A kind is the last part of an actor's path; the program has a fixed number of them.
+/// Exit and restart counts by kind of actor. The kind is the last segment of an actor's path, so the program has a
+/// fixed number of kinds.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Tally {
     exits: BTreeMap<String, [u64; ExitReason::KINDS.len()]>,
@@ -11,13 +12,13 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// How often actors of this kind ended for this reason ([`ExitReason::kind`]).
+    /// Returns the number of times that actors of this kind exited for this reason ([`ExitReason::kind`]).
     pub fn exits(&self, actor: &str, reason: &str) -> u64 {
         let at = ExitReason::KINDS.iter().position(|known| *known == reason);
         at.and_then(|at| Some(self.exits.get(actor)?[at])).unwrap_or(0)
     }
 
-    /// How often actors of this kind were restarted.
+    /// Returns the number of times that actors of this kind were restarted.
     pub fn restarts(&self, actor: &str) -> u64 {
         self.restarts.get(actor).copied().unwrap_or(0)
     }

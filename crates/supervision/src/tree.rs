@@ -1,4 +1,4 @@
-//! The handle of a running tree: to inspect it, to control it, and to wait for its end.
+//! The handle that inspects and controls a running tree, and waits for it to stop.
 
 use super::run::{Command, Inbox, Input};
 use super::slot::SlotState;
@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
-/// Events that a slow reader may be behind before it loses the oldest ones.
+/// The number of events that a subscriber may lag behind before it loses the oldest.
 const EVENTS_MAX: usize = 1024;
 
 /// The state of the whole tree.
@@ -25,7 +25,7 @@ pub(super) enum Stage {
     Over(Result<(), Escalation>),
 }
 
-/// What handles, references and the running tree share.
+/// The state that handles, references and the running tree share.
 pub(super) struct Shared {
     pub(super) environment: Environment,
     pub(super) inbox: Inbox,
@@ -40,7 +40,7 @@ pub(super) struct Shared {
     ids: AtomicU64,
 }
 
-/// All actors and supervisors. Written when one is added, so that its name is taken at once.
+/// All actors and supervisors. A member is registered as soon as it is added, so that its name is reserved immediately.
 #[derive(Default)]
 pub(super) struct Registry {
     members: BTreeMap<u64, Member>,
@@ -69,7 +69,8 @@ impl Registry {
 
 impl Shared {
     pub(super) fn new(environment: Environment) -> Arc<Self> {
-        // Unbounded, but its senders are: one start and one exit for each instance, and operators' commands.
+        // The channel is unbounded, but its traffic is limited to one start and one exit per instance, plus operators'
+        // commands.
         let (sender, unread) = mpsc::unbounded_channel();
         Arc::new(Self {
             environment,
@@ -109,7 +110,7 @@ impl Shared {
 
     pub(super) fn emit(&self, path: &ActorPath, generation: u64, kind: EventKind) {
         let at = self.environment.clock.monotonic();
-        // Usually nobody listens.
+        // There are usually no subscribers.
         drop(self.events.send(Event { path: path.clone(), generation, at, kind }));
     }
 
@@ -164,32 +165,33 @@ pub struct TreeHandle {
 }
 
 impl TreeHandle {
-    /// The whole tree at this moment. Works even if the control thread hangs.
+    /// Returns a snapshot of the whole tree. This works even if the control thread hangs.
     pub fn status(&self) -> TreeStatus {
         self.shared.status().expect("a tree has a root, and the root is never removed")
     }
 
-    /// Returns the state of one actor or supervisor; `None` if there is none at this path. Works as `status` does.
+    /// Returns the state of the actor or supervisor at `path`, or `None` if there is none. This works even if the
+    /// control thread hangs.
     pub fn state(&self, path: &ActorPath) -> Option<State> {
         let registry = self.shared.registry.lock();
         let member = registry.members.get(registry.by_path.get(path)?)?;
         Some(member.slot_state.lifecycle().state.clone())
     }
 
-    /// The number of the shard that each actor runs on, by path; without those of the control thread.
+    /// Returns each actor's shard number by path. Actors on the control thread are omitted.
     pub fn shards(&self) -> HashMap<String, u32> {
         let registry = self.shared.registry.lock();
         let on_shard = |slot: &Arc<SlotState>| Some((*slot.shard.get()?, slot.path.clone()));
         registry.all().filter_map(on_shard).map(|(shard, path)| (path.to_string(), shard)).collect()
     }
 
-    /// How often actors ended and were restarted so far. Works as `status` does.
+    /// Returns the exit and restart counts so far. This works even if the control thread hangs.
     pub fn tally(&self) -> Tally {
         self.shared.tally.lock().clone()
     }
 
-    /// The path of all that is quarantined together with this one: for an actor
-    /// whose siblings depend on one another its supervisor, else the path itself.
+    /// Returns the root of the subtree that is quarantined together with `path`. For an actor whose siblings depend on
+    /// one another, that is its supervisor. Otherwise it is `path` itself.
     pub fn fault_domain(&self, path: &ActorPath) -> ActorPath {
         let registry = self.shared.registry.lock();
         let member = |id: &u64| registry.members.get(id);
@@ -204,7 +206,7 @@ impl TreeHandle {
         above.map_or_else(|| path.clone(), |parent| parent.slot_state.path.clone())
     }
 
-    /// All events from now on. A reader that falls behind loses the oldest ones, and learns how many.
+    /// Subscribes to all future events. A subscriber that lags loses the oldest events, and is told how many.
     pub fn subscribe(&self) -> broadcast::Receiver<Event> {
         self.shared.events.subscribe()
     }
@@ -212,7 +214,7 @@ impl TreeHandle {
     /// Finds a supervisor, to add children to it.
     ///
     /// # Errors
-    /// When there is none at this path.
+    /// Fails if there is no supervisor at this path.
     pub fn supervisor(&self, path: &ActorPath) -> Result<Supervisor, TreeError> {
         let (id, kind) = self.shared.find(path)?;
         if kind == Kind::Actor {
@@ -227,7 +229,7 @@ impl TreeHandle {
         })
     }
 
-    /// Stops what is at this path, waits until it has ended, and removes it.
+    /// Stops the actor or supervisor at `path`, waits for it to exit, and removes it.
     ///
     /// # Errors
     /// When there is nothing at this path, or it is the root.
@@ -243,8 +245,8 @@ impl TreeHandle {
         self.command(path, |id, done| Command::Inject { id, fault, done }).await
     }
 
-    /// Restarts what is at this path, with those that depend on it.
-    /// Not counted as a crash. Returns when the restart has begun.
+    /// Restarts the actor or supervisor at `path`, together with its dependents. This does not count as a crash.
+    /// Returns once the restart has begun.
     ///
     /// # Errors
     /// When there is nothing at this path, or it is quarantined or stopping.
@@ -252,7 +254,7 @@ impl TreeHandle {
         self.command(path, |id, done| Command::Restart { id, done }).await
     }
 
-    /// Quarantines the fault domain of this path: callers are rejected from now on, and it stops.
+    /// Quarantines the fault domain of `path`, which stops it and rejects its callers from now on.
     ///
     /// # Errors
     /// When there is nothing at this path.
@@ -273,17 +275,18 @@ impl TreeHandle {
         self.command(path, |id, done| Command::Release { id, done }).await
     }
 
-    /// By name, what must be freed when the tree has ended and its handles are dropped.
+    /// Returns named weak references for leak checks. Each must be freed once the tree has stopped and its handles are
+    /// dropped.
     pub fn traces(&self) -> Vec<(&'static str, Weak<dyn Any + Send + Sync>)> {
         let shared = Arc::downgrade(&self.shared);
         let watchdog = self.shared.watchdog.lock().clone();
         vec![("the supervision tree", shared), ("the watchdog's thread", watchdog)]
     }
 
-    /// Waits until all that was added before the start has started once (or is quarantined).
+    /// Waits until every member that was added before the start has started once or is quarantined.
     ///
     /// # Errors
-    /// When the root gave up before.
+    /// Fails if the root supervisor gives up first.
     pub async fn ready(&self) -> Result<(), Escalation> {
         match self.stage(|stage| *stage != Stage::Starting).await {
             Stage::Over(outcome) => outcome,
@@ -291,20 +294,20 @@ impl TreeHandle {
         }
     }
 
-    /// Stops the tree and waits for its end. Children stop in reverse order,
-    /// gracefully; else they are aborted, then abandoned with their thread.
+    /// Stops the tree and waits for it to exit. Children are stopped gracefully in reverse order. A child that does not
+    /// stop is aborted, and then abandoned with its thread.
     ///
     /// # Errors
-    /// When the root gave up before.
+    /// Fails if the root supervisor has already given up.
     pub async fn shutdown(&self) -> Result<(), Escalation> {
         self.shared.inbox.send(Input::Command(Command::Shutdown));
         self.outcome().await
     }
 
-    /// Waits for the end of the tree.
+    /// Waits for the tree to stop.
     ///
     /// # Errors
-    /// When it ended because the root gave up.
+    /// Fails if the tree stopped because the root supervisor gave up.
     pub async fn outcome(&self) -> Result<(), Escalation> {
         match self.stage(|stage| matches!(stage, Stage::Over(_))).await {
             Stage::Over(outcome) => outcome,

@@ -1,10 +1,13 @@
-//! Detects hung actors by signs that are visible from outside. The control
-//! thread does this, and a thread of its own watches the control thread.
+//! Detects hung actors from their progress counters. The control thread checks the actors, and a dedicated thread
+//! checks the control thread.
 //!
-//! Each actor is pinged at intervals, through its own context. The answer may be late, because
-//! its mailbox and those of its neighbours are emptied first. So an actor counts as hung only if
-//! it also finished no request in that time, and one more condition holds: it is inside one call,
-//! or it was run and could not answer (it waits for itself), or its whole thread made no progress.
+//! Each actor is pinged periodically through its own context. The reply may be late, because its mailbox and those of
+//! other actors on its thread are drained first. An actor therefore counts as hung only if it also finished no request
+//! in that time, and one of the following holds:
+//!
+//! - It has been inside a single call all that time.
+//! - It was polled but could not reply, because it is waiting for itself.
+//! - Its whole thread made no progress.
 
 use super::instance::Progress;
 use slog::Logger;
@@ -13,28 +16,28 @@ use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// Checks without progress before an actor counts as hung. Time alone
-/// proves nothing, because the watchdog itself may have been delayed.
+/// The number of checks without progress before an actor counts as hung. Elapsed time alone proves nothing, because the
+/// watchdog itself may have been delayed.
 pub(super) const CHECKS: u32 = 4;
 
-/// An actor that was not run since its last ping is pinged only once in so many checks, its
-/// neighbours at others. Only its thread can block it, and pings of other actors show that.
+/// The number of checks between pings of an actor that has been idle since its last ping. Idle actors are pinged at
+/// different checks. Only a blocked thread can hang an idle actor, and pings of other actors detect that.
 const IDLE_CHECKS: u64 = 8;
-/// How often an actor's task is run to answer a ping.
+/// The number of polls that an actor's task needs to reply to a ping.
 const PING_POLLS: u64 = 2;
 
-/// What can be seen of an actor at a moment.
+/// A snapshot of an actor's progress counters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Reading {
-    /// The last ping that it answered.
+    /// The number of the last ping that the actor replied to.
     pub(super) answered: u64,
-    /// Requests finished, or progress reported.
+    /// The number of finished requests and progress reports.
     pub(super) finished: u64,
-    /// How often its task was run.
+    /// The number of times the actor's task was polled.
     pub(super) polls: u64,
-    /// Whether its task is running now.
+    /// Whether the actor's task is being polled right now.
     pub(super) in_poll: bool,
-    /// How often a supervised task was run on its thread.
+    /// The number of times any supervised task was polled on the actor's thread.
     pub(super) thread_polls: u64,
 }
 
@@ -43,13 +46,13 @@ pub(super) enum Verdict {
     /// Send the next ping, with this number.
     Ping(u64),
     Wait,
-    /// Its thread runs, but the actor does not: aborting the actor is enough.
+    /// The thread is running but the actor is not, so aborting the actor is enough.
     Stuck(Duration),
-    /// Its thread is blocked.
+    /// The actor's thread is blocked.
     Hung(Duration),
 }
 
-/// A value that should change, and since when it has not changed.
+/// Tracks how long a value that should keep changing has stayed the same.
 #[derive(Debug)]
 struct Unchanged<T> {
     value: Option<T>,
@@ -71,13 +74,13 @@ impl<T: PartialEq> Unchanged<T> {
     }
 }
 
-/// The checks of one instance.
+/// The watchdog's state for one instance.
 #[derive(Debug)]
 pub(super) struct Watch {
     hang_after: Duration,
     asked: u64,
     polls_when_asked: u64,
-    /// Counts checks: after `IDLE_CHECKS` of them the actor is pinged even if it is idle.
+    /// A counter of checks. When it reaches `IDLE_CHECKS`, the actor is pinged even if it is idle.
     idle_checks: u64,
     answer: Unchanged<(u64, u64)>,
     call: Unchanged<(bool, u64)>,
@@ -85,7 +88,7 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    /// `id` spreads the checks at which idle actors are pinged.
+    /// Creates a watch. `id` staggers the pings of idle actors across checks.
     pub(super) fn new(hang_after: Duration, id: u64) -> Self {
         Self {
             hang_after,
@@ -116,7 +119,7 @@ impl Watch {
             self.idle_checks %= IDLE_CHECKS;
             self.asked = reading.answered + 1;
             self.polls_when_asked = reading.polls;
-            // The time to answer begins now, even if the last ping was long ago.
+            // The reply timeout starts now, even if the last ping was long ago.
             self.answer = Unchanged { since: now, checks: 0, value: self.answer.value.take() };
             return Verdict::Ping(self.asked);
         }
@@ -129,7 +132,7 @@ impl Watch {
         } else if !reading.in_poll && reading.polls > self.polls_when_asked {
             Verdict::Stuck(answer.0)
         } else {
-            // Its neighbours keep the thread busy; if one of them hangs, its own checks show that.
+            // Other actors keep the thread busy. If one of them hangs, its own watch detects that.
             Verdict::Wait
         }
     }
@@ -147,17 +150,17 @@ impl Reading {
     }
 }
 
-/// How long the control thread may be silent before it is reported.
+/// The maximum time without a heartbeat before the control thread is reported as hung.
 const CONTROL_SILENT_MAX: Duration = Duration::from_secs(10);
 
-/// How often the control thread sends a heartbeat.
+/// The interval between the control thread's heartbeats.
 pub(super) const CONTROL_BEAT: Duration = Duration::from_secs(1);
 
-/// Watches the control thread from a thread of its own. It can only report a hang:
-/// the supervisors hang too, and only the supervisor of the process can help.
+/// Watches the control thread from a dedicated thread. It can only report a hang, because the supervisors hang with the
+/// control thread and only a process manager can help.
 pub(super) struct ControlWatch {
     beats: Arc<AtomicU64>,
-    /// Ends the thread when dropped.
+    /// Stops the thread when dropped.
     _end: SyncSender<()>,
 }
 
@@ -166,7 +169,7 @@ impl ControlWatch {
         let beats = Arc::new(AtomicU64::new(0));
         let (end, ended) = sync_channel::<()>(0);
         let seen = Arc::clone(&beats);
-        // A node that is short of threads still runs, but without this check.
+        // If the thread cannot be spawned, the node runs without this check.
         drop(std::thread::Builder::new().name("watchdog".to_owned()).spawn(move || {
             let mut last = 0;
             while ended.recv_timeout(CONTROL_SILENT_MAX) == Err(RecvTimeoutError::Timeout) {
@@ -181,7 +184,7 @@ impl ControlWatch {
         Self { beats, _end: end }
     }
 
-    /// Alive as long as the thread is.
+    /// Returns a weak reference that stays alive as long as the watchdog thread runs.
     pub(super) fn trace(&self) -> Weak<AtomicU64> {
         Arc::downgrade(&self.beats)
     }

@@ -7,21 +7,21 @@ use std::time::Duration;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum State {
-    /// Down, and to be started in its turn.
+    /// The child is down and waits for its turn to start.
     Idle,
     Starting,
     Live,
     Stopping,
-    /// Down after a crash.
+    /// The child is backing off after a crash.
     Waiting {
         until: Duration,
     },
-    /// Down, and not to be started again.
+    /// The child is down and will not be restarted.
     Finished,
 }
 
 impl State {
-    /// Whether an instance runs, or may run.
+    /// Returns whether an instance is or may be running.
     pub(super) fn is_active(self) -> bool {
         matches!(self, Self::Starting | Self::Live | Self::Stopping)
     }
@@ -33,16 +33,16 @@ pub(super) struct Record {
     backoff: Backoff,
     pub(super) generation: u64,
     pub(super) state: State,
-    /// Not started yet since its supervisor was.
+    /// Whether the child has yet to start for the first time since its supervisor started.
     pub(super) fresh: bool,
     pub(super) removing: bool,
-    /// Its supervisor escalates rather than quarantine it.
+    /// Whether the supervisor escalates instead of quarantining this child.
     pub(super) is_vital: bool,
     pub(super) quarantine: Option<String>,
     pub(super) started_at: Duration,
-    /// Crashes in the window; used if they are counted for each child.
+    /// The times of the crashes in the current window. Used only if crashes are counted per child.
     pub(super) crashes: VecDeque<Duration>,
-    /// Waits since the last window without a crash.
+    /// The number of backoffs since the last window without a crash.
     waits: u32,
 }
 
@@ -70,7 +70,7 @@ impl Record {
         Decision::Start { child, generation: self.generation }
     }
 
-    /// Forgets past crashes; a child that is down may start again.
+    /// Clears the crash history, so that a child that is down may start again.
     pub(super) fn forgive(&mut self) {
         self.crashes.clear();
         self.waits = 0;
@@ -80,7 +80,7 @@ impl Record {
         }
     }
 
-    /// How long to stay down now: doubled each time, until there was a window without a crash.
+    /// Returns the next backoff delay. The delay doubles each time, and resets after a window without a crash.
     pub(super) fn next_wait(&mut self, chance: f64, calm: Duration, now: Duration) -> Duration {
         if now.saturating_sub(self.started_at) >= calm {
             self.waits = 0;

@@ -1,5 +1,5 @@
-//! The children of one supervisor. If they are many and independent, sums over them are
-//! kept up to date: checking all children at every event would take quadratic time.
+//! The children of one supervisor. If there are many independent children, totals are maintained incrementally, because
+//! checking every child at every event would take quadratic time.
 
 use super::Setting;
 use super::child::{Record, State};
@@ -9,36 +9,37 @@ use std::time::Duration;
 
 #[derive(Debug, Default)]
 pub(super) struct Children {
-    /// Boxed: most supervisors have two or three children, and a node of the map has room for eleven.
+    /// The records are boxed because most supervisors have two or three children, while a B-tree node has room for
+    /// eleven.
     records: BTreeMap<ChildId, Box<Record>>,
     sums: Option<Box<Sums>>,
 }
 
 #[derive(Debug, Default)]
 struct Sums {
-    /// What each child adds to the sums.
+    /// Each child's contribution to the totals.
     known: BTreeMap<ChildId, Contribution>,
     /// Children whose entry in `known` may be outdated.
     touched: Vec<ChildId>,
     /// Children whose view may have changed since the last [`Children::take_changed`].
     changed: BTreeSet<ChildId>,
-    /// The setting at that call.
+    /// The `Setting` that was passed to the last call of `take_changed`.
     setting: Option<Setting>,
-    /// Children to be started, by time.
+    /// The children that are waiting to start, ordered by start time.
     due: BTreeSet<(Duration, ChildId)>,
     active: usize,
     up: usize,
     unsettled: usize,
 }
 
-/// What one child adds to the sums.
+/// One child's contribution to the totals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Contribution {
-    /// An instance runs, or may run.
+    /// Whether an instance is or may be running.
     is_active: bool,
-    /// A stop would change its state.
+    /// Whether stopping the child would change its state.
     is_up: bool,
-    /// The supervisor is not up yet because of this child.
+    /// Whether this child keeps the supervisor from being up.
     is_unsettled: bool,
     due: Option<Duration>,
 }
@@ -59,7 +60,7 @@ impl Contribution {
 }
 
 impl Children {
-    /// `are_many`: the children are independent, and start and stop together.
+    /// Creates an empty set. `are_many` means that the children are independent, and start and stop concurrently.
     pub fn new(are_many: bool) -> Self {
         Self { records: BTreeMap::new(), sums: are_many.then(Box::default) }
     }
@@ -103,7 +104,7 @@ impl Children {
         self.records.values().map(|record| &**record)
     }
 
-    /// The children from `first` on, to be changed.
+    /// Iterates mutably over the children from `first` on.
     pub fn all_mut(
         &mut self,
         first: ChildId,
@@ -112,7 +113,8 @@ impl Children {
         self.records.range_mut(first..).map(|(child, record)| (*child, &mut **record))
     }
 
-    /// The children whose view may have changed; all of them if that is not known or the setting changed.
+    /// Returns the children whose view may have changed. Returns all of them if changes are not tracked or `setting`
+    /// has changed.
     pub fn take_changed(&mut self, setting: Setting) -> Changed {
         let Some(sums) = self.sums() else { return Changed::All };
         let changed = std::mem::take(&mut sums.changed);
@@ -120,17 +122,18 @@ impl Children {
         if is_same { Changed::These(changed) } else { Changed::All }
     }
 
-    /// Whether a stop would change any child, and whether any has an instance; `None` if that is not known.
+    /// Returns whether a stop would affect any child and whether any child has an instance, or `None` if totals are not
+    /// tracked.
     pub fn are_up_and_active(&mut self) -> Option<(bool, bool)> {
         self.sums().map(|sums| (sums.up > 0, sums.active > 0))
     }
 
-    /// Whether the supervisor is not up yet because of a child; `None` if that is not known.
+    /// Returns whether any child keeps the supervisor from being up, or `None` if totals are not tracked.
     pub fn are_unsettled(&mut self) -> Option<bool> {
         self.sums().map(|sums| sums.unsettled > 0)
     }
 
-    /// A child that should be started by now.
+    /// Returns a child whose start is due.
     pub fn due(&mut self, now: Duration) -> Option<ChildId> {
         let (until, child) = *self.sums()?.due.first()?;
         (until <= now).then_some(child)

@@ -1,4 +1,4 @@
-//! The policy's answers: what to do, and the states of the children.
+//! The policy's output: the actions to take and the states of the children.
 
 use crate::ExitReason;
 use std::collections::BTreeSet;
@@ -7,7 +7,7 @@ use std::time::Duration;
 /// Identifies a child of a supervisor. Greater ids were added later.
 pub type ChildId = u64;
 
-/// What the tree is to do.
+/// An action that the tree must carry out.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Decision {
     /// Start a child.
@@ -17,37 +17,37 @@ pub enum Decision {
         /// Its new generation.
         generation: u64,
     },
-    /// Stop a child; [`super::Policy::exited`] is called when it has ended.
+    /// Stop a child, and call [`super::Policy::exited`] once it has exited.
     Stop {
         /// The child.
         child: ChildId,
     },
-    /// Call [`super::Policy::wake`] at this time, when a crashed child's wait is over.
+    /// Call [`super::Policy::wake`] when a crashed child's backoff expires.
     ArmTimer {
         /// The crashed child.
         child: ChildId,
-        /// When (monotonic time).
+        /// The monotonic time at which the backoff expires.
         until: Duration,
     },
-    /// A child, or with `None` this whole supervisor, is quarantined from now on.
+    /// Quarantine a child or the whole supervisor.
     Quarantine {
-        /// The child.
+        /// The child, or `None` for the whole supervisor.
         child: Option<ChildId>,
-        /// Why.
+        /// The reason for the quarantine.
         reason: String,
     },
-    /// All children were started once.
+    /// Every child has been started once.
     Up,
-    /// All children have ended, as requested.
+    /// All children have stopped, as requested.
     Done,
-    /// All children have ended, because this supervisor gives up.
+    /// All children have stopped because this supervisor has given up.
     Escalate {
-        /// The child whose exit was one too many.
+        /// The child whose exit caused the escalation.
         child: ChildId,
-        /// Its exit.
+        /// The child's exit reason.
         reason: ExitReason,
     },
-    /// A child that should be removed has ended.
+    /// A child that was marked for removal has exited.
     Removed {
         /// The child.
         child: ChildId,
@@ -57,31 +57,31 @@ pub enum Decision {
 /// The state of a child, as callers should see it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum View {
-    /// Not started before.
+    /// The child is starting for the first time.
     Starting,
-    /// Running.
+    /// The child is running.
     Running,
-    /// Stopping for good.
+    /// The child is stopping and will not be restarted.
     Stopping,
     /// Waiting for a restart, at `until` at the earliest.
     Restarting {
-        /// Monotonic time.
+        /// The earliest restart time, on the monotonic clock.
         until: Duration,
     },
-    /// Quarantined.
+    /// The child is quarantined.
     Quarantined {
-        /// Why.
+        /// The reason for the quarantine.
         reason: String,
     },
-    /// Ended.
+    /// The child has stopped.
     Stopped,
 }
 
 /// The children whose [`View`] may have changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Changed {
-    /// Any child.
+    /// Any child may have changed.
     All,
-    /// Only these.
+    /// Only the listed children may have changed.
     These(BTreeSet<ChildId>),
 }

@@ -1,4 +1,4 @@
-//! What a supervisor is working towards.
+//! The target state of a supervisor.
 
 use super::decision::ChildId;
 use crate::ExitReason;
@@ -6,11 +6,11 @@ use std::time::Duration;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Goal {
-    /// Nothing runs, and nothing is to run.
+    /// Nothing is running, and nothing should be started.
     Down,
-    /// All children that may run are to run.
+    /// Every child that is allowed to run should be running.
     Up,
-    /// All children are to stop, followed by this.
+    /// All children should stop, after which the given action follows.
     Stop(After),
 }
 
@@ -22,7 +22,7 @@ pub(super) enum After {
     StartAgain,
 }
 
-/// Children from `first` on are to stop, and to start again after `until`.
+/// A group restart: the children from `first` on stop, and start again after `until`.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Group {
     pub first: ChildId,

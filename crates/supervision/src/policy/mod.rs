@@ -1,11 +1,14 @@
-//! One supervisor's decisions: who restarts, when, after how long, and when to give up.
+//! The restart policy of one supervisor. It decides which children restart, after what delay, and when to give up.
 //!
-//! Pure. Events come in with their time; [`Decision`]s come out and are carried
-//! out by the tree. The policy never waits: it asks for a timer and is woken.
+//! The policy is a pure state machine. It takes events with their time and returns [`Decision`]s, which the tree
+//! carries out. It never waits, but requests a timer instead.
 //!
-//! Invariants: a child is started only when its previous instance is known to have ended; an exit
-//! of an earlier instance changes nothing; within any window at most `restarts_max` crashes lead to
-//! a restart; `rest_for_one` and `one_for_all` start nothing of a group before all of it is down.
+//! Invariants:
+//!
+//! - A child is started only when its previous instance is known to have exited.
+//! - The exit of an earlier instance changes nothing.
+//! - Within any window, at most `restarts_max` crashes lead to a restart.
+//! - `rest_for_one` and `one_for_all` start no child of a group until the whole group is down.
 
 mod child;
 mod children;
@@ -41,7 +44,7 @@ pub struct Policy {
     out: Vec<Decision>,
 }
 
-/// What the views of all children depend on.
+/// The supervisor state that the views of all children depend on.
 #[derive(Debug, Clone, Copy, PartialEq)]
 struct Setting {
     goal: std::mem::Discriminant<Goal>,
@@ -51,9 +54,9 @@ struct Setting {
 }
 
 impl Policy {
-    /// A supervisor without children that is not started.
+    /// Creates the policy of a stopped supervisor without children.
     pub fn new(spec: &SupervisorSpec) -> Self {
-        // Children that depend on one another start and stop in turn.
+        // Children that depend on one another start and stop sequentially.
         let order = if spec.strategy == Strategy::OneForOne { spec.order } else { Order::InTurn };
         Self {
             strategy: spec.strategy,
@@ -83,7 +86,7 @@ impl Policy {
         self.step(now)
     }
 
-    /// From now on the supervisor escalates when it gives this child up.
+    /// Marks a child as vital, so that the supervisor escalates when it gives up on that child.
     pub fn make_vital(&mut self, child: ChildId, now: Duration) -> Vec<Decision> {
         if let Some(record) = self.children.get_mut(child) {
             record.is_vital = true;
@@ -105,12 +108,12 @@ impl Policy {
         self.step(now)
     }
 
-    /// A timer went off.
+    /// Handles an expired timer.
     pub fn wake(&mut self, now: Duration) -> Vec<Decision> {
         self.step(now)
     }
 
-    /// Reports that a child runs: its factory has returned.
+    /// Reports that a child's factory has returned and the child is running.
     pub fn started(&mut self, child: ChildId, generation: u64, now: Duration) -> Vec<Decision> {
         if let Some(record) = self.children.get_mut(child)
             && record.generation == generation
@@ -123,7 +126,7 @@ impl Policy {
         self.step(now)
     }
 
-    /// Reports that a child has ended. `chance`, from 0 to 1, sets the jitter.
+    /// Reports that a child has exited. `chance` is a random value from 0 to 1 that determines the jitter.
     pub fn exited(
         &mut self,
         child: ChildId,
@@ -148,7 +151,7 @@ impl Policy {
         } else if record.restart == Restart::Temporary {
             record.state = State::Finished;
         } else if asked || going_down {
-            // It was stopped, or ended with its group: one incident is counted once.
+            // The child was told to stop, or exited with its group. Count each incident only once.
         } else if record.restart == Restart::Transient && !reason.is_crash() {
             record.state = State::Finished;
         } else {
@@ -157,8 +160,8 @@ impl Policy {
         self.step(now)
     }
 
-    /// Stops and starts a child and those that depend on it; with `None`, all. Not counted
-    /// as a crash. Ignored if the child is quarantined or the supervisor is stopped.
+    /// Restarts a child and the children that depend on it, or all children if `child` is `None`. This does not count
+    /// as a crash. It does nothing if the child is quarantined or the supervisor is stopped.
     pub fn restart(&mut self, child: Option<ChildId>, now: Duration) -> Vec<Decision> {
         if self.goal == Goal::Up {
             match child {
@@ -169,7 +172,7 @@ impl Policy {
         self.step(now)
     }
 
-    /// Quarantines a child, or all.
+    /// Quarantines a child, or all children if `child` is `None`.
     pub fn quarantine(
         &mut self,
         child: Option<ChildId>,
@@ -190,9 +193,9 @@ impl Policy {
         self.step(now)
     }
 
-    /// Releases a child, or all, and forgets past crashes. Returns
-    /// `None` when the child (or this supervisor) is not quarantined. Independent children that
-    /// were quarantined all together are released only all together.
+    /// Releases a child, or all children, from quarantine and clears the crash history. Returns `None` if the child (or
+    /// this supervisor) is not quarantined. Independent children that were quarantined together can only be released
+    /// together.
     pub fn release(&mut self, child: Option<ChildId>, now: Duration) -> Option<Vec<Decision>> {
         if child.is_some() && self.quarantine.is_some() && !self.is_one_domain() {
             return None;
@@ -224,7 +227,7 @@ impl Policy {
         self.step(now)
     }
 
-    /// Why the whole supervisor is quarantined, if it is.
+    /// Returns the quarantine reason if the whole supervisor is quarantined.
     pub fn quarantined(&self) -> Option<&str> {
         self.quarantine.as_deref()
     }
@@ -234,12 +237,12 @@ impl Policy {
         self.strategy != Strategy::OneForOne
     }
 
-    /// Whether nothing runs here, and nothing is to run.
+    /// Returns whether the supervisor is stopped.
     pub fn is_down(&self) -> bool {
         self.goal == Goal::Down
     }
 
-    /// Its children, in the order in which they were added.
+    /// Returns the children in the order in which they were added.
     pub fn children(&self) -> impl Iterator<Item = ChildId> {
         self.children.ids()
     }
@@ -304,7 +307,7 @@ impl Policy {
         self.out.push(Decision::ArmTimer { child, until });
     }
 
-    /// The restart limit is exceeded, or a restart would not help.
+    /// Quarantines or escalates, because the restart limit is exceeded or a restart would not help.
     fn give_up(&mut self, child: ChildId, reason: &ExitReason) {
         if self.goal == Goal::Stop(After::Done) || self.goal == Goal::Stop(After::Quarantine) {
             return;
@@ -361,7 +364,7 @@ impl Policy {
         matches!(self.goal, Goal::Stop(_)) || self.group.is_some_and(|group| child >= group.first)
     }
 
-    /// Does all that is possible now towards the goal, and returns the decisions.
+    /// Advances as far as currently possible towards the goal, and returns the decisions.
     fn step(&mut self, now: Duration) -> Vec<Decision> {
         match self.goal.clone() {
             Goal::Down => {}
@@ -383,8 +386,8 @@ impl Policy {
             After::Escalate { child, reason } => {
                 self.out.push(Decision::Escalate { child, reason });
             }
-            // To its parent a quarantined supervisor is up, because it answers, if only with
-            // rejections. The parent waits for this, and there may be no later event to report it at.
+            // The parent sees a quarantined supervisor as up, because it responds, if only with rejections. Report that
+            // now: the parent is waiting for it, and there may be no later event.
             After::Quarantine => {
                 self.goal = Goal::Up;
                 self.rise(now);
@@ -415,7 +418,7 @@ impl Policy {
         }
     }
 
-    /// Stops the children from `first` on. Returns whether all have ended.
+    /// Stops the children from `first` on. Returns whether all of them have exited.
     fn drain(&mut self, first: ChildId) -> bool {
         if let Some((false, are_active)) = self.children.are_up_and_active() {
             return !are_active;
@@ -468,7 +471,7 @@ impl Policy {
 
     fn is_settled(&mut self) -> bool {
         let counted = self.children.are_unsettled().map(|are_unsettled| !are_unsettled);
-        // Tests compare the sums with the children.
+        // Tests go on to verify the totals against the children.
         if let (Some(is_settled), false) = (counted, cfg!(test)) {
             return is_settled;
         }

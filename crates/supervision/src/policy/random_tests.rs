@@ -1,5 +1,5 @@
-//! Goal: the policy's invariants hold for any sequence of events. Method:
-//! random sequences, checked by a model that knows only which children run.
+//! Checks that the policy's invariants hold for random sequences of events, using a model that knows only which
+//! children are running.
 
 use super::tests::{BACKOFF, WINDOW, crash, fatal, spec};
 use super::*;
@@ -35,7 +35,7 @@ fn moves() -> impl Gen<Value = Vec<Move>> {
     prop::collection::vec(one, 0..200)
 }
 
-/// Knows which children run, and checks every decision.
+/// A model that tracks the running children and checks every decision.
 struct World {
     policy: Policy,
     now: Duration,
@@ -46,7 +46,7 @@ struct World {
     granted: Vec<Duration>,
     strategy: Strategy,
     restarts_max: u32,
-    /// Each child's view when changes were last asked for.
+    /// Each child's view at the last call of `take_changed`.
     seen: BTreeMap<ChildId, View>,
 }
 
@@ -156,7 +156,7 @@ impl World {
         self.check();
     }
 
-    /// Lets everything settle: stopped children end, started ones begin to run.
+    /// Runs until the state is stable: stopping children exit, and starting children come up.
     fn rest(&mut self) {
         for _ in 0..200 {
             let ended =
@@ -182,8 +182,8 @@ impl World {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 1_000, ..ProptestConfig::default() })]
 
-    /// Goal: no sequence leads to two instances of a child, a start out of order,
-    /// too many restarts, or a forgotten child. Method: the model in `World`.
+    /// No sequence leads to two instances of a child, an out-of-order start, too many restarts, or a forgotten child.
+    /// `World` makes these checks.
     #[test]
     fn no_sequence_of_events_breaks_an_invariant(
         moves in moves(),

@@ -1,4 +1,4 @@
-//! Goal: each invariant of the policy. Method: short sequences, events in, decisions out.
+//! Tests each invariant of the policy by checking the decisions for short sequences of events.
 
 use super::*;
 use duramen_model::Disposition;

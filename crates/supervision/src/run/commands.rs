@@ -47,10 +47,11 @@ impl Tree {
         }
     }
 
-    /// Publishes the new states first: the caller may read them at once, on another thread.
+    /// Replies to a command. The new states are published first, because the caller may read them immediately from
+    /// another thread.
     fn answer(&mut self, done: Done, outcome: Result<(), TreeError>) {
         self.settle();
-        // The caller may have gone.
+        // The caller may have stopped waiting.
         drop(done.send(outcome));
     }
 
@@ -86,7 +87,7 @@ impl Tree {
         backoff: Backoff,
     ) {
         if self.nodes.get(parent).is_none() {
-            // Its supervisor was removed meanwhile.
+            // The parent supervisor has been removed in the meantime.
             slot_state.lifecycle().state = State::Stopped;
             return self.shared.registry.lock().remove(id);
         }
@@ -149,7 +150,8 @@ impl Tree {
         Ok(())
     }
 
-    /// The supervisor that decides about `id`, and the child concerned; `None` means all its children.
+    /// Returns the fault domain of `id`: the responsible supervisor and the affected child, or `None` for all of its
+    /// children.
     fn domain_of(&self, id: u64) -> Option<(u64, Option<u64>)> {
         let node = self.nodes.get(id)?;
         match (&node.body, node.parent) {
@@ -183,7 +185,8 @@ impl Tree {
         Ok(())
     }
 
-    /// Names the supervisor to release instead, if `id` is out of service because of that one.
+    /// Builds the error for a failed release. If `id` is out of service because an ancestor is quarantined, the error
+    /// names that ancestor.
     fn refuse_release(&self, id: u64) -> TreeError {
         let Some(node) = self.nodes.get(id) else { return TreeError::Ended };
         let parent_of = |id: &u64| self.nodes.get(*id).and_then(|node| node.parent);

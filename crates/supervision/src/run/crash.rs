@@ -1,4 +1,4 @@
-//! Crash reports: collected here from the tree and the recorders, written elsewhere.
+//! Assembles crash reports from the tree and the recorders. The `CrashSink` writes them.
 
 use super::*;
 use crate::instance::LastReading;
@@ -99,8 +99,8 @@ impl Tree {
         (self.shared.environment.clock.wall(), at_ns)
     }
 
-    /// The recorders of `id` and of all below it, then those of its siblings
-    /// in the same fault domain. Also returns how many were left out.
+    /// Returns the recorders of `id` and its descendants, followed by those of its siblings in the same fault domain,
+    /// and the number of recorders that were omitted.
     fn recorders_around(&self, id: u64, at: Timestamp, at_ns: u64) -> (Vec<RecorderDump>, usize) {
         let Some(node) = self.nodes.get(id) else { return (Vec::new(), 0) };
         let own = &node.slot_state.path;
@@ -134,7 +134,7 @@ impl Tree {
         (near.into_iter().map(dump).collect(), left_out)
     }
 
-    /// The last exits of `id` and of all below it, the oldest first.
+    /// Returns the most recent exits of `id` and its descendants, oldest first.
     fn exits_below(&self, id: u64) -> Vec<PastExit> {
         let (mut exits, mut pending) = (Vec::new(), vec![id]);
         while let Some(node) = pending.pop().and_then(|id| self.nodes.get(id)) {
@@ -149,13 +149,13 @@ impl Tree {
     }
 }
 
-/// The earliest time at which the ended instance can have started: the exit of the one before it.
+/// Returns the earliest time at which the exited instance can have started, which is when its predecessor exited.
 fn instance_since_ns(node: &Node) -> u64 {
     node.exits.iter().rev().nth(1).map_or(0, |exit| exit.at_ns)
 }
 
-/// The message whose handler runs, or has just panicked. Recorders
-/// outlive instances: messages of earlier ones do not count.
+/// Returns the message whose handler is running or has just panicked. Recorders outlive instances, so messages of
+/// earlier instances are ignored.
 fn in_hand(last: &LastReading, own: Option<&RecorderDump>, since_ns: u64) -> Option<InHand> {
     if let Some((message, id, since_ns)) = last.reading.handling {
         return Some(InHand { message, id: id.0, since_ns });

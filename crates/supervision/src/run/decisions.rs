@@ -56,7 +56,8 @@ impl Tree {
                         let check = Timer::Check { id, generation };
                         self.timers.push(Reverse((on_grid(now, interval), check)));
                     }
-                    // Most likely no thread could be started: a crash like any other, retried later.
+                    // Most likely a thread could not be spawned. Treat it as an ordinary crash, so that the start is
+                    // retried later.
                     Err(reason) => {
                         self.shared.inbox.send(Input::Exited { id, generation, reason });
                     }
@@ -74,13 +75,14 @@ impl Tree {
         if let Some((handle, _)) = instance {
             let generation = handle.generation;
             handle.state.account.close();
-            // An actor that has ended has reported it.
+            // If the send fails, the actor has already exited and reported that.
             drop(handle.control.unbounded_send(Control::Stop));
             self.arm(grace, Timer::Overdue { id, generation, aborted: false });
         }
     }
 
-    /// An instance has not ended in time. First it is aborted, then its thread is abandoned.
+    /// Handles an instance that has not stopped in time. The first timeout aborts it, and the second abandons its
+    /// thread.
     pub(super) fn overdue(&mut self, id: u64, generation: u64, aborted: bool) {
         let Some(Node { body: Body::Actor { shutdown_grace, instance, .. }, slot_state, .. }) =
             self.nodes.get_mut(id)
@@ -96,7 +98,7 @@ impl Tree {
         if !aborted {
             handle.state.set_reason(ExitReason::Killed);
             if let Some(kill) = handle.kill.take() {
-                // An actor that has ended has reported it.
+                // If the send fails, the actor has already exited and reported that.
                 kill.send(()).ok();
             }
             return self.arm(grace, Timer::Overdue { id, generation, aborted: true });
@@ -135,7 +137,7 @@ impl Tree {
             Verdict::Stuck(silent_for) | Verdict::Hung(silent_for) => {
                 handle.state.set_reason(ExitReason::Hung { silent_for });
                 if let Some(kill) = handle.kill.take() {
-                    // An actor that has ended has reported it.
+                    // If the send fails, the actor has already exited and reported that.
                     kill.send(()).ok();
                     self.arm(interval, Timer::Overdue { id, generation, aborted: true });
                 }
@@ -144,8 +146,8 @@ impl Tree {
         self.timers.push(Reverse((on_grid(now, interval), Timer::Check { id, generation })));
     }
 
-    /// The actor inside a call on a thread. If the thread hangs, that
-    /// actor is the cause, even if another one was noticed first.
+    /// Returns the actor that the given thread is currently polling. If the thread hangs, that actor is the cause, even
+    /// if the hang was first detected on another actor.
     fn blocking_actor(&self, (shard, thread): &(Arc<Shard>, u64)) -> Option<u64> {
         let is_blocking = |node: &Node| {
             let Body::Actor { instance: Some((handle, _)), .. } = &node.body else { return false };
@@ -184,7 +186,7 @@ impl Tree {
         }
         slog::error!(self.shared.environment.logger, "a hung thread is given up and replaced";
             "shard" => shard.name(), "actors" => there.len(), "because" => %reason);
-        // Oldest first: the exits of later ones in the same group are then not counted as crashes.
+        // Report the oldest first, so that the exits of later actors in the same group do not count as crashes.
         there.sort_unstable();
         for (id, generation) in there {
             self.emit(id, EventKind::Abandoned);
@@ -352,21 +354,20 @@ impl Tree {
             self.shared.registry.lock().remove(id);
         }
         for done in self.removals.remove(&id).into_iter().flatten() {
-            // The caller may have gone.
+            // The caller may have stopped waiting.
             drop(done.send(Ok(())));
         }
     }
 }
 
-/// The time of the next check, rounded so that all checks of the same interval share one wake-up.
+/// Returns the time of the next check, rounded so that all checks with the same interval share one wake-up.
 fn on_grid(now: Duration, interval: Duration) -> Duration {
     let step = interval.as_nanos().max(1);
     let next = (now.as_nanos() / step + 1) * step;
     Duration::from_nanos(u64::try_from(next).unwrap_or(u64::MAX))
 }
 
-/// Logs an exit, once. The backtrace is resolved on another
-/// thread: that takes long, and this is the control thread.
+/// Logs an exit, once. Resolving a backtrace is too slow for the control thread, so it happens on another thread.
 fn log_exit(logger: &slog::Logger, path: &ActorPath, generation: u64, reason: &ExitReason) {
     if !reason.is_crash() {
         slog::debug!(logger, "actor ended"; "actor" => %path, "generation" => generation);

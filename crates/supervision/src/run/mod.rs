@@ -1,5 +1,5 @@
-//! The running tree: one task on the control thread that receives
-//! events, asks each supervisor's policy, and carries out its decisions.
+//! The running tree: one task on the control thread that receives events, passes them to each supervisor's policy, and
+//! carries out the decisions.
 
 mod commands;
 mod crash;
@@ -28,7 +28,7 @@ use tokio::sync::{mpsc, oneshot};
 
 type Done = oneshot::Sender<Result<(), TreeError>>;
 
-/// Sends to the tree.
+/// The sending end of the tree's input channel.
 #[derive(Clone)]
 pub(super) struct Inbox(mpsc::UnboundedSender<Input>);
 
@@ -38,12 +38,12 @@ impl Inbox {
     }
 
     pub(super) fn send(&self, input: Input) {
-        // A tree that has ended needs no events. Callers that wait for an answer also watch for its end.
+        // A stopped tree needs no events, and callers that wait for a reply also watch for the tree to stop.
         drop(self.0.send(input));
     }
 }
 
-/// What the tree receives.
+/// A command or event that the tree receives.
 pub(super) enum Input {
     Command(Command),
     Started { id: u64, generation: u64 },
@@ -94,9 +94,9 @@ pub(super) enum Command {
 struct Node {
     parent: Option<u64>,
     slot_state: Arc<SlotState>,
-    /// Since when it is quarantined by its own policy or its parent's.
+    /// The time at which this node was quarantined by its own policy or its parent's.
     quarantined_at: Timestamp,
-    /// Its last exits, the oldest first.
+    /// The most recent exits, oldest first.
     exits: VecDeque<PastExit>,
     body: Body,
 }
@@ -104,7 +104,7 @@ struct Node {
 enum Body {
     Supervisor {
         policy: Policy,
-        /// The actor that made it give up.
+        /// The actor that caused this supervisor to give up.
         blame: Option<ActorPath>,
     },
     Actor {
@@ -119,20 +119,20 @@ enum Body {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Timer {
-    /// A supervisor's crashed child may start again.
+    /// The backoff of a supervisor's crashed child has expired.
     Wake { supervisor: u64 },
-    /// An instance should have ended by now.
+    /// An instance should have stopped by now.
     Overdue { id: u64, generation: u64, aborted: bool },
-    /// Time to check an instance for progress.
+    /// An instance's progress check is due.
     Check { id: u64, generation: u64 },
-    /// Time for the control thread's own heartbeat.
+    /// The control thread's heartbeat is due.
     Beat,
 }
 
-/// Stands for all children; lower than any id.
+/// A sentinel that stands for all children. It is lower than any real id.
 const ALL: ChildId = 0;
 
-/// The tree while it runs.
+/// The state of the running tree.
 pub(super) struct Tree {
     shared: Arc<Shared>,
     inbox: mpsc::UnboundedReceiver<Input>,
@@ -140,18 +140,19 @@ pub(super) struct Tree {
     root: u64,
     timers: BinaryHeap<Reverse<(Duration, Timer)>>,
     chance: Chance,
-    /// The highest generation of any removed child. A child that is added again under the same
-    /// path goes on counting from here, because a fence must never see a generation twice.
+    /// The highest generation of any removed child. A child that is added again under the same path continues from this
+    /// value, because a fence must never see a generation twice.
     generation_floor: u64,
     removals: HashMap<u64, Vec<Done>>,
     todo: VecDeque<(u64, Decision)>,
-    /// Supervisor and child whose published state may be outdated; [`ALL`] means each of its children.
+    /// The supervisor and child pairs whose published state may be outdated. [`ALL`] stands for every child of the
+    /// supervisor.
     stale: BTreeSet<(u64, ChildId)>,
     outcome: Option<Result<(), Escalation>>,
     watch: ControlWatch,
 }
 
-/// Reports the end of the tree, however its task ends.
+/// Publishes the tree's outcome when dropped, no matter how the tree's task exits.
 struct OutcomeGuard {
     shared: Arc<Shared>,
     outcome: Result<(), Escalation>,
@@ -200,7 +201,7 @@ impl Tree {
     /// Runs until the root is done or gives up.
     pub(super) async fn run(mut self) {
         let mut outcome_guard = OutcomeGuard::new(Arc::clone(&self.shared));
-        // All that was added before the start is in the inbox already; the root comes first.
+        // Everything that was added before the start is already in the inbox, beginning with the root.
         while let Ok(input) = self.inbox.try_recv() {
             self.receive(input);
         }
@@ -250,7 +251,7 @@ impl Tree {
         self.settle();
     }
 
-    /// Lets a supervisor's policy decide; [`Tree::settle`] carries out the decisions.
+    /// Passes an event to a supervisor's policy and queues the decisions for [`Tree::settle`].
     fn decide(
         &mut self,
         supervisor: u64,
@@ -271,8 +272,7 @@ impl Tree {
         }
     }
 
-    /// Carries out decisions and those that follow from them,
-    /// until there are none. Then publishes the new states.
+    /// Carries out the queued decisions, including any that they trigger, and then publishes the new states.
     fn settle(&mut self) {
         while let Some((supervisor, decision)) = self.todo.pop_front() {
             self.carry_out(supervisor, decision);
@@ -335,7 +335,8 @@ impl Tree {
             View::Restarting { until } => State::Restarting { until },
             View::Quarantined { reason } => State::Quarantined { reason, since },
             View::Stopped if policy.is_down() => match mine {
-                // A supervisor that is starting and down has not begun: its children start later.
+                // A supervisor can be down because it has not started yet, so its children inherit its state unless
+                // that is `Running`.
                 State::Running => State::Stopped,
                 other => other,
             },

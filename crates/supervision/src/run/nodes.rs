@@ -1,4 +1,5 @@
-//! The actors and supervisors of the tree by id. Boxed: a table has up to twice as many slots as entries.
+//! The tree's actors and supervisors, by id. The entries are boxed because a hash table has up to twice as many slots
+//! as entries.
 
 use super::Node;
 use std::collections::HashMap;

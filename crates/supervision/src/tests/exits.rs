@@ -1,9 +1,9 @@
-//! Every way in which an actor can end is noticed, distinguished, and followed by a restart.
+//! Tests that every kind of actor exit is detected, classified, and followed by a restart.
 
 use super::*;
 
-/// Goal: exits are counted even if they are more than a reader of events can follow.
-/// Method: more events than are kept for a reader, which is shown to have lost some.
+/// Exits are counted even when a subscriber cannot keep up with the events. The test overflows the event buffer, and
+/// checks that the subscriber has lost events.
 #[test]
 fn every_exit_and_restart_is_counted_by_kind_of_actor() {
     const CRASHES: u64 = 400;
@@ -96,7 +96,7 @@ fn a_panic_in_stopped_is_seen_and_ends_nothing_else() {
         let reason = watched.exit_of(actor.path()).await;
         assert!(reason.to_string().ends_with("panic in stopped"), "{reason}");
         watched.started(&actor, 2).await;
-        // After a panic none of the actor's methods is called, so this is no second panic.
+        // None of the actor's methods is called after a panic, so it does not panic a second time.
         actor.ask(8, LONG, Ask::Panic).await.unwrap_err();
         let reason = watched.exit_of(actor.path()).await;
         assert!(reason.to_string().ends_with("boom in handler"), "{reason}");
@@ -189,8 +189,8 @@ fn a_transient_child_that_ends_normally_stays_down_and_says_so() {
     });
 }
 
-/// Goal: crashes leave nothing behind. Method: 200 panics in a row on each of two
-/// threads, then a count of threads, of entries in the tree, and of requests in progress.
+/// Crashes leak nothing. After 200 panics in a row on each of two threads, the test counts threads, tree members and
+/// requests in progress.
 #[test]
 fn a_storm_of_panics_leaks_neither_threads_nor_room() {
     on_system(async {

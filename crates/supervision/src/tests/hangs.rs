@@ -1,15 +1,15 @@
-//! Hung actors are noticed, abandoned and replaced; if they wake, nothing that they do reaches anyone.
+//! Tests that hung actors are detected, abandoned and replaced, and have no effect if they resume.
 
 use super::*;
 use duramen_model::{ManualClock, Timestamp};
 
-/// Soon counts as hung, but not merely because its thread waits for a processor on a busy machine.
+/// Returns a spec with a short hang timeout that is still long enough for scheduling delays on a busy machine.
 fn impatient(name: &'static str) -> ChildSpec {
     ChildSpec { hang_after: Duration::from_secs(2), ..spec(name) }
 }
 
-/// Goal: a hung thread is abandoned with all its actors while it still sleeps. When it wakes, it can
-/// neither write nor send. Method: a handler blocks and then sends; its old fence pass is tried as well.
+/// A hung thread is abandoned with all its actors while it is still blocked, and can neither write nor send when it
+/// resumes. A handler blocks and then sends, and the test also tries its old fence token.
 #[test]
 fn a_hung_shard_is_abandoned_and_what_wakes_there_is_fenced_off() {
     on_system(async {
@@ -51,8 +51,8 @@ fn a_hung_shard_is_abandoned_and_what_wakes_there_is_fenced_off() {
     });
 }
 
-/// Goal: messages in the mailbox of an abandoned instance are not counted as the next one's.
-/// Method: messages behind one that blocks, counted while the old thread still sleeps.
+/// Messages in the mailbox of an abandoned instance do not count against the next instance. The test queues messages
+/// behind a blocking one, and counts while the old thread is still blocked.
 #[test]
 fn messages_in_an_abandoned_mailbox_do_not_count_for_the_next_instance() {
     on_system(async {
@@ -79,8 +79,8 @@ fn messages_in_an_abandoned_mailbox_do_not_count_for_the_next_instance() {
     });
 }
 
-/// Goal: the actor that blocks the thread is blamed, not the one noticed
-/// first. Method: the actor that is watched closely is not the one that hangs.
+/// The actor that blocks the thread is blamed, even though another actor has the shorter hang timeout and is detected
+/// first.
 #[test]
 fn the_blocking_actor_is_blamed_for_a_hang_and_not_the_one_noticed_first() {
     on_system(async {
@@ -92,7 +92,7 @@ fn the_blocking_actor_is_blamed_for_a_hang_and_not_the_one_noticed_first() {
         let mut watched = WatchedTree::start(&root).await;
         let fault = Fault::Hang(LONG);
         watched.tree.inject(hangs.path(), fault).await.unwrap();
-        // The exit of the older one is reported first.
+        // The exit of the older actor is reported first.
         assert_eq!(watched.exit_of(noticed.path()).await, ExitReason::Abandoned);
         let reason = watched.exit_of(hangs.path()).await;
         assert!(matches!(reason, ExitReason::Hung { .. }), "{reason}");
@@ -169,7 +169,7 @@ fn an_actor_that_waits_on_itself_is_aborted_and_its_thread_kept() {
     });
 }
 
-/// Method: a manual clock passes `hang_after` ten times, one check of the watchdog at a time.
+/// Advances a manual clock by ten times `hang_after`, one watchdog check at a time.
 #[test]
 fn an_idle_or_busy_actor_is_not_taken_for_a_hung_one() {
     on_system(async {
@@ -185,7 +185,7 @@ fn an_idle_or_busy_actor_is_not_taken_for_a_hung_one() {
             // Any command makes the tree fire the timers that are due.
             watched.tree.release(idle.path()).await.unwrap_err();
             add(&busy, 1).await.unwrap();
-            // No time passes until the shard's event loop has turned.
+            // Do not advance the clock until the shard's event loop has run.
             let (turned, has_turned) = tokio::sync::oneshot::channel();
             shard.current().1.spawn_fn(move || turned.send(()).unwrap());
             has_turned.await.unwrap();

@@ -1,5 +1,5 @@
-//! The tree on a real actix system: what callers see, and what happens after each
-//! kind of exit. Tests wait for the tree's events, and never sleep for a condition.
+//! Tests of the tree on a real actix system, covering what callers see and what happens after each kind of exit. The
+//! tests wait for the tree's events instead of sleeping.
 
 mod exits;
 mod hangs;
@@ -25,7 +25,7 @@ fn gate() -> (std::sync::mpsc::Sender<()>, Gate) {
     std::sync::mpsc::channel()
 }
 
-/// Adds numbers. On request it does everything that actors should not do.
+/// An actor that adds numbers, and misbehaves in various ways on request.
 struct Adder {
     sum: u64,
     env: ActorEnv<Adder>,
@@ -60,12 +60,12 @@ impl Actor for Adder {
 #[derive(Debug)]
 enum Ask {
     Add(u64, Reply<u64>),
-    /// Never answers, but keeps the reply.
+    /// Keeps the `Reply` without ever sending it.
     Owe(Reply<u64>),
     Panic(Reply<u64>),
     PanicLater(Reply<u64>),
     Block(Gate, Reply<u64>),
-    /// Waits for itself for ever.
+    /// Waits for itself forever.
     Deadlock,
     Fail(&'static str, Disposition),
     /// Sends to another actor after blocking: an abandoned thread must not succeed.

@@ -1,4 +1,4 @@
-//! What callers learn: a request had no effect, or its outcome is unknown. The two are never confused.
+//! Tests that callers can always tell a request that had no effect from one whose outcome is unknown.
 
 use super::*;
 
@@ -151,8 +151,7 @@ fn a_detached_pair_answers_without_an_actor() {
     });
 }
 
-/// Goal: many requests leave no permit behind. Method: sends them through one actor
-/// and checks that all room is returned. It measures neither time nor allocations.
+/// Many requests to one actor leak no permits. The test measures neither time nor allocations.
 #[test]
 fn a_hundred_thousand_requests_leave_nothing_behind() {
     on_system(async {
@@ -173,7 +172,7 @@ fn a_hundred_thousand_requests_leave_nothing_behind() {
                 assert_eq!(answer.await, Ok(sum), "answers come in the order of the requests");
             }
         }
-        // The permit is dropped after the answer: the last one may still be held.
+        // A permit is dropped after its reply is sent, so the last one may still be held.
         while actor.in_flight() > 0 {
             tokio::task::yield_now().await;
         }

@@ -66,7 +66,7 @@ fn a_child_that_waits_for_its_turn_is_starting() {
         while slow.generation() == 0 {
             tokio::task::yield_now().await;
         }
-        // Not "stopped": callers are to retry.
+        // The state must not be "stopped", because callers should retry.
         assert_eq!(waiting.state(), State::Starting);
         let refused = waiting.admit(1).unwrap_err();
         assert!(matches!(refused, Refused::Restarting { .. }), "{refused}");
@@ -115,7 +115,7 @@ fn a_nested_supervisor_that_gives_up_is_restarted_by_its_parent_and_then_ends_th
         let actor = inner.child(spec("a"), ActorThread::Control, adder());
         let bystander = root.child(spec("b"), ActorThread::Control, adder());
         let mut watched = WatchedTree::start(&root).await;
-        // Two crashes are one too many for the inner supervisor; twice that is one too many for the root.
+        // Two crashes exceed the inner supervisor's limit, and two escalations exceed the root's.
         for generation in 2..=4 {
             actor.ask(8, LONG, Ask::Panic).await.unwrap_err();
             watched.started(&actor, generation).await;
@@ -242,7 +242,7 @@ fn an_operator_takes_one_independent_child_out_of_service_and_back() {
     });
 }
 
-/// Reads an actor's state when it is woken: the earliest that a caller on another thread could.
+/// A waker that reads an actor's state, at the earliest moment that a caller on another thread could.
 struct StateAtWake {
     tree: TreeHandle,
     actor: ActorPath,
@@ -340,7 +340,7 @@ fn a_crash_of_one_child_does_not_wait_for_the_backoff_of_another() {
     });
 }
 
-/// Goal: if the task of the supervisors dies, this is reported. Method: a clock that panics.
+/// The death of the tree's own task is reported. A clock that panics kills the task.
 #[test]
 fn a_tree_whose_own_task_dies_says_so() {
     use duramen_model::{Clock, Timestamp};
@@ -368,7 +368,7 @@ fn a_tree_whose_own_task_dies_says_so() {
         let actor = root.child(spec("a"), ActorThread::Control, adder());
         let watched = WatchedTree::start(&root).await;
         clock.is_armed.store(true, Ordering::SeqCst);
-        // With or without an answer, the tree dies of it.
+        // The tree dies while handling this command, whether or not it replies.
         watched.tree.inject(actor.path(), Fault::Exit).await.ok();
         let escalation = watched.tree.outcome().await.unwrap_err();
         assert!(escalation.reason.contains("the task that runs the tree ended"), "{escalation}");
