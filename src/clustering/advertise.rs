@@ -1,5 +1,5 @@
-//! Chooses the address to advertise for a node that listens on all addresses: nobody can connect to `0.0.0.0`
-//! or `[::]`. It is taken from the machine's routes to the hosts in the settings; nothing is sent to those.
+//! Chooses the address to advertise for a node that listens on `0.0.0.0` or `[::]`, which other machines cannot connect
+//! to. The address comes from the machine's routes to the hosts in the settings. Nothing is sent to those hosts.
 
 use super::membership::advertised_rpc;
 use duramen_frontends::kafka::{self, KAFKA_ADVERTISED_LABEL, KAFKA_LABEL, listener_label};
@@ -11,21 +11,23 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-/// What the machine knows of its own addresses.
+/// The machine's addresses, routes and name resolution.
 trait Routes {
-    /// The local address that it would use to reach `other`.
+    /// Returns the local address that the machine would use to reach `other`.
     fn towards(&self, other: SocketAddr) -> Option<IpAddr>;
 
-    /// All its addresses, those of its default route first.
+    /// Returns all local addresses, starting with those of the default route.
     fn own(&self) -> Vec<IpAddr>;
 
-    /// The addresses of the host names in these settings.
+    /// Resolves the host names in the settings.
     fn resolve(&self, settings: &Settings) -> HostAddresses;
 }
 
-/// The settings with `cluster.advertise_rpc` and `gossip.advertise` filled in, if the node listens on all addresses
-/// and they are not set; and with the labels that announce this node's addresses for Kafka's clients. `ports` is as
-/// in `ports.json`.
+/// Returns the settings with the advertised addresses filled in.
+///
+/// `cluster.advertise_rpc` and `gossip.advertise` are filled in if they are unset and the node listens on all
+/// addresses. The labels that announce this node's addresses for Kafka clients are added too. `ports` has the same
+/// entries as `ports.json`.
 pub(crate) fn settled(
     settings: &Settings,
     rpc_addr: SocketAddr,
@@ -68,13 +70,13 @@ pub(crate) fn settled(
     settled
 }
 
-/// Where other nodes send Kafka's clients that want this one.
+/// Returns the address to which other nodes direct Kafka clients of this node.
 fn kafka_address(settings: &Settings, listens: SocketAddr, routes: &dyn Routes) -> String {
     let advertised = settings.kafka.advertised_addr.as_ref().map(HostPort::to_string);
     advertised.unwrap_or_else(|| unadvertised(settings, listens, routes))
 }
 
-/// The same for a socket without an advertised address.
+/// Returns the address to advertise for a listener that has none configured.
 fn unadvertised(settings: &Settings, listens: SocketAddr, routes: &dyn Routes) -> String {
     let ip = match listens.ip() {
         any if any.is_unspecified() => reachable(any, settings, routes),
@@ -83,15 +85,15 @@ fn unadvertised(settings: &Settings, listens: SocketAddr, routes: &dyn Routes) -
     SocketAddr::new(ip, listens.port()).to_string()
 }
 
-/// The host of an address, unless that is an IP address.
+/// Returns the host name of `addr`, or `None` if the host is an IP address.
 fn host_name(addr: &HostPort) -> Option<&str> {
     let (host, _) = addr.as_str().rsplit_once(':')?;
     addr.as_str().parse::<SocketAddr>().is_err().then_some(host)
 }
 
-/// The addresses of a host, those of the family on which the node listens first.
+/// Returns the addresses of a host, starting with those of the address family that the node listens on.
 fn addresses_of(addr: &HostPort, names: &HostAddresses, listens: IpAddr) -> Vec<SocketAddr> {
-    /// A route is the same for all ports.
+    /// An arbitrary port, because routes do not depend on the port.
     const ANY_PORT: u16 = 9;
     let Some(name) = host_name(addr) else { return addr.as_str().parse().into_iter().collect() };
     let mut ips = names.get(name).cloned().unwrap_or_default();
@@ -99,7 +101,7 @@ fn addresses_of(addr: &HostPort, names: &HostAddresses, listens: IpAddr) -> Vec<
     ips.into_iter().map(|ip| SocketAddr::new(ip, ANY_PORT)).collect()
 }
 
-/// Whether only this machine reaches the address.
+/// Returns whether `addr` is a loopback socket address.
 pub(crate) fn is_loopback(addr: &str) -> bool {
     addr.parse::<SocketAddr>().is_ok_and(|addr| addr.ip().is_loopback())
 }
@@ -111,7 +113,7 @@ fn filled<'s>(
 ) -> Cow<'s, Settings> {
     let gossip = &settings.gossip;
     let fills_rpc = rpc_addr.ip().is_unspecified() && settings.cluster.advertise_rpc.is_none();
-    // Port 0 becomes a free port later; gossip then finds its address by itself.
+    // With port 0, the port is chosen later, and gossip then determines its own address.
     let fills_gossip =
         gossip.addr.ip().is_unspecified() && gossip.addr.port() != 0 && gossip.advertise.is_none();
     if !fills_rpc && !fills_gossip {
@@ -130,9 +132,13 @@ fn filled<'s>(
     Cow::Owned(settled)
 }
 
-/// The first of these: the local address on the route to a seed that is given by address; the local address that the
-/// node's advertised host has; that on the route to a named seed; that on the default route; any other. Loopback if
-/// there is no other: then only this machine can connect anyway.
+/// Returns the local address that other machines are most likely to reach, in this order of preference:
+///
+/// - The address on the route to a seed that is given as an IP address.
+/// - The local address that the node's advertised host resolves to.
+/// - The address on the route to a seed that is given by name.
+/// - The address on the default route, and then any other address.
+/// - The loopback address, since only this machine can connect anyway if there is no other.
 fn reachable(listens: IpAddr, settings: &Settings, routes: &dyn Routes) -> IpAddr {
     let suits = |own: &IpAddr| {
         let is_link_local = match own {
@@ -162,7 +168,7 @@ fn reachable(listens: IpAddr, settings: &Settings, routes: &dyn Routes) -> IpAdd
     })
 }
 
-/// The machine that this runs on.
+/// The `Routes` of the real machine.
 #[derive(Default)]
 struct Machine {
     /// Names are resolved once, and only if they are needed.
@@ -182,7 +188,7 @@ impl Routes for Machine {
     }
 
     fn own(&self) -> Vec<IpAddr> {
-        // A source that fails is skipped: the next one may know an address.
+        // Errors are ignored, because the next source may still provide an address.
         let four = getifs::best_local_ipv4_addrs().into_iter().flatten();
         let six = getifs::best_local_ipv6_addrs().into_iter().flatten();
         let all = getifs::interface_addrs().into_iter().flatten().map(|net| net.addr());
@@ -304,7 +310,7 @@ mod tests {
         assert!(Machine::default().own().contains(&Ipv4Addr::LOCALHOST.into()));
     }
 
-    /// The longest list of such items that a setting accepts.
+    /// Returns the longest list of generated items that the setting accepts.
     fn most<V: Value>(item: fn(usize) -> String) -> V {
         let list = |count| (0..count).map(item).collect::<Vec<_>>().join(",");
         (1..100).map_while(|count| V::read(&list(count))).last().unwrap()

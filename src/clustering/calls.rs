@@ -1,4 +1,4 @@
-//! The controller's calls to other nodes: joins, and changes of the catalogue at its leader.
+//! The controller's calls to other nodes: join requests, and catalogue changes that are forwarded to the leader.
 
 use crate::actors::controller::PeerCalls;
 use bytes::Bytes;
@@ -14,18 +14,20 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::OnceCell;
 
-/// How long connecting to another node may take, and then a call.
+/// The timeout for connecting to another node, and separately for each call.
 const CALL_MAX: Duration = Duration::from_secs(5);
-/// Pause before a node that could not be reached is asked again.
+/// The delay before retrying an unreachable node.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
-/// Calls that share a connection: fewer than the default of `rpc.streams_max`.
+/// The maximum number of calls that share a connection. It is below the default of `rpc.streams_max`.
 const CALLS_PER_CONNECTION_MAX: usize = 50;
 
 /// The outcome of connecting, for all calls that share the connection.
 type Connection = OnceCell<Result<PeerClient, ControlError>>;
 
-/// Calls are rare, so no connection outlives its calls, and none is stale. Calls that are open together share one: a
-/// request may create hundreds of topics, and a TLS handshake for each would exceed its time.
+/// Makes the controller's calls to other nodes.
+///
+/// Calls are rare, so a connection is closed with its last call and never goes stale. Concurrent calls share a
+/// connection, because one request may create hundreds of topics and would time out if each needed a TLS handshake.
 #[derive(Debug, Clone)]
 pub(super) struct Calls {
     tls: Option<ClientTls>,
@@ -38,7 +40,7 @@ impl Calls {
         Self { tls, proof, newest: Arc::default() }
     }
 
-    /// Other calls share the connection for as long as the first value is held.
+    /// Connects to `addr`. Other calls can share the connection as long as the returned `Arc` is held.
     async fn connect(&self, addr: &str) -> Result<(Arc<Connection>, PeerClient), ControlError> {
         let connection = self.connection_with_room(addr);
         let connected = connection.get_or_init(|| async {
@@ -115,7 +117,7 @@ impl PeerCalls for Calls {
     }
 }
 
-/// The request was not sent, so nothing was changed.
+/// Converts an error that occurred before the request was sent, so that nothing was changed.
 fn not_sent(error: ClientError) -> ControlError {
     ControlError::Unavailable { message: with_causes(&error), retry_after: RETRY_AFTER }
 }

@@ -9,12 +9,12 @@ use slog::{Logger, info, warn};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long other nodes may take to become leaders, before this node stops all the same.
+/// The maximum time to wait for other nodes to take over leadership. After it, this node stops anyway.
 const HAND_OVER_MAX: Duration = Duration::from_secs(1);
-/// Pause before replicas that still lead are asked again: the chosen successor may not have answered.
+/// The delay before a leadership transfer is retried, in case the chosen successor did not respond.
 const AGAIN_AFTER: Duration = Duration::from_millis(300);
-/// How long Kafka's clients are still served after a hand-over. They learn of the next leader from the answer to their next
-/// request; one that finds its connection closed waits for its next `Metadata`.
+/// The time for which Kafka clients are still served after a handover. A client learns of the new leader from the
+/// response to its next request, whereas a client whose connection is closed waits for its next `Metadata` request.
 const REDIRECT_FOR: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
@@ -26,7 +26,7 @@ pub(crate) struct HandOver {
 }
 
 impl HandOver {
-    /// Groups that this node leads and another one could lead.
+    /// Returns the groups that this node leads and that have another voter.
     fn led(&self) -> Vec<GroupId> {
         let has_others = |known: &duramen_api::leadership::KnownLeader| {
             known.led_here.as_ref().is_some_and(|members| members.voters.len() > 1)
@@ -35,8 +35,8 @@ impl HandOver {
         led.filter(|(_, known)| has_others(known)).map(|(group, _)| group).collect()
     }
 
-    /// Transfers every leadership that another node can take. Gives up after `HAND_OVER_MAX`. Then lets clients learn
-    /// where to go.
+    /// Transfers every leadership that another node can take, giving up after `HAND_OVER_MAX`. Then gives clients time
+    /// to learn the new leaders.
     pub async fn run(&self) {
         let led = self.led();
         let count = led.len();
@@ -46,7 +46,7 @@ impl HandOver {
         info!(self.logger, "hands over what it leads"; "groups" => count);
         let handed_over = async {
             self.until_nothing_is_led().await;
-            // Answers wait for the successors, of which a node that drains would hear nothing.
+            // Responses wait until the successors are known, and a draining node would no longer learn of them.
             for group in led {
                 self.leadership.until_elected(group).await;
             }
@@ -58,15 +58,15 @@ impl HandOver {
         }
         let has_clients = self.kafka_connections.as_ref().is_some_and(|them| them.open() > 0);
         if has_clients && self.led().len() < count {
-            // It always times out.
+            // `keep_on` never returns, so this always times out.
             let _ = tokio::time::timeout(REDIRECT_FOR, self.keep_on()).await;
         }
     }
 
-    /// Runs while the node drains: if it becomes the leader of a group again, it transfers that too.
+    /// Transfers any leadership that the node regains while it drains.
     pub async fn keep_on(&self) {
         let mut changes = self.leadership.changes();
-        // This never fails: `self` keeps the table of leaders.
+        // This never fails, because `self` keeps the leader table alive.
         while changes.changed().await.is_ok() {
             self.until_nothing_is_led().await;
         }

@@ -1,4 +1,4 @@
-//! Gossip has its own supervisor below the root, so that no number of its crashes ends the node.
+//! Adds gossip to the tree. It has its own supervisor below the root, so that its crashes can never stop the node.
 
 use crate::actors::membership::{self, Me, MembershipActor, MembershipOptions, Pace};
 use duramen_api::presence::PresenceBoard;
@@ -50,13 +50,13 @@ pub(crate) fn spawn_membership(
     })
 }
 
-/// The gRPC address that others are given.
+/// Returns the gRPC address that this node advertises.
 pub(crate) fn advertised_rpc(settings: &Settings, rpc_addr: SocketAddr) -> String {
     let advertised = settings.cluster.advertise_rpc.as_ref();
     advertised.map_or_else(|| rpc_addr.to_string(), HostPort::to_string)
 }
 
-/// What this node gossips about itself.
+/// Returns the information that this node gossips about itself.
 pub(crate) fn me(settings: &Settings, data_dir: &DataDir, rpc_addr: SocketAddr) -> Me {
     Me {
         uuid: data_dir.node_id().to_owned(),

@@ -45,7 +45,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use usage::UsageMeter;
 
-/// The parts of a node that deal with its cluster.
+/// The components of a node that deal with its cluster.
 #[derive(Clone)]
 pub(crate) struct Cluster {
     pub control: Arc<dyn ControlApi>,
@@ -54,7 +54,7 @@ pub(crate) struct Cluster {
     /// This node's identity, set once it is a member.
     pub identity: Arc<OnceLock<LocalIdentity>>,
     pub acts: Arc<dyn ReplicaControl>,
-    /// Answers [`ReplicaControl::usage`], once it is set.
+    /// The meter that serves [`ReplicaControl::usage`], once it is set.
     pub meter: Arc<OnceLock<UsageMeter>>,
     /// `None` for a mirror.
     pub home: Option<Arc<ClusterHome>>,
@@ -63,7 +63,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Puts the controller, the replicators and gossip below the root.
+    /// Adds the controller, the replicators and gossip below the root.
     pub fn spawn(
         root: &Supervisor,
         context: &PartitionContext,
@@ -132,7 +132,7 @@ impl Cluster {
         Self { control, presence, addresses, identity, acts, meter, home: Some(home), controller }
     }
 
-    /// For a node outside any cluster, whose catalogue comes from `control`.
+    /// Creates the components for a node outside any cluster, whose catalogue comes from `control`.
     pub fn none(context: &PartitionContext, control: Arc<dyn ControlApi>) -> Self {
         context.leadership.names().follow(control.watch());
         let presence = PresenceBoard::default();
@@ -144,7 +144,7 @@ impl Cluster {
     }
 }
 
-/// The proof for other nodes that this is a node, where certificates do not show it.
+/// Returns the credential that proves to peers that this is a node, where certificates do not.
 pub(crate) fn peer_proof(settings: &Settings) -> PeerProof {
     settings.gossip.key.as_ref().map_or_else(PeerProof::default, |key| PeerProof::of(&key.bytes()))
 }
@@ -155,7 +155,7 @@ fn formation(settings: &Settings, me: &Me) -> FormationOptions {
     FormationOptions { founders: settings.cluster.founders.clone(), ..usual }
 }
 
-/// The node's entry in the catalogue: what it gossips about itself, its gossip address and its version.
+/// Builds the node's catalogue entry from its gossiped information, its gossip address and its version.
 fn node_self(settings: &Settings, me: &Me) -> NodeReport {
     let gossip = &settings.gossip;
     let Me { uuid, name, rpc_addr, protocol_max, labels, known: _ } = me.clone();
@@ -171,7 +171,7 @@ fn node_self(settings: &Settings, me: &Me) -> NodeReport {
     }
 }
 
-/// What changes when the node becomes a member.
+/// The node-side state that changes when the node becomes a cluster member.
 pub(crate) struct ClusterHome {
     context: PartitionContext,
     data_dir: Arc<DataDir>,
@@ -198,25 +198,27 @@ impl std::fmt::Debug for ClusterHome {
 }
 
 impl ClusterHome {
-    /// The replica of the controller's group, where there is one.
+    /// Returns this node's replica of the controller's group, if it has one.
     pub fn group(&self) -> Option<Partition> {
         self.group.lock().clone()
     }
 
-    /// Writes what a member needs for its next start, before the file `CLUSTER` says that it is one. Blocks.
+    /// Writes the files that a member needs for its next start. This must happen before the `CLUSTER` file marks the
+    /// node as a member. Blocks on disk I/O.
     fn prepare_membership(&self) -> std::io::Result<()> {
-        // Its log creates it too, but on another thread.
+        // The controller's log also creates this directory, but on another thread.
         if !is_injected(InjectedBug::ClusterBeforeController) {
             self.context.disk.create_dir_all(&self.data_dir.path().join(CONTROLLER))?;
         }
         if is_injected(InjectedBug::ClusterBeforeMembers) {
             return Ok(());
         }
-        // Without them it would reject the nodes from which it is to get the catalogue.
+        // Without the member list, the node would reject the peers that it must get the catalogue from.
         self.replicators.known.save(&self.replicators.addresses.members())
     }
 
-    /// Sets the node's identity and starts its replicators: once, and not before the node is a member.
+    /// Sets the node's identity and starts its replicators. Does nothing before the node is a member, or if it has
+    /// already run.
     fn introduce(&self) {
         let Some(ClusterRecord { cluster_id, node }) = self.data_dir.cluster().cloned() else {
             return;
@@ -283,7 +285,7 @@ impl FormationHost for ClusterHome {
     fn meet(&self, members: &[(NodeId, String, String)]) {
         let members = members.iter().cloned();
         let listed = members.map(|(node, uuid, rpc_addr)| {
-            // Its name comes with the catalogue.
+            // The member's name arrives later with the catalogue.
             (node, NodeLocation { uuid, rpc_addr, name: String::new() })
         });
         self.replicators.addresses.set_listed(listed);

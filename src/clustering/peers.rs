@@ -28,33 +28,33 @@ pub struct TellReplicas(pub Arc<Groups>);
 impl PeerEvents for TellReplicas {
     fn unreachable(&self, node: NodeId) {
         for (_, here) in self.0.all() {
-            // A replica that refuses the message will notice by itself when answers are missing.
+            // A replica that rejects the message will notice the missing responses by itself.
             let _ = here.raft.tell(PeerLost { node });
         }
     }
 
     fn reachable(&self, node: NodeId) {
         for (_, here) in self.0.all() {
-            // A replica that refuses the message needs no waking.
+            // A replica that rejects the message does not need to be woken.
             let _ = here.raft.tell(PeerFound { node });
         }
     }
 }
 
-/// The cluster's members as this node last knew them, saved in its data directory. With them it finds a
-/// leader when all nodes start at once. It may be old, and is first written before `CLUSTER`.
+/// The last known member list, saved in the data directory. It lets the node find a leader when all nodes start at
+/// once. The list may be stale, and is first written before the `CLUSTER` file.
 #[derive(Debug, Clone)]
 pub struct KnownMembers(PathBuf);
 
 type Members = BTreeMap<NodeId, NodeLocation>;
 
 impl KnownMembers {
-    /// Kept in this data directory.
+    /// Returns the member list that is stored in `data_dir`.
     pub fn of(data_dir: &Path) -> Self {
         Self(data_dir.join(MEMBERS))
     }
 
-    /// The saved members; none if there is no file.
+    /// Loads the saved members. The result is empty if the file does not exist.
     ///
     /// # Errors
     /// The file cannot be read or parsed.
@@ -67,7 +67,7 @@ impl KnownMembers {
         }
     }
 
-    /// Replaces the file atomically. Durable when it returns.
+    /// Atomically replaces the file. The change is durable when this returns.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -77,8 +77,8 @@ impl KnownMembers {
     }
 }
 
-/// The supervisor of the replicators, below the root. Its restart limit is so high that no replicator is
-/// given up; the backoff limits how often one crashes.
+/// Adds the replicators' supervisor below the root. Its restart limit is so high that no replicator is ever
+/// quarantined, because the backoff limits how often one can crash.
 pub fn spawn_replicators(root: &Supervisor) -> Supervisor {
     root.supervisor(SupervisorSpec {
         order: Order::Together,
@@ -87,8 +87,8 @@ pub fn spawn_replicators(root: &Supervisor) -> Supervisor {
     })
 }
 
-/// Keeps a replicator for each other member, and the saved list of members, until the tree
-/// ends. Spawn it once this node has its identity.
+/// Maintains a replicator for each other member and keeps the saved member list current, until the tree stops. Spawn
+/// this once the node has its identity.
 pub async fn follow_members(
     peers: Arc<Peers>,
     parent: Supervisor,
@@ -105,7 +105,7 @@ pub async fn follow_members(
         loop {
             let members = addresses.members();
             if members != saved {
-                // Not on the control thread, which must notice a disk that hangs.
+                // Write off the control thread, which must stay responsive to detect a hung disk.
                 let file = known.clone();
                 let to_save = members.clone();
                 if let Err(error) = blocking(move || file.save(&to_save)).await {

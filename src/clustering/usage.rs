@@ -1,4 +1,5 @@
-//! How large and how busy the partitions of the cluster are, so that balancing moves those that disturb least.
+//! Measures the size and activity of the cluster's partitions, so that balancing can move those whose move is least
+//! disruptive.
 
 use crate::replicas::Registry;
 use duramen_api::control::ControlApi;
@@ -10,12 +11,12 @@ use duramen_model::{Clock, GroupId, Offset};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-/// A partition whose newest record is older is idle (unit: milliseconds).
+/// A partition counts as idle if its newest record is older than this many milliseconds.
 const IDLE_AFTER_MS: i64 = 60_000;
-/// What a record is taken to need in a partition without a replica on this node.
+/// The assumed record size for partitions that have no replica on this node.
 const RECORD_BYTES: u64 = 1024;
 
-/// Its references are weak, because the controller holds it.
+/// Measures partition usage. It holds weak references because the controller owns it.
 #[derive(Debug, Clone)]
 pub(crate) struct UsageMeter {
     pub control: Weak<dyn ControlApi>,
@@ -25,7 +26,8 @@ pub(crate) struct UsageMeter {
 }
 
 impl UsageMeter {
-    /// Asks the leaders for their ends, and then for the times of their newest records. `None` while the node stops.
+    /// Queries the leaders for their end offsets, and then for the timestamps of their newest records. Returns `None`
+    /// while the node is stopping.
     pub async fn measure(&self) -> Option<BTreeMap<GroupId, Usage>> {
         let (catalogue, ends) = (self.control.upgrade()?.catalogue(), self.ends.upgrade()?);
         let places = catalogue.partitions().filter_map(|(group, topic, ..)| {
