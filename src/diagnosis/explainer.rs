@@ -1,5 +1,4 @@
-//! What the view of a node's internals needs from the node: control of its log
-//! levels, and explanations of why something waits.
+//! Provides the observer with control of the node's log levels, and with explanations of why something is waiting.
 
 use crate::actors::log::{Excess, IoPool};
 use crate::actors::tiering::StoreAccess;
@@ -84,12 +83,12 @@ pub(crate) struct NodeExplainer {
 }
 
 impl NodeExplainer {
-    /// The partitions that are here, and the controller's group.
+    /// Returns the facts of the local partitions and of the controller's group.
     fn here(&self) -> Vec<PartitionFacts> {
         let mut all = self.partitions.all();
-        // No client waits for a topic that is being restored, and the command says what that waits for.
+        // No client waits for a topic that is being restored, and the restore command reports its own progress.
         all.retain(|(_, _, local)| !local.is_hidden());
-        // Of many with the same problem, only the first few are listed.
+        // Sort internal topics last, because only the first few partitions with the same problem are listed.
         all.sort_by_key(|(_, _, local)| local.plan.settings.0.contains_key(INTERNAL));
         let started = all.iter().filter_map(|(_, _, local)| {
             local.started().map(|started| (local.plan.group, started.handle.clone()))
@@ -171,11 +170,11 @@ fn slowed(SlowedClient { client, quota, per_second, lasts }: SlowedClient) -> Sl
     SlowedFacts { client, quota: format!("{per_second} {}", quota.unit()), lasts }
 }
 
-/// The listeners for Kafka's clients that only some members have, each with the names of the others.
+/// Returns the Kafka listeners that only some members have, each with the names of the members that lack it.
 fn missing_listeners(catalogue: &Catalogue) -> BTreeMap<String, Vec<String>> {
     let prefix = listener_label("");
     let members = || catalogue.nodes.values().filter(|node| node.state != NodeState::Removed);
-    // Users' own labels have no colon.
+    // The values of user-defined labels contain no colon.
     let labels = members().flat_map(|node| &node.labels).filter(|(_, value)| value.contains(':'));
     let listeners: BTreeMap<&str, &String> =
         labels.filter_map(|(label, _)| Some((label.strip_prefix(&prefix)?, label))).collect();
@@ -188,7 +187,8 @@ fn missing_listeners(catalogue: &Catalogue) -> BTreeMap<String, Vec<String>> {
 }
 
 impl NodeExplainer {
-    /// All that `cluster health` and `explain node` call wrong now. The latter says more, so it comes last.
+    /// Returns all problems that `cluster health` and `explain node` currently report. Those of `explain node` are more
+    /// detailed, so they come last.
     pub fn symptoms(&self) -> Vec<Symptom> {
         let view = &self.groups.view;
         [view.troubles(&view.control.catalogue()), symptoms(&self.facts())].concat()

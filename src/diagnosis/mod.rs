@@ -1,4 +1,5 @@
-//! What is wrong with a node, and why. Nothing here waits for an actor, so it answers while one hangs.
+//! Diagnoses what is wrong with a node, and why. Nothing here waits for an actor, so diagnosis works while an actor
+//! hangs.
 //!
 //! Start with [`explain`], the pure rules that turn facts into one sentence; `explainer.rs` gathers the node's facts
 //! for them. [`observer`] serves the tree, taps and explanations to front ends. `alerts/` raises alerts and reacts,

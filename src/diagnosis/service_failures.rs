@@ -5,22 +5,23 @@ use parking_lot::{Mutex, MutexGuard};
 use slog::{Logger, warn};
 use std::time::Duration;
 
-/// Fewer failures in a row are ordinary, as at a change of leaders.
+/// The number of consecutive failures from which a series is reported. Fewer are normal, for example during a leader
+/// change.
 const REPORTED_FROM: u64 = 3;
-/// A series ends this long after its last failure: the service may have moved to another node.
+/// A series expires this long after its last failure, because the service may have moved to another node.
 const SERIES_GAP: Duration = Duration::from_secs(30);
-/// How often a series is logged.
+/// The minimum interval between log messages about a series.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Failures without a success between them.
+/// A series of consecutive failures.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FailureSeries {
     pub count: u64,
-    /// When the first happened (monotonic time).
+    /// The monotonic time of the first failure.
     pub since: Duration,
-    /// When the last happened (monotonic time).
+    /// The monotonic time of the last failure.
     pub last: Duration,
-    /// The reason of the last.
+    /// The reason for the last failure.
     pub reason: String,
 }
 
@@ -47,7 +48,7 @@ impl ServiceFailures {
         self.lock().0 = None;
     }
 
-    /// The series, if it is long and recent enough to be reported.
+    /// Returns the series if it is long and recent enough to be reported.
     pub fn current(&self, now: Duration) -> Option<FailureSeries> {
         self.lock().0.clone().filter(|series| series.count >= REPORTED_FROM && series.goes_on(now))
     }

@@ -1,6 +1,8 @@
-//! The actor that raises alerts. In each round it samples all replicas, and shows the active alerts to each
-//! [`Reaction`]. Every few rounds it asks what `cluster health` and `explain node` call wrong.
-//! It reads only what partitions publish, so it works while a shard or a disk hangs.
+//! The actor that raises alerts.
+//!
+//! In each round, it samples all replicas and passes the active alerts to each [`Reaction`]. Every few rounds, it also
+//! collects the problems that `cluster health` and `explain node` report. It reads only state that partitions publish,
+//! so it works while a shard or a disk hangs.
 
 mod reactions;
 
@@ -25,9 +27,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Looking for symptoms visits every actor, so it is done only in one of so many rounds …
+/// The number of rounds between symptom checks, which are expensive because they visit every actor.
 const ROUNDS_PER_LOOK: u32 = 5;
-/// … and no more rarely than this, whatever `alerts.interval` is.
+/// The maximum time between symptom checks, regardless of `alerts.interval`.
 const LOOK_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
@@ -46,7 +48,7 @@ impl Alerter {
         task::spawn(root, "alerts", move || self.clone().run());
     }
 
-    /// A new reaction is a row here.
+    /// Returns all reactions. Add new reactions to this list.
     fn reactions(&self) -> Vec<Box<dyn Reaction>> {
         let quotas = self.metrics.limits.quotas.clone();
         let AlertSettings { hand_over_leadership, throttle_floods, .. } = self.settings;
@@ -64,7 +66,7 @@ impl Alerter {
         ]
     }
 
-    /// Separate loops, so that a disk that hangs holds up no alert.
+    /// Runs the checks as separate loops, so that a hung disk delays no alert.
     async fn run(self) {
         let symptoms = RefCell::default();
         tokio::join!(
@@ -89,7 +91,7 @@ impl Alerter {
     async fn look(&self, symptoms: &RefCell<Symptoms>) {
         loop {
             self.until_next_look().await;
-            // With thousands of partitions this takes too long for the thread of the actors.
+            // With thousands of partitions, this takes too long to run on the actors' thread.
             let (explainer, now) = (Arc::clone(&self.explainer), self.clock.monotonic());
             let mut found = task::blocking(move || explainer.symptoms()).await;
             found.extend(self.metrics.queue.slow_shards.symptoms(now));
@@ -156,7 +158,8 @@ impl Alerter {
             let (Some(partition), me) = (local.started(), local.plan.me) else { continue };
             let mut sample = sample(partition, me, now);
             sample.followers.retain(|(node, _)| !stops.excuses(*node));
-            // Learning begins with the first use: an empty partition takes no memory, and its first load is no flood.
+            // Start learning a baseline only at first use, so that an empty partition takes no memory and its first
+            // load does not count as a flood.
             let is_used = sample.records + sample.errors + sample.restarts > 0;
             let since = now.saturating_sub(self.settings.interval);
             let new = || is_used.then(|| Box::new(PartitionWatch::new((topic, number), since)));

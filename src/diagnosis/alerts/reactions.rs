@@ -1,4 +1,4 @@
-//! What a node does about its alerts.
+//! A node's automatic reactions to its alerts.
 
 use crate::integrity::Checker;
 use duramen_api::control::ControlApi;
@@ -13,18 +13,22 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::task::JoinSet;
 
-/// Something that a node does for as long as an alert lasts.
+/// A measure that a node takes for as long as an alert is active.
 pub(super) trait Reaction {
-    /// Called in every round with the active alerts, also if there are none. Makes the node match them, and describes
-    /// that in [`Alert::reaction`]. So a step that fails is tried again, and nothing outlasts its alert. Never waits.
+    /// Reconciles the node with the active alerts, and describes the result in [`Alert::reaction`].
+    ///
+    /// This is called in every round, even without alerts, so a failed step is retried and no measure outlasts its
+    /// alert. It must not block.
     fn react(&mut self, active: &mut BTreeMap<Cause, Alert>);
 }
 
-/// Labels the node in the catalogue while its disk is slow, and with its damaged replicas. The controller then
-/// prefers other leaders, and does not balance them back. The leaders of a slow node do not wait for that: they hand over
-/// because of the node's condition, which needs no write.
+/// Labels the node in the catalogue while its disk is slow or it has damaged replicas. The controller then prefers
+/// other leaders, and does not balance leadership back to this node.
+///
+/// The leaders on a slow node do not wait for the label. They hand over based on the node's condition, which needs no
+/// write.
 pub(super) struct HandOverLeadership {
-    /// If not, a slow disk gets no label, and one from before the node's start is removed.
+    /// Whether a slow disk is labelled. If not, a label left over from before the node's start is removed.
     is_on: bool,
     control: Arc<dyn ControlApi>,
     checker: Arc<Checker>,
@@ -75,9 +79,9 @@ impl Reaction for HandOverLeadership {
     }
 }
 
-/// Finds the busiest client of each flooded partition, and slows it down to the alert's threshold.
+/// Finds the busiest client of each flooded partition, and throttles it to the alert's threshold.
 pub(super) struct ThrottleFloods {
-    /// If not, this only names the client.
+    /// Whether to throttle. If not, the alert only names the client.
     pub is_on: bool,
     pub quotas: Quotas,
     pub clock: Arc<dyn Clock>,
@@ -89,7 +93,7 @@ impl Reaction for ThrottleFloods {
         for (cause, alert) in active {
             let Cause::Flood(partition) = cause else { continue };
             let flood = floods.of(partition, &self.clock);
-            // After a flood the busiest client is an ordinary one.
+            // Pick a client only during the flood. Afterwards, the busiest client is an ordinary one.
             if alert.client.is_none()
                 && alert.worst.departure.is_current
                 && let Some((client, bytes_per_second)) = flood.busiest()

@@ -1,4 +1,4 @@
-//! The task that measures this node's [`NodeCondition`], and tells the replicas when that of any node has changed.
+//! The task that measures this node's [`NodeCondition`], and notifies the replicas when any node's condition changes.
 //!
 //! It reads only memory, so it works while the disk or a shard hangs.
 
@@ -40,7 +40,7 @@ pub(crate) struct ConditionMonitor {
     pub logger: Logger,
 }
 
-/// Withdraws the node's report when the task ends: nothing would correct it later.
+/// Withdraws the node's report when the task exits, because nothing would update it afterwards.
 struct Withdrawal<'a>(&'a ConditionMonitor);
 
 impl Drop for Withdrawal<'_> {
@@ -88,7 +88,7 @@ impl ConditionMonitor {
             if round.is_multiple_of(ROUNDS_PER_REPLICA_SCAN) {
                 self.scan_replicas(&mut condition);
             }
-            // A slow disk needs no probation: its alert ends only after a calm period.
+            // A slow disk needs no probation, because its alert clears only after a calm period.
             let is_sick = condition.handicap() >= Handicap::KafkaPort;
             condition.is_on_probation = probation.observe(is_sick, now);
             self.conditions().set_own(self.control.node(), condition.clone());
@@ -117,7 +117,8 @@ impl ConditionMonitor {
         }
     }
 
-    /// Wakes the replicas if a leader may have to move. Those of idle groups do not tick, and would not notice.
+    /// Wakes the replicas if leadership may have to move. Replicas of idle groups do not tick, so they would not notice
+    /// otherwise.
     fn announce_changes(&self, announced: &mut BTreeMap<NodeId, NodeCondition>) {
         let mut current = BTreeMap::new();
         for (node, condition) in self.conditions().unwell() {
@@ -132,7 +133,7 @@ impl ConditionMonitor {
         }
         let step = Step::named("AnnounceConditions");
         for (_, replica) in self.context.groups.all() {
-            // A replica that refuses the message is busy or restarts. Either way it ticks.
+            // A replica that rejects the message is busy or restarting, and ticks in either case.
             let _ = replica.raft.tell(ConditionsChanged);
         }
         step.end(true);

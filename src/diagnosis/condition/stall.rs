@@ -1,20 +1,22 @@
-//! Decides whether the disk has stalled, and for how long a node that was sick gets no leaders back. Pure.
+//! Pure logic that decides whether the disk has stalled, and how long a node that has recovered must wait before it
+//! regains leadership.
 
 use std::time::Duration;
 
-/// How long a disk still counts as delayed after its calls have returned. When all disks return together, each node
-/// then notices its own recovery before it takes another node for a successor.
+/// The time for which a disk still counts as delayed after its calls have returned. If all disks recover at once, this
+/// lets each node notice its own recovery before it picks another node as a successor.
 const DELAY_LINGERS: Duration = Duration::from_secs(1);
-/// The first probation lasts this many times `cluster.disk_stall_after` …
+/// The length of the first probation, as a multiple of `cluster.disk_stall_after`.
 const PROBATION_FACTOR: u32 = 6;
-/// … and no longer than this.
+/// The maximum length of the first probation.
 const FIRST_PROBATION_MAX: Duration = Duration::from_secs(30);
 /// Each relapse doubles the probation, up to this many times.
 const DOUBLINGS_MAX: u32 = 6;
-/// Relapses are forgotten once the node has been well for this many first probations: by default for an hour.
+/// The healthy time after which relapses are forgotten, as a multiple of the first probation. By default, that is an
+/// hour.
 const FORGET_FACTOR: u32 = 120;
 
-/// Judges the age of the oldest pending write.
+/// Detects a stalled disk from the age of the oldest pending write.
 #[derive(Debug)]
 pub(super) struct StallDetector {
     stall_after: Duration,
@@ -44,7 +46,7 @@ impl StallDetector {
     }
 }
 
-/// The time for which a node must be well before it gets leaders back.
+/// Tracks the time for which a node must be healthy before it regains leadership.
 #[derive(Debug)]
 pub(super) struct Probation {
     first: Duration,

@@ -7,7 +7,7 @@ use super::{Explanation, Facts, PartitionFacts, Reason};
 use duramen_supervision::{ExitReason, Kind, State, TreeStatus};
 use std::time::Duration;
 
-/// A handler that runs longer is reported.
+/// The run time from which a message handler is reported as hung.
 const LONG_HANDLER: Duration = Duration::from_secs(1);
 
 pub(super) fn actor(path: &str, facts: &Facts) -> Explanation {
@@ -132,7 +132,7 @@ pub(super) fn of_state(place: &TreeStatus, facts: &Facts) -> Option<Explanation>
     })
 }
 
-/// Whether a crash caused this state, and not an operator.
+/// Returns whether a crash, rather than an operator, caused the current state.
 fn has_crashed(place: &TreeStatus) -> bool {
     let crashed = |one: &TreeStatus| one.last_exit.as_ref().is_some_and(ExitReason::is_crash);
     crashed(place) || place.children.iter().any(crashed)

@@ -5,12 +5,12 @@ use super::{ElsewhereFacts, Explanation, Facts, PortFacts, Reason, ResultFacts};
 use duramen_api::control::Joining;
 use duramen_api::presence::Duplicate;
 
-/// The actor that brings a node into its cluster, by its path below the node.
+/// The path of the actor that founds or joins a cluster, relative to the tree's root.
 const FORMATION: &str = "/controller/formation";
-/// Partitions that are named because results wait for them.
+/// The maximum number of listed partitions that work queue results are waiting for.
 const RESULTS_NAMED_MAX: usize = 5;
 
-/// All problems between this node and its cluster, or its clients.
+/// Returns all problems between this node and its cluster or its clients.
 pub(super) fn of_cluster(facts: &Facts) -> Vec<Explanation> {
     let cluster = &facts.cluster;
     let mut found: Vec<Explanation> = joining(facts).into_iter().collect();

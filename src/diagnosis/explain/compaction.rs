@@ -4,7 +4,7 @@ use super::wording::blank;
 use super::{Explanation, PartitionFacts, Reason};
 use duramen_api::compaction::CompactionState as State;
 
-/// What compaction does or waits for. The reason is a good one unless an operator must act.
+/// Explains what compaction is doing or waiting for. The `Reason` is a healthy one unless an operator must act.
 pub(super) fn compaction(known: &PartitionFacts) -> Option<Explanation> {
     let status = known.compaction.as_ref()?;
     let topic = known.name().rsplit_once('/').map_or("TOPIC", |(topic, _)| topic);

@@ -3,7 +3,7 @@
 use super::wording::blank;
 use super::{DamageFacts, Explanation, Facts, Reason};
 
-/// The damage of the partition with this name, if any is known.
+/// Returns the known damage of the named partition, if any.
 pub(super) fn of<'f>(name: &str, facts: &'f Facts) -> Option<&'f DamageFacts> {
     facts.cluster.damage.iter().find(|damage| damage.partition == name)
 }
@@ -22,7 +22,7 @@ pub(super) fn explained(damage: &DamageFacts, path: &str) -> Explanation {
     Explanation { sentence, next: next.into(), advice, ..blank(path, reason) }
 }
 
-/// Adds the damage of a partition to the reason why it is down, if it is.
+/// Combines a partition's damage with the explanation of why it is down. Either may be absent.
 pub(super) fn with_damage(
     down: Option<Explanation>,
     damage: Option<&DamageFacts>,

@@ -1,4 +1,4 @@
-//! The values that explanations are made from. They are gathered without asking an actor.
+//! The facts that explanations are derived from. They are gathered without sending a message to any actor.
 
 use crate::log::journal::JournalStatus;
 use duramen_api::control::Joining;
@@ -13,21 +13,21 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-/// All that is known at a moment.
+/// A snapshot of everything that is known about the node.
 #[derive(Debug, Clone)]
 pub struct Facts {
-    /// The moment (monotonic time).
+    /// The time of the snapshot, on the monotonic clock.
     pub now: Duration,
-    /// The same moment by the wall clock.
+    /// The time of the snapshot, on the wall clock.
     pub wall: Timestamp,
     pub tree: TreeStatus,
-    /// What each actor and worker does, by path.
+    /// The current activity of each actor and worker, by path.
     pub readings: BTreeMap<String, Reading>,
     /// The partitions, and the controller's group.
     pub partitions: Vec<PartitionFacts>,
     /// The attempt to join a cluster, while there is one.
     pub joining: Option<Joining>,
-    /// What is known of its cluster.
+    /// The node's view of its cluster.
     pub cluster: ClusterFacts,
     /// The ports, and how many connections each has.
     pub ports: Vec<PortFacts>,
@@ -38,14 +38,14 @@ pub struct Facts {
     pub outlook: super::Outlook,
     /// Clients that sent invalid requests.
     pub invalid_requests: Vec<InvalidRequests>,
-    /// How long an actor may make no progress before it is replaced.
+    /// The time without progress after which an actor is replaced.
     pub hang_after: Duration,
 }
 
-/// What a node knows of its cluster.
+/// A node's view of its cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ClusterFacts {
-    /// The names of its nodes, as in `node 2 (b, 10.0.0.2:8400)`.
+    /// The human-readable name of each node, such as `b (node 2, 10.0.0.2:8400)`.
     pub nodes: BTreeMap<NodeId, String>,
     /// Whether the catalogue may be older than the start of this node.
     pub is_behind: bool,
@@ -54,17 +54,17 @@ pub struct ClusterFacts {
     pub is_disk_stalled: bool,
     /// If this node is leaving: what delays that.
     pub leaving: Option<String>,
-    /// Why this node cannot decide on permissions; `None` if it can.
+    /// The reason that this node cannot check permissions, or `None` if it can.
     pub policy: Option<String>,
-    /// Whether that is because it has yet to learn or confirm the policy, and not because the policy is invalid.
+    /// Whether the node has yet to learn or confirm the policy, as opposed to the policy being invalid.
     pub waits_for_policy: bool,
-    /// Where Kafka's clients reach this node, if only those on its own machine do and others reach its gRPC port.
+    /// This node's Kafka address, if that is a loopback address although other machines can reach the gRPC port.
     pub hidden_kafka: Option<String>,
-    /// The listeners for Kafka's clients that only some members have, each with the names of the others.
+    /// The Kafka listeners that only some members have, each with the names of the members that lack it.
     pub missing_listeners: BTreeMap<String, Vec<String>>,
-    /// The clients that quotas slow down.
+    /// The clients that quotas are throttling.
     pub slowed: Vec<super::SlowedFacts>,
-    /// The nodes that run twice.
+    /// The nodes that are running more than once under the same identity.
     pub duplicates: Vec<Duplicate>,
     /// Partitions that this node has no replica of.
     pub elsewhere: Vec<ElsewhereFacts>,
@@ -75,56 +75,56 @@ pub struct ClusterFacts {
     pub transactions: TransactionNames,
     /// The replicas on this node that are damaged.
     pub damage: Vec<DamageFacts>,
-    /// Those that are beyond their limit on size, by the partition's name.
+    /// The replicas that exceed their size limit, by partition name.
     pub excess: BTreeMap<String, crate::actors::log::Excess>,
-    /// The partitions that are out of service, and keep a file of the journal from being erased.
+    /// The out-of-service partitions that prevent a journal file from being erased.
     pub journal_holders: Vec<String>,
 }
 
-/// By producer id, the transactional id and the client of transactions that stay open in partitions here.
+/// The transactional id and client of each transaction that stays open in a local partition, by producer id.
 pub type TransactionNames = BTreeMap<i64, (String, String)>;
 
-/// A transaction that cannot end, because a marker is not stored.
+/// A transaction that cannot complete because one of its markers has not been stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MarkerFacts {
-    /// Its transactional id.
+    /// The transactional id.
     pub id: String,
-    /// Where the marker is missing, for example `partition orders/3`.
+    /// The participant that lacks the marker, for example `partition orders/3`.
     pub participant: String,
     /// The last error.
     pub error: String,
-    /// For how long that has been so.
+    /// The time for which the marker has been failing.
     pub lasts: Duration,
 }
 
 /// A replica whose files are damaged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DamageFacts {
-    /// Its name, for example `orders/3`.
+    /// The partition's name, for example `orders/3`.
     pub partition: String,
-    /// The files and offsets.
+    /// A description of the damaged files and offsets.
     pub sentence: String,
-    /// What to type.
+    /// The command that the operator should run.
     pub advice: String,
-    /// Whether its start has failed.
+    /// Whether the replica failed to start.
     pub is_out_of_service: bool,
 }
 
 /// A partition to which results of the work queue cannot be appended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ResultFacts {
-    /// Its name, for example `orders/3`.
+    /// The partition's name, for example `orders/3`.
     pub partition: String,
     /// The last error.
     pub error: String,
-    /// For how long that has been so.
+    /// The time for which the appends have been failing.
     pub lasts: Duration,
 }
 
 /// A partition that this node has no replica of.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ElsewhereFacts {
-    /// Its name, for example `orders/3`.
+    /// The partition's name, for example `orders/3`.
     pub name: String,
     /// The node that leads it, if one is known and can be reached.
     pub leader: Option<NodeId>,
@@ -135,88 +135,88 @@ pub struct ElsewhereFacts {
 /// A port of the node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PortFacts {
-    /// Its section of the settings: `rpc` or `http`.
+    /// The port's settings section, such as `rpc` or `http`.
     pub name: &'static str,
-    /// Connections open now.
+    /// The number of open connections.
     pub connections: usize,
     pub connections_max: usize,
 }
 
-/// How a partition's group is, as one of its replicas sees it.
+/// The state of a partition's Raft group, as one of its replicas sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct GroupFacts {
     /// The nodes that vote, and whether each can be reached.
     pub voters: BTreeMap<NodeId, bool>,
-    /// During a change of members: the voters before it, whose majority is needed as well.
+    /// The previous voters during a membership change. A majority of them is needed as well.
     pub outgoing: BTreeMap<NodeId, bool>,
-    /// Since when no leader is known (monotonic time).
+    /// The monotonic time since which no leader has been known.
     pub leaderless: Option<Duration>,
 }
 
-/// What is known of one partition.
+/// The facts about one partition.
 #[derive(Debug, Clone)]
 pub struct PartitionFacts {
-    /// The path of its raft actor, `…/partitions/log/0/raft`.
+    /// The path of the partition's raft actor, such as `…/partitions/log/0/raft`.
     pub raft: String,
-    /// Its replicas.
+    /// The state of the partition's Raft group.
     pub group: GroupFacts,
-    /// As front ends see it.
+    /// The status that front ends see.
     pub status: PartitionStatus,
     pub is_full: bool,
-    /// What the work on its log waits for, and since when.
+    /// The event that the log's I/O is waiting for, and the start time of that wait.
     pub flush: (Wait, Duration),
-    /// What its next entry waits for, and since when.
+    /// The event that the next entry is waiting for, and the start time of that wait.
     pub entry: (Wait, Duration),
-    /// Its readers, those that have waited longest first.
+    /// The partition's readers, longest-waiting first.
     pub readers: Vec<ReaderStatus>,
-    /// Set while the service on it keeps failing.
+    /// The failures of the partition's service, while it keeps failing.
     pub service_failures: Option<crate::diagnosis::service_failures::FailureSeries>,
-    /// Requests in progress.
+    /// The number of requests in progress.
     pub in_flight: usize,
-    /// The limit of requests in progress.
+    /// The maximum number of requests in progress.
     pub in_flight_max: usize,
-    /// The bytes of requests in progress.
+    /// The total size of the requests in progress.
     pub in_flight_bytes: usize,
-    /// The limit of these bytes.
+    /// The maximum total size of the requests in progress.
     pub in_flight_bytes_max: usize,
-    /// The latest series of refusals for load.
+    /// The latest streak of requests that were rejected because of overload.
     pub overload: Option<OverloadFacts>,
-    /// What happens to records, and why, if a plugin of the topic has failed lately.
+    /// If a plugin of the topic has failed recently, a description of the cause and of the effect on records.
     pub plugins: Option<String>,
-    /// Set if it has cold files or makes them.
+    /// The compaction status, if the partition has or writes cold files.
     pub compaction: Option<duramen_api::compaction::CompactionStatus>,
-    /// Set if its topic is a table.
+    /// The status of the key index, if the topic is a table.
     pub key_index: Option<crate::partition::table::IndexStatus>,
-    /// The offsets of a segment that cannot expire, and its timestamp in the future.
+    /// The offset range of a segment that cannot expire because of a future timestamp, and that timestamp.
     pub future_timestamp: Option<(Range<Offset>, Timestamp)>,
-    /// Set if its topic is tiered.
+    /// The tiering status, if the topic is tiered.
     pub tiering: Option<duramen_api::tiering::TieringStatus>,
     /// The open transaction that holds readers back.
     pub oldest_transaction: Option<duramen_api::producers::OpenTransaction>,
 }
 
-/// A series of requests that were refused for load, shortly one after another.
+/// A streak of requests that were rejected in quick succession because of overload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OverloadFacts {
-    /// The limit that the last of them met.
+    /// The limit that the last rejected request hit.
     pub what: Load,
-    /// When the first was refused (monotonic time).
+    /// The monotonic time of the first rejection.
     pub since: Duration,
-    /// When the last was refused (monotonic time).
+    /// The monotonic time of the last rejection.
     pub last: Duration,
 }
 
 impl OverloadFacts {
-    /// For how long a refusal counts as recent.
+    /// The time for which a rejection counts as recent.
     const RECENT: Duration = Duration::from_secs(5);
 
-    /// Whether a refusal now would belong to the same series.
+    /// Returns whether a rejection at `now` would extend this streak.
     pub fn is_recent(&self, now: Duration) -> bool {
         now.saturating_sub(self.last) < Self::RECENT
     }
 }
 
-/// The name of the group that keeps the catalogue. Names of partitions end in a number, so none is equal to it.
+/// The name of the controller's group. It cannot collide with a partition name, because those end in a number.
 const CONTROLLER: &str = "controller";
 
 impl PartitionFacts {
@@ -225,26 +225,26 @@ impl PartitionFacts {
         self.raft.rsplit_once('/').map_or(&*self.raft, |(above, _)| above)
     }
 
-    /// The partition as users name it: `log/0`; `controller` for the group that keeps the catalogue.
+    /// Returns the name that users know the partition by, such as `log/0`, or `controller` for the controller's group.
     pub fn name(&self) -> &str {
         self.path().split_once("/partitions/").map_or(CONTROLLER, |(_, name)| name)
     }
 
-    /// Whether this is the group that keeps the catalogue.
+    /// Returns whether this is the controller's group, which stores the catalogue.
     pub fn is_controller(&self) -> bool {
         self.name() == CONTROLLER
     }
 }
 
 impl ClusterFacts {
-    /// The name of a node, for people.
+    /// Returns the human-readable name of a node.
     pub fn name_of(&self, node: NodeId) -> String {
         self.nodes.get(&node).cloned().unwrap_or_else(|| node.named(""))
     }
 }
 
 impl Facts {
-    /// What the actor or worker of this path does.
+    /// Returns the current activity of the actor or worker at `path`.
     pub fn reading(&self, path: &str) -> Option<&Reading> {
         self.readings.get(path)
     }

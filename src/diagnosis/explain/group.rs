@@ -9,25 +9,26 @@ use duramen_observe::Wait;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// An election usually takes a second or two. After this time something must be preventing it.
+/// The time after which an election counts as blocked. An election usually takes a second or two.
 const ELECTION_USUAL: Duration = Duration::from_secs(5);
 
-/// Why a group stores nothing now.
+/// The reason that a Raft group currently cannot commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupTrouble {
     /// No majority, no leader, or an election.
     pub reason: Reason,
-    /// In one sentence.
+    /// A one-sentence description of the problem.
     pub sentence: String,
-    /// For how long.
+    /// The time for which the problem has lasted.
     pub since: Option<Duration>,
-    /// What will happen next.
+    /// A description of what will happen next.
     pub next: String,
-    /// What to type.
+    /// The recommended action for the operator.
     pub advice: String,
 }
 
-/// Why a group stores nothing now; `None` if it does, or if the replica's own state explains it.
+/// Explains why a group currently cannot commit. Returns `None` if it can, or if the replica's own state is the
+/// explanation.
 pub fn group_trouble(
     role: ReplicaRole,
     leader: Option<NodeId>,
@@ -125,7 +126,7 @@ pub(super) fn slow_replica(known: &PartitionFacts, facts: &Facts) -> Option<Expl
     })
 }
 
-/// Findings about replicas that do not count at present: new ones and lost ones.
+/// Returns findings about replicas that currently do not contribute to the majority: learners and unreachable voters.
 pub(super) fn spare_replicas(known: &PartitionFacts, facts: &Facts) -> Vec<Explanation> {
     let mut found = Vec::new();
     if known.status.role == ReplicaRole::Learner {

@@ -5,12 +5,12 @@ use super::wording::{blank, plural};
 use super::{Explanation, Facts, Reason};
 use crate::log::journal::JournalTrouble;
 
-/// The journal's actor.
+/// Returns the path of the journal's actor.
 pub(super) fn path(facts: &Facts) -> String {
     format!("{}/journal", facts.tree.path)
 }
 
-/// Why the journal is not used, if something keeps it from that.
+/// Explains why the journal is not in use, if something prevents its use.
 pub(super) fn trouble(facts: &Facts) -> Option<Explanation> {
     let trouble = facts.journal.trouble.as_ref()?;
     let (reason, next, advice) = match trouble {
@@ -58,7 +58,7 @@ pub(super) fn with_journal(mut actor: Explanation, facts: &Facts) -> Explanation
     kept(facts).next().or_else(|| trouble(facts)).unwrap_or(actor)
 }
 
-/// That an old file of the journal stays for this partition, if it does.
+/// Returns a finding if an old journal file is being kept for this partition.
 pub(super) fn kept_for(partition: &str, facts: &Facts) -> Option<Explanation> {
     facts.cluster.journal_holders.iter().any(|holder| holder == partition).then(|| Explanation {
         sentence: format!(
@@ -73,7 +73,7 @@ pub(super) fn kept_for(partition: &str, facts: &Facts) -> Option<Explanation> {
     })
 }
 
-/// The same for the first few of all partitions.
+/// Returns the `kept_for` findings of the first few partitions that hold on to a journal file.
 pub(super) fn kept(facts: &Facts) -> impl Iterator<Item = Explanation> {
     let holders = facts.cluster.journal_holders.iter().take(ALSO_MAX);
     holders.filter_map(|holder| kept_for(holder, facts))

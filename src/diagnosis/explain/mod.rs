@@ -1,7 +1,7 @@
 //! Explains why something makes no progress: in one sentence, with a reason from a closed list.
 //!
-//! Pure: [`Facts`] in, an [`Explanation`] out. Nothing is guessed: the code that waits records
-//! what it waits for ([`duramen_observe::Wait`], [`duramen_api::readers`], the tree's states).
+//! The rules are pure functions from [`Facts`] to an [`Explanation`]. They never guess, because the code that waits
+//! records what it is waiting for ([`duramen_observe::Wait`], [`duramen_api::readers`], the tree's states).
 
 mod actor;
 mod cluster;

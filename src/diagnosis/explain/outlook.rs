@@ -1,4 +1,5 @@
-//! What runs out unless an operator acts: the disk's space, the certificate's time, and backups.
+//! Warns of problems that will get worse unless an operator acts: a filling disk, an expiring certificate and overdue
+//! backups.
 
 use super::partition::FULL_DISK_ADVICE;
 use super::wording::{blank, size, time};
@@ -12,32 +13,34 @@ use std::ops::Range;
 use std::time::Duration;
 
 const DAY: Duration = Duration::from_secs(86_400);
-/// A certificate that ends within this time is reported.
+/// A certificate that expires within this time is reported.
 pub const CERTIFICATE_NOTICE: Duration = Duration::from_secs(14 * 86_400);
-/// A certificate that is valid for hours is renewed by a program, which may wait for most of them.
+/// Expiry is urgent only in this last fraction (one tenth) of a certificate's validity. A certificate that is valid for
+/// only hours is renewed automatically, possibly late in its lifetime.
 const LAST_SHARE_OF_VALIDITY: u32 = 10;
-/// Partitions report a full disk at once. A measurement is older, so it counts only for a disk that stays full.
+/// The time for which the disk must stay full before the measurement is reported. Partitions report a full disk
+/// immediately, whereas the measurement may be stale.
 const FULL_MIN: Duration = Duration::from_secs(20);
 
-/// The facts of these rules.
+/// The facts that this module's rules use.
 #[derive(Debug, Clone, Default)]
 pub struct Outlook {
-    /// With the reserve.
+    /// The free disk space, including the reserve.
     pub free_bytes: u64,
-    /// For how long appends have had no room.
+    /// The time for which the disk has been too full for appends.
     pub full_for: Option<Duration>,
-    /// When they will have none, at the present rate.
+    /// The estimated time until the disk is full, at the current rate.
     pub full_in: Option<Duration>,
-    /// When the node's certificate is valid.
+    /// The validity period of the node's certificate.
     pub certificate: Option<Range<Timestamp>>,
-    /// Why the node has not applied its changed TLS files.
+    /// The reason that the node has not applied its changed TLS files.
     pub tls_problem: Option<String>,
-    /// Of the last backup that the node knows of.
+    /// The age of the last backup that the node knows of.
     pub backup_age: Option<Duration>,
     pub backup_age_max: Duration,
 }
 
-/// Each finding, with the kind of its alert. The reason is a good one while the node still serves.
+/// Returns each finding with its alert kind. The `Reason` is a healthy one as long as the node still serves.
 pub(super) fn findings(facts: &Facts) -> Vec<(&'static Kind, Explanation)> {
     [disk(facts), certificate(facts), tls_files(facts), backup(facts)]
         .into_iter()

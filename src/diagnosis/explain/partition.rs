@@ -1,4 +1,4 @@
-//! The rules for a partition: the first that applies gives the reason.
+//! The rules that explain a partition. The first rule that applies determines the reason.
 
 use super::actor::{long_handler, of_state};
 use super::group::{GroupTrouble, group_trouble, slow_replica, spare_replicas};
@@ -11,14 +11,14 @@ use duramen_observe::Wait;
 use duramen_supervision::{Load, TreeStatus};
 use std::time::Duration;
 
-/// A flush that takes longer is a slow one.
+/// The duration from which a flush counts as slow.
 pub const SLOW_FLUSH: Duration = Duration::from_millis(100);
-/// A job that takes this long is reported although it was the only slow one. Healthy disks have shorter outliers.
+/// The duration from which even a single slow job is reported. Healthy disks have outliers too, but shorter ones.
 const SLOW_EVEN_ONCE: Duration = Duration::from_secs(1);
-/// The jobs of a log that take as long as the disk needs, and what users call them.
+/// The log jobs whose duration depends on the disk, with their human-readable names.
 const DISK_JOBS: [(&str, &str); 3] =
     [("Write", "a write"), ("Sync", "a flush"), ("Tend", "housekeeping (retention, a checkpoint)")];
-/// A client that accepts nothing for longer is reported.
+/// The time after which a consumer that reads nothing is reported as stuck.
 pub const CLIENT_STUCK: Duration = Duration::from_secs(5);
 pub(super) const FULL_DISK_ADVICE: &str = "free some space, or lower log.reserve_free_bytes; or set a topic's \
                                 retention_bytes, which deletes the oldest records, read or not";
@@ -29,14 +29,14 @@ pub(super) fn partition(known: &PartitionFacts, facts: &Facts) -> Explanation {
     partition_at(known, facts.tree.find(&known.path().into()), facts)
 }
 
-/// The same, for a caller that has found the partition's supervisor.
+/// Explains a partition whose supervisor the caller has already looked up.
 pub(super) fn partition_at(
     known: &PartitionFacts,
     place: Option<&TreeStatus>,
     facts: &Facts,
 ) -> Explanation {
     let path = known.path();
-    // In the order of cause and effect: a crash explains a flush that does not end, and that explains an overload.
+    // Causes come before effects: a crash explains a flush that does not finish, which in turn explains an overload.
     let down = place.and_then(|place| of_state(place, facts).or_else(|| of_children(place, facts)));
     let group = group_trouble(
         known.status.role,
@@ -261,7 +261,7 @@ fn overload(known: &PartitionFacts, facts: &Facts) -> Option<Explanation> {
     })
 }
 
-/// The disk's job that has lately taken longest for a partition, and its time.
+/// Returns the partition's slowest recent disk job and its duration.
 pub(super) fn longest_job(
     known: &PartitionFacts,
     facts: &Facts,
@@ -315,7 +315,7 @@ fn readers_stuck(known: &PartitionFacts, facts: &Facts) -> Vec<Explanation> {
         .collect()
 }
 
-/// Explains what a partition without problems does.
+/// Explains what a healthy partition is doing.
 fn working(known: &PartitionFacts, facts: &Facts) -> Explanation {
     let path = known.path();
     let since = |at: Duration| Some(facts.now.saturating_sub(at));

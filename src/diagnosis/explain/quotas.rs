@@ -1,22 +1,23 @@
-//! The clients that quotas slow down. That is no fault of the node, but they are listed beside any other finding.
+//! Lists the clients that quotas are throttling. Throttling is not a problem of the node, so they are listed in
+//! addition to any other finding.
 
 use super::rules::ALSO_MAX;
 use super::wording::blank;
 use super::{Explanation, Facts, Reason};
 use std::time::Duration;
 
-/// A client that is being slowed down.
+/// A client that is being throttled.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SlowedFacts {
-    /// For example `the user ada`.
+    /// A description of the client, for example `the user ada`.
     pub client: String,
-    /// Its limit, with the unit and where it is set.
+    /// The client's quota, with its unit and where it is set.
     pub quota: String,
-    /// For how long that has been so.
+    /// The time for which the client has been throttled.
     pub lasts: Duration,
 }
 
-/// Adds them to the explanation of the node.
+/// Adds the throttled clients to the node's explanation.
 pub(super) fn with_slowed_clients(mut node: Explanation, facts: &Facts) -> Explanation {
     let slowed = &facts.cluster.slowed;
     node.also.extend(slowed.iter().take(ALSO_MAX).map(|one| explained(one, facts)));

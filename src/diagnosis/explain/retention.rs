@@ -3,7 +3,7 @@
 use super::wording::{blank, size};
 use super::{Explanation, Facts, PartitionFacts, Reason};
 
-/// A client's timestamp in the future keeps its segment, and so all later ones.
+/// Reports a record with a future timestamp, which keeps its segment and all later ones from expiring.
 pub(super) fn held_back(known: &PartitionFacts) -> Option<Explanation> {
     let (offsets, timestamp) = known.future_timestamp.clone()?;
     let (first, end) = (offsets.start, offsets.end);
@@ -22,7 +22,7 @@ pub(super) fn held_back(known: &PartitionFacts) -> Option<Explanation> {
     })
 }
 
-/// When a replica that is beyond its limit on size will free space, and how to get it sooner.
+/// Explains when a replica that exceeds its size limit will free space, and how to free it sooner.
 pub(super) fn too_large(known: &PartitionFacts, facts: &Facts) -> Option<Explanation> {
     let excess = facts.cluster.excess.get(known.name())?;
     let topic = known.name().split('/').next().unwrap_or_default();

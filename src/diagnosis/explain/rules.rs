@@ -1,4 +1,4 @@
-//! Picks the rules for a subject. For the node, the worst of its parts gives the reason.
+//! Selects the rules for a subject. The node as a whole is explained by the worst finding among its components.
 
 use super::actor::{actor, of_state, visit_tree};
 use super::cluster::{elsewhere, of_cluster, removed};
@@ -11,9 +11,9 @@ use duramen_observe::InvalidRequests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// For how long a client's mistake is reported.
+/// The time for which a client's invalid request is reported.
 const COMPLAINT_RECENT: Duration = Duration::from_secs(60);
-/// How many findings of one kind are listed.
+/// The maximum number of listed findings of one kind.
 pub(crate) const ALSO_MAX: usize = 5;
 
 /// Explains a subject; `None` if it does not exist.
@@ -24,7 +24,7 @@ pub fn explain(subject: &Subject, facts: &Facts) -> Option<Explanation> {
     Some(whole)
 }
 
-/// Adds to a finding of a slow disk what else the node did with it.
+/// Extends a slow-disk finding with the background work that was using the disk at the time.
 fn with_background(finding: &mut Explanation, facts: &Facts) {
     let is_slow = finding.reason == Reason::SlowFlush && finding.subject != journal::path(facts);
     if let Some(SlowFlush { took, behind, .. }) = facts.slowest_flush.filter(|_| is_slow) {
@@ -68,14 +68,14 @@ fn is_known(partition: &str, facts: &Facts) -> bool {
         || facts.cluster.elsewhere.iter().any(|known| known.name == partition)
 }
 
-/// All that is found in the node's parts, in no order.
+/// Returns the findings of all the node's components, in no particular order.
 pub(super) fn findings(facts: &Facts) -> Vec<Explanation> {
     let mut places = BTreeMap::new();
     visit_tree(&facts.tree, &mut |place| {
         places.insert(place.path.as_str(), place);
     });
     let mut found: Vec<Explanation> = Vec::new();
-    // What has a partition above or below it is explained by that partition.
+    // The ancestors and descendants of a partition are covered by that partition's explanation.
     let (mut partitions, mut above) = (BTreeSet::new(), BTreeSet::new());
     for known in &facts.partitions {
         let mut whole = partition_at(known, places.get(known.path()).copied(), facts);
@@ -91,7 +91,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Explanation> {
         }
     });
     found.extend(of_cluster(facts));
-    // What single partitions say of the journal is listed once, also for those that were not started.
+    // Replace the per-partition journal findings with one list, which also covers partitions that have not started.
     found.retain(|one| one.subject != journal::path(facts) || one.reason != Reason::ServiceFailing);
     found.extend(journal::trouble(facts).into_iter().chain(journal::kept(facts)));
     found.extend(silent_shards(facts));
@@ -101,13 +101,13 @@ pub(super) fn findings(facts: &Facts) -> Vec<Explanation> {
     found
 }
 
-/// A path, and those above it.
+/// Iterates over a path and its ancestors.
 fn upwards(path: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(Some(path), |path| Some(path.rsplit_once('/')?.0))
 }
 
 fn node(facts: &Facts) -> Explanation {
-    // Its old replicas miss their peers, but no advice about those can help.
+    // The replicas of a removed node cannot reach their peers, but advice about that would not help.
     if facts.cluster.is_removed {
         return removed(facts);
     }
@@ -135,7 +135,7 @@ fn node(facts: &Facts) -> Explanation {
     Explanation { also: found, ..worst }
 }
 
-/// All partitions of a node share its disk: only the one that suffers most is listed.
+/// Keeps only the worst slow-disk finding, because all partitions of a node share one disk.
 fn one_disk(found: &mut Vec<Explanation>, facts: &Facts) {
     let journal = journal::path(facts);
     let is_slow = |one: &Explanation| one.reason == Reason::SlowFlush && one.subject != journal;
@@ -156,7 +156,8 @@ fn one_disk(found: &mut Vec<Explanation>, facts: &Facts) {
     }
 }
 
-/// After the loss of a node a thousand partitions can have the same problem: only a few are listed.
+/// Keeps only a few findings of each replication problem, which can affect a thousand partitions after the loss of a
+/// node.
 fn name_a_few(found: &mut Vec<Explanation>) {
     const MANY: [Reason; 5] = [
         Reason::NoMajority,

@@ -4,10 +4,10 @@ use super::wording::{blank, plural, time};
 use super::{Explanation, Facts, Reason};
 use std::time::Duration;
 
-/// A shard that is silent for less may only be busy.
+/// The time after which an unresponsive shard is reported. Before that, it may just be busy.
 const LONG_SILENCE: Duration = Duration::from_secs(1);
 
-/// The shards that have not answered for long.
+/// Returns a finding for each shard that has been unresponsive for too long.
 pub(super) fn silent_shards(facts: &Facts) -> Vec<Explanation> {
     let silent = facts.shards.each.iter().enumerate().filter_map(|(number, shard)| {
         let since = shard.silent_for.filter(|since| *since >= LONG_SILENCE)?;
@@ -28,7 +28,7 @@ pub(super) fn silent_shards(facts: &Facts) -> Vec<Explanation> {
     silent.collect()
 }
 
-/// Adds to the explanation of an actor which shard it runs on, if there are several.
+/// Adds the actor's shard to its explanation, if the node has several shards.
 pub(super) fn with_shard(mut found: Explanation, facts: &Facts) -> Explanation {
     let Some(number) = facts.shards.actors.get(&found.subject) else { return found };
     if facts.shards.each.len() > 1 {

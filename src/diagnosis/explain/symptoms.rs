@@ -1,4 +1,4 @@
-//! Gives all that `explain node` calls wrong the kind of its alert.
+//! Maps each problem that `explain node` reports to a kind of alert.
 
 use super::rules::findings;
 use super::stall::{STALL_MIN, stalled_disk};
@@ -9,7 +9,7 @@ use duramen_observe::alerts::kinds::{self, Kind};
 use duramen_observe::alerts::{Part, Symptom};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What is wrong with the node now.
+/// Returns the node's current problems.
 pub fn symptoms(facts: &Facts) -> Vec<Symptom> {
     let partitions: BTreeMap<&str, &PartitionFacts> =
         facts.partitions.iter().map(|known| (known.path(), known)).collect();
@@ -25,7 +25,7 @@ pub fn symptoms(facts: &Facts) -> Vec<Symptom> {
         facts.partitions.iter().any(|one| one.is_controller() && leaderless.contains(one.path()));
     for finding in all {
         let known = partitions.get(finding.subject.as_str()).copied();
-        // A group without a leader pages by itself, with the right runbook. What merely follows from it does not.
+        // A group without a leader raises its own page, with the right runbook, so its consequences are suppressed.
         let is_consequence = match finding.reason {
             Reason::PolicyUnknown => facts.cluster.waits_for_policy && lacks_controller,
             Reason::ServiceFailing => {
@@ -39,7 +39,7 @@ pub fn symptoms(facts: &Facts) -> Vec<Symptom> {
         }
         found.extend(kind_of(&finding, known, facts).map(|kind| (kind, finding)));
     }
-    // Its old replicas serve nobody.
+    // The replicas of a removed node serve no clients, so their findings are dropped.
     found.retain(|(_, finding)| !facts.cluster.is_removed || finding.reason == Reason::Removed);
     let symptom = |(kind, Explanation { subject, sentence, advice, .. })| {
         let known = partitions.get(subject.as_str()).map(|known| known.name());
@@ -54,14 +54,15 @@ pub fn symptoms(facts: &Facts) -> Vec<Symptom> {
     found.into_iter().map(symptom).collect()
 }
 
-/// The partition that a path belongs to: `orders/0` for `node/partitions/orders/0/raft`.
+/// Returns the partition that a path belongs to, such as `orders/0` for `node/partitions/orders/0/raft`.
 fn partition_in(path: &str) -> Option<&str> {
     let (_, below) = path.split_once("/partitions/")?;
     let end = below.match_indices('/').nth(1).map_or(below.len(), |(at, _)| at);
     Some(&below[..end])
 }
 
-/// `None` for what is well, and for damage, which has an alert already.
+/// Returns the alert kind of a finding. Returns `None` for healthy findings, and for damage, which already has its own
+/// alert.
 fn kind_of(
     finding: &Explanation,
     known: Option<&PartitionFacts>,

@@ -7,7 +7,7 @@ use crate::partition::table::IndexState;
 const MEANWHILE: &str = "appends go on; reads by key search the records, and conditional writes are rejected while \
                          this replica leads";
 
-/// `None` unless a table's replica lacks its index. The reason is a good one unless an operator must act.
+/// Returns a finding if a table's replica lacks its index. The `Reason` is a healthy one unless an operator must act.
 pub(super) fn index(known: &PartitionFacts) -> Option<Explanation> {
     let status = known.key_index.as_ref().filter(|status| status.state != IndexState::Ready)?;
     let (reason, (sentence, advice)) = match status.state.trouble() {

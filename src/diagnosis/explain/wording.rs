@@ -1,9 +1,9 @@
-//! The pieces from which the rules build their explanations.
+//! Helpers that the rules use to build and format explanations.
 
 use super::{Explanation, Reason};
 use std::time::Duration;
 
-/// An explanation without its texts, for a rule to fill in.
+/// Returns an explanation with empty texts, for a rule to fill in.
 pub(crate) fn blank(subject: &str, reason: Reason) -> Explanation {
     Explanation {
         subject: subject.to_owned(),
@@ -20,12 +20,12 @@ pub(crate) fn plural(count: usize, noun: &str) -> String {
     if count == 1 { format!("1 {noun}") } else { format!("{count} {noun}s") }
 }
 
-/// How many wait: "1 request waits", "7 requests wait".
+/// Formats a count of waiting items, such as "1 request waits" or "7 requests wait".
 pub(super) fn waiting(noun: &str, count: usize) -> String {
     format!("{} wait{}", plural(count, noun), if count == 1 { "s" } else { "" })
 }
 
-/// A duration, for people.
+/// Formats a duration in human-readable form.
 pub(crate) fn time(time: Duration) -> String {
     match time.as_millis() {
         ms @ 0..1_000 => format!("{ms} ms"),
@@ -36,7 +36,7 @@ pub(crate) fn time(time: Duration) -> String {
     }
 }
 
-/// A size, for people.
+/// Formats a size in human-readable form.
 pub(super) fn size(bytes: u64) -> String {
     match bytes {
         0..0x10_0000 => format!("{:.1} KiB", bytes as f64 / 1024.0),

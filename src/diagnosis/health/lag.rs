@@ -1,25 +1,25 @@
-//! Tells a follower that has been behind for long from one that trails by moments.
+//! Distinguishes a follower that has been lagging for a long time from one that is only briefly behind.
 //!
-//! A number of entries cannot tell that, because it depends on the load. So a leader remembers where its log ended
-//! at earlier times, and a follower is behind while it lacks an entry that is older than [`LAG_MAX`].
+//! Lag in entries cannot show this, because it depends on the load. Instead, a leader remembers its log end at earlier
+//! times, and a follower counts as lagging while it lacks an entry that is older than [`LAG_MAX`].
 
 use duramen_model::{RaftIndex, Term};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// How long a follower may lack an entry.
+/// The maximum time for which a follower may lack an entry.
 pub(super) const LAG_MAX: Duration = Duration::from_secs(10);
 
-/// Where a leader's log has ended during the last [`LAG_MAX`], and once before that.
+/// Samples of a leader's log end during the last [`LAG_MAX`], plus one older sample.
 #[derive(Debug, Default)]
 pub(super) struct LogEnds {
     term: Term,
-    /// Each end with the time when it was first seen, the oldest first.
+    /// Each log end with the time at which it was first seen, oldest first.
     samples: VecDeque<(Duration, RaftIndex)>,
 }
 
 impl LogEnds {
-    /// Notes that the log ends at `last` now. Returns the entry that every follower should have by now.
+    /// Records that the log now ends at `last`. Returns the index that every follower should have reached by now.
     pub fn observe(&mut self, term: Term, last: RaftIndex, now: Duration) -> Option<RaftIndex> {
         if self.term != term {
             // Another leader may have replaced the entries meanwhile.

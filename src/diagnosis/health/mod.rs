@@ -1,4 +1,4 @@
-//! Finds the nodes and replicas that run, but are sick, for `cluster health`. It reads only what is published, so it
+//! Finds nodes and replicas that are running but unhealthy, for `cluster health`. It reads only published state, so it
 //! works while a shard or a disk hangs.
 
 mod lag;
@@ -25,10 +25,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often leaders note where their logs end.
+/// The interval at which leaders sample their log ends.
 const LAG_SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The actors below the root without which a node replicates or serves less than it should.
+/// The children of the root that a node needs in order to replicate and serve fully.
 const NEEDED_ACTORS: [&str; 14] = [
     "access",
     "condition",
@@ -52,7 +52,7 @@ pub(crate) struct HealthCheck {
     tree: TreeHandle,
     checker: Arc<Checker>,
     space: Arc<SpaceAccount>,
-    /// Of the groups that this node leads.
+    /// The log end samples of the groups that this node leads.
     log_ends: Mutex<BTreeMap<GroupId, LogEnds>>,
 }
 
@@ -73,7 +73,7 @@ impl HealthCheck {
         Self { groups, partitions, tree, checker, space, log_ends: Mutex::default() }
     }
 
-    /// Samples the ends of logs for ever, so that the first check already knows how old an entry is.
+    /// Samples the log ends forever, so that even the first health check knows how old an entry is.
     pub async fn sample_lag(&self) {
         loop {
             tokio::time::sleep(LAG_SAMPLE_INTERVAL).await;
@@ -122,7 +122,7 @@ impl HealthCheck {
         let mut sickness = Sickness {
             is_disk_full: self.space.is_full(),
             is_disk_stalled: view.leadership.conditions().own().is_disk_stalled,
-            // A policy that is not known yet is among the cluster's troubles.
+            // A policy that is not known yet is already reported as a cluster problem.
             is_policy_broken: view.gate.rejects_all().is_some() && view.gate.waits_for().is_none(),
             damaged: self.checker.facts().into_iter().map(|damage| damage.partition).collect(),
             ..Sickness::default()
@@ -164,7 +164,7 @@ impl HealthCheck {
         sickness
     }
 
-    /// Returns what another member has last reported of itself.
+    /// Returns the problems that another member last reported about itself.
     fn sickness_of(&self, node: NodeId) -> Sickness {
         let condition = self.groups.view.leadership.conditions().of(node);
         Sickness {
@@ -184,7 +184,7 @@ impl HealthApi for HealthCheck {
         let mut behind = self.followers_behind();
         let mut problems = Vec::new();
         for (&node, entry) in &catalogue.nodes {
-            // A member that cannot be reached is among the cluster's troubles, and its last report is old.
+            // An unreachable member is already reported as a cluster problem, and its last report is stale.
             if entry.state == NodeState::Removed || !view.is_there(node) {
                 continue;
             }

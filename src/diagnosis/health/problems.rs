@@ -1,16 +1,16 @@
-//! Words what is known of a sick node as one problem for each cause.
+//! Describes an unhealthy node as a list of problems, one for each cause.
 
 use super::lag::LAG_MAX;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::cluster::named;
 use duramen_model::NodeId;
 
-/// What is wrong with a node that runs. Replicas are named as in `orders/0`, or `controller`.
+/// The problems of a running node. Replicas are identified by names such as `orders/0` or `controller`.
 #[derive(Debug, Default)]
 pub(super) struct Sickness {
     pub is_disk_full: bool,
     pub is_disk_stalled: bool,
-    /// Whether its access policy is unusable, so that it rejects all clients but administrators.
+    /// Whether the node's access policy is unusable, so that it rejects all clients except administrators.
     pub is_policy_broken: bool,
     pub damaged: Vec<String>,
     pub quarantined: Vec<String>,
@@ -23,9 +23,10 @@ pub(super) struct Sickness {
 }
 
 impl Sickness {
-    /// Returns the problems of the node with this number and name.
+    /// Returns the problems of the node with this id and name.
     pub fn problems(mut self, node: NodeId, name: &str) -> Vec<pb::NodeProblem> {
-        // Damage is why such a replica is quarantined, and a sick disk is why replicas do not start or keep up.
+        // Report only root causes. Damage explains a quarantine, and a full or stalled disk explains replicas that do
+        // not start or keep up.
         self.quarantined.retain(|replica| !self.damaged.contains(replica));
         if self.is_disk_full || self.is_disk_stalled {
             self.not_running.clear();

@@ -1,6 +1,6 @@
-//! The inside of a node for front ends: its tree, taps, explanations, and what an operator
-//! may do. Front ends use [`ObserveApi`] and know neither the tree nor mailboxes. No call
-//! here sends a message to an actor, so all of them work while a shard hangs.
+//! Exposes a node's internals to front ends: its tree, taps, explanations and operator actions. Front ends use
+//! [`ObserveApi`], and know nothing of the tree or of mailboxes. No call here sends a message to an actor, so all of
+//! them work while a shard hangs.
 
 mod report;
 mod resolve;
@@ -24,12 +24,12 @@ use slog::{Logger, info};
 use std::fmt;
 use std::sync::Arc;
 
-/// The longest name that is accepted.
+/// The maximum length of a name, in bytes.
 const NAME_BYTES_MAX: usize = 4096;
-/// The part of the tree with the partitions.
+/// The path prefix of partitions in the tree.
 const PARTITIONS: &str = "partitions/";
 
-/// [`ObserveApi`] of a whole node.
+/// The node's implementation of [`ObserveApi`].
 pub struct Observer {
     pub tree: TreeHandle,
     /// The recorders, and taps on them.
@@ -85,7 +85,7 @@ impl Observer {
     }
 }
 
-/// Warnings about message types that the tap names and that no actor has handled.
+/// Returns a warning for each message type in the filter that no matching actor has handled so far.
 fn doubts(filter: &TapFilter, hub: &Hub) -> Vec<String> {
     let recorders = hub.recorders();
     let covered = recorders.iter().filter(|recorder| filter.pattern.covers(recorder.path_text()));
@@ -240,7 +240,7 @@ fn check_len(text: &str) -> Result<(), ObserveError> {
     Err(ObserveError::Invalid { message })
 }
 
-/// Converts the error of an action on a part that is now in `current_state`.
+/// Converts the error of an action on an actor or supervisor that is now in `current_state`.
 fn refused(error: TreeError, action: Action, current_state: Option<State>) -> ObserveError {
     match error {
         TreeError::Unknown { path } => {
@@ -259,7 +259,8 @@ fn refused(error: TreeError, action: Action, current_state: Option<State>) -> Ob
     }
 }
 
-/// The part at `path`, and others of its fault domain that are not running, each with its state.
+/// Returns the path and state of the member at `path`, and of the other members of its fault domain that are not
+/// running.
 fn affected(
     root: &TreeStatus,
     path: &ActorPath,

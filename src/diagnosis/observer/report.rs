@@ -1,4 +1,4 @@
-//! Joins the status of each part in the supervision tree with the counters of its recorder.
+//! Joins the status of each member of the supervision tree with the counters of its recorder.
 
 use duramen_api::observe::{CurrentMessage, PartKind, PartReport};
 use duramen_observe::{Reading, Recorder};
@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The state in one word.
+/// Returns the one-word name of a state.
 pub fn state_name(state: &State) -> &'static str {
     match state {
         State::Starting => "starting",
@@ -19,13 +19,14 @@ pub fn state_name(state: &State) -> &'static str {
     }
 }
 
-/// Reports on all parts of a tree, each actor followed by its workers. `now` is the time of the recorders' clock.
+/// Reports on all members of a tree, with each actor followed by its workers. `now` is the time on the recorders'
+/// clock.
 pub fn report(root: &TreeStatus, recorders: &[Arc<Recorder>], now: Duration) -> Vec<PartReport> {
     let mut readings: BTreeMap<&str, Reading> =
         recorders.iter().map(|recorder| (&**recorder.path_text(), recorder.reading())).collect();
     let mut places = Vec::new();
     of_tree(root, &mut readings, now, &mut places);
-    // The remaining recorders are those of workers. Each belongs to the nearest part above it.
+    // The remaining recorders belong to workers. Each worker belongs to its nearest ancestor in the tree.
     let at: HashMap<&str, usize> =
         places.iter().enumerate().map(|(number, place)| (place.path.as_str(), number)).collect();
     let mut workers: BTreeMap<usize, Vec<PartReport>> = BTreeMap::new();

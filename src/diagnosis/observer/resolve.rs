@@ -1,13 +1,13 @@
-//! Finds the path that an operator means by a full path or the end of one, and suggests a similar one. Pure.
+//! Resolves a full path or a path suffix that an operator typed, and suggests a similar path if nothing matches.
 
 use duramen_api::observe::ObserveError;
 use duramen_observe::Pattern;
 use duramen_ops::suggest::nearest;
 
-/// The least similarity for a suggestion.
+/// The minimum similarity for a suggestion.
 pub const LIKENESS_MIN: f64 = 0.75;
 
-/// The path that is meant by a full path or by an unambiguous end of one.
+/// Resolves a full path or an unambiguous path suffix.
 pub fn place(paths: &[String], text: &str) -> Result<String, ObserveError> {
     let wanted = text.trim_matches('/');
     if let Some(exact) = paths.iter().find(|path| path.as_str() == wanted) {
@@ -17,7 +17,8 @@ pub fn place(paths: &[String], text: &str) -> Result<String, ObserveError> {
         path.strip_suffix(wanted).is_some_and(|before| !wanted.is_empty() && before.ends_with('/'))
     };
     let found: Vec<&String> = paths.iter().filter(is_tail).collect();
-    // On a node with one partition, `raft` means that partition's actor. The controller's needs a longer path.
+    // On a node with one partition, `raft` means that partition's actor. The controller's raft actor needs a longer
+    // path.
     let is_own = |path: &&&String| !path.starts_with("node/controller/");
     let own: Vec<&String> = found.iter().filter(is_own).copied().collect();
     let found = if own.is_empty() { found } else { own };
@@ -40,7 +41,7 @@ pub fn check_pattern(pattern: &Pattern, paths: &[String]) -> Result<(), ObserveE
 }
 
 fn unknown(paths: &[String], text: &str) -> ObserveError {
-    // Compared with every end of every path, because people type only the part that they remember.
+    // Compare with every suffix of every path, because users type only the part that they remember.
     let tails = paths.iter().flat_map(|path| {
         let starts = path.match_indices('/').map(|(at, _)| at + 1);
         std::iter::once(0).chain(starts).map(|start| &path[start..])

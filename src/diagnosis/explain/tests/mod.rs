@@ -1,4 +1,4 @@
-//! For each reason, facts that lead to it, and the expected sentence.
+//! Tests each reason with facts that lead to it, and checks the resulting sentence.
 
 mod cluster;
 mod symptoms;
