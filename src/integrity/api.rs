@@ -1,4 +1,4 @@
-//! Requests for checks, and their results, from clients and between nodes.
+//! Serves requests from clients and other nodes to start checks and to report their results.
 
 use super::{Checker, Request, Target};
 use crate::replicas::topics::NodeTopics;
@@ -15,7 +15,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long another node may take to report on its replicas.
+/// The timeout for another node's report on its replicas.
 const REPORT_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]

@@ -1,7 +1,7 @@
-//! Finds damage in the files of this node's replicas, and keeps what was found until it is repaired.
+//! Finds damage in the files of this node's replicas, and remembers it until it is repaired. Start with `Checker`.
 //!
-//! One task does three things side by side: the slow rounds over all files, the checks that clients request, and those
-//! of files in which a reader has met an error. It holds a thread only while it reads.
+//! One task runs three loops concurrently: slow background rounds over all files, checks that clients request, and
+//! checks of files in which a reader hit an error. The task occupies a thread only while it reads.
 
 mod api;
 mod reading;
@@ -32,13 +32,13 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// The pause after suspected files were checked. Readers may repeat an error as fast as they like.
+/// The pause after checking suspect files. It limits the work if readers keep hitting the same error.
 const SUSPECTS_PAUSE: Duration = Duration::from_millis(500);
 
-/// The raw number of a group, and the incarnation of its replica on this node.
+/// The raw id of a group, and the incarnation of its replica on this node.
 type Key = (u64, u32);
 
-/// One for each node.
+/// Checks the files of a node's replicas. Each node has one.
 #[derive(Debug)]
 pub(crate) struct Checker {
     partitions: Registry,
@@ -48,12 +48,12 @@ pub(crate) struct Checker {
     disk: Arc<dyn Disk>,
     clock: Arc<dyn Clock>,
     logger: Logger,
-    /// Where the record is kept.
+    /// The path of the file that stores `record`.
     path: PathBuf,
     record: Mutex<Record>,
     /// Held while the record is written.
     saving: Arc<tokio::sync::Mutex<()>>,
-    /// At most one for each replica.
+    /// The requested checks, at most one per replica.
     requests: Mutex<BTreeMap<Key, Request>>,
     requested: Notify,
     read_bytes: Counter,
@@ -67,7 +67,7 @@ enum Request {
     Running {
         done_bytes: u64,
     },
-    /// With the reason if some files could not be read.
+    /// The check has finished. The result is an error if some files could not be read.
     Ended(Result<(), String>),
 }
 
@@ -76,7 +76,7 @@ enum Request {
 struct Target {
     key: Key,
     handle: Option<PartitionHandle>,
-    /// `None` for the controller's.
+    /// `None` for the controller's replica.
     local: Option<Arc<LocalReplica>>,
 }
 
@@ -87,7 +87,7 @@ impl Target {
         Self { key, handle, local: Some(local) }
     }
 
-    /// As users name it.
+    /// Returns the name that users know the partition by.
     fn name(&self) -> String {
         self.local.as_ref().map_or_else(|| "controller".into(), |local| local.plan.name())
     }
@@ -100,13 +100,13 @@ impl Target {
         }
     }
 
-    /// `None` until its log was opened.
+    /// Returns the replica's files, or `None` if its log has not been opened yet.
     fn files(&self) -> Option<Files> {
         let published = self.handle.as_ref()?.published();
         Some(Files { log: published.view()?, cold: published.history().store() })
     }
 
-    /// Asks for a checkpoint. If that is refused, the one after the next write does the same.
+    /// Requests a checkpoint. If the request is rejected, the checkpoint after the next write has the same effect.
     fn checkpoint(&self) {
         if let Some(started) = self.local.as_ref().and_then(|local| local.started()) {
             let _ = started.log.tell(RunRetention);
@@ -115,7 +115,7 @@ impl Target {
 }
 
 impl Checker {
-    /// Reads what earlier checks have found, and puts the task below `root`. Blocks.
+    /// Loads the results of earlier checks and spawns the task below `root`. Blocks on disk I/O.
     pub fn spawn(
         root: &Supervisor,
         context: &PartitionContext,
@@ -165,7 +165,7 @@ impl Checker {
         }
     }
 
-    /// All replicas, by group.
+    /// Returns all local replicas, sorted by group.
     fn targets(&self) -> Vec<Target> {
         let partitions = self.partitions.all().into_iter().map(|(_, _, local)| Target::of(local));
         let mut all: Vec<Target> = self.controller_target().into_iter().chain(partitions).collect();
@@ -175,11 +175,11 @@ impl Checker {
 
     fn controller_target(&self) -> Option<Target> {
         let handle = Some(self.controller.get()?.clone());
-        // The controller's replicas all have the first incarnation.
+        // Replicas of the controller always have incarnation 1.
         Some(Target { key: (GroupId::CONTROLLER.raw(), 1), handle, local: None })
     }
 
-    /// The same replica as it runs now, which is another after a change of settings; `None` if it has left the node.
+    /// Looks the replica up again, in case `target` is stale. Returns `None` if the replica has left the node.
     fn current(&self, target: &Target) -> Option<Target> {
         let Some((topic, partition)) = target.local.as_ref().and_then(|it| it.plan.place.as_ref())
         else {
@@ -190,7 +190,7 @@ impl Checker {
     }
 
     async fn run_requests(&self) {
-        // After a restart of this task, the check that it was running begins again.
+        // If this task has restarted, the check that it was running starts over.
         for request in self.requests.lock().values_mut() {
             if matches!(request, Request::Running { .. }) {
                 *request = Request::Waiting;
@@ -218,13 +218,13 @@ impl Checker {
             }
         };
         let outcome = self.check_replica(target, &count).await;
-        // A request that came meanwhile gets a check of its own.
+        // A request that arrived in the meantime gets its own check.
         if let Some(request @ Request::Running { .. }) = self.requests.lock().get_mut(&target.key) {
             *request = Request::Ended(outcome);
         }
     }
 
-    /// Checks all files. Fails with the first that could not be read.
+    /// Checks all files of a replica. If any cannot be read, returns the first error.
     async fn check_replica(&self, target: &Target, count: &dyn Fn(u64)) -> Result<(), String> {
         let (mut outcome, rate) = (Ok(()), self.settings.urgent_bytes_per_second);
         for file in self.files_of(target).await?.map(|files| files.list()).unwrap_or_default() {

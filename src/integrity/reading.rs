@@ -1,4 +1,4 @@
-//! Reads one file at a given rate, and notes the verdict.
+//! Checks one file at a limited read rate, and records the result.
 
 use super::record::Finding;
 use super::{Checker, Target};
@@ -12,16 +12,16 @@ use slog::{error, info, warn};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Each step counts as at least this much, which bounds the reads a second where files are small.
+/// The minimum size that a step counts as for rate limiting. This bounds the reads per second when files are small.
 const STEP_BYTES_MIN: u64 = 32 << 10;
-/// How often a check begins again because the log has replaced the file.
+/// The maximum number of attempts to check a file that the log keeps replacing.
 const ATTEMPTS_MAX: u32 = 3;
-/// How often, and how many times, to look whether a replica has finished its recovery.
+/// The interval and the maximum number of polls while waiting for a replica's recovery.
 const RECOVERY_LOOKS: (Duration, u32) = (Duration::from_millis(200), 3000);
 
 impl Checker {
-    /// The files of a replica, once it is not being recovered. `None` if there is nothing to read: it has left the
-    /// node, or its start failed, which is reported as it is.
+    /// Waits until a replica is not recovering, and returns its files. Returns `None` if there is nothing to read,
+    /// because the replica has left the node or failed to start. A failed start is reported separately.
     pub(super) async fn files_of(&self, target: &Target) -> Result<Option<Files>, String> {
         let (pause, looks) = RECOVERY_LOOKS;
         for _ in 0..looks {
@@ -34,8 +34,8 @@ impl Checker {
         Err("its log is not open".into())
     }
 
-    /// Checks a file, if the replica still has it. `count` gets the bytes of each step. Fails if it is not known
-    /// whether the file is intact.
+    /// Checks a file, if the replica still has it. `count` is called with the size of each step. Fails if it cannot be
+    /// determined whether the file is intact.
     pub(super) fn check_file<'a>(
         &'a self,
         target: &'a Target,
@@ -66,7 +66,7 @@ impl Checker {
             let Some(files) = self.files_of(target).await? else { return Ok(()) };
             let Some(check) = files.check(&file.name) else { return Ok(()) };
             let (verdict, check) = self.read(check, rate, count).await;
-            // A recovery may have changed the files without the view from before it knowing.
+            // A recovery may have changed the files, which a view from before the recovery would not show.
             let now = self.current(target).filter(is_steady);
             let is_same =
                 |now: &Target| now.files().is_some_and(|it| Arc::ptr_eq(&it.log, &files.log));
@@ -122,7 +122,7 @@ impl Checker {
         }
     }
 
-    /// Replaces what was known of a file.
+    /// Records the result for a file, replacing any earlier result.
     async fn note(&self, target: &Target, file: &str, found: Option<Finding>) {
         if !self.record.lock().set(target.key, file, found.clone()) {
             return;
@@ -141,7 +141,7 @@ impl Checker {
     }
 }
 
-/// Whether neither a recovery nor a reset changes the replica's files now.
+/// Returns whether the replica's files are stable, meaning that no recovery or reset is changing them.
 fn is_steady(target: &Target) -> bool {
     match target.state().0 {
         PartitionState::Serving => !target

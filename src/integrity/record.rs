@@ -1,4 +1,4 @@
-//! What a node remembers of its checks across restarts: how far the round is, and the damage that was found.
+//! The check state that survives restarts: the progress of the current round, and the damage found so far.
 
 use super::{Checker, Key};
 use crate::log::disk::Disk;
@@ -10,25 +10,26 @@ use slog::{Logger, warn};
 use std::path::Path;
 use std::sync::Arc;
 
-/// The file in the data directory. It holds JSON, in the layout of [`stable`].
+/// The name of the file in the data directory. It contains JSON in the file format of [`stable`].
 pub(super) const NAME: &str = "checks";
 const MAGIC: [u8; 4] = *b"DRck";
 const VERSION: u32 = 1;
-/// Damaged files that are kept of one replica. Its repair replaces the others too.
+/// The maximum number of damaged files that are recorded per replica. A repair replaces the unrecorded ones too.
 const FINDINGS_MAX: usize = 32;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Record {
-    /// When the latest round began (unit: milliseconds of the wall clock); 0 if none has.
+    /// The start of the latest round, in wall-clock milliseconds, or 0 if there was none.
     pub began_ms: i64,
-    /// When a round last ended that could read all files; 0 if none has.
+    /// The end of the last round that could read all files, or 0 if there was none.
     pub finished_ms: i64,
-    /// Set while a round is under way.
+    /// The position of the round in progress, if any.
     pub cursor: Option<Cursor>,
     pub findings: Vec<Finding>,
 }
 
-/// A round has checked the groups before `group`, and that group's files that end at or before `offset`.
+/// The position of a round. It has checked all groups before `group`, and those files of `group` that end at or before
+/// `offset`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Cursor {
     pub group: u64,
@@ -45,13 +46,14 @@ pub(super) struct Finding {
     pub name: String,
     /// The first offset that cannot be read.
     pub offset: Offset,
-    /// Where the file ends.
+    /// The file's end offset.
     pub end: Offset,
     pub reason: String,
 }
 
 impl Record {
-    /// If the file cannot be read, the result is empty, so a round is due and finds the damage again. Blocks.
+    /// Loads the record, blocking on disk I/O. If the file is unreadable, the record is empty, so a round is due and
+    /// finds the damage again.
     pub fn load(disk: &dyn Disk, path: &Path, logger: &Logger) -> Self {
         let loaded = match stable::read(disk, path, MAGIC, VERSION) {
             Ok((_, bytes)) => serde_json::from_slice(&bytes).map_err(|error| error.to_string()),
@@ -75,7 +77,7 @@ impl Record {
         }
         self.findings.retain(|known| known.replica != replica || known.name != file);
         if self.findings.iter().filter(|known| known.replica == replica).count() == FINDINGS_MAX {
-            // The oldest goes, because its file may be gone.
+            // Evict the oldest finding, whose file may no longer exist.
             let oldest = self.findings.iter().position(|known| known.replica == replica);
             self.findings.remove(oldest.expect("they were counted"));
         }
@@ -85,11 +87,11 @@ impl Record {
 }
 
 impl Checker {
-    /// Writes the record. If that fails, it stays in memory, and the next write has it too.
+    /// Saves the record. If that fails, the record stays in memory and is saved by the next write.
     pub(super) async fn save(&self) {
         let (disk, path, saving) =
             (Arc::clone(&self.disk), self.path.clone(), Arc::clone(&self.saving));
-        // Taken before the record is read, so that an older one never replaces a newer one.
+        // Lock before reading the record, so that an older version never overwrites a newer one.
         let turn = saving.lock_owned().await;
         let bytes = serde_json::to_vec(&*self.record.lock()).expect("plain values");
         let written = blocking(move || {

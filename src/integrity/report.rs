@@ -1,4 +1,4 @@
-//! The damage that is known now, for `explain`, alerts, metrics and the choice of leaders. Reads no file.
+//! Reports the known damage for `explain`, alerts, metrics and leader selection, without reading any file.
 
 use super::{Checker, Target};
 use crate::diagnosis::explain::DamageFacts;
@@ -10,11 +10,12 @@ use duramen_observe::alerts::{Condition, Culprit, DAMAGE};
 use duramen_observe::metrics::Snapshot;
 use duramen_observe::metrics::catalogue as of;
 
-/// So many files are named in one sentence.
+/// The maximum number of files that one sentence names.
 const NAMED_MAX: usize = 3;
 
 impl Checker {
-    /// The damaged files that a replica still has. One entry without a file if its start has failed.
+    /// Returns the damaged files that a replica still has. If the replica failed to start, returns a single entry
+    /// without a file name.
     pub(super) fn damage_of(&self, target: &Target) -> Vec<pb::DamagedFile> {
         let files = target.files();
         if files.is_none()
@@ -45,7 +46,7 @@ impl Checker {
             .collect()
     }
 
-    /// One for each damaged replica.
+    /// Returns the facts of each damaged replica.
     pub fn facts(&self) -> Vec<DamageFacts> {
         let facts = |(target, damage): (Target, Vec<pb::DamagedFile>)| {
             let partition = target.name();
@@ -81,7 +82,7 @@ impl Checker {
         self.facts().into_iter().map(condition).collect()
     }
 
-    /// The value of the node's label that names its damaged replicas; `None` if there are none.
+    /// Returns the value of the node label that lists its damaged replicas, or `None` if there are none.
     pub fn label(&self) -> Option<String> {
         let damaged = self.damaged();
         let replicas =
@@ -91,8 +92,8 @@ impl Checker {
         damaged_label(&replicas.collect::<Vec<_>>())
     }
 
-    /// Has damaged leaders hand over, once the controller prefers another replica. By themselves they would wait until
-    /// that one has caught up, which it cannot if it needs the damaged records.
+    /// Makes damaged leaders hand over once the controller prefers another replica. Otherwise they would wait for the
+    /// preferred replica to catch up, which it cannot do if it needs the damaged records.
     pub fn hand_over(&self, catalogue: &Catalogue) {
         for (Target { handle, local, .. }, _) in self.damaged() {
             let (Some(handle), Some(local)) = (handle, local) else { continue };

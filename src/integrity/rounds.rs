@@ -7,9 +7,9 @@ use duramen_model::{Offset, Timestamp};
 use slog::{info, warn};
 use std::time::Duration;
 
-/// A node that has just started leaves its disk to recovery and to catching up.
+/// The delay before the first round, which leaves the disk to recovery and catching up after a start.
 const START_PAUSE: Duration = Duration::from_secs(60);
-/// The cursor is saved after a file, if the last time is longer ago than this.
+/// The minimum interval between saves of the cursor. It is saved only between files.
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Checker {
@@ -81,7 +81,7 @@ impl Checker {
     }
 }
 
-/// The time until the next round. A wall clock that was set back makes it no longer than `interval`.
+/// Returns the time until the next round. The result never exceeds `interval`, even if the wall clock was set back.
 fn until_due(record: &Record, interval: Duration, now: Timestamp) -> Duration {
     if record.cursor.is_some() || record.began_ms == 0 {
         return Duration::ZERO;
