@@ -1,5 +1,5 @@
-//! Metrics of the whole cluster as this node sees it: which members it reaches, and which partitions lack a leader or
-//! replicas. Every node reports them, so they are there while the node that is at fault is not.
+//! Cluster-wide metrics as this node sees them: which members are reachable, and which partitions are leaderless or
+//! under-replicated. Every node reports them, so they remain available while a failed node is down.
 
 use duramen_frontends::cluster::ClusterView;
 use duramen_metadata::cluster::{Catalogue, NodeState, Placement, ReplicaState};
@@ -9,12 +9,12 @@ use duramen_observe::metrics::catalogue::{self as of, Family};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Topics that have a series of their own in each metric.
+/// The maximum number of topics that have their own series in each metric.
 const TOPICS_MAX: usize = 100;
-/// The label under which the rest is summed. No topic can have this name.
+/// The label under which the remaining topics are summed. It is not a valid topic name.
 const OTHERS: &str = "(other)";
 
-/// Adds the metrics to a snapshot. A node that is in no cluster knows none of them.
+/// Adds the metrics to a snapshot. A node that is not a cluster member reports none of them.
 pub(super) fn read(snapshot: &mut Snapshot, view: &ClusterView) {
     let catalogue = view.control.catalogue();
     let own = view.control.node().and_then(|own| catalogue.nodes.get(&own));
@@ -67,7 +67,7 @@ fn voters(placement: &Placement) -> impl Iterator<Item = ReplicaId> {
     replicas.filter(|replica| replica.state != ReplicaState::Joining).map(|replica| replica.id)
 }
 
-/// Numbers of partitions by topic.
+/// Partition counts by topic.
 #[derive(Default)]
 struct PartitionCounts<'a>(BTreeMap<&'a str, u32>);
 

@@ -1,4 +1,4 @@
-//! The metrics and the tracer that all parts of a node share, with an exporter if the settings ask for one.
+//! Creates the metrics and the tracer that all components of a node share, and an exporter if one is configured.
 
 use duramen_model::Clock;
 use duramen_observe::{Instruments, Tracer};
@@ -8,7 +8,7 @@ use duramen_ops::telemetry::{Telemetry, TelemetryError, TelemetryOptions};
 use slog::{Logger, o};
 use std::sync::Arc;
 
-/// If nothing is exported, there is neither a thread nor a queue for it.
+/// Creates the instruments. If nothing is exported, no exporter thread or queue is created.
 pub(crate) fn make(
     settings: &Settings,
     data_dir: &DataDir,

@@ -1,5 +1,5 @@
-//! All metrics of a node at one moment: counters, and what its parts know anyway. Asks no
-//! actor, so it answers even while a shard hangs.
+//! Collects a snapshot of all of a node's metrics from counters and from state that its components already publish. It
+//! sends no message to any actor, so it works even while a shard hangs.
 //!
 //! Start with [`NodeMetrics`]. Tiering, transactions, groups and queues keep their metrics in their own folders.
 
@@ -49,11 +49,11 @@ pub(crate) const STATES: [PartitionState; 5] = [
     PartitionState::Stopped,
 ];
 
-/// This many partitions have series of their own.
+/// The maximum number of partitions that have their own series.
 const PARTITIONS_SHOWN_MAX: usize = 1000;
-/// The labels under which the others are summed: no topic can have this name.
+/// The labels under which the remaining partitions are summed. The first is not a valid topic name.
 const OTHERS: [&str; 2] = ["(other)", ""];
-/// A node with no more partitions than this also shows histograms that are still empty.
+/// The maximum number of partitions up to which a node also reports empty histograms.
 const WHOLE_MAX: usize = 20;
 
 pub(crate) struct NodeMetrics {
@@ -92,7 +92,7 @@ pub(crate) struct NodeMetrics {
 }
 
 impl NodeMetrics {
-    /// A series for each partition up to `PARTITIONS_SHOWN_MAX`, and one for the rest.
+    /// Adds series for each of the first `PARTITIONS_SHOWN_MAX` partitions, and combined series for the rest.
     fn read_partitions(&self, snapshot: &mut Snapshot) {
         read_all(snapshot, &self.partitions.all());
         snapshot.number(&of::LOGS_SHORT, &[], self.io_pool.short_of_files() as f64);
@@ -163,7 +163,7 @@ impl NodeMetrics {
         }
     }
 
-    /// Restarts, exits and quarantines. Returns the kinds by path.
+    /// Adds the counts of restarts, exits and quarantines. Returns the kind of each tree member by path.
     fn read_tree(&self, snapshot: &mut Snapshot) -> BTreeMap<String, Kind> {
         let mut kinds = BTreeMap::new();
         let Some(tree) = self.tree.get() else { return kinds };
@@ -275,8 +275,8 @@ fn read_all(snapshot: &mut Snapshot, all: &[(TopicName, u32, Arc<LocalReplica>)]
     }
 }
 
-/// The series of one partition, or of several together: offsets and sizes are
-/// summed, and each state counts its partitions.
+/// Adds the series of one partition, or of several combined. Offsets and sizes are summed, and partitions are counted
+/// per state.
 fn read_group(
     snapshot: &mut Snapshot,
     place: [&str; 2],

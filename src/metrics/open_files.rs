@@ -6,25 +6,25 @@ use duramen_ops::settings::Settings;
 use rustix::process::{Resource, getrlimit};
 use slog::{Logger, warn};
 
-/// A log that is hardly used has its segment and the index open.
+/// The number of files that a mostly idle log keeps open: its segment and its index.
 const FILES_PER_LOG: usize = 2;
-/// What a node has open besides logs and connections of clients.
+/// The number of files that a node keeps open besides logs and client connections.
 const FILES_OF_NODE: usize = 64;
 
-/// The open files of the process and their limit; `None` if the system does not show them.
+/// Returns the process's open file count and limit, or `None` if the system does not expose them.
 pub(crate) fn usage() -> Option<Usage> {
     let limit = usize::try_from(getrlimit(Resource::Nofile).current?).ok()?;
     // Since Linux 6.2 the directory's size is the count; before that it is 0.
     let size = std::fs::metadata("/proc/self/fd").ok()?.len();
     let open = match usize::try_from(size).ok()? {
-        // The listing itself has one open.
+        // Listing the directory opens one file itself.
         0 => std::fs::read_dir("/proc/self/fd").ok()?.count().saturating_sub(1),
         open => open,
     };
     Some(Usage { open, limit })
 }
 
-/// Warns where the process may not open as many files as its settings allow for.
+/// Logs a warning if the settings may need more open files than the process is allowed.
 pub(crate) fn check(settings: &Settings, ports: &Ports, logs: usize, logger: &Logger) {
     let Some(Usage { limit, .. }) = usage() else { return };
     let limits = ports.listening().filter_map(|(port, _)| (port.connections_max)(settings));

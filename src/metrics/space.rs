@@ -32,11 +32,11 @@ impl DiskSpace {
         })
     }
 
-    /// Takes as long as the disk does.
+    /// Measures the free space. There is no timeout, so this takes as long as the disk does.
     pub async fn measure(&self, now: Duration) {
         let (disk, directory) = (Arc::clone(&self.disk), self.directory.clone());
         let measure = move || (disk.free_bytes(&directory), total_bytes(&directory));
-        // If the file system does not answer, the partitions report why.
+        // Errors are ignored here, because the partitions report file system failures.
         if let (Ok(free_bytes), total_bytes) = task::blocking(measure).await {
             *self.total_bytes.lock() = total_bytes;
             let mut known = self.known.lock();
@@ -46,7 +46,7 @@ impl DiskSpace {
         }
     }
 
-    /// The free bytes, and their trend.
+    /// Returns the last measured free bytes and their trend.
     pub fn known(&self) -> (u64, SpaceTrend) {
         self.known.lock().clone().unwrap_or_default()
     }

@@ -6,7 +6,7 @@ use duramen_observe::metrics::Snapshot;
 use duramen_observe::metrics::catalogue as of;
 use std::sync::Arc;
 
-/// Adds the sums over these replicas.
+/// Adds the table metrics, summed over the given replicas, to a snapshot.
 pub(super) fn read(snapshot: &mut Snapshot, place: [&str; 2], group: &[&Arc<LocalReplica>]) {
     let tables = group.iter().filter_map(|local| local.started()?.handle.published().table());
     let all: Vec<_> = tables.map(|table| table.status()).collect();

@@ -1,8 +1,8 @@
 //! Counts what clients append to the partitions that this node leads. Each record counts at one node only, so the counts of
 //! all nodes add up to the throughput of the cluster.
 //!
-//! The count advances when it is read, which keeps it off the path of a record. What was appended between two readings
-//! counts by the replica's role at the second one.
+//! The count is updated when it is read, which keeps it off the append path. Records that were appended between two
+//! readings are attributed according to the replica's role at the second reading.
 
 use crate::replicas::Registry;
 use duramen_metadata::cluster::INTERNAL;
@@ -10,7 +10,7 @@ use duramen_model::ReplicaId;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 
-/// Records, and their size as they are stored.
+/// A number of records and their stored size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Volume {
     pub records: u64,
@@ -35,7 +35,7 @@ struct ReplicaSample {
 }
 
 impl Throughput {
-    /// Returns the count, which only grows.
+    /// Returns the running total, which never decreases.
     pub fn read(&self, partitions: &Registry) -> Volume {
         // The lock is taken first, so that no reading is applied after a newer one.
         let mut state = self.0.lock();
