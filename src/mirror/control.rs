@@ -1,4 +1,4 @@
-//! The catalogue of a mirror: read from its source, and changed by nobody here.
+//! A mirror's catalogue, which is derived from its source and cannot be changed locally.
 
 use super::{ME, MirrorPlan};
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// The catalogue of a mirror. Front ends on the shard hold this, so it must not hold the shard.
+/// A mirror's catalogue. Front ends on the shard hold a reference to it, so it must not hold a reference to the shard.
 pub struct MirrorControl {
     me: Node,
     read_only: Arc<str>,
@@ -29,7 +29,7 @@ impl std::fmt::Debug for MirrorControl {
 }
 
 impl MirrorControl {
-    /// For this node, which knows nothing of its source yet.
+    /// Creates an empty catalogue for a node that has not contacted its source yet.
     pub fn new(plan: &MirrorPlan, uuid: &str, name: String, rpc_addr: String) -> Self {
         let me = Node {
             uuid: uuid.to_owned(),
@@ -45,7 +45,7 @@ impl MirrorControl {
         Self { me, read_only: plan.read_only(), catalogue }
     }
 
-    /// A catalogue with the topic and this many partitions, all on this node.
+    /// Builds a catalogue that contains the mirrored topic with `partitions` partitions, all on this node.
     pub fn of(&self, source: &MirrorOf, partitions: u32) -> Catalogue {
         let replica = |partition: u32| Replica {
             id: ReplicaId::new(ME, partition + 1),

@@ -1,6 +1,7 @@
-//! Copies one partition: whole batches, in order, from the end of the local log. The local log counts without
-//! gaps, so each batch gets the offsets that it has at the source. This is checked, and copying stops at a hole,
-//! unless the source is tiered.
+//! Copies one partition in whole batches and in order, starting at the end of the local log.
+//!
+//! The local log assigns offsets without gaps, so each batch gets the same offsets as at the source. This is verified,
+//! and copying stops at a gap in the source's offsets unless the source is tiered.
 
 use super::holes::filled;
 use super::{Mirror, MirrorError, blocking};
@@ -22,18 +23,18 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Bytes received from the source and not stored yet, per partition.
+/// The maximum number of bytes per partition that have been received but not yet stored.
 const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
-/// The largest chunk asked for (unit: bytes).
+/// The maximum size of a fetched chunk, in bytes.
 const CHUNK_BYTES_MAX: usize = 1 << 20;
-/// How long to wait for an answer from any node of the source before this counts as a failure.
+/// The timeout for a response from any node of the source.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// How often the local partition is checked while it is not ready.
+/// The interval at which the local partition is polled until it is ready.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
-/// Attempts in a row, with pauses, at which the source may end before the copy: a new
-/// leader may not know yet how much is committed.
+/// The number of consecutive attempts after which a source that ends before the copy counts as having lost records. A
+/// new leader may not know yet how much is committed.
 const BEHIND_MAX: u32 = 10;
-/// Pauses between tries.
+/// The backoff between retries.
 const PAUSES: RetryPolicy = RetryPolicy {
     retries_max: u32::MAX,
     initial: Duration::from_millis(100),
@@ -83,13 +84,13 @@ pub(super) async fn run(mirror: Arc<Mirror>, client: ClusterClient, partition: u
 struct Open {
     storing: FuturesOrdered<Pin<Box<dyn Future<Output = Stored>>>>,
     bytes: usize,
-    /// The first offset of the chunk that comes next.
+    /// The first offset of the next chunk.
     next: Offset,
 }
 
-/// A chunk that was stored, or was not.
+/// The outcome of storing a chunk.
 struct Stored {
-    /// Its first offset at the source.
+    /// The chunk's first offset at the source.
     base: Offset,
     bytes: usize,
     records: u64,
@@ -107,7 +108,7 @@ impl Dense {
     fn of(chunk: &Chunk) -> Self {
         let mut dense = Self { bytes: 0, next: chunk.base, has_transactions: false };
         for one in batch::batches(&chunk.batches) {
-            // The partition rejects damaged batches, and says why.
+            // Pass damaged batches on, so that the partition rejects them with a proper error.
             let Ok((header, _)) = one else {
                 return Self { bytes: chunk.batches.len(), next: chunk.next, ..dense };
             };
@@ -126,10 +127,10 @@ struct Copy {
     mirror: Arc<Mirror>,
     client: ClusterClient,
     target: Target,
-    /// The end of the local log is trusted only after this many restarts of the partition: before that it
-    /// left batches without saying whether they were stored.
+    /// The restart count that the partition must reach before its log end can be trusted. Earlier incarnations left
+    /// writes with an unknown outcome.
     lives: u32,
-    /// Attempts in a row at which the source ended before the copy.
+    /// The number of consecutive attempts in which the source ended before the copy.
     behind: u32,
     /// Whether the data directory is known to have the format that transactions need.
     has_new_format: bool,
@@ -139,7 +140,7 @@ struct Copy {
 }
 
 impl Copy {
-    /// Where the source ends, as last reported by its description of the topic or with a chunk.
+    /// Returns the source's end offset, as last reported in a topic description or with a chunk.
     fn source_end(&self) -> Option<Offset> {
         let copies = self.mirror.copies.partitions();
         copies.get(&self.target.partition).map(|known| known.end)
@@ -150,7 +151,7 @@ impl Copy {
         copies.get(&self.target.partition).map_or(Offset(0), |known| known.copied)
     }
 
-    /// Waits until the local partition serves and all that its log holds is committed.
+    /// Waits until the local partition is serving and its whole log is committed.
     async fn ready(&self) -> PartitionHandle {
         let Target { topic, partition } = &self.target;
         loop {
@@ -205,7 +206,7 @@ impl Copy {
                 break trouble;
             }
         };
-        // Wait for all open writes before the end of the local log is read again.
+        // Wait for all pending writes before reading the end of the local log again.
         while let Some(Stored { acked, .. }) = open.storing.next().await {
             if let Err(error) = acked {
                 self.not_stored(&here, &error);
@@ -265,7 +266,7 @@ impl Copy {
         if !self.is_tiered {
             let described = self.client.describe(&self.target.topic).await?;
             let source = described.partitions.iter().find(|one| one.id == self.target.partition);
-            // Only a node with a replica reports either.
+            // Only a node that has a replica reports either of these fields.
             let source = source.filter(|it| it.stable_offset.is_some() || it.compaction.is_some());
             let unknown = || MirrorError::Passing("no replica of the source describes it".into());
             self.is_tiered = source.ok_or_else(unknown)?.tiering.is_some();
@@ -273,7 +274,7 @@ impl Copy {
         Ok(self.is_tiered)
     }
 
-    /// Begins to store the batches from `open.next` to `next`.
+    /// Starts storing the batches from `open.next` to `next`.
     async fn append(
         &mut self,
         here: &PartitionHandle,
@@ -282,7 +283,8 @@ impl Copy {
         open: &mut Open,
     ) -> Result<(), MirrorError> {
         if has_transactions && !self.has_new_format {
-            // Programs that know no transactions would serve aborted records from this directory.
+            // Raise the format version, because releases without transactions would serve aborted records from this
+            // directory.
             let data_dir = Arc::clone(&self.mirror.data_dir);
             let raised = blocking(move || data_dir.raise_format(FORMAT_VERSION)).await;
             raised.map_err(|error| MirrorError::Passing(with_causes(&error)))?;
@@ -298,7 +300,7 @@ impl Copy {
         Ok(())
     }
 
-    /// Checks that a chunk got the offsets that it has at the source, and notes it as copied.
+    /// Verifies that a chunk got the same offsets as at the source, and records it as copied.
     fn note_stored(&mut self, here: &PartitionHandle, stored: Stored) -> Result<(), MirrorError> {
         let Stored { base, records, acked, .. } = stored;
         let ack = acked.map_err(|error| self.not_stored(here, &error))?;
@@ -314,7 +316,7 @@ impl Copy {
         Ok(())
     }
 
-    /// The local partition rejected a batch, or failed while it stored one.
+    /// Handles a batch that the local partition rejected or failed to store.
     fn not_stored(&mut self, here: &PartitionHandle, error: &ProduceError) -> MirrorError {
         match error {
             ProduceError::Invalid { message } | ProduceError::TooLarge { message } => {
@@ -325,7 +327,7 @@ impl Copy {
             }
             error => {
                 if !error.is_definite() {
-                    // The actor that knows the outcome has stopped, or is about to: wait for the next one.
+                    // The actor that knows the outcome has stopped or is about to, so wait for its next incarnation.
                     let is_up = here.state().0 == PartitionState::Serving;
                     self.lives = here.describe().restarts + u32::from(is_up);
                 }

@@ -1,18 +1,19 @@
-//! Keeps a tiered source's offsets where its store has left out aborted records. Each missing offset gets a marker
-//! that ends no transaction, which no consumer sees.
+//! Preserves the offsets of a tiered source whose store has omitted aborted records. Each missing offset is filled with
+//! a transaction marker that ends no transaction and is invisible to consumers.
 
 use crate::log::batch::{self, Marker};
 use bytes::Bytes;
 use duramen_client::Chunk;
 use duramen_model::{Offset, Timestamp};
 
-/// No producer gets this id.
+/// The marker that fills gaps. Its producer id is never assigned.
 const FILLER: Marker = Marker { producer_id: i64::MAX, epoch: 0, number: 1, is_commit: false };
 
-/// The chunk's batches from `from` on with markers between them, up to `bytes_max` or at least one, and the offset
-/// after them. `None` if the batch at `from` is damaged or has a hole inside.
+/// Returns the chunk's batches starting at `from`, with gaps filled by markers, and the offset that follows them. The
+/// result is limited to `bytes_max`, but contains at least one batch. Returns `None` if the batch at `from` is damaged
+/// or has a gap inside it.
 pub(super) fn filled(chunk: &Chunk, from: Offset, bytes_max: usize) -> Option<(Bytes, Offset)> {
-    // With the oldest time, so that no search for a time stops at it.
+    // Use the oldest possible timestamp, so that no lookup by time stops at the marker.
     let marker = FILLER.to_batch(Timestamp(0))?.into_bytes();
     let (mut bytes, mut next) = (Vec::new(), from);
     let batches = batch::batches(&chunk.batches);

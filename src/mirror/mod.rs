@@ -1,5 +1,5 @@
-//! The mirror role: a node outside of every quorum that copies one topic of another cluster and
-//! serves it for reading, with the same offsets and the same batches.
+//! The mirror role: a node outside every quorum that copies one topic of another cluster and serves it read-only, with
+//! the same offsets and batches. Start with `Mirror`; `copy.rs` copies a single partition.
 //!
 //! A mirror reads its catalogue from the source instead of agreeing on it with other nodes. The catalogue
 //! holds the topic, its partitions, and this node as the only one with replicas. Starting replicas and
@@ -36,24 +36,24 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// A mirror's number in its own catalogue.
+/// A mirror's node id in its own catalogue.
 const ME: NodeId = NodeId(1);
-/// How often the source is asked for the topic's partitions and their ends.
+/// The interval at which the source is polled for the topic's partitions and end offsets.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// How long the source may take to answer, all attempts together.
+/// The timeout for one poll of the source, including retries.
 const LOOK_MAX: Duration = Duration::from_secs(10);
-/// After so many answers in a row without the topic, it counts as deleted. One is not enough:
-/// a new node of the source may not know it yet.
+/// The number of consecutive responses without the topic after which it counts as deleted. One is not enough, because a
+/// new node of the source may not know the topic yet.
 const MISSED_MAX: u32 = 3;
-/// How often progress is logged while records are missing or copied.
+/// The interval at which progress is logged while the mirror is lagging or copying.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What a mirror copies.
+/// The source and the topic that a mirror copies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MirrorPlan {
-    /// Addresses of any nodes of the source (gRPC); the others are found from there.
+    /// The gRPC addresses of one or more source nodes. The other nodes are discovered through them.
     pub from: Vec<String>,
-    /// The topic, all partitions.
+    /// The topic to copy. All of its partitions are copied.
     pub topic: TopicName,
     /// The token for requests to the source.
     pub token: Bearer,
@@ -70,10 +70,10 @@ impl MirrorPlan {
     }
 }
 
-/// Why a mirror stopped copying.
+/// The reason that a mirror stopped copying.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum MirrorError {
-    /// It may pass by itself.
+    /// A transient error, which may go away by itself.
     #[error("{0}")]
     Passing(String),
     /// An operator must act.
@@ -100,18 +100,18 @@ impl From<ClientError> for MirrorError {
     }
 }
 
-/// How far the copy of a partition is.
+/// The progress of copying one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Progress {
     /// One past the last record that is stored here.
     copied: Offset,
     /// The source's high watermark, as last reported.
     end: Offset,
-    /// When something was copied last, or nothing was missing (monotonic time).
+    /// The monotonic time at which the copy last advanced or was up to date.
     current: Duration,
 }
 
-/// How far the copies are: for metrics.
+/// The progress of all partitions, for metrics.
 #[derive(Debug)]
 pub(crate) struct Copies {
     topic: TopicName,
@@ -124,7 +124,7 @@ impl Copies {
         self.partitions.lock()
     }
 
-    /// Updates what is stored here, and where the source ends.
+    /// Updates a partition's copied offset and the source's end offset.
     fn note(&self, partition: u32, copied: Option<Offset>, end: Option<Offset>) {
         let now = self.clock.monotonic();
         let mut partitions = self.partitions();
@@ -138,7 +138,7 @@ impl Copies {
         }
     }
 
-    /// Over all partitions: the number of missing records, and the sum of the offsets copied up to.
+    /// Returns the total lag in records and the sum of the copied offsets, over all partitions.
     fn sums(&self) -> (u64, u64) {
         let partitions = self.partitions();
         let lag = partitions.values().map(|known| known.end.0 - known.copied.0).sum();
@@ -191,8 +191,8 @@ impl Mirror {
         Self { plan, context, data_dir, registry, control, copies, logger }
     }
 
-    /// Adds the mirror below the root. If an operator must act, it goes out of service with
-    /// the reason. What was copied is still served.
+    /// Adds the mirror below the root. If an operator must act, the mirror is quarantined with the reason, and the
+    /// records that were already copied are still served.
     pub fn spawn(self, root: &Supervisor) {
         let settings = Arc::clone(&self.context.settings);
         let name = self.plan.topic.to_string();
@@ -215,7 +215,7 @@ impl Mirror {
             Err(error) => return with_causes(&error),
         };
         if let Some(known) = &known {
-            // The records that are here are served before the source answers.
+            // Serve the records that were already copied, even before the source responds.
             let here = self.registry.of_topic(self.plan.topic.as_str()).len() as u32;
             self.control.publish(self.control.of(known, here));
         }
@@ -251,8 +251,8 @@ impl Mirror {
         }
     }
 
-    /// Asks the source for the topic. `None`: there is no answer, or it may only be a node that does
-    /// not know the topic yet. An error is the reason to stop.
+    /// Polls the source for the topic. Returns `None` if there is no response, or if the responding node may just not
+    /// know the topic yet. An error is the reason to stop mirroring.
     async fn find(&self, source: &mut Source) -> Result<Option<Found>, String> {
         let Source { guarded, client, known, missed } = source;
         let looked = guarded.execute(async || self.look(client, known.as_ref()).await);
@@ -277,12 +277,12 @@ impl Mirror {
                 warn!(self.logger, "the source does not answer"; "error" => %error);
                 Ok(None)
             }
-            // The breaker was logged when it opened; a timeout is not logged here.
+            // An open breaker was already logged when it opened. Timeouts are not logged here.
             Err(GuardedError::Open(_) | GuardedError::Deadline { .. }) => Ok(None),
         }
     }
 
-    /// Starts copying the partitions that are new, and notes where the source ends.
+    /// Starts copying any new partitions, and records the source's end offsets.
     fn copy(self: &Arc<Self>, found: &Found, copying: &mut JoinSet<String>) {
         for partition in copying.len() as u32..found.partitions.len() as u32 {
             copying.spawn_local(copy::run(Arc::clone(self), found.client.clone(), partition));
@@ -295,7 +295,8 @@ impl Mirror {
         }
     }
 
-    /// Logs how far the copy is, now and then. `last_logged`: when, and how much was copied then.
+    /// Logs the progress at most once per `LOG_INTERVAL`. `last_logged` holds the time and the copied total of the
+    /// previous message.
     fn log_progress(&self, last_logged: &mut (Duration, u64)) {
         let now = self.context.clock.monotonic();
         let (lag, copied) = self.copies.sums();
@@ -307,7 +308,7 @@ impl Mirror {
         }
     }
 
-    /// The retries, the deadline and the circuit breaker for questions to the source.
+    /// Creates the retry policy, timeout and circuit breaker for requests to the source.
     fn guarded(&self) -> Guarded {
         let logger = self.logger.clone();
         let clock = &self.context.clock;
@@ -327,7 +328,7 @@ impl Mirror {
         }
     }
 
-    /// Asks the source for the topic as it is now; `None` if it does not exist.
+    /// Fetches the topic's current state from the source. Returns `None` if the topic does not exist.
     async fn look(
         &self,
         client: &mut Option<ClusterClient>,
@@ -433,13 +434,13 @@ impl Mirror {
     }
 }
 
-/// What is known of the source.
+/// The client for the source, and the state of polling it.
 struct Source {
     guarded: Guarded,
     client: Option<ClusterClient>,
     /// The topic that is copied, once it was found.
     known: Option<MirrorOf>,
-    /// Answers in a row without the topic.
+    /// The number of consecutive responses without the topic.
     missed: u32,
 }
 
@@ -447,12 +448,12 @@ struct Source {
 struct Found {
     client: ClusterClient,
     of: MirrorOf,
-    /// Where each partition begins and ends.
+    /// The start and end offset of each partition.
     partitions: Vec<(Offset, Offset)>,
 }
 
-/// Creates the log of a partition that is new here, so that its first record gets this offset. The mark is
-/// written last: a log without one is created again. Blocks.
+/// Creates the log of a new partition so that its first record gets the offset `start`. The replica's mark is written
+/// last, because a log without a mark is created again. Blocks on disk I/O.
 fn begin_at(context: &PartitionContext, plan: &PartitionPlan, start: Offset) -> Result<(), String> {
     let (disk, directory) = (&*context.disk, plan.directory(&context.settings));
     let failed = |error: &dyn std::error::Error| {
@@ -472,8 +473,8 @@ fn begin_at(context: &PartitionContext, plan: &PartitionPlan, start: Offset) -> 
     Mark::new(plan.group, plan.me).write(disk, &directory).map_err(|error| failed(&error))
 }
 
-/// Checks that no node opens a mirror's data directory, and no mirror that
-/// of a node or of another topic. Blocks.
+/// Checks that a regular node does not open a mirror's data directory, and that a mirror does not open the directory of
+/// a regular node or of another topic. Blocks on disk I/O.
 pub(crate) fn check(data_dir: &DataDir, plan: Option<&MirrorPlan>) -> Result<(), DataDirError> {
     let path = data_dir.path().to_owned();
     match (plan, data_dir.mirror()?) {
@@ -487,7 +488,8 @@ pub(crate) fn check(data_dir: &DataDir, plan: Option<&MirrorPlan>) -> Result<(),
     }
 }
 
-/// The start of a tiered partition is too low until its node has listed the objects.
+/// Fails if a tiered partition's start offset is not known yet. The reported start is only a lower bound until the
+/// source node has listed the objects.
 fn starts_known(
     described: &duramen_client::wire::pb::duramen::v1::DescribeResponse,
 ) -> Result<(), MirrorError> {
