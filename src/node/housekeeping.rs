@@ -1,4 +1,4 @@
-//! Which logs the housekeeping actor looks after.
+//! Starts the housekeeping actor, and provides it with the list of logs to maintain.
 
 use crate::actors::housekeeping::{self, HousekeepingActor, WatchedPartition};
 use crate::clustering::ClusterHome;
@@ -8,7 +8,7 @@ use duramen_supervision::{ActorThread, Supervisor};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often retention and checkpoints are due.
+/// The interval between retention and checkpoint runs.
 const INTERVAL: Duration = Duration::from_secs(5);
 
 /// Starts regular housekeeping for the logs of all partitions and of the controller.

@@ -2,7 +2,7 @@
 //! `main` on top.
 //!
 //! `start/` builds the supervision tree from the other modules of the crate, and `running.rs` has the methods of a
-//! running node. `ARCHITECTURE.md` shows the tree, with the code of each part.
+//! running node. `ARCHITECTURE.md` shows the tree, and the code of each actor.
 
 mod housekeeping;
 mod running;
@@ -42,33 +42,33 @@ use slog::Logger;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// What a node is started with beside its settings.
+/// The dependencies and options that a node is started with, besides its settings.
 #[derive(Debug)]
 pub struct Surroundings {
-    /// Where the log is.
+    /// The disk that stores the logs.
     pub disk: Arc<dyn Disk>,
-    /// Measures every wait, and stamps records.
+    /// The clock for all timeouts and for record timestamps.
     pub clock: Arc<dyn Clock>,
-    /// Where diagnostics go.
+    /// The logger for diagnostics.
     pub logger: Logger,
     /// Changes the log levels while the node runs; `None` if they are fixed.
     pub log_control: Option<LogControl>,
-    /// Seeds random choices; `None`: each start draws a seed from the operating system.
+    /// The seed for random choices. With `None`, each start draws a seed from the operating system.
     pub seed: Option<u64>,
-    /// Set for a mirror, which is part of no cluster.
+    /// The topic to copy, if the node is a mirror. A mirror is not part of any cluster.
     pub mirror: Option<MirrorPlan>,
 }
 
 impl Surroundings {
-    /// The machine's disk and clock, and a logger whose level the node does not change.
+    /// Uses the machine's disk and clock, and the given logger, whose levels the node does not change.
     pub fn of(logger: Logger) -> Self {
         let (disk, clock) = (Arc::new(PatientDisk(RealDisk)), Arc::new(SystemClock::new()));
         Self { disk, clock, logger, log_control: None, seed: None, mirror: None }
     }
 }
 
-/// A running node. Dropping it without [`Node::shutdown`] is a crash as far as the disk is
-/// concerned: nothing acknowledged is lost.
+/// A running node. Dropping it without calling [`Node::shutdown`] leaves the disk as a crash would, which loses nothing
+/// that was acknowledged.
 #[derive(Debug)]
 pub struct Node {
     pub(crate) tree: TreeHandle,
@@ -96,11 +96,11 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a node on the current actix system and returns once its ports are open; recovery goes
-    /// on meanwhile, see [`Node::ready`]. Must be called on a thread that runs an actix system.
+    /// Starts a node on the current actix system, and returns once its ports are open. Recovery continues in the
+    /// background; see [`Node::ready`]. This must be called on a thread that runs an actix system.
     ///
     /// # Errors
-    /// [`NodeError`]: nothing is left behind then.
+    /// Returns a [`NodeError`] if the node cannot start, in which case nothing is left behind.
     pub fn start(settings: &Settings, logger: Logger) -> Result<Self, NodeError> {
         Self::start_with(settings, Surroundings::of(logger))
     }

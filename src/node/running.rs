@@ -1,4 +1,4 @@
-//! The API of a running node: its parts, its state, and its shutdown.
+//! The API of a running node: its components, its state, and its shutdown.
 
 use super::{ClusterView, Node};
 use crate::actors::replicator::Peers;
@@ -47,22 +47,22 @@ impl Node {
         &self.peers
     }
 
-    /// Where gRPC is served.
+    /// Returns the address of the gRPC port.
     pub fn rpc_addr(&self) -> SocketAddr {
         self.rpc_addr
     }
 
-    /// Where HTTP is served.
+    /// Returns the address of the HTTP port.
     pub fn http_addr(&self) -> SocketAddr {
         self.http_addr
     }
 
-    /// Where Kafka's clients are served; `None` if that is turned off.
+    /// Returns the address of the Kafka port, or `None` if it is disabled.
     pub fn kafka_addr(&self) -> Option<SocketAddr> {
         self.ports.addr("kafka")
     }
 
-    /// Where DNS queries are answered; `None` if that is turned off.
+    /// Returns the address of the DNS port, or `None` if it is disabled.
     pub fn dns_addr(&self) -> Option<SocketAddr> {
         self.ports.addr("dns")
     }
@@ -73,8 +73,8 @@ impl Node {
         &self.ports
     }
 
-    /// Sets the address that Kafka's clients get for this node from now on; `None`: the one that they used.
-    /// Other nodes learn of it at the next start.
+    /// Sets the address that this node advertises to Kafka clients from now on. With `None`, each client is given the
+    /// address that it connected to. Other nodes learn of the change only at the next start.
     pub fn advertise_kafka(&self, addr: Option<&HostPort>) {
         self.kafka_advertised.store(addr.map(|addr| Arc::new(addr.to_string())));
     }
@@ -89,26 +89,26 @@ impl Node {
         &self.data_dir
     }
 
-    /// The topic `log`, partition 0: append, read and describe without a network.
+    /// Returns partition 0 of the topic `log`, for appending, reading and describing it without a network.
     ///
     /// # Panics
-    /// When this node has no replica of it; see [`Node::partitions`].
+    /// Panics if this node has no replica of that partition. See [`Node::partitions`].
     pub fn log(&self) -> PartitionHandle {
         let log = self.partitions.get(FIRST_TOPIC, 0);
         log.expect("this node has no replica of log/0")
     }
 
-    /// The partitions that it has replicas of.
+    /// Returns the partitions that this node has replicas of.
     pub fn partitions(&self) -> &Partitions {
         &self.partitions
     }
 
-    /// The supervision tree: look at it, subscribe to it, act on it.
+    /// Returns the handle for inspecting, subscribing to and controlling the supervision tree.
     pub fn tree(&self) -> &TreeHandle {
         &self.tree
     }
 
-    /// The recorders of its actors, and taps on them.
+    /// Returns the hub with the actors' recorders and taps.
     pub fn hub(&self) -> &Arc<Hub> {
         &self.hub
     }
@@ -118,26 +118,27 @@ impl Node {
         &self.observer
     }
 
-    /// Where reports of crashes go.
+    /// Returns the store for crash reports.
     pub fn crashes(&self) -> &Arc<CrashStore> {
         &self.crashes
     }
 
-    /// The threads of its shards, including abandoned ones.
+    /// Returns the shards' threads, including abandoned ones.
     pub fn shard_threads(&self) -> ShardThreads {
         self.shard_threads.clone()
     }
 
-    /// Objects that must be gone once the node has stopped and all handles on it are
-    /// dropped, with their names: for leak checks.
+    /// Returns named weak references for leak checks. Each must be freed once the node has stopped and all its handles
+    /// are dropped.
     pub fn traces(&self) -> Vec<(&'static str, Weak<dyn Any + Send + Sync>)> {
         let mut traces = self.tree.traces();
         traces.extend(self.partitions.traces());
         traces
     }
 
-    /// Waits until recovery is over. Returns `Serving`, or the state of a replica that does not serve. A node that is
-    /// alone in its cluster also gets up to `CATALOGUE_PATIENCE` to read its catalogue, and with it all topics.
+    /// Waits until recovery has finished. Returns `Serving`, or the state of a replica that is not serving. If the node
+    /// is the only one in its cluster, this also waits up to `CATALOGUE_PATIENCE` for it to read its catalogue, so that
+    /// it knows all topics.
     pub async fn ready(&self) -> PartitionState {
         let (partitions, begun) = (self.partitions.registry(), Instant::now());
         partitions.settled().await;
@@ -161,7 +162,7 @@ impl Node {
         group.is_some_and(|group| {
             group.is_none_or(|group| {
                 let (state, reason) = group.handle.state();
-                // Quarantined, or short of disk space.
+                // The controller's replica is quarantined or short of disk space.
                 let is_held_up = state == PartitionState::Quarantined
                     || state == PartitionState::Serving && !reason.is_empty();
                 !is_held_up && group.handle.published().replica().members.voters.len() < 2
@@ -169,8 +170,8 @@ impl Node {
         })
     }
 
-    /// Waits until the node is a member of its cluster and its catalogue is current.
-    /// Waits for ever if no cluster accepts the node.
+    /// Waits until the node is a member of its cluster and its catalogue is current. Never returns if no cluster
+    /// accepts the node.
     pub async fn settled(&self) {
         let control = &self.view.control;
         while control.node().is_none() || !control.is_current() || !control.catalogue().is_founded()
@@ -183,14 +184,16 @@ impl Node {
     pub async fn failed(&self) -> String {
         match self.tree.outcome().await {
             Err(escalation) => escalation.to_string(),
-            // A shutdown is no failure: the caller drops this future.
+            // A shutdown is not a failure, so stay pending until the caller drops this future.
             Ok(()) => std::future::pending().await,
         }
     }
 
-    /// Stops in order: leadership moves to other nodes, new connections are refused, open requests get the configured
-    /// grace time, the log is flushed and closed. Waits at most `grace` and a few seconds for the actors, then at
-    /// most `grace` for the log. Work that is unfinished by then is abandoned, which loses no acknowledged record.
+    /// Shuts the node down gracefully. Leadership moves to other nodes, new connections are refused, open requests get
+    /// the configured grace period, and the log is flushed and closed.
+    ///
+    /// This waits at most `grace` plus a few seconds for the actors, and then at most `grace` for the log. Work that is
+    /// still unfinished is abandoned, which loses no acknowledged record.
     pub async fn shutdown(self, grace: Duration) {
         self.hand_over.run().await;
         self.ports.close_with_frontends();
@@ -226,13 +229,14 @@ impl Node {
         }
     }
 
-    /// Has `/observe/settings` show these settings with their origin. Until then it shows those of the start.
+    /// Makes `/observe/settings` show these settings and their origins. Until this is called, it shows the settings
+    /// that the node was started with.
     pub fn show_settings(&self, loaded: &Loaded) {
         self.loaded.store(Some(Arc::new(loaded.clone())));
     }
 }
 
-/// Whether something becomes true within a time.
+/// Polls `is_true` until it holds, and returns `false` if it does not within the timeout.
 async fn comes_true(within: Duration, is_true: impl Fn() -> bool) -> bool {
     let until = async {
         while !is_true() {

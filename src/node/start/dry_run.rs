@@ -16,11 +16,13 @@ use std::sync::Arc;
 
 impl Node {
     /// Checks whether a node could start with these settings, without opening its ports, and logs the
-    /// warnings of a start. Returns problems that do not prevent a start but cause rejections later:
-    /// certificates that others reject, and files of access control that cannot be used. Blocks.
+    /// warnings of a start. Blocks on disk I/O.
+    ///
+    /// Returns the problems that do not prevent a start but cause rejections later: certificates that peers would
+    /// reject, and unusable access control files.
     ///
     /// # Errors
-    /// Those of [`Node::start`], except that a node may be running on the data directory.
+    /// Fails like [`Node::start`], except that a node that is running on the data directory is not an error.
     pub fn rehearse(settings: &Settings, logger: &Logger) -> Result<Vec<String>, NodeError> {
         log_options(&settings.log).validate()?;
         super::services::open_store(settings)?;

@@ -28,7 +28,7 @@ use duramen_supervision::{Exhausted, Order, Strategy, SupervisorSpec};
 use std::sync::Arc;
 
 impl Base {
-    /// The way to partitions for records of the node itself.
+    /// Returns the route through which the node appends its own records to partitions.
     pub(super) fn route(&self, topics: &NodeTopics) -> Route {
         let request_max = self.settings.rpc.message_bytes_max.len();
         let forwarder = Forwarder::new(request_max, self.links.clone());
@@ -36,7 +36,8 @@ impl Base {
         Route { topics: Topics::new(topics.clone()), forwarder, quotas: Quotas::default() }
     }
 
-    /// The controller uses them too, to find out which partitions are cheap to move.
+    /// Creates the API for partitions' end offsets. The controller uses it too, to find the partitions that are cheap
+    /// to move.
     pub(super) fn ends(&self, cluster: &Cluster, topics: &NodeTopics) -> Arc<dyn EndsApi> {
         let ends: Arc<dyn EndsApi> = Arc::new(NodeEnds::new(topics.clone(), self.links.clone()));
         cluster.meter.get_or_init(|| UsageMeter {
@@ -48,8 +49,8 @@ impl Base {
         ends
     }
 
-    /// What compacts and checks the files of replicas. Passes and copies of cold files start only after this, and
-    /// while the result lives.
+    /// Creates the APIs that compact and check the files of replicas. Compaction runs and copies of cold files can
+    /// start only after this call, and only while the result is alive.
     pub(super) fn files(
         &self,
         topics: &NodeTopics,
@@ -127,7 +128,7 @@ impl Base {
 
     /// Serves each protocol on its socket.
     pub(super) fn listen(&self, context: &FrontendContext, sockets: Sockets) {
-        // Together: while one drains, the other must not accept requests.
+        // Stop the front ends together, so that none accepts requests while another drains.
         let frontends = self.root.vital().supervisor(SupervisorSpec {
             order: Order::Together,
             ..supervisor("frontends", Strategy::OneForOne, Exhausted::Quarantine, &self.settings)

@@ -1,5 +1,5 @@
-//! Starts a node. All its parts are built from one [`Base`], each after those that it depends on: partitions,
-//! the cluster, the APIs of the front ends, and the listeners.
+//! Starts a node. All its components are built from one [`Base`], in dependency order: partitions, the cluster, the
+//! APIs of the front ends, and the listeners.
 
 mod dry_run;
 mod frontends;
@@ -68,7 +68,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
-/// What all parts of a node are built from.
+/// The shared state from which all components of a node are built.
 struct Base {
     settings: Arc<Settings>,
     data_dir: Arc<DataDir>,
@@ -91,20 +91,20 @@ struct Base {
     limits: SharedLimits,
     rpc_addr: SocketAddr,
     kafka_advertised: Arc<ArcSwapOption<String>>,
-    /// The node is in no cluster yet, and has none to join.
+    /// Whether the node is not in a cluster yet and has none to join.
     is_new: bool,
 }
 
 impl Node {
-    /// As [`Node::start`], with a given disk, clock, logger and seed, or as a mirror.
+    /// Like [`Node::start`], but with a given disk, clock, logger and seed, or as a mirror.
     ///
     /// # Errors
-    /// As [`Node::start`].
+    /// See [`Node::start`].
     pub fn start_with(settings: &Settings, surroundings: Surroundings) -> Result<Self, NodeError> {
         Self::start_with_ports(settings, surroundings, &[])
     }
 
-    /// As [`Node::start_with`], with more protocols.
+    /// Like [`Node::start_with`], but with additional protocols.
     #[doc(hidden)]
     pub fn start_with_ports(
         settings: &Settings,
@@ -217,7 +217,7 @@ impl Base {
         let (instruments, telemetry) = instruments::make(&settings, &data_dir, &clock, &logger)?;
         let hub = new_hub(&settings, &logger, log_control.clone());
         let crashes = CrashStore::new(&settings, logger.clone());
-        // Not the time: services combine the seed with the time, and the two would cancel out.
+        // The seed must not come from the time, because services combine it with the time and the two would cancel out.
         let seed = seed.unwrap_or_else(|| chance_of_machine().next_u64());
         let reserve_bytes = settings.log.reserve_free_bytes.bytes();
         let space = SpaceAccount::new(Arc::clone(&disk), &settings.data_dir, reserve_bytes);
@@ -308,7 +308,8 @@ impl Base {
         Ok(partitions)
     }
 
-    /// Starts what looks after the partitions: housekeeping, alerts, and the task that starts and stops them.
+    /// Starts the partitions' background tasks: tiering, housekeeping, alerts, and the task that starts and stops
+    /// partitions.
     fn spawn_maintenance(
         &self,
         partitions: &Partitions,
@@ -452,7 +453,7 @@ impl Base {
         cluster: &Cluster,
     ) -> Arc<NodeMetrics> {
         let (context, controller) = (&self.partition_context, Arc::clone(&cluster.controller));
-        // All series are there from the start, also before the front ends are.
+        // Register each protocol's series now, so that they exist even before the front ends start.
         for state in &self.ports.0 {
             self.instruments.metrics.protocol(state.port.protocol);
         }
@@ -578,8 +579,8 @@ fn new_hub(settings: &Settings, logger: &Logger, log_control: Option<LogControl>
     Hub::new(logger.clone(), filter, limits)
 }
 
-/// Rejects the data directory of a cluster member if `controller/` is gone: with it the
-/// member has lost its vote in the controller's group.
+/// Rejects a cluster member's data directory if `controller/` is missing, because the member has then lost its vote in
+/// the controller's group.
 pub(super) fn has_controller(
     disk: &dyn Disk,
     directory: &Path,

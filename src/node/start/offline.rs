@@ -1,4 +1,5 @@
-//! What a start expects of a data directory beside the stores, for `duramen segment verify`. Blocks; changes nothing.
+//! The checks that a start makes of a data directory apart from the logs' contents, for `duramen segment verify`. They
+//! block on disk I/O and modify nothing.
 
 pub use crate::replicas::files::{CONTROLLER, PARTITIONS};
 
@@ -12,8 +13,8 @@ use duramen_ops::data_dir::{DataDirError, recorded};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// The logs that a node would look for, each with the reason if it would not find the log's files. `found` are the
-/// directories that exist; those that a member was still creating or removing are left out.
+/// Returns the logs that a node would expect at its start, each with the reason if its files are missing. `found` lists
+/// the directories that exist. Those that a member was still creating or removing are omitted.
 pub fn expected_logs(
     data_dir: &Path,
     found: Vec<PathBuf>,
@@ -46,7 +47,7 @@ pub fn expected_logs(
     Ok(logs)
 }
 
-/// Decodes the vote of a log. A replica that has not voted yet has none.
+/// Checks that a log's stored vote can be decoded. A replica that has not voted yet has no such file.
 pub fn check_vote(log: &Path) -> Result<(), LogError> {
     let path = log.join(HARD_STATE_FILE);
     let decode = |version, bytes: &[u8]| {

@@ -1,4 +1,4 @@
-//! Starts the replicated services. A new service is a function here.
+//! Starts the replicated services. Each service has one function here.
 
 use super::Base;
 use crate::actors::tiering::{self, Tiering, TieringActor};
@@ -30,7 +30,7 @@ use duramen_store::{Location, Store};
 use duramen_supervision::{ActorThread, Exhausted, Order, Shard, Strategy, SupervisorSpec};
 use std::sync::Arc;
 
-/// The store of `store.url`. Makes no request.
+/// Opens the store that `store.url` names, without sending a request to it.
 pub(super) fn open_store(settings: &Settings) -> Result<Option<Store>, LogError> {
     let invalid =
         |error| LogError::InvalidOption { field: "store.url", reason: with_causes(&error) };
@@ -70,7 +70,7 @@ impl Base {
         access.connect(actor);
     }
 
-    /// Where the hosts of a service run. The first call adds their supervisor.
+    /// Returns the placement for a service's hosts on the given thread. The first call adds their supervisor.
     fn hosts_on(&self, thread: &ActorThread) -> Place {
         let parent = self.services.get_or_init(|| {
             let spec =
@@ -80,7 +80,7 @@ impl Base {
         Place::new(parent.clone(), thread)
     }
 
-    /// The work queue; a mirror has none.
+    /// Starts the work queue. Returns `None` on a mirror.
     pub(super) fn queue(
         &self,
         topics: &NodeTopics,
@@ -126,14 +126,15 @@ impl Base {
             actor_logger,
             Arc::clone(&metrics),
         );
-        // Also without the Kafka port: another node may have one, and the log of groups has to be kept short.
+        // The coordinator runs even without a Kafka port, because another node may have one and the groups' log must be
+        // kept short.
         if topics.read_only.is_none() {
             groups.spawn(&self.root, self.hosts_on(&ActorThread::Control), Arc::clone(&ends));
         }
         GroupParts { groups: Arc::new(groups), ends, histories: metrics }
     }
 
-    /// The coordinators of transactions; a mirror runs none.
+    /// Creates the transaction coordinators, and starts them unless the node is a mirror.
     pub(super) fn transactions(
         &self,
         topics: &NodeTopics,
@@ -154,7 +155,7 @@ impl Base {
         transactions
     }
 
-    /// The node's part in backups; a mirror has none.
+    /// Creates the node's backup and restore APIs. Returns `None` on a mirror.
     pub(super) fn backups(
         &self,
         topics: &NodeTopics,
@@ -169,7 +170,7 @@ impl Base {
         topics.read_only.is_none().then(|| Backups { api: Arc::new(node), restores, drain: None })
     }
 
-    /// The schema registry; a mirror has none.
+    /// Starts the schema registry. Returns `None` on a mirror.
     pub(super) fn schemas(&self, topics: &NodeTopics) -> Option<Arc<SchemaRegistry>> {
         if topics.read_only.is_some() {
             return None;
@@ -183,7 +184,7 @@ impl Base {
         Some(Arc::new(SchemaRegistry::new(Arc::new(schemas), self.links.clone())))
     }
 
-    /// The services of users; a mirror has none.
+    /// Starts the directory of user-registered services. Returns `None` on a mirror.
     pub(super) fn directory(&self, topics: &NodeTopics) -> Option<Arc<dyn DirectoryApi>> {
         if topics.read_only.is_some() {
             return None;
