@@ -1,4 +1,4 @@
-//! The parts of a node that its front ends are built from.
+//! The components of a node that its front ends are built from.
 
 use super::limits::SharedLimits;
 use super::readiness::NodeReadiness;
@@ -25,7 +25,7 @@ use duramen_supervision::Supervisor;
 use slog::{Logger, o};
 use std::sync::Arc;
 
-/// What front ends are built from.
+/// The dependencies of all front ends.
 pub struct FrontendContext {
     pub(crate) root: Supervisor,
     pub(crate) logger: Logger,
@@ -46,25 +46,27 @@ pub struct FrontendContext {
     pub(crate) faults: RequestedFaults,
     pub(crate) tls: Option<Arc<Tls>>,
     pub(crate) links: NodeLinks,
-    /// The address that Kafka's clients get for the node; `None`: the one that they used.
+    /// The address that is advertised to Kafka clients. With `None`, each client is given the address that it connected
+    /// to.
     pub(crate) kafka_advertised: Arc<ArcSwapOption<String>>,
     /// The settings with their origin, once they are known.
     pub(crate) loaded: Arc<ArcSwapOption<Loaded>>,
 }
 
-/// The faults that tests have requested. One port injects them, and others change them.
+/// The faults that tests have requested. They are shared because one port injects them while other ports configure
+/// them.
 pub(crate) struct RequestedFaults {
     pub dns: DnsFaults,
     pub kafka: KafkaFaults,
 }
 
 impl FrontendContext {
-    /// Gives a port room for the workers of the queue, each of which may have a connection, once a namespace exists.
+    /// Raises a port's connection limit once a queue namespace exists, because each queue worker may hold a connection.
     pub(super) fn admit_workers(&self, counters: &ConnectionCounters) {
         let Some(queue) = self.queue.as_ref().map(Arc::downgrade) else { return };
         let workers_max = self.settings.admission.workers_max as usize;
         counters.allow_extra(move || {
-            // Workers come back while a node that has just started does not know its namespaces yet.
+            // Workers reconnect before a restarted node knows its namespaces, so an unknown list counts as in use.
             let is_unused = queue
                 .upgrade()
                 .is_none_or(|queue| queue.namespaces().is_ok_and(|all| all.is_empty()));
@@ -72,7 +74,7 @@ impl FrontendContext {
         });
     }
 
-    /// The node as the front end with this name and these counters sees it.
+    /// Builds the backend for the front end with the given name and counters.
     pub(super) fn backend(&self, name: &str, counters: &Arc<ConnectionCounters>) -> Backend {
         let (partitions, groups) = (self.topics.partitions.clone(), self.topics.groups.clone());
         Backend {

@@ -15,11 +15,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often the record file is looked at.
+/// The interval at which the record file is checked for changes.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How many doubtful lines of the record file are logged.
+/// The maximum number of logged warnings about lines of the record file.
 const WARNINGS_MAX: usize = 10;
-/// How often a free port is tried for both UDP and TCP.
+/// The maximum number of attempts to find a port that is free for both UDP and TCP.
 const PORT_TRIES: u32 = 16;
 
 pub(super) static PORT: Port = Port {
@@ -71,7 +71,7 @@ fn frontend(
     }
 }
 
-/// The records of the file that the settings name. Blocks briefly.
+/// Reads the record file that the settings name. Blocks briefly.
 ///
 /// # Errors
 /// The file cannot be read, or has a line that cannot be used.
@@ -122,7 +122,7 @@ fn read(path: &Path) -> Result<Records, String> {
     Records::parse(&text).map_err(|error| error.to_string())
 }
 
-/// Sockets with the same port for TCP and UDP.
+/// Binds a TCP and a UDP socket to the same port.
 fn sockets(addr: SocketAddr) -> io::Result<(TcpListener, UdpSocket)> {
     let open = || {
         let tcp = listener::listen(addr)?;

@@ -42,7 +42,8 @@ fn frontend(context: &FrontendContext, backend: NodeBackend) -> HttpFrontend {
     HttpFrontend { backend, limits, measure, queue, grpc, admin }
 }
 
-/// Every name for this node that its settings have. The nodes to join often share one.
+/// Returns every name for this node that appears in its settings. This includes the join addresses, because the nodes
+/// often share a name.
 fn host_names(context: &FrontendContext) -> HostNames {
     let Settings { node, http, cluster, gossip, .. } = &*context.settings;
     let addresses = cluster.advertise_rpc.iter().chain(&gossip.join).map(ToString::to_string);

@@ -19,13 +19,13 @@ pub(super) static PORT: Port = Port {
 };
 
 fn open(settings: &Settings) -> Result<Option<Socket>, NodeError> {
-    // These first: `auto` takes another port if one of them has 9092.
+    // Bind the named listeners first, so that `auto` picks another port if one of them uses 9092.
     let listeners: Vec<_> =
         settings.kafka.listeners.iter().map(listen).collect::<Result<_, _>>()?;
     let socket = match settings.kafka.addr {
         KafkaAddr::Off => return Ok(None),
         KafkaAddr::At(addr) => PORT.listen(addr)?,
-        // Another node or a Kafka broker may be there.
+        // Another node or a Kafka broker may already be using the default port.
         KafkaAddr::Auto => PORT
             .listen(KafkaAddr::DEFAULT)
             .or_else(|_| PORT.listen((Ipv4Addr::LOCALHOST, 0).into()))?,

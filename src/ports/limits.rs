@@ -7,14 +7,14 @@ use duramen_model::Clock;
 use duramen_ops::settings::Settings;
 use std::sync::Arc;
 
-/// Clones share what is counted.
+/// The node-wide limits. Clones share the same counters.
 #[derive(Clone)]
 pub(crate) struct SharedLimits {
-    /// The memory for incomplete requests.
+    /// The memory budget for partially received requests.
     pub request_budget: RequestBudget,
-    /// What each client may append and read.
+    /// The per-client quotas for appending and reading.
     pub quotas: Quotas,
-    /// The gRPC calls that may be open at once.
+    /// The limit on concurrent gRPC calls.
     pub calls: CallLimit,
 }
 

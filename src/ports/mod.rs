@@ -1,5 +1,6 @@
-//! The ports for clients: one row for each protocol. Its socket, actor, connection metrics and entries in `ports.json`,
-//! the log and the greeting all follow from that row. Gossip opens its own port.
+//! Opens and serves the client ports. Start with `PORTS`, which has one `Port` for each protocol. A protocol's socket,
+//! actor, connection metrics, and entries in `ports.json`, the log and the startup message are all derived from it.
+//! Gossip opens its own port.
 
 mod context;
 pub(crate) mod dns;
@@ -31,23 +32,25 @@ use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Weak};
 
-/// The protocols of every node.
+/// The protocols that every node supports.
 pub(crate) static PORTS: &[&Port] = &[&grpc::PORT, &http::PORT, &kafka::PORT, &dns::PORT];
 
-/// How a node serves one protocol.
+/// A description of how a node serves one protocol.
 #[derive(Debug)]
 pub struct Port {
-    /// Its section in the settings, and its key in `ports.json`.
+    /// The port's section in the settings, and its key in `ports.json`.
     pub section: &'static str,
-    /// Its name in messages.
+    /// The human-readable name that messages use.
     pub title: &'static str,
-    /// Its name and methods in metrics and traces. The actor has the same name.
+    /// The protocol's name and methods for metrics and traces. The port's actor has the same name.
     pub protocol: &'static Protocol,
-    /// A port for probes runs on the control thread, and may use the last open files.
+    /// Whether the port serves health probes. Such a port runs on the control thread, and may use the last available
+    /// file descriptors.
     pub serves_probes: bool,
-    /// The setting `connections_max` of its section, for warnings and `explain`. The front end enforces it.
+    /// Reads `connections_max` from the port's settings, for warnings and `explain`. The front end enforces the limit.
     pub connections_max: fn(&Settings) -> Option<u32>,
-    /// Opens the socket; `None`: the settings turn the port off. Runs before any other part of the node exists.
+    /// Opens the socket, or returns `None` if the settings disable the port. This runs before any other component of
+    /// the node exists.
     pub open: fn(&Settings) -> Result<Option<Socket>, NodeError>,
 }
 
@@ -71,9 +74,9 @@ pub type NodeBackend = Backend;
 /// A listening socket that nothing serves yet.
 pub struct Socket {
     addr: Option<SocketAddr>,
-    /// The port's further listeners, by their keys in `ports.json`.
+    /// The port's additional listeners, by their keys in `ports.json`.
     listeners: Vec<(String, SocketAddr)>,
-    /// All its listening sockets. The front end owns them.
+    /// All listening sockets of the port. The front end owns them.
     bound: Vec<Weak<BoundSocket>>,
     build: Box<Build>,
 }
@@ -81,7 +84,8 @@ pub struct Socket {
 type Build = dyn FnOnce(&FrontendContext, NodeBackend) -> Serve;
 
 impl Socket {
-    /// `build` makes the front end once. Each start of its actor calls `serve` with a clone of it.
+    /// Wraps a listener. `build` creates the front end once, and each start of its actor calls `serve` with a clone of
+    /// it.
     pub fn new<F, S>(
         socket: TcpListener,
         build: impl FnOnce(&FrontendContext, NodeBackend) -> F + 'static,
@@ -110,7 +114,7 @@ impl Socket {
 #[derive(Debug, Clone)]
 pub(crate) struct PortState {
     pub port: &'static Port,
-    /// `None`: the port is turned off. It still has its metrics.
+    /// The bound address, or `None` if the port is disabled. A disabled port still has metrics.
     pub addr: Option<SocketAddr>,
     listeners: Vec<(String, SocketAddr)>,
     bound: Vec<Weak<BoundSocket>>,
@@ -143,12 +147,12 @@ impl Ports {
         opened.map(|(ports, sockets)| (Self(ports), Sockets(sockets)))
     }
 
-    /// The ports that are on, with their addresses.
+    /// Iterates over the enabled ports and their addresses.
     pub fn listening(&self) -> impl Iterator<Item = (&'static Port, SocketAddr)> {
         self.0.iter().filter_map(|state| Some((state.port, state.addr?)))
     }
 
-    /// The further listeners of all ports, by their keys in `ports.json`.
+    /// Iterates over the additional listeners of all ports, with their keys in `ports.json`.
     pub fn listeners(&self) -> impl Iterator<Item = (&str, SocketAddr)> {
         let all = self.0.iter().flat_map(|state| &state.listeners);
         all.map(|(key, addr)| (key.as_str(), *addr))
@@ -159,19 +163,19 @@ impl Ports {
         self.listening().map(|(port, addr)| (port.section, addr)).chain(self.listeners()).collect()
     }
 
-    /// The address of the port with this section; `None` if it is off.
+    /// Returns the address of the port with the given settings section, or `None` if it is disabled.
     pub fn addr(&self, section: &str) -> Option<SocketAddr> {
         self.listening().find(|(port, _)| port.section == section).map(|(_, addr)| addr)
     }
 
-    /// Counts the connections of the port with this section.
+    /// Returns the connection counters of the port with the given settings section.
     pub(crate) fn connections(&self, section: &str) -> Option<Arc<ConnectionCounters>> {
         let state = self.0.iter().find(|state| state.port.section == section)?;
         Some(Arc::clone(&state.counters))
     }
 
-    /// Lets each port close when its front end drains. Otherwise the system would go on accepting connections to which
-    /// nothing responds, until the whole node has stopped.
+    /// Makes each port close when its front end drains. Otherwise, the OS would keep accepting connections that nothing
+    /// serves until the whole node has stopped.
     pub(crate) fn close_with_frontends(&self) {
         for socket in self.0.iter().flat_map(|state| &state.bound).filter_map(Weak::upgrade) {
             socket.close();
@@ -195,7 +199,7 @@ impl Ports {
             }
             let spec =
                 task_actor::spec(port.protocol.name, context.settings.shutdown.grace + CLOSE_GRACE);
-            // Other nodes need gRPC, and so does the command that releases a part.
+            // gRPC is vital because other nodes need it, as does the command that releases an actor from quarantine.
             let is_vital = port.section == grpc::PORT.section;
             let parent = if is_vital { frontends.vital() } else { frontends.clone() };
             let _ = parent.child(spec, place, move |_, env| TaskActor::new(env, serve.clone()));
@@ -205,7 +209,7 @@ impl Ports {
 
 impl slog::KV for Ports {
     fn serialize(&self, record: &slog::Record<'_>, to: &mut dyn slog::Serializer) -> slog::Result {
-        // slog passes the pairs of a line from the last to the first.
+        // slog serializes the pairs of a line in reverse order.
         let mut ports = self.0.iter().rev();
         ports.try_for_each(|state| {
             slog::Value::serialize(&state.addr, record, state.port.section, to)
@@ -213,7 +217,7 @@ impl slog::KV for Ports {
     }
 }
 
-/// Connects a front end with its actor: when the actor is to stop, the front end drains.
+/// Runs a front end in its actor, and drains it when the actor is told to stop.
 fn serve_until<F: Future<Output = io::Result<()>> + 'static>(
     mut draining: task_actor::Draining,
     bound: Arc<BoundSocket>,
@@ -238,7 +242,7 @@ fn serve_until<F: Future<Output = io::Result<()>> + 'static>(
             served = serving => served,
             () = forward => Ok(()),
         };
-        // A front end that starts while the node stops finds its sockets closed. That is no crash.
+        // A front end that starts while the node is stopping finds its sockets closed, which is not a crash.
         if outcome.is_err() && bound.is_closed() {
             let _ = stopping.wait_for(|wanted| *wanted).await;
             return Ok(());

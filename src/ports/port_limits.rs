@@ -1,5 +1,5 @@
-//! The limits of each port, as the settings give them. A node replaces the parts that its ports share; tests of a
-//! front end alone use them as they are.
+//! Derives each port's limits from the settings. A node replaces the fields that its ports share, while tests of a
+//! single front end use the limits unchanged.
 
 use duramen_frontends::grpc::RpcLimits;
 use duramen_frontends::http::{HEADER_READ_MAX, HostNames, HttpLimits};
@@ -10,7 +10,7 @@ use duramen_frontends::net::request_body::RequestBudget;
 use duramen_ops::settings::{ByteSize, Settings};
 use std::sync::Arc;
 
-/// With a request budget and a call limit of its own.
+/// Returns the gRPC port's limits, with an unshared request budget and call limit.
 pub fn rpc(settings: &Settings) -> RpcLimits {
     let Settings { rpc, admission, tls, shutdown, .. } = settings;
     RpcLimits {
@@ -31,7 +31,7 @@ pub fn rpc(settings: &Settings) -> RpcLimits {
     }
 }
 
-/// With a request budget of its own, and without host names.
+/// Returns the HTTP port's limits, with an unshared request budget and no host names.
 pub fn http(settings: &Settings) -> HttpLimits {
     let Settings { http, rpc, admission, tls, shutdown, .. } = settings;
     HttpLimits {
@@ -48,7 +48,7 @@ pub fn http(settings: &Settings) -> HttpLimits {
     }
 }
 
-/// With a request budget of its own, and without an advertised address.
+/// Returns the Kafka port's limits, with an unshared request budget and no advertised address.
 pub fn kafka(settings: &Settings) -> KafkaLimits {
     let Settings { kafka, rpc, admission, tls, shutdown, cluster, log, .. } = settings;
     KafkaLimits {
@@ -86,7 +86,8 @@ pub fn kafka(settings: &Settings) -> KafkaLimits {
     }
 }
 
-/// Settings from before `kafka.request_bytes_max` raise the limit by `rpc.message_bytes_max`.
+/// Returns the maximum size of a Kafka request. Configurations that predate `kafka.request_bytes_max` raise it through
+/// `rpc.message_bytes_max`, so that still applies while the former is at its default.
 fn request_bytes_max(Settings { kafka, rpc, .. }: &Settings) -> ByteSize {
     let is_default = kafka.request_bytes_max == Settings::default().kafka.request_bytes_max;
     match is_default && rpc.message_bytes_max > kafka.request_bytes_max {

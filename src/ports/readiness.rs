@@ -1,4 +1,4 @@
-//! The node's readiness, for probes. Asks no actor, so it answers even while a shard hangs.
+//! Computes the node's readiness for probes. It sends no message to any actor, so it works even while a shard hangs.
 
 use crate::replicas::group_health::GroupHealth;
 use crate::replicas::{LocalReplica, Registry};
@@ -9,28 +9,29 @@ use duramen_model::GroupId;
 use duramen_supervision::{State, TreeHandle, TreeStatus};
 use std::time::Duration;
 
-/// How long after its start a node is not ready because it lacks the cluster's catalogue. It gets that from a
-/// leader, which needs a majority of nodes. If nodes are started one by one, each once the one before is
-/// ready, the first must become ready without the others.
+/// The maximum time after its start for which a node is not ready because it lacks the catalogue.
+///
+/// The catalogue comes from a leader, which needs a majority of nodes. If each node is started only once the previous
+/// one is ready, the first must become ready without the others.
 pub(crate) const CATALOGUE_PATIENCE: Duration = Duration::from_secs(5);
 
 pub(crate) struct NodeReadiness {
     partitions: Registry,
     groups: GroupHealth,
     tree: TreeHandle,
-    /// When the node started (monotonic time).
+    /// The monotonic time at which the node started.
     started: Duration,
 }
 
 impl NodeReadiness {
-    /// For a node that starts now.
+    /// Creates the readiness check of a node that is starting now.
     pub fn new(partitions: Registry, groups: GroupHealth, tree: TreeHandle) -> Self {
         let started = groups.clock.monotonic();
         Self { partitions, groups, tree, started }
     }
 
-    /// The worst condition that one partition may report. Once all partitions have worked, a failed one only
-    /// degrades the node. The node is not ready while it starts, or if no partition works.
+    /// Returns the worst condition that a single partition may report. Once all partitions have recovered, a failed
+    /// partition only degrades the node. The node is not ready while it is starting, or if no partition works.
     fn worst_allowed(&self, conditions: impl Iterator<Item = Condition>) -> Condition {
         // With no partition there is nothing to wait for.
         let best = conditions.min().unwrap_or(Condition::Ready);
@@ -38,7 +39,7 @@ impl NodeReadiness {
         if serves { Condition::Degraded } else { Condition::NotReady }
     }
 
-    /// How well the node knows which topics and nodes there are.
+    /// Returns the node's condition with respect to having a current catalogue.
     fn catalogue(&self) -> Condition {
         let control = &self.groups.view.control;
         if self.groups.is_new || control.is_current() && control.catalogue().is_founded() {
@@ -48,7 +49,8 @@ impl NodeReadiness {
         if since < CATALOGUE_PATIENCE { Condition::NotReady } else { Condition::Degraded }
     }
 
-    /// Why the node is no member of its cluster. A load balancer must send it no clients then.
+    /// Returns the reason if the node is not a member of its cluster, in which case a load balancer must not send it
+    /// clients.
     fn outside(&self) -> Option<&'static str> {
         let control = &self.groups.view.control;
         if control.joining().is_some() {
@@ -59,8 +61,8 @@ impl NodeReadiness {
         is_removed.then_some("removed: the node can join again only with an empty data directory")
     }
 
-    /// A partition that has no leader accepts no records. That does not make its node unready: no other node
-    /// would serve better, and a rolling restart would wait for ever.
+    /// Returns a partition's condition and the reason. A leaderless partition accepts no records, but does not make its
+    /// node unready: no other node would serve it better, and a rolling restart would wait forever.
     fn of_partition(&self, local: &LocalReplica) -> (Condition, String) {
         let (state, reason) = local.state();
         let condition = condition_of(local, state, &reason);
@@ -75,7 +77,7 @@ impl NodeReadiness {
         }
     }
 
-    /// The status of the controller and its catalogue; `None` if they are well.
+    /// Returns the status of the controller and its catalogue, or `None` if they are healthy.
     fn of_controller(&self) -> Option<SubsystemStatus> {
         let led = self.groups.controller.get();
         let trouble = led.and_then(|replica| self.groups.trouble(GroupId::CONTROLLER, replica));
@@ -137,7 +139,7 @@ impl Readiness for NodeReadiness {
     }
 }
 
-/// Adds `part` if it is quarantined, otherwise the quarantined parts below it.
+/// Adds `part` if it is quarantined, and otherwise its quarantined descendants.
 fn out_of_service(part: &TreeStatus, found: &mut Vec<SubsystemStatus>) {
     let State::Quarantined { reason, .. } = &part.state else {
         return part.children.iter().for_each(|child| out_of_service(child, found));
@@ -152,7 +154,7 @@ fn out_of_service(part: &TreeStatus, found: &mut Vec<SubsystemStatus>) {
 
 fn condition_of(local: &LocalReplica, state: PartitionState, reason: &str) -> Condition {
     match state {
-        // Other partitions go on working, and this may last long.
+        // This state may last a long time, and other partitions keep working meanwhile.
         _ if local.is_unopened() => Condition::Degraded,
         PartitionState::Serving if reason.is_empty() => Condition::Ready,
         PartitionState::Serving | PartitionState::Quarantined => Condition::Degraded,
