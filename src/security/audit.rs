@@ -17,14 +17,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The most that is copied at once (unit: bytes), and the pause after each copy, so that
-/// a flood of denials does not load the cluster.
+/// The maximum number of bytes that are copied at once. Together with the pause after each copy, this keeps a flood of
+/// denials from overloading the cluster.
 const COPY_BYTES: usize = 64 << 10;
 const COPY_EVERY: Duration = Duration::from_millis(200);
-/// Pauses between tries.
+/// The backoff between retries.
 const PAUSES: RetryPolicy =
     RetryPolicy::doubling(Duration::from_millis(200), Duration::from_secs(10));
-/// After this many failures in a row, the next one is logged.
+/// The number of consecutive failures after which the next failure is logged.
 const LOG_AFTER_FAILURES: u32 = 5;
 
 /// Copies the audit log to its topic.
@@ -53,7 +53,7 @@ impl AuditCopy {
             stored.mark_unchanged();
             policies.mark_unchanged();
             let copied = match self.control.node() {
-                // While the policy is not known, access control may be off. Then there must be no topic.
+                // While the policy is unknown, access control may be off, in which case the topic must not be created.
                 Some(me) if !self.gate.is_open() && self.gate.waits_for().is_none() => {
                     let step = task::Step::named("CopyAudit");
                     let copied = self.copy(me, &mut tail).await;
@@ -89,7 +89,7 @@ impl AuditCopy {
         }
     }
 
-    /// Copies the next lines. False: there are none.
+    /// Copies the next lines. Returns `false` if there are none.
     async fn copy(&self, me: NodeId, tail: &mut Option<AuditTail>) -> Result<bool, String> {
         let directory = self.audit.directory();
         let tail = tail.get_or_insert_with(|| self.audit.tail(copied(directory)));
@@ -127,9 +127,11 @@ impl AuditCopy {
     }
 }
 
-/// Reports an audit log that ends before the last line that was copied, in the node's log and in the audit
-/// log itself. New lines are then copied although their numbers were copied before. Call this before anything
-/// is noted: new lines could fill the gap in the numbers and hide it.
+/// Reports an audit log that ends before the last copied line, both in the node's log and in the audit log itself. New
+/// lines are then copied even though their numbers were copied before.
+///
+/// Call this before anything is written to the audit log, because new lines could fill the gap in the numbers and hide
+/// it.
 pub(crate) fn report_cut_off(audit: &AuditLog, data_dir: &Path, logger: &Logger) {
     let (directory, copied) = (audit.directory(), copied(audit.directory()));
     let go_on = |end: u64| {

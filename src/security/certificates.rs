@@ -1,5 +1,5 @@
-//! The node's certificates: read at the start, checked every second, and read
-//! again when they have changed or on request.
+//! The node's certificates. They are read at startup, checked every second, and reloaded when they change or on
+//! request.
 
 use crate::diagnosis::explain::CERTIFICATE_NOTICE;
 use crate::tree::{NodeError, task};
@@ -22,10 +22,10 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::MissedTickBehavior;
 
-/// How often the files are looked at.
+/// The interval at which the files are checked for changes.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How many of those intervals pass before rejected files, or a failed save, are tried again. A certificate that was
-/// not valid yet becomes valid without any change of its file.
+/// The number of check intervals between retries of rejected files or of a failed save. A certificate that is not yet
+/// valid becomes valid without any change to its file.
 const RETRY_EVERY_TICKS: u64 = 10;
 /// The file in the data directory with a copy of the revocation lists in force.
 const SAVED_CRL: &str = "REVOKED";
@@ -35,17 +35,17 @@ pub(crate) struct Certificates {
     pub tls: Arc<Tls>,
     settings: Settings,
     clock: Arc<dyn Clock>,
-    /// Counts how often changed files could not be used.
+    /// The number of times that changed files could not be used.
     pub failures: Counter,
-    /// Why the files are not in force as they are.
+    /// The reason that the current files have not been applied, if any.
     problem: Mutex<Option<String>>,
-    /// The node's id and its catalogue, which says how other members know it.
+    /// The node's UUID and its catalogue, which has the name and host that other members know it by.
     membership: OnceLock<(String, watch::Receiver<Arc<Catalogue>>)>,
     logger: Logger,
 }
 
 impl Certificates {
-    /// Why the node has not applied its changed files; `None` if it has.
+    /// Returns the reason that the node has not applied its changed files, or `None` if it has.
     pub fn problem(&self) -> Option<String> {
         self.problem.lock().clone()
     }
@@ -55,7 +55,8 @@ impl Certificates {
         shown(&self.tls.now())
     }
 
-    /// Reads the files that the settings name and logs what is in force; `None` without TLS. Blocks briefly.
+    /// Reads the files that the settings name and logs the certificates in use. Returns `None` if TLS is off. Blocks
+    /// briefly.
     ///
     /// # Errors
     /// A file is missing or cannot be used.
@@ -68,7 +69,7 @@ impl Certificates {
         Ok(own.inspect(Self::log_status).inspect(Self::report_lost_lists).map(Arc::new))
     }
 
-    /// Raises the alert if the start had to take a revocation list from the saved copy.
+    /// Raises the alert if the node had to start with the saved copy of a revocation list.
     fn report_lost_lists(&self) {
         if !self.tls.now().served().has_crl() {
             return;
@@ -79,12 +80,12 @@ impl Certificates {
         }
     }
 
-    /// Reads the files as [`Certificates::open`] does, but logs only warnings. Returns why others
-    /// would reject the node's certificate as a server, and why other nodes would reject its separate
-    /// peer certificate, if it has one. Blocks briefly.
+    /// Reads the files like [`Certificates::open`], but logs only warnings. Returns the reasons that others would
+    /// reject the node's server certificate, and that other nodes would reject its separate peer certificate, if it has
+    /// one. Blocks briefly.
     ///
     /// # Errors
-    /// As [`Certificates::open`].
+    /// See [`Certificates::open`].
     pub fn rehearse(
         settings: &Settings,
         clock: &Arc<dyn Clock>,
@@ -96,7 +97,8 @@ impl Certificates {
         let expired = expired.filter(|(_, ca)| ca.has_signed_own);
         let expired = expired.map(|(file, ca)| format!("{}: {ca}", file.display()));
         let served = served.into_iter().map(|fault| format!("nobody would connect: {fault}"));
-        // Without a separate peer certificate the served one may be for servers only: a single node needs no other.
+        // Without a separate peer certificate, the served one may be valid for servers only, which is enough for a
+        // single node.
         let dialed = dialed.into_iter().filter(|_| settings.tls.peer_cert_file.is_some());
         let dialed = dialed.map(|fault| format!("no other node would let it in: {fault}"));
         Ok(served.chain(dialed).chain(expired).collect())
@@ -121,7 +123,7 @@ impl Certificates {
         }))
     }
 
-    /// Logs what is in force, and warns of faults that do not prevent its use.
+    /// Logs the certificates in use, and warns of problems that do not prevent their use.
     fn log_status(&self) {
         let now = self.tls.now();
         if let Some(own) = shown(&now) {
@@ -169,8 +171,8 @@ impl Certificates {
         faults
     }
 
-    /// Reads the files again if they have changed, or always with `anyway`. If they cannot be used, this is
-    /// logged and the current ones stay in force. Blocks briefly.
+    /// Reloads the files if they have changed, or unconditionally if `anyway` is set. If they cannot be used, logs an
+    /// error and keeps the current certificates. Blocks briefly.
     pub fn reload(&self, anyway: bool) {
         let problem = match self.apply(anyway) {
             Ok(Reloaded::Unchanged) => return,
@@ -185,7 +187,7 @@ impl Certificates {
         }
     }
 
-    /// Applies what it can of the files, logs what is in force then, and records the rest as the problem.
+    /// Applies the usable files, logs the resulting status, and records any error in `problem`.
     fn apply(&self, anyway: bool) -> Result<Reloaded, String> {
         let before = self.tls.now();
         let peers = self.peer_identity();
@@ -200,7 +202,7 @@ impl Certificates {
         outcome
     }
 
-    /// How the other members know this node; `None` if it has none.
+    /// Returns the name and host that other members know this node by, or `None` if there are no other members.
     fn peer_identity(&self) -> Option<PeerIdentity> {
         let (node_id, catalogue) = self.membership.get()?;
         let catalogue = catalogue.borrow().clone();
@@ -211,7 +213,7 @@ impl Certificates {
         (members().count() > 1).then(|| PeerIdentity { name: own.name.clone(), host })
     }
 
-    /// Adds the task that reads changed files again below `root`.
+    /// Spawns the task that reloads changed files, below `root`.
     pub fn spawn(
         self: Arc<Self>,
         root: &Supervisor,
@@ -231,7 +233,7 @@ impl Certificates {
             self.reload(false);
             let is_retry = tick.is_multiple_of(RETRY_EVERY_TICKS);
             if is_retry && self.problem().is_some() {
-                // A failure was logged when the files changed.
+                // The failure was already logged when the files changed.
                 let _ = self.apply(true);
             }
             saver.advance(&self, is_retry).await;
@@ -240,7 +242,7 @@ impl Certificates {
 }
 
 /// Keeps a copy of the revocation lists in the data directory. It never waits for the disk, so that revocations are
-/// applied while that is stalled.
+/// applied even while the disk is stalled.
 #[derive(Default)]
 struct CrlSaver {
     /// The generation of the last attempt.
@@ -308,7 +310,8 @@ fn files(settings: &Settings) -> NodeFiles {
     let beside_certificate = served.cert.with_file_name("crl.pem");
     let in_dir = dir.map(|dir| dir.join("crl.pem"));
     let crl = tls.crl_file.clone().or(in_dir).unwrap_or_else(|| beside_certificate.clone());
-    // It counts whatever tls.dir is: that may come from the variable of a client.
+    // A `crl.pem` next to the certificate applies regardless of `tls.dir`, which may come from an environment variable
+    // that was meant for a client.
     let second_crl = (crl != beside_certificate).then_some(beside_certificate);
     served.crl = Some(crl);
     let is_apart = tls.peer_ca_file.is_some() || tls.peer_cert_file.is_some();

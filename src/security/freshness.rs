@@ -1,5 +1,5 @@
-//! Tracks how long ago this node's catalogue was confirmed to be the cluster's newest. Only the controller's
-//! leader can confirm that, while a majority follows it. An open connection proves less.
+//! Tracks how long ago this node's catalogue was last confirmed to be current. Only the controller's leader can confirm
+//! that, and only while a majority follows it. An open connection is not sufficient proof.
 
 use duramen_api::control::ControlApi;
 use duramen_metadata::cluster::Catalogue;
@@ -8,25 +8,25 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How often a confirmation is asked for within `stale_after`. More than twice, so
-/// that an election in between does no harm.
+/// The number of confirmations that are requested per `stale_after`. It is more than two, so that an election in
+/// between does no harm.
 const CONFIRMED_TIMES: u32 = 3;
-/// Pause before the next question if there was no answer.
+/// The delay before a failed confirmation is retried.
 const ASK_AGAIN: Duration = Duration::from_millis(250);
 
 /// Checks whether the catalogue is still current.
 pub(crate) struct Freshness<F> {
-    /// How long a confirmation is valid.
+    /// The time for which a confirmation is valid.
     pub stale_after: Duration,
-    /// Whether this catalogue must be current; if not, nothing is asked.
+    /// Returns whether the given catalogue must be current. If not, no confirmation is requested.
     pub matters: F,
     pub control: Arc<dyn ControlApi>,
     pub clock: Arc<dyn Clock>,
 }
 
 impl<F: Fn(&Catalogue) -> bool> Freshness<F> {
-    /// Sends `true` when the last confirmation is too old, and `false` when there is a new one. The age
-    /// counts from the question. Ends with the controller.
+    /// Sends `true` when the last confirmation is too old, and `false` when there is a new one. The age is measured
+    /// from when the request was sent. Returns when the controller stops.
     pub async fn watch(self, doubts: watch::Sender<bool>) {
         let mut catalogues = self.control.watch();
         let mut sure = self.clock.monotonic();
@@ -67,7 +67,7 @@ mod tests {
     const STALE_AFTER: Duration = Duration::from_millis(30);
     const PATIENCE: Duration = Duration::from_secs(60);
 
-    /// A controller that answers or does not; each answer takes a third of `STALE_AFTER`.
+    /// A mock controller that may or may not respond. Each response takes a third of `STALE_AFTER`.
     #[derive(Debug)]
     struct Leader {
         catalogue: watch::Sender<Arc<Catalogue>>,
@@ -147,7 +147,7 @@ mod tests {
         };
         let (sender, mut doubts) = watch::channel(false);
         let story = async {
-            // Nothing is asked while access control is off, however long that lasts.
+            // No confirmation is requested while access control is off, however long that lasts.
             leader.clock.advance(100 * STALE_AFTER);
             tokio::task::yield_now().await;
             assert_eq!(leader.asked.load(Ordering::Acquire), 0);

@@ -1,13 +1,16 @@
-//! Applies the cluster's policy, users and quotas and the node's files to this node: a task on the control thread,
-//! supervised like a front end.
+//! Enforces the cluster's access policy, users and quotas, and the node's own policy files. `Access` keeps them current
+//! from a task on the control thread, which is supervised like a front end.
 //!
-//! A node that does not know the current policy denies requests. A mark in the data directory says that access
-//! control was on when the node last knew. Then a restarted node denies until its catalogue is current, and so does a
-//! node that joins a cluster. Any other member may have missed `acl on`: it holds clients back until its catalogue is
-//! current, but only for [`START_HOLD_MAX`], because an open cluster serves reads without a majority. A node that is cut
-//! off from the controller's leader denies after `access.stale_after`, because its policy may be out of date.
+//! A node that does not know the current policy denies requests:
 //!
-//! The rules themselves are in [`duramen_metadata::access`]. `certificates.rs` reloads the node's certificates, and
+//! - A marker file in the data directory records that access control was last known to be on. A node that restarts with
+//!   this file denies requests until its catalogue is current, and so does a node that joins a cluster.
+//! - Any other member may have missed `acl on`. It makes clients wait until its catalogue is current, but for at most
+//!   [`START_HOLD_MAX`], because a cluster without access control serves reads without a majority.
+//! - A node that is cut off from the controller's leader denies requests after `access.stale_after`, because its policy
+//!   may be out of date.
+//!
+//! The ACLs themselves are in [`duramen_metadata::access`]. `certificates.rs` reloads the node's certificates, and
 //! `audit.rs` copies its audit log to a topic.
 
 pub(crate) mod audit;
@@ -40,16 +43,16 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// How often to check the files, and whether the catalogue is current.
+/// The interval for checking the files for changes, and whether the catalogue is current.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// How often the catalogue is checked while requests are denied until it is current.
+/// The poll interval while requests are denied because the catalogue is not current.
 const LOOK_EVERY_UNKNOWN: Duration = Duration::from_millis(10);
-/// The same while clients wait for it.
+/// The poll interval while clients are waiting for the catalogue.
 const LOOK_EVERY_HELD: Duration = Duration::from_millis(1);
 /// This file exists while access control is on.
 pub(crate) const MARK: &str = "ACCESS";
 
-/// The authenticator, and what keeps its policy up to date.
+/// The authenticator, and the state that keeps its policy up to date.
 #[derive(Debug, Clone)]
 pub(crate) struct Access {
     pub authenticator: Arc<Authenticator>,
@@ -58,30 +61,31 @@ pub(crate) struct Access {
     settings: AccessSettings,
     directory: PathBuf,
     clock: Arc<dyn Clock>,
-    /// Whether access control may be on at the start. Then requests are denied until the catalogue is current.
+    /// Whether access control may be on at startup, in which case requests are denied until the catalogue is current.
     starts_unknown: bool,
-    /// Until then clients wait for the catalogue, although access control was off when the node last knew.
+    /// The deadline until which clients wait for the catalogue, although access control was last known to be off.
     held_until: Option<Instant>,
     logger: Logger,
 }
 
-/// What this node knows of the cluster's policy.
+/// The state of this node's knowledge of the cluster's policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PolicyKnowledge {
     Off,
     On,
     Unknown,
-    /// It was off when the node last knew, and clients wait.
+    /// Access control was last known to be off, and clients wait for the catalogue.
     Awaited,
-    /// It is on, and this node's copy may be out of date.
+    /// Access control is on, but this node's copy of the policy may be out of date.
     Doubtful,
 }
 
-/// Of the model, the policy and the token keys.
+/// The stamps of the model, policy and token key files.
 type FileStamps = [Option<FileStamp>; 3];
 
 impl Access {
-    /// For a node that starts. If access control may be on, requests are denied until the policy is known.
+    /// Creates the access state of a starting node. If access control may be on, requests are denied until the policy
+    /// is known.
     pub fn new(
         settings: &Settings,
         data_dir: &DataDir,
@@ -134,7 +138,7 @@ impl Access {
 
     /// Adds the task that keeps the policy up to date below `root`.
     pub fn spawn(self, root: &Supervisor, control: Arc<dyn ControlApi>, quotas: Quotas) {
-        // Without it the node would go on permitting what has been revoked.
+        // The task is vital, because without it the node would keep granting revoked permissions.
         task::spawn(&root.vital(), "access", move || {
             let (sender, doubts) = watch::channel(false);
             let follow = self.clone().follow(Arc::clone(&control), quotas.clone(), doubts);
@@ -186,7 +190,7 @@ impl Access {
         let mut catalogues = control.watch();
         let (mut known, mut known_users) = (None, None);
         loop {
-            // Asked first: what is read afterwards is at least as new.
+            // Check this first, so that the catalogue that is read afterwards is at least as new.
             let has_caught_up = control.is_current();
             let catalogue = catalogues.borrow_and_update().clone();
             let is_current = has_caught_up && catalogue.is_founded();
@@ -194,7 +198,8 @@ impl Access {
             let doubtful = *doubts.borrow_and_update();
             let generation = catalogue.access.generation;
             let state = self.knowledge(is_current, is_on, doubtful);
-            // Old quotas are better than none. They come first: changes wait for the users' generation.
+            // Stale quotas are better than none. Set them before the users, because a change waits for the users'
+            // generation to take effect.
             let users = control.users();
             quotas.set_users(users.quotas());
             let users = (is_current && state != PolicyKnowledge::Doubtful).then_some(users);
@@ -206,14 +211,15 @@ impl Access {
             // The catalogue also changes for other reasons, which need no action here.
             if known != Some((state, generation, stamps)) {
                 let step = task::Step::named("LoadPolicy");
-                // The first time too: the files may have changed since they were read at the start.
+                // Read the keys in the first iteration too, because the files may have changed since startup.
                 if known.is_none_or(|(_, _, before)| before != stamps) {
-                    // The warnings come from here and not from `new` as well, so that there is one of each.
+                    // Warn here rather than in `new`, so that each warning is logged once.
                     if let Some(keys) = self.read_tokens() {
                         warn_of_keys(&self.settings, &keys, &self.logger);
                     }
                 }
-                // The mark comes before the policy takes effect: a restart at any moment must find it right.
+                // Write the marker file before the policy takes effect, so that it is correct for a restart at any
+                // moment.
                 if is_current && let Err(error) = set_mark(&self.directory, is_on) {
                     warn!(self.logger, "cannot save for the next start whether access control is \
                         on"; "file" => %self.directory.join(MARK).display(), "error" => %error);
@@ -228,7 +234,7 @@ impl Access {
                 known = Some((state, generation, stamps));
                 step.end(true);
             } else if has_other_users {
-                // Open streams check their permissions again, and with them their users.
+                // Applying the policy makes open streams recheck their permissions, and with them their users.
                 self.apply(state, &catalogue, &*control);
             }
             if state != PolicyKnowledge::Awaited {
@@ -293,8 +299,8 @@ impl Access {
         )
     }
 
-    /// Takes over the token keys from the file that the settings name. `None` if they name none, or
-    /// if it cannot be used: then no token is accepted.
+    /// Loads and installs the token keys from the file that the settings name. Returns `None` if they name none, or if
+    /// the file is unusable. No token is accepted in that case.
     fn read_tokens(&self) -> Option<Arc<TokenKeys>> {
         let keys = keys_of_tokens(&self.settings)?;
         let keys = keys.inspect_err(|reason| {
@@ -317,7 +323,7 @@ impl Access {
     }
 }
 
-/// Saves in a data directory whether access control is on. Blocks.
+/// Records in a data directory whether access control is on. Blocks on disk I/O.
 #[allow(clippy::disallowed_methods, reason = "the edge where the mark in the directory is kept")]
 pub(crate) fn set_mark(directory: &Path, is_on: bool) -> io::Result<()> {
     let mark = directory.join(MARK);
@@ -332,14 +338,14 @@ pub(crate) fn set_mark(directory: &Path, is_on: bool) -> io::Result<()> {
     sync_directory(directory)
 }
 
-/// Whether a node with these settings enforces the cluster's policy also after `acl off`.
+/// Returns whether a node with these settings enforces the cluster's policy even after `acl off`.
 pub(crate) fn is_enabled(settings: &Settings) -> bool {
     // Programs that embed a node can start it with settings that were not checked.
     settings.access.enabled || settings.tls.client_certificates == ClientCertificates::Optional
 }
 
-/// Logs the warnings of a start, and returns what would be denied, with the reasons. Files that the settings
-/// name and that cannot be used do not prevent a start. Blocks briefly.
+/// Logs the same warnings as a start, and returns descriptions of what would be denied and why. Unusable policy or key
+/// files do not prevent a start. Blocks briefly.
 pub(crate) fn rehearse(settings: &Settings, logger: &Logger) -> Vec<String> {
     warn_of_strangers(settings, logger);
     let evaluator = evaluator_of_files(&settings.access).and_then(Result::err);
@@ -382,7 +388,7 @@ fn warn_of_keys(settings: &AccessSettings, keys: &TokenKeys, logger: &Logger) {
     }
 }
 
-/// The evaluator made from this node's policy files; `None` if the settings name none.
+/// Builds the evaluator from this node's policy files. Returns `None` if the settings name none.
 fn evaluator_of_files(settings: &AccessSettings) -> Option<Result<Evaluator, String>> {
     let evaluator = |model: &Path, policy: &Path| {
         Evaluator::of_files(&read(model)?, &read(policy)?).map_err(|error| error.to_string())
@@ -394,7 +400,7 @@ fn evaluator_of_files(settings: &AccessSettings) -> Option<Result<Evaluator, Str
     }
 }
 
-/// The keys that tokens are checked with; `None` if the settings name no file.
+/// Reads the keys that verify tokens. Returns `None` if the settings name no file.
 fn keys_of_tokens(settings: &AccessSettings) -> Option<Result<TokenKeys, String>> {
     let file = settings.token_keys_file.as_deref()?;
     let terms = TokenTerms {
@@ -408,7 +414,7 @@ fn keys_of_tokens(settings: &AccessSettings) -> Option<Result<TokenKeys, String>
     Some(read(file).and_then(keys))
 }
 
-/// Reads a file of the operator's. Errors do not show its content.
+/// Reads a policy or key file. Errors never include its content.
 #[allow(clippy::disallowed_methods, reason = "the edge where files of policies and keys are read")]
 fn read(file: &Path) -> Result<String, String> {
     let text = fs::read(file).and_then(duramen_model::text_of);
