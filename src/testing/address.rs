@@ -1,24 +1,25 @@
-//! Ports and loopback addresses for nodes under test. None is given out twice in a process: clients of a stopped node
-//! keep trying its address, and must not reach the node of another test there.
+//! Ports and loopback addresses for nodes under test. None is handed out twice in a process, because clients of a
+//! stopped node keep retrying its address and must not reach another test's node there.
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The lowest port. All are below the ephemeral ports, which port 0 and outgoing connections get.
+/// The lowest port that is handed out. The whole range is below the ephemeral ports, which port 0 and outgoing
+/// connections use.
 const PORT_MIN: u16 = 12_000;
 const PORTS: u16 = 20_000;
 
-/// A counter that begins at random, so that processes which run at the same time rarely meet.
+/// Creates a counter with a random start, so that concurrent processes rarely collide.
 fn counter() -> AtomicU64 {
     AtomicU64::new(RandomState::new().hash_one(std::process::id()) >> 1)
 }
 
-/// A port that is free for TCP and UDP, and was not among the last 20,000 that this process has tried.
+/// Returns a port that is free for TCP and UDP, and is not among the last 20,000 that this process has tried.
 ///
 /// # Panics
-/// When all are in use.
+/// Panics if all ports are in use.
 pub fn free_port() -> u16 {
     static NEXT: LazyLock<AtomicU64> = LazyLock::new(counter);
     let is_free = |port: &u16| {
@@ -34,7 +35,7 @@ pub fn free_port() -> u16 {
 pub struct Subnet([u8; 2]);
 
 impl Subnet {
-    /// A subnet that no other test of this process has.
+    /// Allocates a subnet that no other test in this process uses.
     pub fn allocate() -> Self {
         static NEXT: LazyLock<AtomicU64> = LazyLock::new(counter);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
@@ -42,10 +43,10 @@ impl Subnet {
         Self([(number / 256 % 254 + 1) as u8, number as u8])
     }
 
-    /// The address of the node with this number, from 1.
+    /// Returns the address of the node with the given number, starting at 1.
     ///
     /// # Panics
-    /// Above 255.
+    /// Panics if `number` is above 255.
     pub fn host(self, number: usize) -> Ipv4Addr {
         let last = u8::try_from(number).expect("a cluster in a test has few nodes");
         Ipv4Addr::new(127, self.0[0], self.0[1], last)

@@ -1,4 +1,4 @@
-//! Configures a node under test, and keeps what survives its restarts.
+//! Configures a node under test, and holds the state that survives its restarts.
 
 use super::address::free_port;
 use super::chance::seed;
@@ -52,7 +52,7 @@ impl TestNodeBuilder {
         }
     }
 
-    /// Changes its settings. The harness chooses the ports and the data directory.
+    /// Changes the node's settings. The harness chooses the ports and the data directory.
     #[must_use]
     pub fn settings(mut self, change: impl FnOnce(&mut Settings)) -> Self {
         change(&mut self.settings);
@@ -65,7 +65,7 @@ impl TestNodeBuilder {
         Self { sim_disk: Some(disk.clone()), ..self }
     }
 
-    /// Sets its logger; by default nothing is logged.
+    /// Sets the node's logger. By default, nothing is logged.
     #[must_use]
     pub fn logger(self, logger: Logger) -> Self {
         Self { logger, ..self }
@@ -83,31 +83,31 @@ impl TestNodeBuilder {
         Self { seed, ..self }
     }
 
-    /// How long conditions may take to come true: half a minute by default.
+    /// Sets the timeout for waiting on conditions. The default is 30 seconds.
     #[must_use]
     pub fn patience(self, patience: Duration) -> Self {
         Self { patience, ..self }
     }
 
-    /// Makes the start return as soon as recovery is over, for a test of a node's first moments.
+    /// Makes the start return as soon as recovery has finished, for tests of a node's first moments.
     #[must_use]
     pub fn unsettled(self) -> Self {
         Self { settles: false, ..self }
     }
 
-    /// Starts the node, and waits until recovery is over, however that ended. Then calls
+    /// Starts the node and waits until recovery has finished, successfully or not. Then calls
     /// [`TestNode::until_settled`].
     ///
     /// # Panics
-    /// When it does not start.
+    /// Panics if the node does not start.
     pub fn start(self) -> TestNode {
         self.try_start().unwrap_or_else(|error| panic!("the node does not start: {error}"))
     }
 
-    /// As [`TestNodeBuilder::start`].
+    /// Like [`TestNodeBuilder::start`], but returns an error instead of panicking.
     ///
     /// # Errors
-    /// Why the node does not start.
+    /// Returns the error that prevented the node from starting.
     pub fn try_start(self) -> Result<TestNode, NodeError> {
         let Self { mut settings, sim_disk, logger, log_control, seed, patience, settles } = self;
         let directory = TempDir::with_prefix("duramen-test-")
@@ -130,7 +130,7 @@ impl TestNodeBuilder {
     }
 }
 
-/// What survives the restarts of a node under test.
+/// The state of a node under test that survives its restarts.
 #[derive(Debug)]
 pub(super) struct Installation {
     pub(super) _directory: TempDir,
@@ -141,7 +141,7 @@ pub(super) struct Installation {
     pub(super) seed: u64,
     pub(super) patience: Duration,
     pub(super) story: Arc<Story>,
-    /// Whether the node needs no other: it joins none, and its cluster had no other member at any stop.
+    /// Whether the node is independent of other nodes: it joins none, and its cluster had no other member at any stop.
     pub(super) is_alone: bool,
 }
 
@@ -169,7 +169,7 @@ impl Installation {
         };
         self.story.lives(&handles.hub);
         let node = TestNode { live: Some(Running { thread, handles, machine }), kept: Some(self) };
-        // Full patience here: a shorter one is only for the test's own conditions.
+        // Use the default timeout, because a shorter configured one is meant only for the test's own conditions.
         let is_over = || {
             let state = node.log_if_here().map(|log| log.describe().state);
             let is_under_way =
@@ -184,7 +184,7 @@ impl Installation {
     }
 }
 
-/// The settings with a port from [`free_port`] wherever clients would get port 0, and these ports.
+/// Replaces port 0 in the client addresses with ports from [`free_port`]. Returns the new settings and those ports.
 fn with_free_ports(settings: &Settings) -> (Settings, Vec<u16>) {
     let (mut settings, mut ports) = (settings.clone(), Vec::new());
     let kafka = match &mut settings.kafka.addr {
@@ -200,7 +200,8 @@ fn with_free_ports(settings: &Settings) -> (Settings, Vec<u16>) {
     (settings, ports)
 }
 
-/// One shard, so that a test runs the same on every machine, unless `DURAMEN_NODE_SHARDS` says otherwise.
+/// Returns the number of shards: `DURAMEN_NODE_SHARDS` if set, and otherwise 1, so that a test behaves the same on
+/// every machine.
 fn shards() -> u32 {
     let Ok(text) = std::env::var("DURAMEN_NODE_SHARDS") else { return 1 };
     let count = text.trim().parse();

@@ -5,10 +5,10 @@ use std::hash::{BuildHasher, RandomState};
 /// The environment variable that sets the seed, in decimal.
 pub const SEED_VARIABLE: &str = "DURAMEN_SEED";
 
-/// The seed of a test: [`SEED_VARIABLE`] if it is set, else a new one each time.
+/// Returns the seed for a test: the value of [`SEED_VARIABLE`] if it is set, and otherwise a new random one.
 ///
 /// # Panics
-/// When the variable holds no number.
+/// Panics if the variable is not a number.
 pub fn seed() -> u64 {
     match std::env::var(SEED_VARIABLE) {
         Ok(text) => text.trim().parse().unwrap_or_else(|_| {

@@ -21,8 +21,11 @@ use std::sync::{Arc, PoisonError, RwLock};
 /// The gossip port of every node. Each node has a loopback address of its own.
 const GOSSIP_PORT: u16 = 8401;
 
-/// Nodes that form one cluster, numbered from 1 as they joined: node 2 is called `n2`, and has number 2 in the
-/// cluster. Stopped nodes can be started again, on other ports. Dropped, all end at once without further checks.
+/// A cluster of nodes under test, numbered from 1 in the order in which they joined. Node 2 is named `n2` and has id 2
+/// in the cluster.
+///
+/// Stopped nodes can be restarted, and then use different ports. Dropping the cluster stops all nodes immediately,
+/// without further checks.
 pub struct Cluster {
     members: Vec<Member>,
     subnet: Subnet,
@@ -39,18 +42,18 @@ enum Member {
 }
 
 impl Cluster {
-    /// This many nodes with default settings; returns when the cluster is healthy and settled.
+    /// Starts `nodes` nodes with default settings, and returns once the cluster is healthy and settled.
     ///
     /// # Panics
-    /// When they do not form a cluster in time.
+    /// Panics if the nodes do not form a cluster in time.
     pub fn start(nodes: usize) -> Self {
         Self::start_with(nodes, |_| {})
     }
 
-    /// As [`Cluster::start`], with other settings for each node.
+    /// Like [`Cluster::start`], but applies `settings` to each node's settings.
     ///
     /// # Panics
-    /// As [`Cluster::start`].
+    /// See [`Cluster::start`].
     pub fn start_with(nodes: usize, settings: impl Fn(&mut Settings) + 'static) -> Self {
         let mut cluster = Self {
             members: Vec::new(),
@@ -67,7 +70,7 @@ impl Cluster {
         cluster
     }
 
-    /// The configuration of a further node, which joins through the first.
+    /// Returns a builder for an additional node, which joins through the first node.
     pub fn builder(&self) -> TestNodeBuilder {
         let number = self.members.len() + 1;
         let (own, first) = (self.gossip_addr(number), self.gossip_addr(1));
@@ -81,10 +84,10 @@ impl Cluster {
         })
     }
 
-    /// Starts a further node and waits until it is a member and settled. Returns its number.
+    /// Starts an additional node and waits until it is a member and settled. Returns its number.
     ///
     /// # Panics
-    /// When it does not become one in time.
+    /// Panics if the node does not become a member in time.
     pub fn add(&mut self) -> usize {
         let node = self.builder().start();
         self.admit(node)
@@ -93,7 +96,7 @@ impl Cluster {
     /// Adds a node that was started elsewhere, once it is a member.
     ///
     /// # Panics
-    /// As [`Cluster::add`].
+    /// See [`Cluster::add`].
     pub fn admit(&mut self, node: TestNode) -> usize {
         node.until("it is a member of the cluster", |node| node.cluster().control.node().is_some());
         self.members.push(Member::Up(Box::new(node)));
@@ -111,10 +114,10 @@ impl Cluster {
         self.gossip_addr(number).into()
     }
 
-    /// A running node, by its number from 1.
+    /// Returns the running node with the given number, starting at 1.
     ///
     /// # Panics
-    /// When it does not run.
+    /// Panics if the node is not running.
     pub fn node(&self, number: usize) -> &TestNode {
         match &self.members[number - 1] {
             Member::Up(node) => node,
@@ -130,20 +133,20 @@ impl Cluster {
         })
     }
 
-    // -- waiting
+    // Waiting
 
-    /// Waits until a condition holds. Blocks.
+    /// Blocks until a condition holds.
     ///
     /// # Panics
-    /// When it does not in time; the message shows the state of each node.
+    /// Panics on timeout, with a message that shows the state of each node.
     pub fn until(&self, what: &str, mut holds: impl FnMut(&Self) -> bool) {
         self.until_some(what, |cluster| holds(cluster).then_some(()));
     }
 
-    /// As [`Cluster::until`], for a value.
+    /// Like [`Cluster::until`], but waits for `find` to return a value.
     ///
     /// # Panics
-    /// As [`Cluster::until`].
+    /// See [`Cluster::until`].
     pub fn until_some<T>(&self, what: &str, mut find: impl FnMut(&Self) -> Option<T>) -> T {
         until_or(PATIENCE, || find(self), || format!("{what}\n{}", self.sight()))
     }
@@ -152,7 +155,7 @@ impl Cluster {
     /// group has all its voters, and each partition has its replicas and one leader.
     ///
     /// # Panics
-    /// When that is not so in time.
+    /// Panics on timeout.
     pub fn until_healthy(&self) {
         self.until("every node sees a cluster that is well", |cluster| {
             cluster.nodes().all(|(_, node)| {
@@ -166,9 +169,9 @@ impl Cluster {
         });
     }
 
-    /// As [`TestNode::until_settled`], for all running nodes. Every start and restart calls it. It does not wait
-    /// for a partition without a majority of running replicas, and not at all while a link is cut or at most half
-    /// of the nodes run.
+    /// Like [`TestNode::until_settled`], but for all running nodes. Every start and restart calls this. It does not
+    /// wait for a partition that lacks a majority of running replicas, and does not wait at all while a link is cut or
+    /// at most half of the nodes are running.
     pub fn until_settled(&self) {
         let running: Vec<_> = self.nodes().map(|(_, node)| node).collect();
         if self.cuts.borrow().is_empty() && 2 * running.len() > self.members.len() {
@@ -176,10 +179,10 @@ impl Cluster {
         }
     }
 
-    /// The group of a partition, once some node knows it.
+    /// Waits until some node knows the topic, and returns the partition's group.
     ///
     /// # Panics
-    /// When none does in time.
+    /// Panics on timeout.
     pub fn group(&self, topic: &str, partition: u32) -> GroupId {
         let name = TopicName::new(topic).expect("a valid name");
         self.until_some(&format!("topic {topic} is known"), |cluster| {
@@ -191,10 +194,10 @@ impl Cluster {
         })
     }
 
-    /// Waits until a partition has a leader, and returns its number.
+    /// Waits until a partition has a leader, and returns that node's number.
     ///
     /// # Panics
-    /// When nobody does in time.
+    /// Panics if no leader is elected in time.
     pub fn leader_of(&self, topic: &str, partition: u32) -> usize {
         let group = self.group(topic, partition);
         self.until_some(&format!("{topic}/{partition} has a leader"), |cluster| {
@@ -202,7 +205,7 @@ impl Cluster {
         })
     }
 
-    /// The leader of a group; if several nodes claim it, the one in the highest term.
+    /// Returns the current leader of a group. If several nodes claim leadership, returns the one with the highest term.
     pub fn leader_now(&self, group: GroupId) -> Option<usize> {
         let led = self.nodes().filter_map(|(number, node)| {
             let known = node.cluster().leadership.of(group)?;
@@ -211,17 +214,17 @@ impl Cluster {
         led.max().map(|(_, number)| number)
     }
 
-    /// The state of each running node, for people.
+    /// Returns a human-readable description of each running node's state.
     pub fn sight(&self) -> String {
         self.nodes().map(|(number, node)| format!("n{number}: {}\n", node.sight())).collect()
     }
 
-    // -- using
+    // Clients
 
     /// An administrative connection to a node.
     ///
     /// # Panics
-    /// When it does not answer.
+    /// Panics if the node is unreachable.
     pub fn admin(&self, number: usize) -> Admin {
         self.client(number).admin()
     }
@@ -229,16 +232,16 @@ impl Cluster {
     /// A connection to a node.
     ///
     /// # Panics
-    /// As [`Cluster::admin`].
+    /// See [`Cluster::admin`].
     pub fn client(&self, number: usize) -> Client {
         let address = self.node(number).rpc_addr().to_string();
         block_on(Client::connect(&address, ClientOptions::default())).expect("the node answers")
     }
 
-    /// Creates a topic and waits until all its replicas and leaders are there.
+    /// Creates a topic and waits until all its replicas and leaders are up.
     ///
     /// # Panics
-    /// When it is refused, or not done in time.
+    /// Panics if the request is rejected, or the topic is not ready in time.
     pub fn create_topic(&self, name: &str, partitions: u32, replication_factor: u32) {
         let (number, _) = self.nodes().next().expect("a node runs");
         let asked = pb::CreateTopicRequest {
@@ -261,33 +264,33 @@ impl Cluster {
         self.until_healthy();
     }
 
-    /// Begins to produce to and consume from partition 0 of a topic, through the nodes in turn.
+    /// Starts producing to and consuming from partition 0 of a topic, rotating through the nodes.
     pub fn load(&self, topic: &str, plan: LoadPlan) -> Load {
         let aim = Aim { addresses: Arc::clone(&self.aims), topic: topic.into() };
         Load::start(aim, plan, PATIENCE)
     }
 
-    /// Gives the clients of loads the addresses of the running nodes.
+    /// Updates the addresses that load clients use to those of the running nodes.
     fn aim(&self) {
         let all = self.nodes().map(|(_, node)| node.rpc_addr().to_string()).collect();
         *self.aims.write().unwrap_or_else(PoisonError::into_inner) = all;
     }
 
-    // -- injecting faults
+    // Fault injection
 
-    /// Ends a node as if its process were killed.
+    /// Crashes a node as if its process had been killed.
     ///
     /// # Panics
-    /// As [`TestNode::crash`].
+    /// See [`TestNode::crash`].
     pub fn crash(&mut self, number: usize) {
         let stopped = self.take(number).crash();
         self.members[number - 1] = Member::Down(Box::new(stopped));
     }
 
-    /// Stops a node in order.
+    /// Stops a node gracefully.
     ///
     /// # Panics
-    /// As [`TestNode::stop`].
+    /// See [`TestNode::stop`].
     pub fn stop_node(&mut self, number: usize) {
         let stopped = self.take(number).stop();
         self.members[number - 1] = Member::Down(Box::new(stopped));
@@ -297,26 +300,26 @@ impl Cluster {
     /// [`Cluster::until_settled`].
     ///
     /// # Panics
-    /// When it runs, or does not start.
+    /// Panics if the node is running or does not start.
     pub fn restart(&mut self, number: usize) {
         self.restart_unsettled(number);
         self.until_settled();
     }
 
-    /// As [`Cluster::restart`], but returns as soon as recovery is over, for a test of a node's first moments.
+    /// Like [`Cluster::restart`], but returns as soon as recovery has finished, for tests of a node's first moments.
     ///
     /// # Panics
-    /// As [`Cluster::restart`].
+    /// See [`Cluster::restart`].
     pub fn restart_unsettled(&mut self, number: usize) {
         let node = self.stopped(number).start_unsettled();
         self.members[number - 1] = Member::Up(Box::new(node));
         self.aim();
     }
 
-    /// Removes a crashed or stopped node from this `Cluster`, to look at it or to start it by hand.
+    /// Removes a crashed or stopped node from this `Cluster`, so that the test can inspect it or start it manually.
     ///
     /// # Panics
-    /// When it runs.
+    /// Panics if the node is running.
     pub fn stopped(&mut self, number: usize) -> Stopped {
         match std::mem::replace(&mut self.members[number - 1], Member::Gone) {
             Member::Down(stopped) => *stopped,
@@ -327,7 +330,7 @@ impl Cluster {
     /// Removes a running node from this `Cluster` and returns it.
     ///
     /// # Panics
-    /// When it does not run.
+    /// Panics if the node is not running.
     pub fn take(&mut self, number: usize) -> TestNode {
         let Member::Up(node) = std::mem::replace(&mut self.members[number - 1], Member::Gone)
         else {
@@ -342,7 +345,7 @@ impl Cluster {
         self.link(one, other, true);
     }
 
-    /// Ends a cut.
+    /// Restores the link between two nodes.
     pub fn mend(&self, one: usize, other: usize) {
         self.link(one, other, false);
     }
@@ -353,7 +356,7 @@ impl Cluster {
         others.for_each(|(other, _)| self.cut(number, other));
     }
 
-    /// Ends all cuts between running nodes.
+    /// Restores all links between running nodes.
     pub fn heal(&self) {
         for (one, _) in self.nodes() {
             for (other, _) in self.nodes().filter(|(other, _)| *other > one) {

@@ -17,7 +17,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// The parts of a running node that a test uses.
+/// The handles to a running node that a test uses.
 #[derive(Debug)]
 pub(super) struct Handles {
     pub(super) rpc_addr: SocketAddr,
@@ -39,7 +39,7 @@ pub(super) struct Handles {
 /// Runs the actix system of one node.
 #[derive(Debug)]
 pub(super) struct ControlThread {
-    /// Sends the grace time. If it is dropped instead, the node is dropped as it is.
+    /// Sends the grace period for a shutdown. If the sender is dropped instead, the node is dropped without a shutdown.
     end: Option<oneshot::Sender<Duration>>,
     thread: JoinHandle<()>,
 }
@@ -84,15 +84,15 @@ impl ControlThread {
         Ok((Self { end: Some(end), thread }, handles))
     }
 
-    /// Ends the node: in order, or as it is without a grace time.
-    /// False if its thread still runs after `patience`, or panicked.
+    /// Stops the node, gracefully if `grace` is given and abruptly otherwise. Returns `false` if its thread panicked or
+    /// is still running after `patience`.
     pub(super) fn end(mut self, grace: Option<Duration>, patience: Duration) -> bool {
         if let (Some(end), Some(grace)) = (self.end.take(), grace) {
-            // Fails only if the thread has ended by itself.
+            // This fails only if the thread has already exited.
             end.send(grace).ok();
         }
         let is_over = eventually(patience, || self.thread.is_finished().then_some(())).is_some();
-        // A panic on that thread has been printed; the test goes on to see what is left.
+        // A panic on that thread has already been printed, so let the test continue and inspect what is left.
         is_over && self.thread.join().is_ok()
     }
 }

@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::TryRecvError;
 
-/// The most events that are kept; further ones are only counted.
+/// The maximum number of events that are kept. Further events are only counted.
 const EVENTS_MAX: usize = 200_000;
 
 /// The kind of an event.
@@ -14,17 +14,17 @@ const EVENTS_MAX: usize = 200_000;
 pub enum What {
     /// An actor or supervisor was started.
     Started,
-    /// It ended.
+    /// An actor or supervisor exited.
     Exited,
-    /// It waits to be started again.
+    /// An actor or supervisor is waiting to be restarted.
     Restarting,
     /// A supervisor gave up.
     Escalated,
-    /// It left service.
+    /// An actor or supervisor was quarantined.
     Quarantined,
-    /// Its hung thread was abandoned.
+    /// An actor's hung thread was abandoned.
     Abandoned,
-    /// It was released from quarantine.
+    /// An actor or supervisor was released from quarantine.
     Released,
 }
 
@@ -60,7 +60,7 @@ pub(super) struct History {
 
 #[derive(Debug)]
 struct Recorded {
-    /// Read at every access, which so sees all events emitted before.
+    /// Drained on every access, so that each access sees all events emitted before it.
     news: broadcast::Receiver<Event>,
     events: Vec<Event>,
     missed: u64,
@@ -84,7 +84,7 @@ impl History {
         Self { recorded: Mutex::new(Recorded { news, events: Vec::new(), missed: 0 }) }
     }
 
-    /// Records events until the tree is gone. `bell` receives each event too.
+    /// Records events until the tree is dropped. `bell` is a second subscription that serves only as a wake-up.
     pub(super) async fn follow(&self, mut bell: broadcast::Receiver<Event>) {
         while !matches!(bell.recv().await, Err(broadcast::error::RecvError::Closed)) {
             drop(self.recorded());
@@ -98,7 +98,7 @@ impl History {
     /// All events after a mark.
     ///
     /// # Panics
-    /// When events were missed: what is not there may have happened.
+    /// Panics if events were missed, because the absence of an event then proves nothing.
     pub(super) fn since(&self, mark: Mark) -> Vec<Event> {
         let recorded = self.recorded();
         assert!(
@@ -129,7 +129,7 @@ impl History {
     }
 }
 
-/// An event as a failing test prints it.
+/// Formats an event for the output of a failing test.
 pub(super) struct EventLine<'a>(pub(super) &'a Event);
 
 impl fmt::Display for EventLine<'_> {

@@ -1,5 +1,5 @@
-//! Finds what a node left behind when it stopped. Every check concerns only this node, by its
-//! paths, its sockets, or references to its parts. So tests can run side by side in one process.
+//! Finds resources that a node leaked when it stopped. Every check looks only at this node's paths, sockets and
+//! references, so tests can run concurrently in one process.
 
 use super::control::Handles;
 use crate::log::disk::SimDisk;
@@ -16,7 +16,7 @@ const LISTENING: &str = "0A";
 const ESTABLISHED: &str = "01";
 const CLOSE_WAIT: &str = "08";
 
-/// Something that should be gone.
+/// A resource that should have been released when the node stopped.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Leak {
     /// An actor's mailbox, a reference to it or a message for it still exists.
@@ -24,36 +24,36 @@ pub enum Leak {
         /// The actor's path.
         path: String,
     },
-    /// A part of the node is still referenced.
+    /// A component of the node is still referenced.
     Part {
-        /// Its name.
+        /// The component's name.
         name: &'static str,
     },
     /// Threads of the shards are still running, with their tasks.
     Threads {
-        /// How many.
+        /// The number of threads.
         count: usize,
     },
     /// A file below the data directory is open.
     File {
-        /// Its path.
+        /// The file's path.
         path: PathBuf,
     },
     /// A file below the data directory is mapped.
     Mapping {
-        /// Its path.
+        /// The file's path.
         path: PathBuf,
     },
     /// Files of the simulated disk are open.
     SimFiles {
-        /// How many handles there are.
+        /// The number of open handles.
         count: usize,
     },
-    /// A socket of one of its ports is open.
+    /// A socket on one of the node's ports is open.
     Socket {
         /// The port.
         port: u16,
-        /// Whether it listens; else it is a connection.
+        /// Whether this is a listening socket rather than a connection.
         listens: bool,
     },
 }
@@ -89,7 +89,7 @@ pub(super) struct Remains {
 }
 
 impl Remains {
-    /// Must be called while the node runs.
+    /// Collects the resources to check later. This must be called while the node is running.
     pub(super) fn of(handles: &Handles, data_dir: &Path, sim_disk: Option<SimDisk>) -> Self {
         let open = [Some(handles.rpc_addr), Some(handles.http_addr), handles.kafka_addr];
         let ports: Vec<u16> = open.into_iter().flatten().map(|addr| addr.port()).collect();
@@ -100,7 +100,7 @@ impl Remains {
             .map(|socket| socket.inode)
             .filter(|inode| mine.contains(inode))
             .collect();
-        // Replicas come and go while a node runs, so take those of now.
+        // Replicas come and go while a node runs, so add the current ones.
         let mut parts = handles.traces.clone();
         parts.extend(handles.partitions.traces());
         Self {
@@ -127,7 +127,7 @@ impl Remains {
         leaks
     }
 
-    /// Everything that is still there.
+    /// Returns all resources that still exist.
     pub(super) fn look(&self) -> Vec<Leak> {
         let mut leaks: Vec<Leak> = Vec::new();
         let recorders = self.hub.recorders();
@@ -165,7 +165,7 @@ impl Remains {
             if here.iter().any(|socket| listens(socket) && is_own(socket)) {
                 leaks.push(Leak::Socket { port, listens: true });
             }
-            // The system may have given the port to another node since; its connections are its own.
+            // The OS may have reassigned the port to another node, whose connections are not leaks.
             let is_taken = here.iter().any(|socket| listens(socket) && !is_own(socket));
             let is_open = |socket: &Socket| [ESTABLISHED, CLOSE_WAIT].contains(&&*socket.state);
             if !is_taken && here.iter().any(|socket| is_open(socket)) {

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Clones share the switch.
+/// A disk with an off switch. Clones share the switch.
 #[derive(Debug, Clone)]
 pub(super) struct Machine {
     disk: Arc<dyn Disk>,

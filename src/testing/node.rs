@@ -1,4 +1,4 @@
-//! A node under test: started, inspected, harmed, stopped, started again.
+//! A node under test, which a test can start, inspect, inject faults into, stop and restart.
 
 use super::builder::{Installation, TestNodeBuilder};
 use super::control::{ControlThread, Handles};
@@ -27,10 +27,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Events that a failure shows.
+/// The number of events that a failure message shows.
 const EVENTS_SHOWN: usize = 40;
 
-/// A node from a start to its end.
+/// One run of a node, from its start until it stops.
 #[derive(Debug)]
 pub(super) struct Running {
     pub(super) thread: ControlThread,
@@ -38,7 +38,8 @@ pub(super) struct Running {
     pub(super) machine: Machine,
 }
 
-/// A running node. Dropped, it is stopped without further checks. While the test panics, its messages are printed.
+/// A running node under test. Dropping it stops the node without further checks, and prints its messages if the test is
+/// panicking.
 pub struct TestNode {
     /// `None` only while it is being stopped.
     pub(super) live: Option<Running>,
@@ -46,10 +47,10 @@ pub struct TestNode {
 }
 
 impl TestNode {
-    /// A node with default settings, on free ports of the loopback and a temporary directory.
+    /// Starts a node with default settings, on free loopback ports and in a temporary directory.
     ///
     /// # Panics
-    /// When it does not start.
+    /// Panics if the node does not start.
     pub fn start() -> Self {
         Self::builder().start()
     }
@@ -59,35 +60,35 @@ impl TestNode {
         TestNodeBuilder::new()
     }
 
-    /// Where gRPC is served.
+    /// Returns the address of the gRPC port.
     pub fn rpc_addr(&self) -> SocketAddr {
         self.handles().rpc_addr
     }
 
-    /// Where HTTP is served.
+    /// Returns the address of the HTTP port.
     pub fn http_addr(&self) -> SocketAddr {
         self.handles().http_addr
     }
 
-    /// Where Kafka's clients are served: their `bootstrap.servers`.
+    /// Returns the address of the Kafka port, for use as `bootstrap.servers`.
     ///
     /// # Panics
-    /// When the settings turn that off.
+    /// Panics if the settings disable the Kafka port.
     pub fn kafka_addr(&self) -> SocketAddr {
         self.handles().kafka_addr.expect("the setting kafka.addr is none")
     }
 
-    /// The identity kept in its data directory.
+    /// Returns the node's identity, which is stored in its data directory.
     pub fn node_id(&self) -> &str {
         &self.handles().node_id
     }
 
-    /// Its data directory.
+    /// Returns the node's data directory.
     pub fn data_dir(&self) -> &Path {
         &self.kept().settings.data_dir
     }
 
-    /// The settings that it was started with.
+    /// Returns the settings that the node was started with.
     pub fn settings(&self) -> &Settings {
         &self.kept().settings
     }
@@ -97,29 +98,29 @@ impl TestNode {
         self.kept().seed
     }
 
-    /// The topic `log`, partition 0, without a network.
+    /// Returns partition 0 of the topic `log`, for access without a network.
     ///
     /// # Panics
-    /// When it has no replica of it.
+    /// Panics if the node has no replica of that partition.
     pub fn log(&self) -> &PartitionHandle {
         self.handles().log().expect("this node has no replica of log/0")
     }
 
-    /// What it knows of its cluster.
+    /// Returns the node's view of its cluster.
     pub fn cluster(&self) -> &ClusterView {
         &self.handles().view
     }
 
-    /// Another partition that it has a replica of, without a network.
+    /// Returns a partition that the node has a replica of, for access without a network.
     ///
     /// # Panics
-    /// When it has none.
+    /// Panics if the node has no replica of that partition.
     pub fn partition(&self, topic: &str, partition: u32) -> PartitionHandle {
         let found = self.partitions().get(topic, partition);
         found.unwrap_or_else(|| panic!("no replica of {topic}/{partition} is here"))
     }
 
-    /// The partitions that it has replicas of.
+    /// Returns the partitions that the node has replicas of.
     pub fn partitions(&self) -> &Partitions {
         &self.handles().partitions
     }
@@ -129,38 +130,40 @@ impl TestNode {
         &self.handles().peers
     }
 
-    /// Its supervision tree.
+    /// Returns the node's supervision tree.
     pub fn tree(&self) -> &TreeHandle {
         &self.handles().tree
     }
 
-    /// The flight recorders of its actors.
+    /// Returns the flight recorders of the node's actors.
     pub fn hub(&self) -> &Arc<Hub> {
         &self.handles().hub
     }
 
-    // -- waiting
+    // Waiting
 
-    /// Waits until a condition holds. Blocks.
+    /// Blocks until a condition holds.
     ///
     /// # Panics
-    /// When it does not in time; the message shows the state of all parts and the last events.
+    /// Panics on timeout, with a message that shows the state of all actors and the last events.
     pub fn until(&self, what: &str, mut holds: impl FnMut(&Self) -> bool) {
         self.until_some(what, |node| holds(node).then_some(()));
     }
 
-    /// As [`TestNode::until`], for a value.
+    /// Like [`TestNode::until`], but waits for `find` to return a value.
     ///
     /// # Panics
-    /// As [`TestNode::until`].
+    /// See [`TestNode::until`].
     pub fn until_some<T>(&self, what: &str, mut find: impl FnMut(&Self) -> Option<T>) -> T {
         let patience = self.kept().patience;
         until_or(patience, || find(self), || format!("{what}\n{}", self.sight()))
     }
 
-    /// Waits until the catalogue is read and has the node's version, all replicas run and have leaders, and queue
-    /// shards and group coordinators serve. Every start calls it. It does not wait for what a full or damaged disk
-    /// prevents, and never fails. For a node that needs others it returns at once: see
+    /// Waits until the catalogue has been read and has the node's version, all replicas are running and have leaders,
+    /// and queue shards and group coordinators are serving. Every start calls this.
+    ///
+    /// It does not wait for anything that a full or damaged disk prevents, and fails only in duramen's own tests. It
+    /// returns immediately for a node that depends on other nodes; see
     /// [`Cluster::until_settled`](super::Cluster::until_settled).
     pub fn until_settled(&self) {
         if self.kept().is_alone {
@@ -168,10 +171,10 @@ impl TestNode {
         }
     }
 
-    /// Waits until the partition accepts writes and reads.
+    /// Waits until partition 0 of `log` accepts writes and reads.
     ///
     /// # Panics
-    /// When it does not in time.
+    /// Panics on timeout.
     pub fn ready(&self) {
         self.until("the partition serves", |node| {
             let status = node.log().describe();
@@ -179,10 +182,10 @@ impl TestNode {
         });
     }
 
-    /// Waits for an event since this start of the node, past or to come.
+    /// Waits for a matching event, which may have happened at any time since the node's latest start.
     ///
     /// # Panics
-    /// When there is none in time.
+    /// Panics on timeout.
     pub fn await_event(&self, path: &str, what: What) -> Event {
         self.await_event_after(Mark::START, path, what)
     }
@@ -190,17 +193,17 @@ impl TestNode {
     /// Waits for an event after a mark.
     ///
     /// # Panics
-    /// When there is none in time.
+    /// Panics on timeout.
     pub fn await_event_after(&self, mark: Mark, path: &str, what: What) -> Event {
         let path = self.path(path);
         let wanted = format!("an event {what:?} of {path}");
         self.until_some(&wanted, |node| node.handles().history.find(mark, &path, what))
     }
 
-    /// Waits until an actor or supervisor runs in a later generation than this one.
+    /// Waits until an actor or supervisor is running with a generation above `generation`.
     ///
     /// # Panics
-    /// When it is not in time.
+    /// Panics on timeout.
     pub fn await_life_after(&self, path: &str, generation: u64) {
         self.until(&format!("{path} runs in a life after {generation}"), |node| {
             let place = node.place(path);
@@ -208,17 +211,17 @@ impl TestNode {
         });
     }
 
-    // -- inspecting
+    // Inspection
 
     /// The current point in the history of the node's supervision tree.
     pub fn mark(&self) -> Mark {
         self.handles().history.mark()
     }
 
-    /// All that happened in its supervision tree after a mark.
+    /// Returns all events of the supervision tree after a mark.
     ///
     /// # Panics
-    /// When events were missed: what is not there may have happened.
+    /// Panics if events were missed, because the absence of an event then proves nothing.
     pub fn events_after(&self, mark: Mark) -> Vec<Event> {
         self.handles().history.since(mark)
     }
@@ -226,7 +229,7 @@ impl TestNode {
     /// Checks that these events came after the mark, in this order; others may lie between them.
     ///
     /// # Panics
-    /// When they did not.
+    /// Panics if the events did not occur in this order.
     pub fn assert_order(&self, mark: Mark, wanted: &[(&str, What)]) {
         let events = self.events_after(mark);
         let mut rest = events.iter();
@@ -243,17 +246,17 @@ impl TestNode {
         }
     }
 
-    /// How often an actor or supervisor was started after a mark.
+    /// Returns the number of times that an actor or supervisor was started after a mark.
     ///
     /// # Panics
-    /// As [`TestNode::events_after`].
+    /// See [`TestNode::events_after`].
     pub fn restarts_after(&self, mark: Mark, path: &str) -> usize {
         let path = self.path(path);
         let starts = |event: &&Event| event.path == path && What::of(&event.kind) == What::Started;
         self.events_after(mark).iter().filter(starts).count()
     }
 
-    /// The paths of all its actors.
+    /// Returns the paths of all the node's actors.
     pub fn actors(&self) -> Vec<ActorPath> {
         let status = self.tree().status();
         places(&status)
@@ -263,10 +266,10 @@ impl TestNode {
             .collect()
     }
 
-    /// The full path of an actor or supervisor, given by its path or an end of it (`log/0/raft`).
+    /// Resolves a full path or a path suffix, such as `log/0/raft`, to the full path of an actor or supervisor.
     ///
     /// # Panics
-    /// When nothing matches, or more than one.
+    /// Panics unless exactly one path matches.
     pub fn path(&self, path: &str) -> ActorPath {
         self.place(path).path
     }
@@ -274,7 +277,7 @@ impl TestNode {
     /// The state of an actor or supervisor.
     ///
     /// # Panics
-    /// As [`TestNode::path`].
+    /// See [`TestNode::path`].
     pub fn place(&self, path: &str) -> TreeStatus {
         let status = self.tree().status();
         let all = places(&status);
@@ -295,15 +298,15 @@ impl TestNode {
     /// The current generation of an actor or supervisor.
     ///
     /// # Panics
-    /// As [`TestNode::path`].
+    /// See [`TestNode::path`].
     pub fn generation(&self, path: &str) -> u64 {
         self.place(path).generation
     }
 
-    /// How the previous generation of an actor or supervisor ended.
+    /// Returns the most recent exit reason of an actor or supervisor.
     ///
     /// # Panics
-    /// As [`TestNode::path`].
+    /// See [`TestNode::path`].
     pub fn last_exit(&self, path: &str) -> Option<ExitReason> {
         self.place(path).last_exit
     }
@@ -311,7 +314,7 @@ impl TestNode {
     /// The flight recorder of an actor, or of a worker below one (`log/0/log/flush`).
     ///
     /// # Panics
-    /// When no recorder matches, or more than one.
+    /// Panics unless exactly one recorder matches.
     pub fn recorder(&self, path: &str) -> Arc<Recorder> {
         let all = self.hub().recorders();
         let ends = |recorder: &&Arc<Recorder>| {
@@ -331,7 +334,7 @@ impl TestNode {
     /// Waits until an actor's recorder holds a message of this name with this outcome.
     ///
     /// # Panics
-    /// When it does not in time.
+    /// Panics on timeout.
     pub fn await_message(&self, path: &str, message: &str, outcome: Outcome) -> Entry {
         let recorder = self.recorder(path);
         let wanted = format!("{path} has {message} on record as {}", outcome.name());
@@ -341,7 +344,7 @@ impl TestNode {
         })
     }
 
-    /// The state of all parts and the last events, for people.
+    /// Returns a human-readable description of the state of all actors and the last events.
     pub fn sight(&self) -> String {
         let mut text = format!("seed {}\n", self.seed());
         if let Some(status) = self.handles().log().map(PartitionApi::describe) {
@@ -364,12 +367,12 @@ impl TestNode {
         }
     }
 
-    // -- injecting faults
+    // Fault injection
 
-    /// Injects a fault into an actor, within its own task. Returns the mark before it.
+    /// Injects a fault into an actor, within its own task. Returns a mark from just before the injection.
     ///
     /// # Panics
-    /// When there is no such actor, or it does not run in time.
+    /// Panics if there is no such actor, or if it is not running before the timeout.
     pub fn inject(&self, path: &str, fault: Fault) -> Mark {
         let full = self.path(path);
         let mark = self.mark();
@@ -391,18 +394,18 @@ impl TestNode {
         self.recorder(path).plan_nth(Some(message), mishap, n);
     }
 
-    /// The simulated disk that its log is on.
+    /// Returns the simulated disk that holds the node's log.
     ///
     /// # Panics
-    /// When it was started without one: see [`TestNodeBuilder::sim_disk`].
+    /// Panics if the node was started without one. See [`TestNodeBuilder::sim_disk`].
     pub fn sim_disk(&self) -> &SimDisk {
         let disk = self.kept().sim_disk.as_ref();
         disk.expect("the node was built with sim_disk(…), to be able to fail it")
     }
 
-    // -- using
+    // Clients
 
-    /// Appends one record and waits for the answer.
+    /// Appends one record and waits for the acknowledgement.
     ///
     /// # Errors
     /// The error that a producer would get.
@@ -442,22 +445,22 @@ impl TestNode {
         Load::start(Aim::at(self.rpc_addr()), plan, self.kept().patience)
     }
 
-    // -- ending
+    // Stopping
 
-    /// Stops it in order.
+    /// Stops the node gracefully.
     ///
     /// # Panics
-    /// When it does not end in time.
+    /// Panics if the node does not stop in time.
     pub fn stop(mut self) -> Stopped {
         let grace = self.settings().shutdown.grace;
         self.end(Some(grace))
     }
 
-    /// Ends it as if its process were killed: nothing it still
-    /// does reaches a file. Returns when its threads have ended.
+    /// Crashes the node as if its process had been killed, so that nothing it still does reaches a file. Returns once
+    /// its threads have exited.
     ///
     /// # Panics
-    /// When its threads do not end in time.
+    /// Panics if the node's threads do not exit in time.
     pub fn crash(mut self) -> Stopped {
         self.life().machine.switch_off();
         let stopped = self.end(None);
@@ -465,10 +468,10 @@ impl TestNode {
         stopped
     }
 
-    /// Ends it as if the power were cut: the mode and the seed decide what remains of unsynced data.
+    /// Crashes the node as if the power had been cut. The mode and the seed determine how much unsynced data survives.
     ///
     /// # Panics
-    /// When its log is not on a simulated disk, or its threads do not end in time.
+    /// Panics if the node's log is not on a simulated disk, or if its threads do not exit in time.
     pub fn power_cut(mut self, mode: CrashMode) -> Stopped {
         let after = self.sim_disk().crash(self.seed(), mode);
         let mut stopped = self.end(None);
@@ -477,7 +480,7 @@ impl TestNode {
         stopped
     }
 
-    /// What to look for in the process after the node has stopped.
+    /// Collects the resources to check for leaks after the node has stopped.
     pub(super) fn remains(&self) -> Remains {
         let Installation { settings, sim_disk, .. } = self.kept();
         Remains::of(self.handles(), &settings.data_dir, sim_disk.clone())
@@ -519,7 +522,7 @@ impl Drop for TestNode {
     fn drop(&mut self) {
         story::tell_if_panicking();
         if let Some(Running { thread, .. }) = self.live.take() {
-            // Only `stop`, `crash` and `power_cut` check that it ends.
+            // Only `stop`, `crash` and `power_cut` check that the node actually stops.
             thread.end(Some(Duration::ZERO), Duration::from_secs(10));
         }
     }

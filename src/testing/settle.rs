@@ -1,4 +1,4 @@
-//! Waits for what tests assume of a node, and what it lacks for a moment after its start.
+//! Waits for the conditions that tests assume of a node, but that do not hold immediately after its start.
 
 use super::node::{TestNode, places};
 use super::wait::eventually;
@@ -10,13 +10,13 @@ use duramen_supervision::State;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How long a start waits for a node that cannot settle, if the harness does not know the reason.
+/// The maximum time to wait for a node that fails to settle for a reason that the harness does not recognise.
 const SETTLE_MAX: Duration = Duration::from_secs(15);
-/// The same in duramen's own tests, which then fail. A heavily loaded machine must not reach it.
+/// The timeout in duramen's own tests, which fail when it expires. It must be long enough for a heavily loaded machine.
 const STRICT_SETTLE_MAX: Duration = Duration::from_secs(60);
 
-/// Waits until these nodes are settled, as far as they can be without other nodes. Users' tests go on if they do not
-/// settle, because they may start nodes that cannot work.
+/// Waits until the given nodes are as settled as they can be without other nodes. Users' tests continue on timeout,
+/// because they may deliberately start nodes that cannot work.
 ///
 /// # Panics
 /// In duramen's own tests, if a node does not settle. Such a test must start its node `unsettled`.
@@ -37,7 +37,7 @@ pub(super) fn until_settled(nodes: &[&TestNode]) {
     }
 }
 
-/// False for a node that was removed, that is in a minority, or whose disk is full or has failed.
+/// Returns `false` for a node that was removed, is in a minority, or has a full or failed disk.
 fn can_settle(node: &TestNode, nodes: &[&TestNode], running: &BTreeSet<NodeId>) -> bool {
     let me = node.cluster().control.node();
     let is_excluded = nodes.iter().any(|other| {
@@ -63,7 +63,7 @@ fn is_majority(voters: &[NodeId], running: &BTreeSet<NodeId>) -> bool {
     2 * voters.iter().filter(|voter| running.contains(voter)).count() > voters.len()
 }
 
-/// The error says what the node still lacks.
+/// Checks whether a node has settled. The error describes what is still missing.
 fn check(node: &TestNode, running: &BTreeSet<NodeId>) -> Result<(), String> {
     let control = &node.cluster().control;
     let me = control.node().ok_or("it is no member of a cluster")?;
@@ -131,7 +131,7 @@ fn check_partition(
     if leader? == me && (replica.leads().is_none() || replica.readable().is_err()) {
         return Err("a leader does not know what is committed");
     }
-    // A queue shard or group coordinator accepts requests from the moment that it reads its partition.
+    // A queue shard or group coordinator accepts requests as soon as it reads its partition.
     if topic.internal().is_some() && replica.published().readers().count() == 0 {
         return Err("the service of a partition is not started");
     }

@@ -1,4 +1,4 @@
-//! A stopped node: checks for leaks, and the next start.
+//! A stopped node, which can be checked for leaks and started again.
 
 use super::builder::Installation;
 use super::leaks::{Leak, Remains};
@@ -9,7 +9,7 @@ use crate::log::disk::SimDisk;
 use crate::node::NodeError;
 use std::path::Path;
 
-/// A node that has ended. Its directory, or its disk, is still there.
+/// A node that has stopped. Its data directory or simulated disk still exists.
 #[derive(Debug)]
 pub struct Stopped {
     pub(super) kept: Option<Installation>,
@@ -17,16 +17,16 @@ pub struct Stopped {
 }
 
 impl Stopped {
-    /// What it left behind in this process: actors, threads, files, sockets. Waits a while for the
-    /// last of it to go.
+    /// Returns the actors, threads, files and sockets that the node leaked in this process, after waiting a while for
+    /// them to be released.
     pub fn leaks(&self) -> Vec<Leak> {
         let patience = self.kept().patience;
         let gone = eventually(patience, || self.remains.look().is_empty().then_some(()));
         if gone.is_some() { Vec::new() } else { self.remains.look() }
     }
 
-    /// Waits until no thread of its shard or log is left: unlike those of
-    /// a killed process, they could run beside those of the next start.
+    /// Waits until the node's shard and log threads have exited. Unlike the threads of a killed process, they could
+    /// otherwise run alongside those of the next start.
     pub(super) fn await_threads(&self) {
         let find = || self.remains.threads().is_empty().then_some(());
         until_or(self.kept().patience, find, || {
@@ -36,17 +36,17 @@ impl Stopped {
         });
     }
 
-    /// Checks that it left nothing behind.
+    /// Checks that the node leaked nothing.
     ///
     /// # Panics
-    /// When it did; the message lists it.
+    /// Panics if there are leaks, with a message that lists them.
     pub fn assert_nothing_left(&self) {
         let leaks = self.leaks();
         let listed: String = leaks.iter().map(|leak| format!("  {leak}\n")).collect();
         assert!(leaks.is_empty(), "the node stopped and left behind:\n{listed}");
     }
 
-    /// Its data directory.
+    /// Returns the node's data directory.
     pub fn data_dir(&self) -> &Path {
         &self.kept().settings.data_dir
     }
@@ -58,26 +58,26 @@ impl Stopped {
         }
     }
 
-    /// Starts it again from its stored data, on other ports, and calls [`TestNode::until_settled`].
+    /// Restarts the node from its stored data, on different ports, and calls [`TestNode::until_settled`].
     ///
     /// # Panics
-    /// When it does not start.
+    /// Panics if the node does not start.
     pub fn start(self) -> TestNode {
         self.try_start().unwrap_or_else(|error| panic!("the node does not start: {error}"))
     }
 
-    /// As [`Stopped::start`].
+    /// Like [`Stopped::start`], but returns an error instead of panicking.
     ///
     /// # Errors
-    /// Why it does not start.
+    /// Returns the error that prevented the node from starting.
     pub fn try_start(mut self) -> Result<TestNode, NodeError> {
         self.kept.take().expect("started once").start(true)
     }
 
-    /// As [`Stopped::start`], but returns as soon as recovery is over, for a test of a node's first moments.
+    /// Like [`Stopped::start`], but returns as soon as recovery has finished, for tests of a node's first moments.
     ///
     /// # Panics
-    /// When it does not start.
+    /// Panics if the node does not start.
     pub fn start_unsettled(mut self) -> TestNode {
         let started = self.kept.take().expect("started once").start(false);
         started.unwrap_or_else(|error| panic!("the node does not start: {error}"))

@@ -1,12 +1,12 @@
-//! What a failing test prints: the seeds, and the last messages of all its nodes in the order in which they were
-//! sent. Message numbers are unique within the process, so the flight recorders of several nodes can be merged.
+//! The output of a failing test: the seeds, and the last messages of all its nodes in the order in which they were
+//! sent. Message ids are unique within the process, so the flight recorders of several nodes can be merged.
 
 use duramen_observe::{Entry, Hub};
 use std::cell::{Cell, RefCell};
 use std::fmt::Write;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-/// Messages that are printed, of all nodes together.
+/// The maximum number of messages that are printed, across all nodes.
 const LINES_MAX: usize = 200;
 
 thread_local! {
@@ -18,7 +18,7 @@ thread_local! {
 /// The messages of a node, over all its restarts.
 #[derive(Debug)]
 pub(super) struct Story {
-    /// Counted from 1 among the nodes of its thread.
+    /// The node's number among those that its thread started, counting from 1.
     number: usize,
     name: String,
     seed: u64,
@@ -28,7 +28,7 @@ pub(super) struct Story {
 }
 
 impl Story {
-    /// Of a node that the calling thread starts.
+    /// Begins the record of a node that the calling thread is starting.
     pub(super) fn begin(seed: u64) -> Arc<Self> {
         // A thread may run one test after another.
         IS_TOLD.set(std::thread::panicking());
@@ -48,7 +48,7 @@ impl Story {
         *self.hub.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(hub));
     }
 
-    /// Keeps the contents of the recorders before the node is dropped.
+    /// Saves the contents of the recorders before the node is dropped.
     pub(super) fn ends(&self) {
         let hub = self.hub.lock().unwrap_or_else(PoisonError::into_inner).take();
         let mut past = self.past.lock().unwrap_or_else(PoisonError::into_inner);

@@ -86,7 +86,7 @@ fn a_crash_loses_nothing_acknowledged_and_closes_nothing_in_order() {
     assert!(was_closed(&node.stop()), "a stop in order does");
 }
 
-/// Whether the log was closed in order. Recovery reports it, on a copy of the files.
+/// Returns whether the log was closed cleanly, by running recovery on a copy of its files.
 fn was_closed(stopped: &Stopped) -> bool {
     use crate::log::disk::RealDisk;
     use crate::log::{Log, LogOptions};
@@ -208,12 +208,12 @@ fn a_hang_is_found_and_its_thread_replaced() {
     node.await_event_after(mark, RAFT, What::Abandoned);
     node.until("the partition serves on another thread", |node| node.append("x").is_ok());
     assert_eq!(node.place(RAFT).state, State::Running);
-    // The sleeper is a thread of this node until it wakes.
+    // The hung thread counts as a leak of this node until it wakes.
     node.stop().assert_nothing_left();
 }
 
-/// Goal: no thread of a killed node runs beside those of its next start.
-/// Method: a thread of the pool sleeps within a write when the node is killed.
+/// No thread of a killed node runs alongside those of its next start. The test kills the node while a pool thread is
+/// sleeping inside a write.
 #[test]
 fn a_crash_returns_when_the_threads_of_the_node_are_gone() {
     const FLUSH: &str = "log/0/log/flush";

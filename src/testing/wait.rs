@@ -1,4 +1,4 @@
-//! Waits in tests for conditions and futures, never for a fixed time.
+//! Helpers that let tests wait for conditions and futures instead of sleeping for a fixed time.
 
 use duramen_model::{Clock, SystemClock};
 use std::fmt::Debug;
@@ -9,18 +9,18 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::Thread;
 use std::time::Duration;
 
-/// How long a condition may take to come true before a test gives up. Not a promise of speed:
-/// machines that run tests are slow at times.
+/// The default timeout for a condition in a test. It is generous because test machines can be slow, and is not a
+/// promise of speed.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 /// The pause between two checks is an eighth of the time waited so far, within these limits. A short wait ends
 /// promptly, and a long one leaves the processor to the nodes, even if each check starts a process.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
-/// Looks again and again until the condition holds. Blocks.
+/// Blocks and polls until the condition holds.
 ///
 /// # Panics
-/// After half a minute; the message contains `what`.
+/// Panics after 30 seconds, with a message that contains `what`.
 pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
     until_or(PATIENCE, || holds().then_some(()), || what.to_owned());
 }
@@ -28,7 +28,7 @@ pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
 /// Repeats `attempt` until it succeeds, and returns its value. Blocks.
 ///
 /// # Panics
-/// As [`until`]; the message also contains the last error.
+/// Panics like [`until`], with a message that also contains the last error.
 pub fn until_ok<T, E: Debug>(what: &str, mut attempt: impl FnMut() -> Result<T, E>) -> T {
     let deadline = Deadline::after(PATIENCE);
     loop {
@@ -40,12 +40,12 @@ pub fn until_ok<T, E: Debug>(what: &str, mut attempt: impl FnMut() -> Result<T, 
     }
 }
 
-/// As [`until`], on a tokio runtime, whose other tasks go on meanwhile.
+/// Like [`until`], but asynchronous, so that other tasks of the tokio runtime keep running.
 pub async fn until_async(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     until_ok_async(what, async || holds().await.then_some(()).ok_or(false)).await;
 }
 
-/// As [`until_ok`], on a tokio runtime, whose other tasks go on meanwhile.
+/// Like [`until_ok`], but asynchronous, so that other tasks of the tokio runtime keep running.
 pub async fn until_ok_async<T, E: Debug>(
     what: &str,
     mut attempt: impl AsyncFnMut() -> Result<T, E>,
@@ -86,7 +86,7 @@ impl Deadline {
     }
 }
 
-/// As [`until`], for a value; `seen` describes what was there instead.
+/// Like [`until`], but waits for a value. On timeout, `seen` provides the panic message.
 pub(super) fn until_or<T>(
     patience: Duration,
     mut find: impl FnMut() -> Option<T>,
@@ -98,7 +98,7 @@ pub(super) fn until_or<T>(
     }
 }
 
-/// As [`until`], for a value and with another time limit. Returns `None` when the time is over.
+/// Like [`until`], but waits for a value and takes a timeout. Returns `None` if the timeout expires.
 pub fn eventually<T>(patience: Duration, mut find: impl FnMut() -> Option<T>) -> Option<T> {
     let deadline = Deadline::after(patience);
     loop {
@@ -112,7 +112,7 @@ pub fn eventually<T>(patience: Duration, mut find: impl FnMut() -> Option<T>) ->
     }
 }
 
-/// The runtime with the sockets and timers of clients in tests, for [`block_on`].
+/// Returns the runtime that drives the sockets and timers of test clients, for [`block_on`].
 pub fn runtime() -> tokio::runtime::Handle {
     static RUNTIME: LazyLock<tokio::runtime::Handle> = LazyLock::new(|| {
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -137,8 +137,8 @@ impl Wake for Unpark {
     }
 }
 
-/// Runs a future to its end on the calling thread, with the sockets and timers of
-/// [`runtime`]. Unlike a runtime's own `block_on` it also works within another runtime.
+/// Runs a future to completion on the calling thread, using the sockets and timers of [`runtime`]. Unlike a runtime's
+/// own `block_on`, this also works inside another runtime.
 pub fn block_on<F: Future>(future: F) -> F::Output {
     let runtime = runtime();
     let _entered = runtime.enter();

@@ -12,8 +12,8 @@ use duramen_metadata::cluster::{
 use duramen_model::{Offset, Record, Timestamp, TopicId};
 use std::path::{Component, Path};
 
-/// Decodes a manifest as it is, or behind a first line that vouches for it; or a note; or a page; or what a copy
-/// of Kafka reads.
+/// Decodes the input as one of these: a raw manifest, a manifest with a valid checksum line, a note, a listing page, or
+/// the properties or records that a backup of Kafka reads.
 pub(super) fn run(bytes: &[u8]) {
     match choice(bytes, 6) {
         Some((0, rest)) => manifest(rest),
@@ -36,13 +36,13 @@ fn kafka_properties(bytes: &[u8]) {
     }
 }
 
-/// The first batch gets the right checksum, so that its records are reached.
+/// Corrects the first batch's checksum, so that the fuzzer reaches its records.
 fn kafka_records(bytes: &[u8]) {
     let mut bytes = bytes.to_vec();
     if let Some(header) =
         BatchHeader::parse(&bytes).ok().filter(|it| it.length_bytes <= bytes.len())
     {
-        // The target `batch` has the codecs.
+        // Clear the compression bits, because the `batch` target covers the codecs.
         bytes[22] &= !0b111;
         let crc = crc32c::crc32c(&bytes[batch::PREFIX_BYTES..header.length_bytes]);
         bytes[17..21].copy_from_slice(&crc.to_be_bytes());

@@ -8,13 +8,13 @@ use crate::log::batch::{
 use bytes::Bytes;
 use duramen_model::{Header, Offset, Record, Timestamp};
 
-/// Small, so that a decompression bomb exceeds them.
+/// Limits that are small enough for a decompression bomb to exceed.
 const LIMITS: BatchLimits = BatchLimits {
     batch_bytes_max: 64 << 10,
     record_bytes_max: 32 << 10,
     decompressed_bytes_max: 256 << 10,
 };
-/// Large enough to write again what was accepted under [`LIMITS`].
+/// Limits that are large enough to re-encode anything that was accepted under [`LIMITS`].
 const WIDE: BatchLimits =
     BatchLimits { batch_bytes_max: MIB, record_bytes_max: MIB, decompressed_bytes_max: MIB };
 
@@ -26,7 +26,7 @@ pub(super) fn run(bytes: &[u8]) {
     built(bytes);
 }
 
-/// Makes one batch of the bytes, with the right length and checksum, so that mutations get behind these.
+/// Turns the bytes into one batch with a valid length and checksum, so that mutations get past those checks.
 fn sealed(bytes: &[u8]) -> Option<Bytes> {
     if bytes.len() < HEADER_BYTES {
         return None;
@@ -43,7 +43,7 @@ fn sealed(bytes: &[u8]) -> Option<Bytes> {
 fn taken_as_it_is(bytes: Bytes) {
     let taken = validate(bytes.clone(), &LIMITS);
     assert_eq!(taken, validate(bytes.clone(), &LIMITS), "two looks at the same bytes");
-    // Splitting and reading also work on bytes that are no batch, up to the first error.
+    // Splitting and reading also work on invalid bytes, up to the first error.
     let read: Result<Vec<(Offset, Record)>, BatchError> = records(bytes.clone(), LIMITS).collect();
     let split = batches(&bytes).filter_map(Result::ok);
     let whole: usize = split.map(|(_, batch)| batch.len()).sum();
@@ -62,7 +62,7 @@ fn taken_as_it_is(bytes: Bytes) {
     written_again(&valid, &read);
 }
 
-/// Stamping makes offsets dense, and leaves checksums and records alone.
+/// Checks that stamping makes offsets contiguous, and leaves checksums and records unchanged.
 fn stamped(valid: &ValidBatches, read: &[(Offset, Record)]) {
     let stamped = valid.clone().stamped(Offset(1000), 7);
     for (_, batch) in stamped.batches() {
@@ -85,7 +85,8 @@ fn written_again(valid: &ValidBatches, read: &[(Offset, Record)]) {
     for (_, record) in read {
         match builder.push(record) {
             Ok(()) => {}
-            // Two batches, each within its limits, or timestamps too far apart for one.
+            // The records came from two batches that were each within the limits, or their timestamps are too far apart
+            // for one batch.
             Err(BatchError::Full) => return,
             Err(error) => panic!("a record that was taken cannot be written: {error}"),
         }
@@ -96,7 +97,7 @@ fn written_again(valid: &ValidBatches, read: &[(Offset, Record)]) {
     assert!(again.iter().eq(read.iter().map(|(_, record)| record)), "the same records");
 }
 
-/// Records made of the bytes, encoded and decoded with a codec.
+/// Builds records from the bytes, and round-trips them through a codec.
 fn built(bytes: &[u8]) {
     let Some((codec, rest)) = super::choice(bytes, Compression::ALL.len() as u8) else { return };
     let compression = Compression::ALL[usize::from(codec)];
@@ -138,7 +139,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
             builder.push(&record).expect("it fits");
         }
         seeds.push(builder.finish().expect("three records").into_bytes().to_vec());
-        // A bomb: more than the limit, from a few bytes.
+        // A decompression bomb, which expands from a few bytes to more than the limit.
         let mut bomb = BatchBuilder::new().with_compression(compression).with_limits(WIDE);
         let record = Record::of_value(vec![0; 300 << 10], Timestamp(0));
         bomb.push(&record).expect("it fits");

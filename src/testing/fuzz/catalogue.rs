@@ -54,7 +54,8 @@ fn sound(catalogue: &Catalogue) {
     }
 }
 
-/// Plans the placement of a cluster made from the bytes: every step must be accepted, and planning must end.
+/// Plans the placement for a cluster that is derived from the bytes. Every step must be accepted, and planning must
+/// terminate.
 pub(super) fn placement(bytes: &[u8]) {
     let mut catalogue = founded();
     let mut sight = Liveness { alive: BTreeSet::from([NodeId(1)]), ..Liveness::default() };
@@ -116,7 +117,7 @@ pub(super) fn placement(bytes: &[u8]) {
     }
 }
 
-/// Each group reports the wanted voters.
+/// Makes each group report that it has the desired voters.
 fn groups_follow(catalogue: &mut Catalogue) {
     let reports: Vec<Command> = catalogue
         .partitions()

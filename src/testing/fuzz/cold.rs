@@ -33,7 +33,7 @@ fn both(bytes: &[u8]) {
     object(bytes);
 }
 
-/// As the name of an object in the store, and as one that is read by ranges.
+/// Treats the bytes as object names in the store, and as an object that is read by ranges.
 fn object(bytes: &[u8]) {
     if let Ok(name) = std::str::from_utf8(bytes) {
         let listing = Listing::new(&mut name.lines().map(|name| (name, 1)));
@@ -51,7 +51,7 @@ fn object(bytes: &[u8]) {
     }
 }
 
-/// Reads advance or report damage, and a file that passes its check can be read to its end.
+/// Checks that reads advance or report damage, and that a file that passes verification can be read to its end.
 fn file(bytes: &[u8]) {
     let (disk, path) = (SimDisk::new(), Path::new("/log/a.cold"));
     disk.create_dir_all(Path::new("/log")).expect("an empty disk");
@@ -77,7 +77,7 @@ fn file(bytes: &[u8]) {
     assert!(!is_whole || records == file.records, "{records} records in {file:?}");
 }
 
-/// A batch without every other record holds exactly the rest.
+/// Checks that a batch that is rebuilt without every second record holds exactly the remaining ones.
 fn rebuild(bytes: Bytes) {
     let Some(Ok((header, batch))) = batch::batches(&bytes).next() else { return };
     // The target `batch` covers the codecs, under limits on memory that stored batches do not need.

@@ -120,8 +120,8 @@ pub(super) struct Edited {
     pub is_sealed: bool,
 }
 
-/// Edits the files that `takes` selects. An edit is an operation, a file,
-/// a position, a length, and as many bytes, each limited to what there is.
+/// Applies the edits in `script` to the files that `takes` selects. An edit consists of an operation, a file, a
+/// position, a length and that many bytes, each limited to what is available.
 pub(super) fn edited(mut script: &[u8], takes: impl Fn(&str) -> bool) -> Edited {
     let mut edited = Edited { files: written().files.clone(), is_sealed: false };
     for _ in 0..EDITS_MAX {
@@ -199,7 +199,7 @@ fn reseal_frame(bytes: &mut [u8], place: usize) {
     }
 }
 
-/// The first offset with this time or a later one, found by reading everything.
+/// Returns the first offset whose timestamp is at or after `time`, by a linear search.
 pub(super) fn first_at(time: Timestamp) -> Offset {
     let values = &written().values;
     let found = values.iter().position(|(at, _)| *at >= time);

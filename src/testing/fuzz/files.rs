@@ -35,7 +35,7 @@ fn vote(bytes: &[u8]) {
     assert_eq!(state.encode(), bytes, "there is one way to write a vote");
 }
 
-/// The wrapper of small files: complete, or an error that says so.
+/// Checks that the container format of small files either round-trips or reports damage or an unknown version.
 fn vote_file(bytes: &[u8]) {
     let disk = disk_with("vote", bytes);
     let path = Path::new(DIRECTORY).join("vote");
@@ -49,7 +49,7 @@ fn vote_file(bytes: &[u8]) {
     }
 }
 
-/// The producers' table that a start begins with; its checksum is corrected.
+/// Loads the bytes as the producer table that a start reads, with a valid checksum.
 fn checkpoint(bytes: &[u8]) {
     let file = stable::encode(*b"DPRD", 1, bytes);
     let disk = disk_with("producers", &file);

@@ -7,7 +7,7 @@ use duramen_edge::fuzz::{forward, redirect};
 use std::net::{IpAddr, Ipv4Addr};
 
 const KINDS: u8 = 3;
-/// The HTTP server refuses a request with more.
+/// The HTTP server rejects requests with more headers than this.
 const HEADERS_MAX: usize = 100;
 const CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
 const OTHER_CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 2));
@@ -33,8 +33,8 @@ fn split(bytes: &[u8], separator: u8) -> (&[u8], &[u8]) {
     (parts.next().unwrap_or_default(), parts.next().unwrap_or_default())
 }
 
-/// A host counts for the public name wherever it is in `Forwarded`, and the client's address does not.
-/// The input is the text before the host and, after a line feed, the text after it.
+/// Checks that a host affects the public name wherever it appears in `Forwarded`, and that the client's address does
+/// not. The input is the text before the host, a line feed, and the text after the host.
 fn forwarded(bytes: &[u8]) {
     let (before, after) = split(bytes, b'\n');
     let name = |client: &str, host: &str| {
@@ -50,7 +50,8 @@ fn forwarded(bytes: &[u8]) {
     assert_eq!(name("for=192.0.2.1,", ""), name("For=\"[2001:db8::1]\",", ""), "two clients");
 }
 
-/// Whatever headers a client sends, one to a line, the origin learns its address, and a redirect keeps its path.
+/// Checks that the origin learns the client's address and that a redirect keeps its path, whatever headers the client
+/// sends. The input has one header per line.
 fn headers(bytes: &[u8]) {
     let mut request = request();
     for line in bytes.split(|byte| *byte == b'\n').take(HEADERS_MAX) {
@@ -72,7 +73,7 @@ fn headers(bytes: &[u8]) {
     assert!(public.as_bytes().ends_with(b"/b"), "{public:?}");
 }
 
-/// A location stays as it is, or gets exactly the public name in place of its server.
+/// Checks that a location is either unchanged, or has exactly its server replaced by the public name.
 fn location(bytes: &[u8]) {
     let Ok(location) = HeaderValue::from_bytes(bytes) else { return };
     let mut request = request();

@@ -35,7 +35,7 @@ fn looked_at(bytes: &[u8]) {
     assert_eq!(next, header.next_offset(), "as many records as it says");
 }
 
-/// Makes a frame of the bytes, with the right length and checksums, so that mutations get behind these.
+/// Turns the bytes into a frame with a valid length and checksums, so that mutations get past those checks.
 fn sealed(bytes: &[u8]) -> Vec<u8> {
     let mut frame = bytes.to_vec();
     reseal(&mut frame);
@@ -65,7 +65,7 @@ pub(super) fn reseal(frame: &mut [u8]) {
     frame[8..12].copy_from_slice(&crc.to_be_bytes());
 }
 
-/// As defined in `docs/formats/segment.md`.
+/// Computes a frame's checksum as defined in `docs/formats/segment.md`.
 fn checksum(frame: &[u8], is_data: bool) -> u32 {
     let mut crc = crc32c_append(crc32c(&frame[..8]), &frame[12..HEADER_BYTES]);
     let mut rest = &frame[HEADER_BYTES..];
@@ -81,7 +81,7 @@ fn checksum(frame: &[u8], is_data: bool) -> u32 {
     crc
 }
 
-/// A frame of `count` batches with one record each; 0: an internal frame.
+/// Builds a frame of `count` batches with one record each, or an internal frame if `count` is 0.
 pub(super) fn frame(index: u64, base: u64, count: usize, value: &[u8]) -> Vec<u8> {
     let mut frame = vec![0; HEADER_BYTES];
     frame[12..14].copy_from_slice(&[if count > 0 { 1 } else { 2 }, VERSION]);

@@ -21,7 +21,7 @@ pub(super) fn run(bytes: &[u8]) {
     }
 }
 
-/// Records can be appended again as they are shown, and stay the same.
+/// Checks that records are unchanged when their JSON output is appended again.
 fn append(bytes: &[u8]) {
     let taken = records(bytes, ARRIVAL);
     assert_eq!(taken, records(bytes, ARRIVAL), "two looks at the same body");

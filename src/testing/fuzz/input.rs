@@ -52,7 +52,8 @@ pub(super) fn run(bytes: &[u8]) {
     assert_eq!(found, read(format, &options, bytes, 3), "however the file is cut");
     for value in &found.values {
         match format {
-            // It has nulls and CRs, which other files cannot have.
+            // This dialect can contain nulls and carriage returns, which other CSV files cannot, so it does not
+            // round-trip.
             Format::Csv if options.escapes == Some(Escapes::Mysql) => {
                 serde_json::from_slice::<IgnoredAny>(value).expect("JSON");
             }
@@ -70,7 +71,7 @@ fn read(format: Format, options: &Options, bytes: &[u8], piece_bytes: usize) -> 
     found
 }
 
-/// A row is an object of texts, and the same texts come back from a file that quotes them.
+/// Checks that a row is an object of strings, and that the strings round-trip through a quoted CSV file.
 fn written_and_read_again(value: &[u8]) {
     let object = |json: &[u8]| -> BTreeMap<String, String> {
         serde_json::from_slice(json).expect("an object of texts")

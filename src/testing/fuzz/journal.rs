@@ -1,5 +1,5 @@
-//! A file of the journal. The input is the body of its only round, whose checksums are right, so that the parser of
-//! entries is reached; and, as it is, the content of the list.
+//! A journal file. The input becomes the body of the file's only round, with valid checksums so that the entry parser
+//! is reached. It is also used unchanged as the content of the journal's file list.
 
 use crate::log::batch::BatchBuilder;
 use crate::log::disk::{Disk, SimDisk};

@@ -1,4 +1,4 @@
-//! Requests on a connection of the Kafka port, answered by a node that has one empty partition.
+//! Requests on a connection to the Kafka port, served by a node that has one empty partition.
 
 use crate::ports::port_limits;
 use bytes::Bytes;
@@ -27,7 +27,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 
 const TOPIC: &str = "log";
-/// The length before each request and answer.
+/// The size of the length prefix of each request and response.
 const PREFIX_BYTES: usize = 4;
 
 thread_local! {
@@ -40,7 +40,7 @@ pub(super) fn run(bytes: &[u8]) {
     let stream = tokio::io::join(bytes, &mut answers);
     let (control, groups) = (Arc::new(IdleServices), Arc::new(IdleServices));
     let limits = port_limits::kafka(&Settings::default());
-    // An error is the end of a connection, which most inputs lead to.
+    // An error closes the connection, which is what most inputs lead to.
     let _ = RUNTIME.with(|runtime| {
         runtime.block_on(converse(
             Topics::new(Empty),
@@ -58,7 +58,7 @@ pub(super) fn run(bytes: &[u8]) {
     }
 }
 
-/// The correlation ids of requests or answers, which are so many bytes behind the length.
+/// Returns the correlation ids of the requests or responses in `bytes`. Each id is `at` bytes after the length prefix.
 fn numbers(mut bytes: &[u8], at: usize) -> Vec<[u8; 4]> {
     let mut numbers = Vec::new();
     while let Some((prefix, rest)) = bytes.split_first_chunk::<PREFIX_BYTES>() {
@@ -84,7 +84,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let fetch = [&[0xff; 4][..], &[0; 12], &[0], &topic, &[0; 16]].concat();
     // Version 7: opens a session, and forgets no topic.
     let session = [&[0xff; 4][..], &[0; 12], &[0], &[0; 8], &topic, &[0; 24], &[0; 4]].concat();
-    // Group and member; limits; one partition with acknowledgements of two types.
+    // A share group's name and member id, the limits, and one partition with two types of acknowledgement.
     let member = [0, 2, b'g', 2, b'm'];
     let acks = [&[2][..], &[7; 16], &[2], &[0; 4], &[2], &[0; 15], &[1, 3, 1, 2, 0, 0, 0]].concat();
     let limits = [one; 5].concat();

@@ -41,8 +41,9 @@ pub(super) fn index(bytes: &[u8]) {
     }
 }
 
-/// Changes any files. The log must open, or report the damage and change nothing. It must never cut off
-/// what was proven durable, nor return what was not written. Opening it again must give the same result.
+/// Applies edits to any of the files. The log must either open, or report the damage and change nothing. It must never
+/// truncate entries that were proven durable, or return data that was not written. Opening it again must give the same
+/// result.
 pub(super) fn recovery(bytes: &[u8]) {
     let Edited { files, is_sealed } = edited(bytes, |_| true);
     let proven = proven(&files);
@@ -113,7 +114,7 @@ fn opened(files: &Files, check: impl Fn(&Log, FilesPresent)) {
     goes_on(&disk, log);
 }
 
-/// Appends an entry and closes the log in order: the entry must be there at the next start.
+/// Appends an entry and closes the log cleanly. The entry must be there when the log is reopened.
 fn goes_on(disk: &SimDisk, mut log: Log) {
     let next = log.last_index().next();
     let term = log.last_term().0.max(1);
@@ -184,8 +185,8 @@ fn only_what_was_written(view: &LogView) {
     }
 }
 
-/// The last entry that the checkpoint, or a frame still in its
-/// place, proves durable. For files as the log wrote them.
+/// Returns the last entry that the checkpoint, or a frame that is still in place, proves to be durable. Only unmodified
+/// checkpoints and frames count.
 fn proven(files: &Files) -> RaftIndex {
     let original = &written().files;
     let is_kept = |name: &str| files.get(name) == original.get(name);
@@ -246,7 +247,7 @@ pub(super) fn recovery_seeds() -> Vec<Vec<u8>> {
     let checkpoint = of("checkpoint", 0);
     vec![
         Vec::new(),
-        // Cut off in the last frames, cut off where it was durable, a bit flipped in a sealed segment.
+        // A truncation in the last frames, a truncation of durable data, and a flipped bit in a sealed segment.
         edit(1, of("store", 2), 700, &[]),
         edit(1, of("store", 2), 9, &[]),
         edit(6, of("store", 0), 300, &[1]),

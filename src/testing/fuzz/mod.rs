@@ -1,6 +1,6 @@
-//! Fuzz targets: one function for each kind of bytes that comes from a disk, a network or
-//! a person. `fuzz/` runs them guided by coverage; `replay` runs them on every change,
-//! with the stored inputs and mutations of these. `CONTRIBUTING.md` has the guide.
+//! Fuzz targets, with one function for each kind of input that comes from a disk, the network or a user. `fuzz/` runs
+//! them with coverage guidance. `replay` runs them in the unit tests, on the stored corpus and mutations of it.
+//! `CONTRIBUTING.md` has the guide.
 //!
 //! A target checks more than the absence of panics. Accepted input must be the same when it
 //! is written and read again, the same bytes must always give the same result, and memory
@@ -35,7 +35,7 @@ mod replay;
 #[cfg(test)]
 mod tests;
 
-/// The target for one kind of bytes.
+/// A fuzz target for one kind of input.
 #[derive(Debug, Clone, Copy)]
 pub struct Target {
     /// The target's name, and that of its corpus below `fuzz/corpus`.
@@ -45,16 +45,16 @@ pub struct Target {
     /// # Panics
     /// When a check fails.
     pub run: fn(&[u8]),
-    /// Inputs to begin with: mostly valid, some invalid.
+    /// Returns the seed inputs, most of which are valid.
     pub seeds: fn() -> Vec<Vec<u8>>,
-    /// The most memory that a run may use at a time, for an empty input (unit: bytes).
+    /// The memory limit of a run with an empty input, in bytes.
     pub memory_bytes: usize,
-    /// Further memory for each byte of the input (unit: bytes).
+    /// The additional memory that is allowed per byte of input, in bytes.
     pub memory_per_byte: usize,
 }
 
 impl Target {
-    /// The most memory for an input of this size (unit: bytes).
+    /// Returns the memory limit for an input of the given size, in bytes.
     pub const fn memory_bytes_max(&self, input_bytes: usize) -> usize {
         self.memory_bytes + self.memory_per_byte * input_bytes
     }
@@ -63,14 +63,14 @@ impl Target {
 const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;
 
-/// All of them.
+/// All fuzz targets.
 pub const TARGETS: &[Target] = &[
     Target {
         name: "batch",
         run: batch::run,
         seeds: batch::seeds,
-        // Follows from the target's own limits: the decompressed
-        // batch, doubled while its buffer grows, and its records.
+        // This follows from the target's own limits: the decompressed batch, doubled while its buffer grows, plus its
+        // records.
         memory_bytes: 8 * MIB,
         memory_per_byte: 0,
     },
@@ -163,8 +163,8 @@ pub const TARGETS: &[Target] = &[
         name: "kafka",
         run: kafka::run,
         seeds: kafka::seeds,
-        // What is reserved for a large request, and the metrics. An item of a list takes a few bytes in a request, and many
-        // times that in memory.
+        // This covers the buffer that is reserved for a large request, and the metrics. A list item takes a few bytes
+        // in a request, but many times that in memory.
         memory_bytes: 512 * KIB,
         memory_per_byte: 2 * KIB,
     },
@@ -257,7 +257,7 @@ pub const TARGETS: &[Target] = &[
     },
 ];
 
-/// The target of this name.
+/// Returns the target with the given name.
 pub fn target(name: &str) -> Option<&'static Target> {
     TARGETS.iter().find(|target| target.name == name)
 }
@@ -267,7 +267,7 @@ fn choice(bytes: &[u8], kinds: u8) -> Option<(u8, &[u8])> {
     bytes.split_first().map(|(kind, rest)| (kind % kinds, rest))
 }
 
-/// An input of this kind, for `choice`.
+/// Builds an input that `choice` decodes as the given kind.
 fn of_kind(kind: u8, bytes: impl AsRef<[u8]>) -> Vec<u8> {
     [&[kind], bytes.as_ref()].concat()
 }

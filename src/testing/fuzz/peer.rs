@@ -35,7 +35,8 @@ fn looked_at<M: Bounded + PartialEq + std::fmt::Debug>(bytes: &[u8]) {
     drop(decoded::<M>(bytes, false));
 }
 
-/// Bytes that can be decoded must not fail the check as unreadable. Returns a message that passes it.
+/// Checks that bytes that can be decoded are not rejected as unreadable by the bounds check. Returns the message if it
+/// passes that check.
 fn decoded<M: Bounded + PartialEq + std::fmt::Debug>(bytes: &[u8], first: bool) -> Option<M> {
     let look = M::check(bytes, first);
     let decoded = M::decode(bytes);
@@ -128,7 +129,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let command = Bytes::from_static(br#"{"v":1}"#);
     let change = pb::ChangeRequest { command, ..Default::default() };
     seeds.push(super::of_kind(3, change.encode_to_vec()));
-    // Empty parts: two bytes each on the wire, a whole message in memory.
+    // Empty messages take two bytes each on the wire, but a whole struct in memory.
     seeds.push(super::of_kind(0, [18, 0].repeat(600)));
     seeds.push(super::of_kind(6, snapshot_state(Offset(40), &table)));
     seeds.push(super::of_kind(6, of_one_producer()));

@@ -1,4 +1,4 @@
-//! Policies, and models in casbin's format. Whatever they contain, only a rule can permit anything.
+//! Policies, and models in casbin's format. Whatever they contain, nothing may be permitted without an ACL.
 
 use duramen_metadata::access::{
     Action, Effect, Evaluator, Gate, Policies, Policy, PolicyState, is_subject,
@@ -12,7 +12,7 @@ const MODEL: &str = "[request_definition]\nr = sub, obj, act\n[policy_definition
 const ODD: [&str; 5] = ["mallory", "", "*", "role:w", "a,b"];
 const OBJECTS_MAX: usize = 3;
 
-/// duramen's own policies: a text, and the decisions that follow from it.
+/// Parses a policy in duramen's own format, and checks the decisions that follow from it.
 pub(super) fn run(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let Ok(policy) = text.parse::<Policy>() else { return };
@@ -45,8 +45,8 @@ pub(super) fn run(bytes: &[u8]) {
     assert!(gate.check(&Caller::nobody(), Action::Consume, "log").is_err(), "nobody passes");
 }
 
-/// An operator's files: the model, a zero byte, the policy. Without a model, that
-/// of *Distributed Services with Go*, where a rule must name all that it permits.
+/// Parses an operator's files, given as the model, a zero byte and the policy. Without a model, the one from proglog is
+/// used, in which an ACL must name everything that it permits.
 pub(super) fn model(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let (model, policy) = text.split_once('\0').unwrap_or(("", text));

@@ -3,7 +3,7 @@
 use duramen_frontends::dns::Records;
 use duramen_model::lines_of;
 
-/// An error names a line of the file, and is safe to show in a terminal.
+/// Checks that a parse error names a line of the file and is safe to show in a terminal.
 pub(super) fn run(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let Err(error) = Records::parse(text) else { return };

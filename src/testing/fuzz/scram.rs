@@ -1,4 +1,5 @@
-//! The two messages of a SCRAM client, with a line break between them. Only those of RFC 7677's example have a proof.
+//! The two messages of a SCRAM client, separated by a line break. Only the messages from the example in RFC 7677 have a
+//! valid proof.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -43,7 +43,7 @@ fn written_again(loaded: &Loaded) {
     assert!(again.settings == loaded.settings, "{:?}", loaded.changed_keys(&again.settings));
 }
 
-/// Sets one key (`KEY=VALUE`) in each way that accepts text. All must agree.
+/// Sets one key (`KEY=VALUE`) through every source that accepts text, and checks that they all agree.
 fn value(text: &str) {
     let Some((key, value)) = text.split_once('=') else { return };
     let Some(field) = FIELDS.iter().find(|field| field.key == key) else { return };

@@ -3,14 +3,14 @@ use super::log::{edit, index, recovery};
 use crate::log::control::{InjectedBug, with_injected};
 use std::panic::catch_unwind;
 
-/// Whether a target finds an injected bug by one of these inputs. Without the bug all must pass.
+/// Returns whether a target detects an injected bug with any of the inputs. Without the bug, all inputs must pass.
 fn is_noticed(bug: InjectedBug, target: fn(&[u8]), inputs: &[Vec<u8>]) -> bool {
     inputs.iter().for_each(|input| target(input));
-    // Catch panics here, so that the bug ends with the input.
+    // Catch panics here, so that the injected bug is switched off after each input.
     inputs.iter().any(|input| with_injected(bug, || catch_unwind(|| target(input)).is_err()))
 }
 
-/// The same edit at many positions of the last file with this ending.
+/// Returns the same edit at many positions of the last file whose name has the given suffix.
 fn everywhere(operation: u8, ending: &str, given: &[u8]) -> Vec<Vec<u8>> {
     let files = &written().files;
     let place = files.keys().rposition(|name| name.ends_with(ending)).expect("there is one");

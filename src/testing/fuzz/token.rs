@@ -25,7 +25,7 @@ fn secret() -> &'static Secret {
 
 fn keys_text() -> String {
     let k = URL_SAFE_NO_PAD.encode(SECRET);
-    // Of RFC 8037, appendix A.
+    // The test key from RFC 8037, appendix A.
     let (d, x) = (
         "nWGxne_9WmC6hEr0kuwsxERJxWl7MmkZcDusAxyuf2A",
         "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo",
@@ -63,7 +63,8 @@ fn verified(token: &str) -> Result<VerifiedToken, TokenError> {
     verified
 }
 
-/// Nobody can forge a token without a key: an accepted one was signed, and for one name only.
+/// Checks that tokens cannot be forged without a key. Any accepted token must be for the only subject that was ever
+/// signed.
 fn forged(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     if let Ok(proven) = verified(text) {
@@ -111,7 +112,7 @@ fn keys_file(bytes: &[u8]) {
     if let Ok(secret) = Secret::read(text) {
         let again = Secret::read(&secret.text()).expect("written by us");
         assert_eq!(again.text(), secret.text(), "written and read again");
-        // No private half of a key goes to nodes.
+        // Nodes must never receive the private half of a key.
         let private = |text: &str| text.contains("\"d\":");
         assert!(!private(&secret.for_nodes()), "nodes have public halves only");
         let _ = new_token(&secret, SIGNED_FOR, &TokenTerms::default(), NOW, LIFE);

@@ -3,7 +3,7 @@
 use duramen_services::groups::{reencode_member, reencode_share};
 use duramen_services::transactions::reencode;
 
-/// What can be read is written in a form that reads the same.
+/// Checks that any record that can be decoded has a stable encoding.
 pub(super) fn run(bytes: &[u8]) {
     for reencode in [reencode, reencode_member, reencode_share] {
         if let Some(written) = reencode(bytes) {

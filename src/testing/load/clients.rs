@@ -1,4 +1,4 @@
-//! The clients of a load: producers that name every record, consumers that follow.
+//! The clients of a load: producers that give every record a unique name, and consumers that tail the log.
 
 use super::ledger::{Ledger, Name};
 use super::{Aim, LoadPlan};
@@ -14,22 +14,22 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How long to wait for an answer before the outcome counts as unknown.
+/// The response timeout, after which the outcome counts as unknown.
 const ANSWER_MAX: Duration = Duration::from_secs(30);
-/// The pause after an error if the node asks for no other, and the longest that it can ask for.
+/// The default delay after an error. A delay that the node requests is capped at `PAUSE_MAX`.
 const PAUSE: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// The state shared by the clients, the test and the thread between them.
 pub(super) struct Shared {
     aim: Aim,
-    /// Counts connections, to take the nodes in turn.
+    /// A connection counter, used to rotate through the nodes.
     turn: AtomicUsize,
     plan: LoadPlan,
     /// Distinguishes this load's records from those of others.
     run: u64,
     pub(super) stop: AtomicBool,
-    /// The ledger is not wanted.
+    /// Whether the load was dropped, so that no ledger is needed.
     pub(super) is_abandoned: AtomicBool,
     pub(super) acknowledged: AtomicU64,
     pub(super) consumed: AtomicU64,
@@ -87,7 +87,7 @@ impl Shared {
     }
 }
 
-/// Runs all clients to their end, then reads everything back.
+/// Runs all clients to completion, and then reads everything back.
 #[allow(clippy::disallowed_methods, reason = "a client of a test, which is awaited")]
 pub(super) async fn run(shared: Arc<Shared>, patience: Duration) -> Ledger {
     let (goal, goals) = watch::channel(None);
@@ -116,7 +116,7 @@ pub(super) async fn run(shared: Arc<Shared>, patience: Duration) -> Ledger {
         let mut misread = Vec::new();
         for (number, consumer) in consumers.into_iter().enumerate() {
             let consumer = consumer.await.expect("a consumer ends by itself");
-            // A consumer that read further has also met later records of others, so its digest differs.
+            // A consumer that read further has also seen later records from other clients, so its digest differs.
             let is_same = consumer.next != all.next || consumer.digest == all.digest;
             if !is_same || consumer.gap.is_some() {
                 misread.push(number);
@@ -281,7 +281,7 @@ async fn read_on(
 ) -> Result<(), ClientError> {
     let mut client = shared.connect().await?;
     let mut options = fetch_from(reader.next, false);
-    // The node may lag behind the one that acknowledged.
+    // This node may lag behind the node that acknowledged the records.
     options.consistency = Consistency::Linearizable;
     let mut chunks = client.fetch(&Target::topic(&shared.aim.topic), options).await?;
     while let Some(chunk) = chunks.next().await? {
@@ -298,7 +298,7 @@ fn fetch_from(next: u64, follow: bool) -> FetchOptions {
     FetchOptions { position, chunk_bytes_max: 0, records_max: None, follow, consistency }
 }
 
-/// Reads on where it stopped, and keeps a digest of what it read.
+/// A resumable read position, with a digest of the records read so far.
 #[derive(Debug, Default)]
 struct Reader {
     next: u64,

@@ -1,12 +1,12 @@
-//! The ledger of a load, and its check. Pure: compares the answers to clients with the contents of the log.
+//! The ledger of a load, and the pure check that compares the clients' responses with the contents of the log.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 
-/// The name of a record: its producer, and that producer's number for it.
+/// The name of a record: its producer and its sequence number.
 pub(super) type Name = (u32, u64);
 
-/// Violations that a failure lists.
+/// The maximum number of violations that a failure message lists.
 const SHOWN_MAX: usize = 20;
 
 /// A broken guarantee.
@@ -14,40 +14,40 @@ const SHOWN_MAX: usize = 20;
 pub enum Violation {
     /// An acknowledged record is not at the offset of its acknowledgement.
     Lost {
-        /// Its producer.
+        /// The record's producer.
         producer: u32,
-        /// The producer's number for it.
+        /// The record's sequence number.
         number: u64,
         /// The acknowledged offset.
         offset: u64,
-        /// Its offset in the log, if any.
+        /// The record's actual offset, if it is in the log.
         found: Option<u64>,
     },
     /// A record is in the log more than once.
     Twice {
-        /// Its producer.
+        /// The record's producer.
         producer: u32,
-        /// The producer's number for it.
+        /// The record's sequence number.
         number: u64,
-        /// Two of its offsets.
+        /// Two of the offsets at which the record appears.
         offsets: (u64, u64),
     },
     /// A record comes after a later one of its producer.
     OutOfOrder {
-        /// Its producer.
+        /// The record's producer.
         producer: u32,
-        /// The producer's number for it.
+        /// The record's sequence number.
         number: u64,
-        /// Its offset.
+        /// The record's offset.
         offset: u64,
     },
-    /// A record is in the log that the node said it had not stored.
+    /// A record is in the log although the node reported that it was not stored.
     Refused {
-        /// Its producer.
+        /// The record's producer.
         producer: u32,
-        /// The producer's number for it.
+        /// The record's sequence number.
         number: u64,
-        /// Its offset.
+        /// The record's offset.
         offset: u64,
     },
     /// An offset of the log has no record.
@@ -55,9 +55,9 @@ pub enum Violation {
         /// The offset.
         offset: u64,
     },
-    /// A consumer read something else than the log contains.
+    /// A consumer read something other than what the log contains.
     Misread {
-        /// Which consumer.
+        /// The index of the consumer.
         consumer: usize,
     },
 }
@@ -88,14 +88,14 @@ impl fmt::Display for Violation {
     }
 }
 
-/// The answers that clients got, and the records that were read back.
+/// The responses that clients received, and the records that were read back.
 #[derive(Debug, Clone, Default)]
 pub struct Ledger {
     /// Acknowledged records with their offsets.
     pub(super) acknowledged: Vec<(Name, u64)>,
-    /// Records that the node refused, with nothing stored.
+    /// The records that the node definitely rejected.
     pub(super) refused: Vec<Name>,
-    /// How many have an unknown outcome.
+    /// The number of records with an unknown outcome.
     pub(super) unknown: u64,
     pub(super) errors: BTreeMap<String, u64>,
     pub(super) consumer_errors: BTreeMap<String, u64>,
@@ -105,42 +105,42 @@ pub struct Ledger {
     pub(super) others: u64,
     /// The first offset without a record.
     pub(super) gap: Option<u64>,
-    /// The consumers that read something else than the log contains.
+    /// The consumers that read something other than what the log contains.
     pub(super) misread: Vec<usize>,
 }
 
 impl Ledger {
-    /// How many records were acknowledged.
+    /// Returns the number of acknowledged records.
     pub fn acknowledged(&self) -> u64 {
         self.acknowledged.len() as u64
     }
 
-    /// How many were refused, with nothing stored.
+    /// Returns the number of records that were definitely rejected.
     pub fn refused(&self) -> u64 {
         self.refused.len() as u64
     }
 
-    /// How many may or may not be stored.
+    /// Returns the number of records that may or may not have been stored.
     pub fn unknown(&self) -> u64 {
         self.unknown
     }
 
-    /// How many of its records the log holds.
+    /// Returns the number of this load's records that are in the log.
     pub fn stored(&self) -> u64 {
         self.found.len() as u64
     }
 
-    /// How many records the log holds that others appended since the load began.
+    /// Returns the number of records that other clients appended since the load began.
     pub fn others(&self) -> u64 {
         self.others
     }
 
-    /// The errors that producers got, and how often: the kind of error, and the actor or partition that it names.
+    /// Returns the producers' error counts. Each key is a kind of error, with the actor or partition that it names.
     pub fn errors(&self) -> &BTreeMap<String, u64> {
         &self.errors
     }
 
-    /// As `errors`, for consumers.
+    /// Like `errors`, but for consumers.
     pub fn consumer_errors(&self) -> &BTreeMap<String, u64> {
         &self.consumer_errors
     }
@@ -182,7 +182,7 @@ impl Ledger {
     /// that no refused record is there; and that every consumer has read exactly the log.
     ///
     /// # Panics
-    /// When a guarantee is broken; the message lists the first.
+    /// Panics if a guarantee is broken, with a message that lists the first violations.
     pub fn assert_kept(&self) {
         let violations = self.violations();
         let listed: String =

@@ -1,5 +1,5 @@
-//! Load through real gRPC clients, with a ledger. Acknowledged records must be in
-//! the log once, in the order of their producer; definitely refused ones must not.
+//! Generates load through real gRPC clients, and keeps a ledger. Acknowledged records must be in the log exactly once,
+//! in their producer's order. Records that were definitely rejected must not be in it.
 
 mod clients;
 mod ledger;
@@ -19,13 +19,13 @@ use std::time::Duration;
 /// The load to put on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LoadPlan {
-    /// Clients that append, each on a connection of its own with one request outstanding.
+    /// The number of producers. Each has its own connection and one outstanding request.
     pub producers: usize,
-    /// Clients that follow the log from its end when the load began, each on a connection of its own.
+    /// The number of consumers. Each has its own connection, and tails the log from where it ended when the load began.
     pub consumers: usize,
-    /// Records in a request.
+    /// The number of records per request.
     pub records: u32,
-    /// Bytes of a record's value, at least those of its name.
+    /// The size of a record's value in bytes. A value is never shorter than the record's name.
     pub value_bytes: usize,
 }
 
@@ -38,7 +38,7 @@ impl Default for LoadPlan {
 /// The target of a load.
 #[derive(Debug, Clone)]
 pub(super) struct Aim {
-    /// The addresses of the nodes that run at the time: after an error, clients go on to another one.
+    /// The addresses of the currently running nodes. After an error, a client moves on to another one.
     pub addresses: Arc<RwLock<Vec<String>>>,
     /// The topic; only partition 0 is used.
     pub topic: String,
@@ -52,7 +52,7 @@ impl Aim {
     }
 }
 
-/// Load that goes on until it is finished.
+/// A running load, which continues until `finish` is called.
 pub struct Load {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<Ledger>>,
@@ -95,7 +95,7 @@ impl Load {
     /// Waits until `more` further records are acknowledged. Blocks.
     ///
     /// # Panics
-    /// When they are not in time.
+    /// Panics on timeout.
     pub fn await_acknowledged(&self, more: u64) {
         let goal = self.acknowledged() + more;
         let reached = || (self.acknowledged() >= goal).then_some(());
@@ -108,8 +108,8 @@ impl Load {
         });
     }
 
-    /// Ends the load: producers get their last answers, consumers read to the end, and the whole
-    /// log is read back. Needs a node that serves. Blocks.
+    /// Stops the load, and blocks until the producers have their last responses, the consumers have reached the end,
+    /// and the whole log has been read back. A node must be serving.
     ///
     /// # Panics
     /// When the log cannot be read to its end in time.
@@ -122,7 +122,7 @@ impl Load {
 
 impl Drop for Load {
     fn drop(&mut self) {
-        // The test failed, or needs no ledger: the clients end by themselves.
+        // The test has failed or needs no ledger, so let the clients stop by themselves.
         self.shared.stop.store(true, Ordering::Release);
         self.shared.is_abandoned.store(self.thread.is_some(), Ordering::Release);
     }

@@ -1,9 +1,9 @@
-//! Counts the memory that a thread holds, and the most that it held at a time.
+//! An allocator that tracks each thread's current and peak memory use.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
-/// Every allocation of the library's unit tests goes through it.
+/// The global allocator of the library's unit tests.
 #[derive(Debug)]
 pub struct Meter;
 
@@ -12,7 +12,7 @@ thread_local! {
     static MOST: Cell<i64> = const { Cell::new(0) };
 }
 
-/// The most memory that this thread holds during `work`, beyond what it held before (unit: bytes).
+/// Returns this thread's peak memory use during `work`, in bytes above its use before.
 pub fn most_bytes(work: impl FnOnce()) -> usize {
     let before = HELD.get();
     MOST.set(before);
@@ -21,7 +21,7 @@ pub fn most_bytes(work: impl FnOnce()) -> usize {
 }
 
 fn count(bytes: i64) {
-    // The counters of a thread that is ending may be gone.
+    // The counters of an exiting thread may already be destroyed.
     let _ = HELD.try_with(|held| {
         held.set(held.get() + bytes);
         let _ = MOST.try_with(|most| most.set(most.get().max(held.get())));

@@ -1,5 +1,5 @@
-//! Runs the fuzz targets without a fuzzer, on every change: with the stored inputs, and
-//! with mutations that are the same each time. `CONTRIBUTING.md`, "Fuzzing".
+//! Runs the fuzz targets as unit tests, without a fuzzer, on the stored corpus and on deterministic mutations of it.
+//! See "Fuzzing" in `CONTRIBUTING.md`.
 
 #![allow(clippy::disallowed_methods, reason = "tests use real files and clocks")]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
@@ -16,13 +16,13 @@ use std::path::{Path, PathBuf};
 #[global_allocator]
 static METER: meter::Meter = meter::Meter;
 
-/// How many mutations each target gets, over all its inputs.
+/// The total number of mutations per target.
 const MUTATIONS: u64 = 1_500;
-/// The same for targets that plan a cluster, open a log or compile a pattern each time.
+/// The number of mutations for slow targets, which plan a cluster, open a log or compile a pattern in each run.
 const MUTATIONS_OF_SLOW: u64 = 150;
 const SLOW: [&str; 6] = ["index", "recovery", "placement", "model", "journal", "pattern"];
 const SEED_VARIABLE: &str = "DURAMEN_SEED";
-/// The limit for each file of a corpus, so that a person can read it.
+/// The maximum size of a corpus file, which keeps it small enough for a person to read.
 const FILE_BYTES_MAX: usize = 4096;
 const CORPUS_BYTES_MAX: usize = 300 << 10;
 
@@ -30,7 +30,7 @@ fn corpus_of(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus").join(name)
 }
 
-/// The kept inputs of a target, by name.
+/// Returns the stored inputs of a target, sorted by file name.
 fn corpus(name: &str) -> Vec<(String, Vec<u8>)> {
     let entries = fs::read_dir(corpus_of(name)).unwrap_or_else(|error| panic!("{name}: {error}"));
     let mut found: Vec<_> = entries
@@ -41,7 +41,7 @@ fn corpus(name: &str) -> Vec<(String, Vec<u8>)> {
     found
 }
 
-/// Runs a target once. If something went wrong, returns what, and the input.
+/// Runs a target once. On failure, returns a description that includes the input.
 fn fault_of(target: &Target, input: &[u8]) -> Option<String> {
     let mut outcome = Ok(());
     let most_bytes = meter::most_bytes(|| {
@@ -90,7 +90,7 @@ fn mutated(from: &[(String, Vec<u8>)], chance: &mut Chance) -> Vec<u8> {
     input
 }
 
-/// The number that an environment variable sets, where it is set.
+/// Returns the numeric value of an environment variable, if it is set.
 fn number_of(variable: &str) -> Option<u64> {
     std::env::var(variable).ok().map(|text| text.trim().parse().unwrap())
 }
@@ -98,7 +98,7 @@ fn number_of(variable: &str) -> Option<u64> {
 fn replay(target: &Target) {
     let seed = number_of(SEED_VARIABLE).unwrap_or(1);
     let kept = corpus(target.name);
-    // A first run, so that what is made once and kept, such as keys, is not counted.
+    // Warm up first, so that one-time allocations such as keys are not counted.
     (target.run)(&kept[0].1);
     for (file, input) in &kept {
         if let Some(fault) = fault_of(target, input) {
@@ -183,8 +183,8 @@ fn corpora_are_small_enough_to_be_kept() {
     assert!(total <= CORPUS_BYTES_MAX, "{total} bytes in all");
 }
 
-/// `cargo test --lib fuzz::replay::write -- --ignored`: writes the initial inputs anew. Inputs
-/// that a fuzzer found (`found-…`) stay.
+/// Regenerates the seed inputs, and keeps the inputs that a fuzzer found (`found-…`). Run it with `cargo test --lib
+/// fuzz::replay::write -- --ignored`.
 #[test]
 #[ignore = "writes into the repository"]
 fn write_the_inputs_to_begin_with() {
