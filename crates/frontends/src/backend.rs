@@ -1,4 +1,4 @@
-//! The node as its front ends see it: what each protocol is served from.
+//! The node's components, as seen by the front ends. Every protocol is served from a `Backend`.
 
 use super::kafka::KafkaFaults;
 use super::keys::Keys;
@@ -23,22 +23,22 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The parts of a node that a front end uses. Cheap to clone.
+/// The components of a node that a front end uses. Cheap to clone.
 #[derive(Clone)]
 pub struct Backend {
     /// Finds the partitions that requests name.
     pub topics: Topics,
     /// The node's identity, address and version.
     pub node: Arc<NodeInfo>,
-    /// The condition of the node's parts.
+    /// The readiness of the node's components.
     pub readiness: Arc<dyn Readiness>,
-    /// Gives a time to records without one.
+    /// The clock that supplies timestamps for records that have none.
     pub clock: Arc<dyn Clock>,
     /// Counts the connections of the port.
     pub counters: Arc<ConnectionCounters>,
-    /// Where clients' mistakes are noted.
+    /// The log of invalid client requests.
     pub invalid_requests: Arc<InvalidRequestLog>,
-    /// Shows the inside of the node; `None`: the port does not show it.
+    /// The introspection API, or `None` if the port does not expose it.
     pub observer: Option<Arc<dyn ObserveApi>>,
     /// Authenticates and authorizes requests.
     pub authenticator: Arc<Authenticator>,
@@ -46,29 +46,30 @@ pub struct Backend {
     pub quotas: Quotas,
     /// Counts requests and traces them.
     pub instruments: Instruments,
-    /// The certificates for TLS; `None`: nothing is encrypted, and clients show no certificate.
+    /// The TLS certificates. If `None`, traffic is unencrypted and clients present no certificate.
     pub tls: Option<Arc<Tls>>,
     /// Makes calls to other nodes.
     pub links: NodeLinks,
-    /// The faults that tests have requested for Kafka's clients.
+    /// The faults that tests have injected for Kafka clients.
     pub kafka_faults: KafkaFaults,
-    /// Where diagnostics are written.
+    /// The logger for diagnostics.
     pub logger: Logger,
 }
 
 impl Backend {
-    /// The way to partitions. If `forward` is set, appends of at most `bytes_max` go on to leaders on other nodes.
+    /// Creates the route to partitions. If `forward` is set, appends of at most `bytes_max` are forwarded to leaders on
+    /// other nodes.
     pub(super) fn route(&self, forward: bool, bytes_max: usize) -> Route {
         let forwarder = forward.then(|| Forwarder::new(bytes_max, self.links.clone()));
         Route { topics: self.topics.clone(), forwarder, quotas: self.quotas.clone() }
     }
 
-    /// Serves requests by key.
+    /// Creates the handler of requests by key.
     pub(super) fn keys(&self, route: Route) -> Keys {
         Keys { route, links: self.links.clone(), clock: Arc::clone(&self.clock) }
     }
 
-    /// The way to the work queue. If `forward` is set, requests go on to leaders on other nodes.
+    /// Creates the route to the work queue. If `forward` is set, requests are forwarded to leaders on other nodes.
     pub(super) fn queue(
         &self,
         queue: Arc<dyn QueueApi>,
@@ -106,7 +107,7 @@ impl Backend {
         }
     }
 
-    /// How connections are secured; `None` without TLS. `alpn` names the protocol in the handshake.
+    /// Returns the port's TLS configuration, or `None` without TLS. `alpn` names the protocol in the handshake.
     pub fn secured(
         &self,
         alpn: &'static str,

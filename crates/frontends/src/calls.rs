@@ -1,5 +1,5 @@
-//! What front ends do for each request beside answering it: number it,
-//! count it, time it, and give it its place in the client's trace.
+//! Request instrumentation shared by all front ends. Each request is assigned an id, counted, timed and linked to the
+//! client's trace.
 
 use crate::net::authenticator::{Credentials, is_basic};
 use duramen_client::wire::peer::PeerProof;
@@ -18,10 +18,10 @@ pub struct Calls {
     frontend: PathId,
 }
 
-/// How a request, or each request of a stream, is counted and traced.
+/// The method and trace context under which a request, or each request of a stream, is recorded.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct CallHead {
-    /// The index of its method in its protocol.
+    /// The index of the method in the protocol's method table.
     pub method: usize,
     /// The trace context that the client sent.
     pub trace: Option<TraceContext>,
@@ -35,26 +35,26 @@ impl CallHead {
     }
 }
 
-/// The credentials among the headers of a request.
+/// Extracts the credentials from a request's headers.
 pub fn credentials(headers: &HeaderMap) -> Credentials<'_> {
     let authorization = headers.get(AUTHORIZATION).map(HeaderValue::as_bytes);
     Credentials { authorization, password: None, node_proof: PeerProof::shown_in(headers) }
 }
 
-/// A request's `authorization` header, if it has a name and a password.
+/// Returns the request's `authorization` header if it uses Basic authentication.
 pub fn basic(headers: &HeaderMap) -> Option<HeaderValue> {
     headers.get(AUTHORIZATION).filter(|value| is_basic(value.as_bytes())).cloned()
 }
 
 impl Calls {
-    /// For the front end of a protocol.
+    /// Creates the instrumentation for the front end of `protocol`.
     pub fn new(instruments: Instruments, protocol: &'static Protocol) -> Self {
         let frontend = PathId::of(&format!("node/frontends/{}", protocol.name));
         let metrics = instruments.metrics.protocol(protocol);
         Self { instruments, metrics, frontend }
     }
 
-    /// Begins a request whose future or stream may be dropped before it is answered.
+    /// Begins a request whose future or stream may be dropped before it responds.
     pub fn open(self: &Arc<Self>, head: CallHead) -> OpenCall {
         OpenCall { begun: self.begin(head), calls: Some(Arc::clone(self)) }
     }
@@ -70,32 +70,32 @@ impl Calls {
         enter_scope(Scope::of_call(self.frontend, call))
     }
 
-    /// Counts an answered request. `why` makes the error text, which only a traced request that failed needs.
+    /// Records a completed request. `why` builds the error text, which is only needed if a traced request failed.
     pub fn finish(&self, begun: &Begun, outcome: Outcome, why: impl FnOnce() -> String) {
         self.instruments.finish(&self.metrics, begun, outcome, why);
     }
 
-    /// Counts a request that will not be answered.
+    /// Records a request as cancelled.
     pub fn cancel(&self, begun: &Begun) {
         self.finish(begun, Outcome::Cancelled, || "its call ended before the answer".to_owned());
     }
 }
 
-/// A request that is always counted: as cancelled, if it is dropped without an answer.
+/// A guard for a request in progress. If it is dropped unfinished, the request is recorded as cancelled.
 #[derive(Debug)]
 pub struct OpenCall {
     begun: Begun,
-    /// `None` once it is finished.
+    /// `None` once the request has finished.
     calls: Option<Arc<Calls>>,
 }
 
 impl OpenCall {
-    /// Its number and its place in a trace.
+    /// Returns the request's id and trace context.
     pub fn call(&self) -> Call {
         self.begun.call
     }
 
-    /// Counts the request as answered.
+    /// Records the request as completed.
     pub fn finish(mut self, outcome: Outcome, why: impl FnOnce() -> String) {
         if let Some(calls) = self.calls.take() {
             calls.finish(&self.begun, outcome, why);

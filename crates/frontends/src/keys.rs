@@ -1,5 +1,5 @@
-//! Reads and writes by key, for gRPC and HTTP. A read asks a replica of each partition that can have the key, here or
-//! on another node. A write goes to the leader of the key's partition.
+//! Reads and writes by key, for gRPC and HTTP. A read queries a local or remote replica of each partition that may hold
+//! the key. A write goes to the leader of the key's partition. Start reading at `Keys::get` and `Keys::put`.
 
 use crate::net::authenticator::AuthContext;
 use crate::peers::links::{CallError, NodeLinks, with_topic_id};
@@ -25,22 +25,22 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tonic::Code;
 
-/// Partitions that one request reads at a time.
+/// The maximum number of partitions that one request reads concurrently.
 const PARTITIONS_AT_ONCE: usize = 8;
 
-/// Who asks.
+/// The caller of a request, and the request's context.
 pub struct Asker<'a> {
     pub auth: &'a AuthContext,
     /// How long the request may take.
     pub time: Duration,
-    /// Another node has passed the request on, so it is not passed on again.
+    /// Whether another node forwarded the request, in which case it is not forwarded again.
     pub is_forwarded: bool,
     /// The id that the forwarding node knows the topic by.
     pub topic_id: Option<u32>,
 }
 
 impl Asker<'_> {
-    /// The client whose quota the request counts for, unless the first node has counted it.
+    /// Returns the client whose quota to charge, or `None` if the forwarding node has already charged it.
     fn counted(&self) -> Option<&AuthContext> {
         (!self.auth.is_relayed()).then_some(self.auth)
     }
@@ -54,7 +54,7 @@ pub struct Keys {
 }
 
 impl Keys {
-    /// One state for each key of the request.
+    /// Returns the state of each key in the request.
     pub async fn get(
         &self,
         by: &Asker<'_>,
@@ -67,7 +67,7 @@ impl Keys {
         self.route.quotas.admit_read(by.counted())?;
         let found = timeout(by.time, self.find(by, &asked)).await;
         let found = found.map_err(|_| Refusal::search_deadline())??;
-        // Again: the permission may have been revoked during a long search.
+        // Check again, because the permission may have been revoked during a long search.
         by.auth.check(Action::Consume, &asked.topic)?;
         self.route.quotas.count_read(by.counted(), || found.iter().map(Message::encoded_len).sum());
         Ok(found)
@@ -111,7 +111,7 @@ impl Keys {
                 return Err(KeyError::TooLarge.into());
             }
         }
-        // Such a node's replicas may not know that any of their records is committed.
+        // The replicas of a node that has not caught up may not know that any of their records is committed.
         if asked.stale
             && !self.route.topics.is_current()
             && found.iter().any(|state| state.record.is_none())
@@ -121,7 +121,8 @@ impl Keys {
         Ok(found)
     }
 
-    /// Asks this node's replica. If there is none, or it cannot answer, it asks the leader and then the others.
+    /// Reads keys from this node's replica. If there is none or it cannot serve the read, tries the leader and then the
+    /// other replicas.
     async fn find_in(
         &self,
         by: &Asker<'_>,
@@ -193,7 +194,7 @@ impl Keys {
     ) -> Result<pb::PutKeyResponse, Refusal> {
         let name = &asked.topic;
         by.auth.check(Action::Produce, name)?;
-        // The answer tells whether the key exists.
+        // The response to a conditional write reveals whether the key exists.
         if asked.condition.is_some() {
             by.auth.check(Action::Consume, name)?;
         }
@@ -317,7 +318,8 @@ fn state(topic: KeyedTopic, partition: u32, newest: Option<(Offset, Record)>) ->
     }
 }
 
-/// The newest timestamp wins, also a tombstone's. Among equal ones, that of the later partition does.
+/// Merges a key's states from two partitions. The newest timestamp wins, even if it is a tombstone's. On a tie, the
+/// later partition wins.
 fn merge(known: &mut pb::KeyState, mut other: pb::KeyState) {
     let time = |state: &pb::KeyState| state.record.as_ref().map(|record| record.timestamp_ms);
     if time(&other).is_some() && time(&other) >= time(known) {
@@ -330,7 +332,8 @@ fn merge(known: &mut pb::KeyState, mut other: pb::KeyState) {
     }
 }
 
-/// That node may not know the topic yet, or no longer. Its "not found" must not reach the client.
+/// Converts another node's error. That node may not know the topic yet, or any more, so its "not found" must not reach
+/// the client.
 fn of_other_node(error: CallError) -> Refusal {
     match error.code() {
         Some(Code::NotFound) => Refusal::unavailable(error.to_string()),

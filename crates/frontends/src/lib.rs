@@ -1,7 +1,8 @@
 //! The front ends: gRPC, HTTP, Kafka and DNS, on the listeners of [`net`]. Internal to duramen.
 //!
-//! Front ends hold no state of the log. They check requests, pass them on through
-//! [`duramen_api::topics::Topics`] and [`duramen_api::partition::Partition`], and translate the answers.
+//! Front ends hold no log state. They check requests, pass them on through [`duramen_api::topics::Topics`] and
+//! [`duramen_api::partition::Partition`], and translate the responses. Start reading at `backend.rs`, and then at the
+//! `serve.rs` of a protocol.
 //!
 //! Administrative requests are in `duramen-admin`, which is not optimised. The `admin.rs` of each protocol is the
 //! interface between the two crates.

@@ -1,4 +1,5 @@
 //! Routes a request to the partition on this node or to its leader on another node, or rejects it with the reason.
+//! Start reading at `Route::append` and `Route::readable`.
 
 use crate::net::authenticator::AuthContext;
 use crate::net::quota::{OverQuota, Quotas};
@@ -16,10 +17,10 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Offset, Record};
 use std::time::Duration;
 
-/// When to retry a read from a replica that is not ready for it.
+/// The retry delay for a read from a replica that is not ready for it.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
-/// The way to partitions, here or at their leaders.
+/// Routes requests to partitions, either locally or at their leaders.
 #[derive(Debug, Clone)]
 pub struct Route {
     /// Finds partitions and their leaders.
@@ -30,10 +31,10 @@ pub struct Route {
     pub quotas: Quotas,
 }
 
-/// What a request appends.
+/// The data that a request appends.
 #[derive(Debug)]
 pub enum ToAppend {
-    /// Records.
+    /// Individual records.
     Records(Vec<Record>),
     /// Whole record batches in Kafka's layout.
     Batches(Bytes),
@@ -48,7 +49,7 @@ impl ToAppend {
     }
 }
 
-/// Why nothing was appended.
+/// The error of an append that stored nothing.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotTaken {
     /// The client is over its quota.
@@ -68,7 +69,7 @@ impl From<ProduceError> for NotTaken {
     }
 }
 
-/// Why nothing can be read.
+/// The error of a read that cannot be served.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotRead {
     /// The client is over its quota.
@@ -83,9 +84,8 @@ pub enum NotRead {
 }
 
 impl Route {
-    /// Appends records here if this node leads the partition; otherwise forwards them to the leader,
-    /// in the name of the client `forward_for`. `None`: do not forward, or not again. Never waits.
-    /// The request counts for the quota of `client`.
+    /// Appends records locally if this node leads the partition. Otherwise forwards them to the leader on behalf of the
+    /// client `forward_for`, unless that is `None`. Never waits. The request is charged to the quota of `client`.
     ///
     /// # Errors
     /// [`NotTaken`]: nothing is stored.
@@ -162,11 +162,11 @@ impl Route {
         })
     }
 
-    /// This node's replica of a partition, for a request that counts for the client's quota. The
-    /// caller then counts the bytes that were read, with [`Quotas::count_read`].
+    /// Returns this node's replica of a partition, and charges the request to the client's quota. The caller then
+    /// counts the bytes that were read, with [`Quotas::count_read`].
     ///
     /// # Errors
-    /// [`NotRead`]: this node has none, or the client is over its quota.
+    /// Returns [`NotRead`] if this node has no replica, or the client is over its quota.
     pub fn readable(
         &self,
         topic: &str,
@@ -208,7 +208,7 @@ impl Route {
         Ok(replica)
     }
 
-    /// The same error with the name and the address of the leader, of which a replica knows only the number.
+    /// Adds the leader's name and address to a `NotLeader` error, because a replica only knows the leader's id.
     pub fn with_address(&self, mut error: ProduceError) -> ProduceError {
         if let ProduceError::NotLeader { leader: Some(leader), message } = &mut error
             && leader.rpc_addr.is_empty()
@@ -263,7 +263,7 @@ fn request(
 /// Waits, at most for `time`, until everything that was acknowledged before this call can be read here, or is aborted.
 ///
 /// # Errors
-/// The leader cannot be asked, the replica is too far behind, or a transaction stays open.
+/// Fails if the leader is unreachable, the replica is too far behind, or a transaction stays open.
 async fn catch_up(partition: &Partition, time: Duration) -> Result<(), ReadError> {
     let unavailable = |message: &str| ReadError::Unavailable {
         message: message.into(),

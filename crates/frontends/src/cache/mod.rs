@@ -1,4 +1,5 @@
-//! Values in memory by key, up to a number of bytes and for a limited time. The work and the time are moka's.
+//! An in-memory key-value cache with a size limit in bytes and a time to live. It is a thin wrapper around moka, which
+//! does the eviction and uses its own clock. Start reading at `Cache`.
 
 use moka::future::Cache as Moka;
 use std::fmt;
@@ -9,10 +10,11 @@ use std::time::Duration;
 #[cfg(test)]
 mod tests;
 
-/// At its capacity, a new value may push out others that are used less, or not stay itself.
+/// A cache with string keys. When it is full, a new value may evict less frequently used values, or may not be
+/// admitted.
 pub struct Cache<V>(Moka<String, Option<V>>);
 
-/// The content is left out.
+/// Omits the cached entries.
 impl<V> fmt::Debug for Cache<V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Cache")
@@ -20,7 +22,7 @@ impl<V> fmt::Debug for Cache<V> {
 }
 
 impl<V: Clone + Send + Sync + 'static> Cache<V> {
-    /// An empty cache. `bytes_of` measures values; the bytes of keys count too.
+    /// Creates an empty cache. `bytes_of` returns the size of a value. Keys also count towards the capacity.
     pub fn new(capacity_bytes: u64, time_to_live: Duration, bytes_of: fn(&V) -> usize) -> Self {
         let weigh = move |key: &String, value: &Option<V>| {
             u32::try_from(key.len() + value.as_ref().map_or(0, bytes_of)).unwrap_or(u32::MAX)
@@ -29,16 +31,16 @@ impl<V: Clone + Send + Sync + 'static> Cache<V> {
         Self(builder.time_to_live(time_to_live).build())
     }
 
-    /// The value, unless it is missing, too old or known to be absent.
+    /// Returns the value, or `None` if it is not cached, has expired or is cached as absent.
     pub async fn get(&self, key: &str) -> Option<V> {
         self.0.get(key).await.flatten()
     }
 
-    /// Returns the value, or asks its source with `fetch`. Concurrent callers of one key ask once, and all get
-    /// the same. That the source has no value is remembered like a value; an error is not.
+    /// Returns the cached value, or loads it with `fetch`. Concurrent callers for the same key share one fetch and its
+    /// result. An absent value is cached too, but an error is not.
     ///
     /// # Errors
-    /// The error of the source.
+    /// Returns the error from `fetch`.
     pub async fn get_or_fetch<E: Send + Sync + 'static>(
         &self,
         key: &str,
@@ -52,7 +54,7 @@ impl<V: Clone + Send + Sync + 'static> Cache<V> {
         self.0.insert(key.to_owned(), Some(value)).await;
     }
 
-    /// Deletes a value, or the memory that there is none.
+    /// Deletes a value, or a cached absence.
     pub async fn delete(&self, key: &str) {
         self.0.invalidate(key).await;
     }
@@ -62,7 +64,7 @@ impl<V: Clone + Send + Sync + 'static> Cache<V> {
         self.0.invalidate_all();
     }
 
-    /// All values with their keys, in no order.
+    /// Returns all entries, in arbitrary order.
     pub fn entries(&self) -> impl Iterator<Item = (Arc<String>, V)> + '_ {
         self.0.iter().filter_map(|(key, value)| Some((key, value?)))
     }

@@ -1,4 +1,4 @@
-//! Tests of the cache, on the real clock: moka has no other.
+//! Tests of the cache. They run on the real clock, because moka supports no other.
 
 use super::*;
 use futures_util::future::join_all;

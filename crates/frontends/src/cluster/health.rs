@@ -1,4 +1,4 @@
-//! What a node knows to be wrong with itself and with other members, although they run.
+//! Health problems that a node has detected in itself and in other running members.
 
 use crate::cluster::ClusterView;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -9,7 +9,7 @@ use std::time::Duration;
 /// How long a probe waits for the controller's majority. Clients probe the next node meanwhile.
 const CONFIRM_MAX: Duration = Duration::from_secs(1);
 
-/// Finds sick nodes and replicas. Callable from any thread; it waits for no actor and no disk.
+/// Detects unhealthy nodes and replicas. It can be called from any thread, and never waits for an actor or a disk.
 pub trait HealthApi: Send + Sync + fmt::Debug {
     /// Returns one problem for each node and cause.
     fn problems(&self) -> Vec<pb::NodeProblem>;
@@ -25,7 +25,7 @@ pub fn status(view: &ClusterView, health: &dyn HealthApi) -> pb::ClusterStatus {
     status
 }
 
-/// Finds out whether this node can serve a client's requests now.
+/// Checks whether this node can currently serve client requests.
 pub(crate) async fn fitness(view: &ClusterView, health: &dyn HealthApi) -> pb::NodeFitness {
     let control = &view.control;
     let Some(me) = control.node() else { return pb::NodeFitness::default() };
@@ -33,7 +33,7 @@ pub(crate) async fn fitness(view: &ClusterView, health: &dyn HealthApi) -> pb::N
     if state == Some(NodeState::Removed) {
         return pb::NodeFitness { removed: true, ..pb::NodeFitness::default() };
     }
-    // A node that is cut off does not notice at once, so its own opinion is not enough.
+    // A partitioned node does not notice at once that it is cut off, so a majority must confirm.
     let has_majority = control.leader().is_some()
         && matches!(tokio::time::timeout(CONFIRM_MAX, control.confirm()).await, Ok(Ok(())));
     let sick = health.problems().iter().any(|problem| problem.node == me.0);

@@ -1,4 +1,5 @@
-//! Describes the cluster (topics, nodes and problems), and changes its catalogue on behalf of a client.
+//! Describes the cluster (topics, nodes and problems), and changes its catalogue on behalf of a client. Start reading
+//! at `ClusterView` for descriptions, and at `change` for changes.
 
 pub mod health;
 mod troubles;
@@ -28,14 +29,14 @@ use std::time::Duration;
 const CATALOGUE_WAIT: Duration = Duration::from_secs(1);
 /// How often [`wait_until`] checks its condition.
 const CATALOGUE_POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// Names listed in one sentence.
+/// The maximum number of names listed in one message.
 const NAMED_MAX: usize = 5;
 
-/// Why a node does not answer a request that needs the whole catalogue.
+/// The error message for a request that needs the complete catalogue while this node is still behind.
 pub const CATALOGUE_BEHIND: &str = "this node does not know all topics and nodes of its cluster yet: ask \
     again in a moment, or ask another node; `duramen explain node` shows more";
 
-/// Gives a node that has just started a moment to read its catalogue. Returns whether it has.
+/// Waits briefly for a node that has just started to load its catalogue. Returns whether it is loaded.
 pub async fn wait_for_catalogue(control: &dyn ControlApi) -> bool {
     if control.is_current() && control.catalogue().is_founded() {
         return true;
@@ -43,7 +44,7 @@ pub async fn wait_for_catalogue(control: &dyn ControlApi) -> bool {
     tokio::time::timeout(CATALOGUE_WAIT, until_complete(control)).await.is_ok()
 }
 
-/// Waits as long for a condition whose parts signal no change. Returns whether it holds.
+/// Polls a condition that has no change notification, for up to `CATALOGUE_WAIT`. Returns whether it holds.
 pub async fn wait_until(is_known: impl Fn() -> bool) -> bool {
     let known = async {
         while !is_known() {
@@ -53,8 +54,8 @@ pub async fn wait_until(is_known: impl Fn() -> bool) -> bool {
     tokio::time::timeout(CATALOGUE_WAIT, known).await.is_ok()
 }
 
-/// Changes the catalogue on a client's behalf, and notes the outcome in the audit log. Fails with `late` after `time`;
-/// the change may still be made then.
+/// Changes the catalogue on a client's behalf, and records the outcome in the audit log. Fails with `late` if `time`
+/// elapses first, in which case the change may still be applied.
 pub async fn change<E: From<ControlError> + Display>(
     control: &dyn ControlApi,
     auth: &AuthContext,
@@ -86,28 +87,29 @@ pub async fn audited<E: From<ControlError> + Display>(
     changed
 }
 
-/// The cluster, as this node knows it.
+/// This node's view of the cluster.
 #[derive(Debug, Clone)]
 pub struct ClusterView {
-    /// The catalogue, and the way to change it.
+    /// The API for reading and changing the catalogue.
     pub control: Arc<dyn ControlApi>,
     /// The leader of each group.
     pub leadership: Arc<Leadership>,
     /// The nodes that gossip sees.
     pub presence: PresenceBoard,
-    /// The connections to other nodes: they show a lost node before gossip does.
+    /// The connections to other nodes. They reveal a lost node earlier than gossip does.
     pub peers: Arc<dyn Connections>,
-    /// Access control of this node.
+    /// This node's access control.
     pub gate: Gate,
 }
 
 impl ClusterView {
-    /// How gossip sees a member; `None`: not at all, which means nothing while gossip sees no other node.
+    /// Returns a member's gossip state, or `None` if gossip does not know it. `None` is meaningless while gossip sees
+    /// no other node.
     pub(crate) fn seen(&self, node: NodeId) -> Option<Seen> {
         if self.control.node() == Some(node) {
             return Some(Seen::Alive);
         }
-        // A node that has just joined votes before gossip has spread its number.
+        // A node that has just joined can vote before gossip has spread its id.
         let by_uuid =
             || self.presence.now().get(&self.control.catalogue().nodes.get(&node)?.uuid).cloned();
         self.presence.of(node).or_else(by_uuid).map(|present| present.seen)
@@ -118,7 +120,7 @@ impl ClusterView {
         self.presence.now().values().any(|present| present.node.is_some() && present.node != me)
     }
 
-    /// The members that gossip sees as alive or suspect; all members, while gossip sees no other node.
+    /// Returns the members that gossip considers alive or suspect, or all members while gossip sees no other node.
     pub fn alive(&self, catalogue: &Catalogue) -> BTreeSet<NodeId> {
         let gossips = self.gossips();
         let is_there = |node: &NodeId| {
@@ -129,7 +131,7 @@ impl ClusterView {
         members.map(|(id, _)| *id).filter(is_there).collect()
     }
 
-    /// The nodes that have told gossip that they stop.
+    /// Returns the nodes that have announced their shutdown through gossip.
     pub fn stopped(&self) -> BTreeSet<NodeId> {
         let present = self.presence.now();
         present.values().filter(|one| one.seen == Seen::Left).filter_map(|one| one.node).collect()
@@ -144,15 +146,15 @@ impl ClusterView {
         is_seen && !self.peers.misses(node)
     }
 
-    /// The leader of a group, and its term. A leader without a connection to this node counts as none.
+    /// Returns a group's leader and term. A leader that is disconnected from this node is reported as `None`.
     pub fn leader(&self, group: GroupId) -> (Option<NodeId>, u64) {
         let Some(known) = self.leadership.of(group) else { return (None, 0) };
         let leader = known.leader.map(|leader| leader.node());
         (leader.filter(|node| !self.peers.misses(*node)), known.term.0)
     }
 
-    /// The complete catalogue. A node that has just started knows none
-    /// of it or only the beginning, so this waits a moment for the rest.
+    /// Returns the complete catalogue. A node that has just started may have loaded only some of it, so this waits
+    /// briefly for the rest.
     ///
     /// # Errors
     /// The catalogue is not complete yet: retry a little later.
@@ -173,10 +175,10 @@ impl ClusterView {
         Err(ControlError::Unavailable { message, retry_after: CATALOGUE_RETRY_AFTER })
     }
 
-    /// A catalogue that lacks the topic only if it did not exist when this was called.
+    /// Returns a catalogue that contains the topic if the topic existed at the time of the call.
     ///
     /// # Errors
-    /// As [`ClusterView::whole_catalogue`].
+    /// See [`ClusterView::whole_catalogue`].
     pub async fn catalogue_with(&self, name: &TopicName) -> Result<Arc<Catalogue>, ControlError> {
         let catalogue = self.whole_catalogue().await?;
         if catalogue.topics.contains_key(name) || is_confirmed(self.control.confirm()).await {
@@ -203,7 +205,7 @@ impl ClusterView {
             id: topic.id.0,
             replication_factor: topic.replication_factor,
             settings: Some(pb::TopicSettings {
-                // Kafka's second names only serve to give its clients their own numbers back.
+                // Kafka's aliases for settings are only stored so that Kafka clients read back the values they set.
                 values: (topic.settings.0.clone().into_iter())
                     .filter(|(key, _)| renamed(key).is_none() && !is_hidden_setting(key))
                     .collect(),
@@ -212,7 +214,7 @@ impl ClusterView {
         }
     }
 
-    /// The status of the whole cluster.
+    /// Returns the status of the whole cluster.
     pub fn status(&self) -> pb::ClusterStatus {
         let catalogue = self.control.catalogue();
         let (controller_leader, controller_term) = self.leader(GroupId::CONTROLLER);
@@ -250,7 +252,8 @@ impl ClusterView {
         status
     }
 
-    /// As [`ClusterView::status`], with the replicas that are out of service here. Other nodes do not know of them.
+    /// Like [`ClusterView::status`], but includes this node's quarantined replicas, which other nodes do not know
+    /// about.
     pub fn status_with(&self, replicas: &dyn LocalReplicas) -> pb::ClusterStatus {
         let (mut status, quarantined) = (self.status(), replicas.quarantined());
         if !quarantined.is_empty() {
@@ -301,7 +304,7 @@ fn votes(catalogue: &Catalogue, node: NodeId) -> bool {
     catalogue.controller.voters.iter().any(|voter| voter.node() == node)
 }
 
-/// What a node that leaves the cluster still has to hand over.
+/// Describes what a leaving node still has to hand over.
 pub fn progress(catalogue: &Catalogue, node: NodeId) -> String {
     let left: Vec<_> = catalogue
         .hosted_by(node)
@@ -317,7 +320,7 @@ pub fn progress(catalogue: &Catalogue, node: NodeId) -> String {
     "everything is handed over: it is being taken out".into()
 }
 
-/// The first few of many names.
+/// Joins the first few names, and appends the number of those omitted.
 #[doc(hidden)]
 pub fn named(names: &[String]) -> String {
     let shown = names.iter().take(NAMED_MAX).map(String::as_str).collect::<Vec<_>>().join(", ");

@@ -1,4 +1,4 @@
-//! What is wrong with the cluster, as one node sees it. `cluster health` lists it, and alerts are raised from it.
+//! The cluster's problems, as seen by one node. `cluster health` lists them, and alerts are raised from them.
 
 use crate::cluster::{ClusterView, seen_name};
 use duramen_api::presence::Seen;
@@ -23,7 +23,7 @@ fn of_partition(kind: &'static Kind, name: String, sentence: String) -> Symptom 
 }
 
 impl ClusterView {
-    /// The cluster's problems.
+    /// Returns the cluster's problems.
     pub fn troubles(&self, catalogue: &Catalogue) -> Vec<Symptom> {
         if !catalogue.is_founded() {
             return vec![not_ready(
@@ -54,7 +54,7 @@ impl ClusterView {
         troubles
     }
 
-    /// Members that are not there.
+    /// Adds a problem for each unreachable member.
     fn troubles_of_nodes(&self, catalogue: &Catalogue, troubles: &mut Vec<Symptom>) {
         let gossips = self.gossips();
         let members = catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
@@ -82,7 +82,7 @@ impl ClusterView {
         }
     }
 
-    /// The controller and the partitions that take no writes, and partitions that lack replicas.
+    /// Adds a problem for each Raft group that cannot accept writes, and for each under-replicated partition.
     fn troubles_of_groups(&self, catalogue: &Catalogue, troubles: &mut Vec<Symptom>) {
         let voters = catalogue.controller.voters.iter().map(|voter| voter.node());
         if let Some((kind, why)) = self.why_unwritable(GroupId::CONTROLLER, voters.collect()) {
@@ -112,7 +112,8 @@ impl ClusterView {
         }
     }
 
-    /// Why a group cannot accept writes. An idle leader may not notice by itself that it lost its majority.
+    /// Returns the reason a group cannot accept writes, if any. An idle leader may not notice by itself that it has
+    /// lost its majority.
     fn why_unwritable(
         &self,
         group: GroupId,
@@ -132,7 +133,7 @@ impl ClusterView {
     }
 }
 
-/// How many replicas are members and on active nodes.
+/// Counts the replicas that are full members and are on active nodes.
 fn members_there(catalogue: &Catalogue, placement: &Placement) -> usize {
     let counts = |replica: &&Replica| {
         let node = catalogue.nodes.get(&replica.id.node());

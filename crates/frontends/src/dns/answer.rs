@@ -1,4 +1,4 @@
-//! Answers one query, from the first of these that knows the name: the record file, the cluster, another server.
+//! Resolves one query from the first source that knows the name: the record file, the cluster or the upstream server.
 
 use super::PROTOCOL;
 use super::faults::{DnsFaults, FaultKind};
@@ -23,12 +23,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// How many aliases (CNAME) one answer follows.
+/// The maximum number of aliases (CNAME) followed for one query.
 const ALIASES_MAX: usize = 8;
-/// How often it is logged that names cannot be resolved elsewhere.
+/// The minimum interval between warnings about names that cannot be resolved externally.
 const COMPLAIN_EVERY: Duration = Duration::from_secs(60);
 
-/// How a query came.
+/// The transport over which a query arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Transport {
     Udp,
@@ -38,39 +38,39 @@ pub enum Transport {
 pub struct Resolver {
     pub records: Arc<ArcSwap<Records>>,
     pub members: Members,
-    /// `None`: all other names are refused.
+    /// The upstream server. If `None`, queries for all other names are refused.
     pub upstream: Option<Upstream>,
     pub machine: MachineResolver,
-    /// Whether clients on other machines can have the other server asked for any name too.
+    /// Whether clients on other machines may also have arbitrary names resolved upstream.
     pub open_recursion: bool,
-    /// Counts answers, to vary the order of their records.
+    /// The number of responses so far, used to vary the order of records.
     pub answered: AtomicU64,
     pub faults: DnsFaults,
-    /// The queries of each other machine.
+    /// The query quota usage of each remote machine.
     pub usage: Mutex<QuotaUsage>,
     pub authenticator: Arc<Authenticator>,
     pub calls: Arc<Calls>,
     pub clock: Arc<dyn Clock>,
-    /// When it was last logged that a name cannot be resolved elsewhere.
+    /// Throttles the warning about names that cannot be resolved externally.
     pub complained: Mutex<LogThrottle>,
     pub logger: Logger,
 }
 
-/// What this node knows of a name.
+/// The result of looking up a name locally.
 enum Known {
     Records(Vec<Record>),
-    /// It would know the name if there was one.
+    /// This node is authoritative for the name, and the name does not exist.
     Absent,
-    /// It may not tell the client.
+    /// The client is not permitted to look up the name.
     Refused,
-    /// It does not know all names of the cluster: another node may know this one.
+    /// This node does not know all of the cluster's names yet. Another node may know this one.
     Unsure,
-    /// Only another server may know it.
+    /// The name can only be resolved by another server.
     Elsewhere,
 }
 
 impl Resolver {
-    /// The answer to a packet; `None`: it gets none.
+    /// Returns the response to a packet, or `None` if no response should be sent.
     pub async fn answer(
         &self,
         packet: &[u8],
@@ -82,7 +82,7 @@ impl Resolver {
         }
         let Ok(query) = Message::from_vec(packet) else { return malformed(packet) };
         if query.metadata.message_type != MessageType::Query {
-            // Two servers could answer each other for ever.
+            // Replying to a response could make two servers reply to each other forever.
             return None;
         }
         let name = query.queries.first().map(|question| question.name.clone()).unwrap_or_default();
@@ -113,7 +113,7 @@ impl Resolver {
         packet
     }
 
-    /// Whether a client may ask now. Programs on this machine always may.
+    /// Checks the client's query quota. Loopback clients are exempt.
     fn admits(&self, client: IpAddr) -> bool {
         if client.to_canonical().is_loopback() {
             return true;
@@ -123,7 +123,7 @@ impl Resolver {
         usage.admit(QuotaClient::at(client), None, 0, now).is_ok()
     }
 
-    /// How queries for this name are counted.
+    /// Returns the method under which queries for this name are counted.
     fn method(&self, name: &Name) -> usize {
         PROTOCOL.method(match ZoneName::of(name) {
             _ if self.records.load().of(name).is_some() => "record",
@@ -153,13 +153,14 @@ impl Resolver {
             }
             _ => ResponseCode::FormErr,
         };
-        // Not in turn: a client that asks for A and AAAA each time would only see every other order.
+        // The order is random, because with round-robin a client that always queries both A and AAAA would only see
+        // every second rotation.
         let turn = Chance::new(self.answered.fetch_add(1, Ordering::Relaxed)).next_u64();
         rotate(&mut answer.answers, turn);
         answer
     }
 
-    /// Adds the records of a name to the answer, and those of the names that it is an alias of.
+    /// Adds the records of a name to the response, following aliases.
     async fn resolve(
         &self,
         question: &Query,
@@ -204,7 +205,7 @@ impl Resolver {
     fn known(&self, name: &Name, client: SocketAddr) -> Known {
         let file = self.records.load();
         if let Some(records) = file.of(name) {
-            // Those of a wildcard have its name.
+            // Wildcard records carry the wildcard's name, so replace it with the queried name.
             let named = |one: &Record| Record::from_rdata(name.clone(), one.ttl, one.data.clone());
             return Known::Records(records.iter().map(named).collect());
         }
@@ -224,7 +225,8 @@ impl Resolver {
         }
     }
 
-    /// The SOA record for an answer that a name, or its record of a type, does not exist (RFC 2308, section 3).
+    /// Returns the SOA record for a negative response, when the name or the record type does not exist (RFC 2308,
+    /// section 3).
     fn absence(&self, name: &Name) -> Record {
         let file = self.records.load();
         match file.soa(name) {
@@ -237,8 +239,8 @@ impl Resolver {
         }
     }
 
-    /// Whether a client may know this. DNS has no way to show who asks, so that nobody may while access control is
-    /// on. This is neither counted nor audited, as everyone can forge the address of a query.
+    /// Returns whether the client may look up this name. DNS cannot authenticate clients, so nobody may while access
+    /// control is on. The check is neither counted nor audited, because anyone can forge a query's source address.
     fn may(&self, client: SocketAddr, asked: &ZoneName) -> bool {
         let nobody = Caller::nobody();
         let call = (&PROTOCOL, "DNS");
@@ -247,7 +249,7 @@ impl Resolver {
         auth.is_ok_and(|auth| auth.may(Action::Describe, object))
     }
 
-    /// Adds the addresses of the services in the answer, which their clients would ask for next.
+    /// Adds the addresses of the response's SRV targets, which the client would query next.
     fn add_addresses(&self, client: SocketAddr, answer: &mut Message) {
         let services = answer.answers.iter().filter_map(|record| match &record.data {
             RData::SRV(service) => Some(&service.target),
@@ -266,8 +268,9 @@ impl Resolver {
         self.upstream.as_ref().filter(|_| is_served)
     }
 
-    /// Adds the records of a name that is neither the file's nor the cluster's. The resolvers of glibc and Go do not
-    /// follow an alias themselves, so its target is resolved for every client: an operator has chosen it.
+    /// Adds the records of a name that belongs to neither the record file nor the cluster. The glibc and Go resolvers
+    /// do not follow aliases themselves, so an alias target is resolved for every client. That is safe because an
+    /// operator chose the target.
     async fn forward(
         &self,
         name: &Name,
@@ -280,10 +283,10 @@ impl Resolver {
         let is_wanted = answer.metadata.recursion_desired || is_of_node;
         let upstream =
             if has_alias { self.upstream.as_ref() } else { self.upstream_for(client.ip()) };
-        // Nodes find each other by the machine's resolver, so that has the right address of a node.
+        // Nodes find each other through the system resolver, so it has the correct address of a node.
         let asks_machine = is_of_node || has_alias && is_wanted && upstream.is_none();
         if asks_machine && kind.is_ip_addr() {
-            // Many machines know their own name by a loopback address, which is useless on others.
+            // Many machines resolve their own name to a loopback address, which is useless to remote clients.
             let is_for_others = is_of_node && !client.ip().to_canonical().is_loopback();
             match self.ask_machine(name, kind, is_for_others, answer).await {
                 Ok(()) => return ResponseCode::NoError,
@@ -297,7 +300,7 @@ impl Resolver {
             }
         }
         let Some(upstream) = upstream.filter(|_| is_wanted) else {
-            // A resolver that got an alias can ask another server for its target.
+            // A resolver that receives an alias can query another server for its target.
             return if has_alias { ResponseCode::NoError } else { ResponseCode::Refused };
         };
         match upstream.ask(name, kind).await {
@@ -316,7 +319,7 @@ impl Resolver {
         }
     }
 
-    /// Adds the addresses of one type that the machine's resolver has for a name.
+    /// Adds the addresses of one record type that the system resolver returns for a name.
     async fn ask_machine(
         &self,
         name: &Name,
@@ -351,9 +354,9 @@ fn is_node(name: &Name) -> bool {
     matches!(ZoneName::of(name), Some(ZoneName::Node(_) | ZoneName::Broker(_)))
 }
 
-/// Gives a node that advertises a host name the addresses of that host in place of the alias: the target of an SRV
-/// record must not be an alias (RFC 2782), and other resolvers may not know the host. If the host was not found, the
-/// alias stays.
+/// Replaces the alias of a node that advertises a host name with that host's addresses. The target of an SRV record
+/// must not be an alias (RFC 2782), and other resolvers may not know the host. The alias is kept if the host was not
+/// found.
 fn without_alias_of_node(
     answer: &mut Message,
     kind: RecordType,
@@ -380,7 +383,7 @@ fn without_alias_of_node(
     ResponseCode::NoError
 }
 
-/// Changes which of several addresses or services comes first, as most clients take the first one.
+/// Rotates each set of address or SRV records, because most clients use the first record.
 fn rotate(records: &mut [Record], turn: u64) {
     let is_same_set =
         |a: &Record, b: &Record| a.record_type() == b.record_type() && a.name == b.name;
@@ -391,7 +394,7 @@ fn rotate(records: &mut [Record], turn: u64) {
     }
 }
 
-/// The answer to a packet that is no message, if it has at least the head of a query.
+/// Returns a format error for an unparsable packet, provided that it has at least a query header.
 fn malformed(packet: &[u8]) -> Option<Vec<u8>> {
     let header = Header::read(&mut BinDecoder::new(packet)).ok()?.metadata;
     let is_query = header.message_type == MessageType::Query;
@@ -399,13 +402,13 @@ fn malformed(packet: &[u8]) -> Option<Vec<u8>> {
     answer.to_vec().ok().filter(|_| is_query)
 }
 
-/// The packet of an answer. If it is too large, only the truncated answer is sent, and the client asks by TCP.
+/// Encodes a response. If it is too large, a truncated response is returned instead, and the client retries over TCP.
 fn fitted(mut answer: Message, bytes_max: usize) -> Option<Vec<u8>> {
     let packet = answer.to_vec().ok().filter(|packet| packet.len() <= bytes_max);
     if packet.is_some() {
         return packet;
     }
-    // Clients can do without these.
+    // The additional records are optional, so drop them first.
     answer.additionals.clear();
     let packet = answer.to_vec().ok().filter(|packet| packet.len() <= bytes_max);
     packet.or_else(|| answer.truncate().to_vec().ok())

@@ -1,4 +1,4 @@
-//! Rules that spoil a share of the answers, so that people can test what their clients do then.
+//! Fault injection rules that affect a fraction of DNS responses, so that users can test how their clients react.
 
 use arc_swap::ArcSwap;
 use duramen_model::Chance;
@@ -8,33 +8,33 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How many rules there can be.
+/// The maximum number of rules.
 pub const FAULTS_MAX: usize = 64;
 
-/// The longest delay of an answer.
+/// The maximum delay of a response.
 pub const DELAY_MAX: Duration = Duration::from_secs(60);
 
-/// What happens to an answer.
+/// The effect of a fault on a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FaultKind {
-    /// It is sent later.
+    /// The response is delayed.
     Delay(Duration),
-    /// It is not sent.
+    /// The response is dropped.
     Drop,
-    /// By UDP it is sent without its records, so that the client asks again by TCP.
+    /// A UDP response is sent without its records, which makes the client retry over TCP.
     Truncate,
-    /// It says that the server failed.
+    /// The response reports a server failure.
     Fail,
 }
 
-/// A rule.
+/// A fault injection rule.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Fault {
-    /// For this name, and all names below it.
+    /// The name that the rule applies to, including all names below it.
     pub name: Name,
-    /// What happens.
+    /// The fault to inject.
     pub kind: FaultKind,
-    /// To which share of the answers, from 0 to 1.
+    /// The fraction of responses affected, from 0 to 1.
     pub share: f64,
 }
 
@@ -43,7 +43,7 @@ pub struct Fault {
 #[error("there are {FAULTS_MAX} rules already: delete them with `duramen dns fault clear`")]
 pub struct TooManyFaults;
 
-/// The rules in force. Clones share them.
+/// The active fault injection rules. Clones share them.
 #[derive(Clone)]
 pub struct DnsFaults(Arc<(ArcSwap<Vec<Fault>>, Mutex<Chance>)>);
 
@@ -54,12 +54,12 @@ impl fmt::Debug for DnsFaults {
 }
 
 impl DnsFaults {
-    /// No rules. `seed` decides which answers later ones spoil.
+    /// Creates an empty rule set. `seed` determines which responses later rules affect.
     pub fn new(seed: u64) -> Self {
         Self(Arc::new((ArcSwap::default(), Mutex::new(Chance::new(seed)))))
     }
 
-    /// All rules, in the order in which they were added.
+    /// Returns all rules, in the order in which they were added.
     pub fn list(&self) -> Arc<Vec<Fault>> {
         self.0.0.load_full()
     }
@@ -67,7 +67,7 @@ impl DnsFaults {
     /// Adds a rule.
     ///
     /// # Errors
-    /// [`TooManyFaults`].
+    /// Returns [`TooManyFaults`] if the limit has been reached.
     pub fn add(&self, fault: &Fault) -> Result<(), TooManyFaults> {
         let before = self.0.0.rcu(|faults| {
             let has_room = faults.len() < FAULTS_MAX;
@@ -81,7 +81,7 @@ impl DnsFaults {
         self.0.0.store(Arc::default());
     }
 
-    /// What happens to the next answer for this name: the first rule decides whose share it falls into.
+    /// Draws the fault for the next response for this name. The first matching rule whose random draw hits is used.
     pub(super) fn draw(&self, name: &Name) -> Option<FaultKind> {
         let faults = self.0.0.load();
         let mut concerned = faults.iter().filter(|fault| fault.name.zone_of(name)).peekable();

@@ -1,5 +1,5 @@
-//! Finds the addresses of host names as other programs on this machine do: in `/etc/hosts`, and by the servers of
-//! `/etc/resolv.conf`. Only names that an operator has given are looked up, never those that a client chooses.
+//! Resolves host names with the system resolver, which uses `/etc/hosts` and the servers in `/etc/resolv.conf`. Only
+//! names configured by an operator are looked up, never names chosen by a client.
 
 use super::members::TTL;
 use crate::cache::Cache;
@@ -10,11 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
 
-/// Memory for addresses (unit: bytes).
+/// The capacity of the address cache, in bytes.
 const CACHE_BYTES_MAX: u64 = 1 << 20;
-/// Lookups at a time. Each blocks a thread, for many seconds if the machine's servers do not answer.
+/// The maximum number of concurrent lookups. Each blocks a thread, for many seconds if the system's name servers do not
+/// respond.
 const LOOKUPS_MAX: usize = 16;
-/// How long a query waits for a lookup. Clients ask again after five seconds.
+/// How long a query waits for a lookup. Clients retry after five seconds.
 const WAIT_MAX: Duration = Duration::from_millis(1500);
 
 #[derive(Debug)]
@@ -31,7 +32,7 @@ impl Default for MachineResolver {
 }
 
 impl MachineResolver {
-    /// The addresses of a host, or why there are none. Both are kept for a few seconds.
+    /// Returns a host's addresses, or the reason why the lookup failed. Both results are cached for a few seconds.
     pub async fn addresses(&self, name: &Name) -> Result<Vec<IpAddr>, String> {
         // With a final dot, a name is found neither in `/etc/hosts` nor in the machine's search domains.
         let host = name.to_ascii().trim_end_matches('.').to_ascii_lowercase();
@@ -43,7 +44,7 @@ impl MachineResolver {
         self.cache.get_or_fetch(&host, fetch).await.ok().flatten().unwrap_or_else(late)
     }
 
-    /// Not in the runtime's pool of threads, for which a stopping node would wait.
+    /// Runs the lookup on its own thread, because shutdown would wait for a thread of the runtime's blocking pool.
     async fn look_up(&self, host: String) -> Result<Vec<IpAddr>, String> {
         let permit = Arc::clone(&self.lookups).acquire_owned().await.map_err(|e| e.to_string())?;
         let (answer, answered) = oneshot::channel();

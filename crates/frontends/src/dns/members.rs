@@ -1,5 +1,5 @@
-//! The names of the cluster itself: `n1.node.duramen.`, `orders.topic.duramen.` and `_kafka._tcp.duramen.`. Only
-//! nodes that answer are named.
+//! The cluster's own names, such as `n1.node.duramen.`, `orders.topic.duramen.` and `_kafka._tcp.duramen.`. Only
+//! reachable nodes are included.
 
 use crate::kafka::KAFKA_LABEL;
 use duramen_api::control::ControlApi;
@@ -11,35 +11,36 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-/// How long clients may keep these records, which change when a node fails (unit: seconds).
+/// The TTL of these records, in seconds. They change when a node fails.
 pub const TTL: u32 = 5;
 const ZONE: &str = "duramen";
 
-/// What a name in the zone means.
+/// A parsed name in the cluster's zone.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ZoneName {
-    /// `NAME.node.duramen.`: where the node serves gRPC.
+    /// `NAME.node.duramen.`: the node's gRPC address.
     Node(String),
-    /// `NAME.kafka.duramen.`: where it serves Kafka's clients.
+    /// `NAME.kafka.duramen.`: the node's Kafka address.
     Broker(String),
     /// `NAME.topic.duramen.`: the leaders of the topic's partitions.
     Topic(String),
     /// `NAME.service.duramen.`: the addresses that are registered for a service.
     Service(String),
-    /// `10-0-0-7.host.duramen.`: this address. Services are at addresses, and SRV records need names.
+    /// `10-0-0-7.host.duramen.`: the address encoded in the name. Services register addresses, but SRV records need
+    /// names.
     Host(IpAddr),
-    /// `_kafka._tcp.duramen.`: all nodes that serve Kafka's clients.
+    /// `_kafka._tcp.duramen.`: all nodes that serve Kafka clients.
     Brokers,
     /// `duramen.` itself.
     Apex,
-    /// There are names below this one.
+    /// An intermediate name that only has other names below it.
     Branch,
-    /// Nothing.
+    /// A name that has no meaning in the zone.
     Unknown,
 }
 
 impl ZoneName {
-    /// `None`: the name is outside of the zone.
+    /// Parses a name. Returns `None` if it is outside the zone.
     pub fn of(name: &Name) -> Option<Self> {
         let labels: Vec<_> = name.iter().map(String::from_utf8_lossy).collect();
         let (_, below) = labels.split_last().filter(|(zone, _)| zone.eq_ignore_ascii_case(ZONE))?;
@@ -64,12 +65,12 @@ impl ZoneName {
 pub struct Members {
     pub topics: Topics,
     pub control: Arc<dyn ControlApi>,
-    /// `None`: there are no services.
+    /// The service directory, or `None` if there are no services.
     pub directory: Option<Arc<dyn DirectoryApi>>,
 }
 
 impl Members {
-    /// The records of a name; `None` if there is no such node or topic.
+    /// Returns the records of a name, or `None` if there is no such node or topic.
     pub fn records(&self, name: &Name, asked: &ZoneName) -> Option<Vec<Record>> {
         let data: Vec<RData> = match asked {
             ZoneName::Apex => return Some(vec![soa(name.clone(), TTL)]),
@@ -117,7 +118,7 @@ impl Members {
         }
     }
 
-    /// Whether this node knows all names of this kind. It learns them after its start.
+    /// Returns whether this node knows all names of this kind. It has to learn them after it starts.
     pub fn is_complete(&self, asked: &ZoneName) -> bool {
         let is_known = match (asked, &self.directory) {
             (ZoneName::Service(name), Some(directory)) => directory.find(name).is_some(),
@@ -138,7 +139,8 @@ impl Members {
         self.control.catalogue().nodes.get(&node.id)?.labels.get(KAFKA_LABEL).cloned()
     }
 
-    /// Each node that leads a partition of the topic. Resolvers may change the case of letters in a name.
+    /// Returns an SRV record for each node that leads a partition of the topic. The topic name also matches in another
+    /// case, because resolvers may change the case of a name.
     fn leaders(&self, topic: &str) -> Option<Vec<RData>> {
         let view = self.topics.topic(topic).or_else(|| {
             let catalogue = self.control.catalogue();
@@ -153,20 +155,20 @@ impl Members {
     }
 }
 
-/// Whether this is `duramen.`
+/// Returns whether the name is the zone apex, `duramen.`
 pub fn is_apex(name: &Name) -> bool {
     name.iter().len() == 1 && name.iter().all(|label| label.eq_ignore_ascii_case(ZONE.as_bytes()))
 }
 
-/// A SOA record that says for how long clients may remember that a record does not exist. Its other numbers are
-/// for zone transfers, of which there are none.
+/// Builds a SOA record that tells clients how long to cache a negative response. Its other fields only matter for zone
+/// transfers, which are not supported.
 pub fn soa(zone: Name, ttl: u32) -> Record {
     let contact = zone.prepend_label("hostmaster").unwrap_or_else(|_| zone.clone());
     let data = SOA::new(zone.clone(), contact, 1, 3600, 600, 86_400, ttl);
     Record::from_rdata(zone, ttl, RData::SOA(data))
 }
 
-/// The address of a host, or its name.
+/// Returns an address record for the host in `address`, or a CNAME if the host is a name.
 fn host(address: &str) -> Option<RData> {
     let (host, _) = split(address)?;
     match host.parse::<IpAddr>() {
@@ -179,7 +181,7 @@ fn host(address: &str) -> Option<RData> {
     }
 }
 
-/// The port of a registered address.
+/// Returns the SRV record for a registered address.
 fn of_service(address: SocketAddr) -> Option<RData> {
     let label = match address.ip() {
         IpAddr::V4(ip) => ip.octets().map(|part| part.to_string()).join("-"),
@@ -189,13 +191,13 @@ fn of_service(address: SocketAddr) -> Option<RData> {
     target.map(|target| RData::SRV(SRV::new(0, 0, address.port(), target)))
 }
 
-/// The address that a name such as `10-0-0-7` stands for.
+/// Parses the IP address in a label such as `10-0-0-7`.
 fn address_in(label: &str) -> Option<IpAddr> {
     let v6 = || label.replace('-', ":").parse().ok();
     label.replace('-', ".").parse().ok().or_else(v6)
 }
 
-/// A port of a node, whose address is a record of `NAME.KIND.duramen.`
+/// Returns the SRV record for a node's port, with the target `NAME.KIND.duramen.`
 fn service(node: &NodeAt, kind: &str, address: &str) -> Option<RData> {
     let (_, port) = split(address)?;
     let labels = node.name.split('.').chain([kind, ZONE]);

@@ -1,5 +1,5 @@
-//! DNS: where the cluster's nodes and topics are, records of a file, and the answers of another server.
-//! `docs/dns.md` says what is answered.
+//! The DNS front end. It serves the locations of the cluster's nodes and topics and the records of a file, and forwards
+//! other queries to an upstream server. `docs/dns.md` describes the responses. Start reading at `serve.rs`.
 //!
 //! ```text
 //! serve.rs          packets and connections
@@ -25,7 +25,7 @@ pub use serve::{DnsFrontend, DnsLimits};
 
 use duramen_observe::metrics::Protocol;
 
-/// DNS over UDP and TCP. A query is counted by where the first name that it asks for is looked up.
+/// DNS over UDP and TCP. A query is counted under the source in which its first name is looked up.
 pub static PROTOCOL: Protocol = Protocol {
     name: "dns",
     methods: &[

@@ -1,4 +1,4 @@
-//! Serves the DNS port by UDP and TCP.
+//! Serves the DNS port over UDP and TCP.
 
 use super::PROTOCOL;
 use super::answer::{Resolver, Transport};
@@ -29,21 +29,21 @@ use std::time::Duration;
 use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
 
-/// TCP connections open at once.
+/// The maximum number of open TCP connections.
 const CONNECTIONS_MAX: usize = 256;
-/// How long a TCP connection may be without a query.
+/// How long a TCP connection may stay idle.
 const IDLE_MAX: Duration = Duration::from_secs(10);
-/// Queries by UDP that may wait at once, for another server or a rule. Further ones get no answer.
+/// The maximum number of UDP queries that wait for another server or an injected delay. Further ones are dropped.
 const WAITING_MAX: usize = 1024;
-/// The largest packet taken from a client by UDP (unit: bytes). Queries have at most 300.
+/// The maximum size of a UDP packet from a client, in bytes. Real queries have at most 300 bytes.
 const QUERY_BYTES_MAX: usize = 4096;
-/// How long reading packets pauses after an error of the socket.
+/// The pause before receiving again after a socket error.
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
 
 /// Limits of the DNS port.
 #[derive(Debug, Clone)]
 pub struct DnsLimits {
-    /// Queries of each other machine in a second. Further ones get no answer.
+    /// The maximum number of queries per second from each remote machine. Further ones are dropped.
     pub queries_per_second: u32,
     /// How long open connections may take to finish after the drain began.
     pub grace: Duration,
@@ -52,30 +52,29 @@ pub struct DnsLimits {
 /// The DNS front end of a node.
 #[derive(Clone)]
 pub struct DnsFrontend {
-    /// The node.
+    /// The node's components.
     pub backend: Backend,
-    /// The catalogue.
+    /// The API for reading the catalogue.
     pub control: Arc<dyn ControlApi>,
-    /// The services of users; `None`: the node has none.
+    /// The directory of registered services, or `None` if the node has none.
     pub directory: Option<Arc<dyn DirectoryApi>>,
-    /// The records of the node's own file.
+    /// The records from the node's record file.
     pub records: Arc<ArcSwap<Records>>,
-    /// The server for all other names; `None`: they are refused.
+    /// The upstream server for all other names. If `None`, queries for them are refused.
     pub upstream: Option<SocketAddr>,
-    /// Whether that server is asked for clients on other machines too.
+    /// Whether queries from other machines are also forwarded upstream.
     pub open_recursion: bool,
-    /// The rules that spoil answers.
+    /// The fault injection rules.
     pub faults: DnsFaults,
     /// The limits for clients.
     pub limits: DnsLimits,
 }
 
 impl DnsFrontend {
-    /// Answers queries on both sockets until the drain begins. Then TCP connections may finish within the grace
-    /// time.
+    /// Serves queries on both sockets until the drain begins. TCP connections then have the grace period to finish.
     ///
     /// # Errors
-    /// When a socket cannot be used with the runtime.
+    /// Fails if a socket cannot be registered with the runtime.
     #[inline(never)]
     pub fn serve(
         self,
@@ -141,7 +140,7 @@ impl DnsFrontend {
     }
 }
 
-/// Answers the queries on a connection, one after the other.
+/// Serves the queries on a TCP connection, one at a time.
 async fn converse(
     resolver: &Resolver,
     Admitted { stream, peer, drain, slot, .. }: Admitted,
@@ -170,7 +169,8 @@ struct Packets {
 }
 
 impl Packets {
-    /// Answers at once what this node knows. Only queries that wait for something get a task.
+    /// Serves UDP queries. A query that can be resolved immediately is handled inline, and only one that has to wait
+    /// gets a task.
     async fn answer(&self, waiting_max: usize, logger: &Logger) {
         let mut waiting = JoinSet::new();
         let mut buffer = vec![0; QUERY_BYTES_MAX];
@@ -194,7 +194,7 @@ impl Packets {
             let (socket, metrics) = (Arc::clone(&self.socket), Arc::clone(&self.metrics));
             let send = async move |answer: Option<Vec<u8>>| {
                 let Some(answer) = answer else { return };
-                // If the client cannot be reached, it asks again.
+                // If the send fails, the client will retry.
                 if let Ok(len) = socket.send_to(&answer, client).await {
                     metrics.sent.add(len as u64);
                 }

@@ -1,4 +1,4 @@
-//! Asks another DNS server, and keeps its answers in memory for as long as it allows.
+//! Queries the upstream DNS server, and caches its responses for their TTL.
 
 use crate::cache::Cache;
 use duramen_model::Clock;
@@ -13,17 +13,17 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 
-/// Memory for answers (unit: bytes).
+/// The capacity of the response cache, in bytes.
 const CACHE_BYTES_MAX: u64 = 16 << 20;
-/// The memory that the cache needs for an answer beside its key and packet (unit: bytes).
+/// The memory overhead of a cache entry in addition to its key and packet, in bytes.
 const ENTRY_BYTES: usize = 512;
-/// The longest that an answer is kept, whatever it allows.
+/// The maximum time a response is cached, regardless of its TTL.
 const LIFETIME_MAX: Duration = Duration::from_secs(86_400);
-/// How often a query is sent, as packets get lost.
+/// The number of attempts for each query, since packets can be lost.
 const TRIES: u32 = 2;
-/// How long each time waits for the answer. Clients ask again after five seconds.
+/// The timeout of each attempt. Clients retry after five seconds.
 const TRY_MAX: Duration = Duration::from_millis(1500);
-/// The largest packet that is not divided on its way anywhere (unit: bytes).
+/// The largest packet size, in bytes, that avoids fragmentation on any path.
 pub const UDP_BYTES_MAX: u16 = 1232;
 
 #[derive(Debug)]
@@ -33,31 +33,31 @@ pub struct Upstream {
     clock: Arc<dyn Clock>,
 }
 
-/// Why there is no answer.
+/// The reason an upstream query failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Unanswered {
-    /// The server did not answer in time.
+    /// The server did not respond in time.
     #[error("no answer in time")]
     Late,
     /// The server cannot be reached.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// The query cannot be written, or the answer read.
+    /// The query could not be encoded, or the response could not be decoded.
     #[error(transparent)]
     Query(#[from] ProtoError),
 }
 
-/// An answer of the server. It is kept as its packet: decoded records take over ten times the memory.
+/// A cached upstream response. It is stored encoded, because decoded records take over ten times the memory.
 #[derive(Debug)]
 struct Found {
     packet: Box<[u8]>,
-    /// When it came (monotonic time).
+    /// The monotonic time at which the response arrived.
     at: Duration,
     lifetime: Duration,
 }
 
 impl Found {
-    /// That there is no record may be kept for as long as the zone's SOA record says.
+    /// Creates a cache entry. A negative response may be cached for as long as the zone's SOA record allows.
     fn new(answer: &Message, packet: &[u8], at: Duration) -> Self {
         let of_answers = answer.answers.iter().map(|record| record.ttl);
         let of_absence = answer.authorities.iter().filter_map(|record| match &record.data {
@@ -73,7 +73,7 @@ impl Found {
         now >= self.at + self.lifetime
     }
 
-    /// The answer for a client, whose records may be kept only for the time that remains.
+    /// Decodes the response, with its TTLs reduced by the time it has spent in the cache.
     fn remaining(&self, now: Duration) -> Result<Message, ProtoError> {
         let age = u32::try_from(now.saturating_sub(self.at).as_secs()).unwrap_or(u32::MAX);
         let mut answer = Message::from_vec(&self.packet)?;
@@ -85,15 +85,15 @@ impl Found {
 }
 
 impl Upstream {
-    /// Asks the server at this address.
+    /// Creates a client of the server at `addr`.
     pub fn new(addr: SocketAddr, clock: Arc<dyn Clock>) -> Self {
         let bytes_of = |found: &Arc<Found>| ENTRY_BYTES + found.packet.len();
         Self { addr, cache: Cache::new(CACHE_BYTES_MAX, LIFETIME_MAX, bytes_of), clock }
     }
 
-    /// The answer from memory, or else from the server. Clients that ask the same at the same time share it.
+    /// Returns the cached response, or queries the server. Concurrent identical queries share one request.
     pub async fn ask(&self, name: &Name, kind: RecordType) -> Result<Message, Arc<Unanswered>> {
-        // By its number: all types that the library does not know have the same name.
+        // Use the numeric type, because the library gives all unknown types the same name.
         let key = format!("{} {}", u16::from(kind), name.to_ascii().to_ascii_lowercase());
         let kept = self.cache.get(&key).await;
         if kept.is_some_and(|kept| kept.is_over(self.clock.monotonic())) {
@@ -123,8 +123,8 @@ impl Upstream {
         Err(failed)
     }
 
-    /// Sends a query by UDP, and by TCP if the answer is too large for that. Each has a port of its own, which
-    /// others would have to guess to forge the answer.
+    /// Sends a query over UDP, and again over TCP if the response is too large. Each query uses a new source port,
+    /// which an attacker would have to guess to forge the response.
     async fn exchange(&self, query: &Message, packet: &[u8]) -> io::Result<Found> {
         let found = |packet: &[u8]| {
             answer_to(query, packet)
@@ -137,7 +137,7 @@ impl Upstream {
         let socket = UdpSocket::bind(any).await?;
         socket.connect(self.addr).await?;
         socket.send(packet).await?;
-        // One byte more shows that a packet was longer than the query allows.
+        // The extra byte reveals a packet that is longer than the query allows.
         let mut buffer = vec![0; usize::from(UDP_BYTES_MAX) + 1];
         loop {
             let len = socket.recv(&mut buffer).await?;
@@ -154,7 +154,8 @@ impl Upstream {
     }
 }
 
-/// Whether a packet is only a part of the answer. Its header alone decides, as it can end within a record.
+/// Returns whether a packet is a truncated response to `query`. Only the header is parsed, because the packet may end
+/// in the middle of a record.
 fn is_cut_answer_to(query: &Message, packet: &[u8]) -> bool {
     Header::read(&mut BinDecoder::new(packet)).is_ok_and(|Header { metadata, .. }| {
         let is_cut = metadata.truncation || packet.len() > UDP_BYTES_MAX.into();
@@ -162,14 +163,14 @@ fn is_cut_answer_to(query: &Message, packet: &[u8]) -> bool {
     })
 }
 
-/// The packet as the answer to this query, and to no other.
+/// Decodes a packet, provided that it is the response to `query`.
 fn answer_to(query: &Message, packet: &[u8]) -> Option<Message> {
     let answer = Message::from_vec(packet).ok()?;
     let is_it = answer.metadata.id == query.metadata.id && answer.queries == query.queries;
     is_it.then_some(answer)
 }
 
-/// Reads a packet from a TCP connection, where its length comes first.
+/// Reads a length-prefixed packet from a TCP connection.
 pub async fn read_packet(stream: &mut (impl AsyncReadExt + Unpin)) -> io::Result<Vec<u8>> {
     let mut packet = vec![0; stream.read_u16().await?.into()];
     stream.read_exact(&mut packet).await?;

@@ -1,4 +1,5 @@
-//! The permissions of a client, as the coordinator of a consumer group asks for them. For gRPC and the Kafka port.
+//! Consumer group helpers shared by the gRPC and Kafka ports. They present a client's permissions to the group
+//! coordinator, which does the checks. Start reading at the `Permissions` implementation for `AuthContext`.
 
 pub(crate) mod shares;
 
@@ -14,12 +15,12 @@ use duramen_model::TopicName;
 use duramen_model::released_texts::NOT_PERMITTED;
 use std::sync::Arc;
 
-/// What goes to the coordinator with each request of this client.
+/// Returns the permissions to pass to the coordinator with each of this client's requests.
 pub fn asker(auth: &AuthContext) -> CallerPermissions {
     auth.is_judged().then(|| Arc::new(auth.clone()) as Arc<dyn Permissions>)
 }
 
-/// The groups that the client may describe.
+/// Filters a list of groups down to those that the client may describe.
 pub fn visible(
     listed: Result<Vec<(ListedGroup, GroupType)>, GroupError>,
     by: &CallerPermissions,
@@ -34,7 +35,7 @@ pub fn visible(
     Ok(shown)
 }
 
-/// Describes a group and, unless it is classic, what only its type has.
+/// Describes a group. Unless it is a classic group, also returns the details specific to its type.
 pub async fn describe(
     groups: &dyn GroupsApi,
     group: &str,
@@ -83,7 +84,7 @@ impl Permissions for AuthContext {
 fn group_error(denied: Denied) -> GroupError {
     match denied {
         Denied::NotKnownYet { .. } => GroupError::PolicyUnknown(denied.to_string()),
-        // The topic is not named: the client may not know of it. The audit log has it.
+        // Omit the topic's name, because the client may not be allowed to know it. The audit log records it.
         Denied::Forbidden { subject, reason: None, .. } => GroupError::Denied(format!(
             "{subject}{NOT_PERMITTED}consume a topic that this request to the group concerns; \
              `duramen audit tail` names it"

@@ -1,4 +1,4 @@
-//! `Peer.Share`: a request to the coordinator of a share group on another node, at both ends.
+//! The client and server sides of `Peer.Share`, which sends a request to a share group's coordinator on another node.
 
 use crate::peers::links::OWN;
 use crate::peers::{CALL_MAX, OtherNode};
@@ -10,7 +10,7 @@ use pb::peer_client::PeerClient;
 use tonic::Status;
 
 impl OtherNode<'_> {
-    /// Asks once: the caller has to know whether a request was repeated.
+    /// Sends the request without retries, because the caller must know whether a request was repeated.
     pub async fn share(&self, group: String, asked: &Relayed) -> Result<RelayedAnswer, RelayError> {
         let time = match asked {
             Relayed::Wait(wait) => CALL_MAX + wait.at_most,
@@ -28,7 +28,7 @@ impl OtherNode<'_> {
     }
 }
 
-/// Answers another node of this cluster.
+/// Handles a share group request from another node of this cluster.
 pub(crate) async fn answer(
     groups: &dyn GroupsApi,
     asked: pb::ShareRequest,

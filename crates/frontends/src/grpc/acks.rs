@@ -1,8 +1,8 @@
 //! Turns a stream of requests into a stream of acknowledgements, pipelined and in order.
 //!
-//! The hottest code of the front end: it adds no task, channel, timer, lock or box per request. It is
-//! one stream that reads requests, hands them to the partition, and waits for the oldest answer. Its
-//! queue is bounded: when it is full, reading stops, and HTTP/2 flow control holds the client back.
+//! This is the hottest code in the front end, so it adds no task, channel, timer, lock or box per request. A single
+//! stream reads requests, passes them to the partition, and waits for the oldest response. Its queue is bounded: when
+//! it is full, reading stops, and HTTP/2 flow control holds the client back.
 
 use super::pauses::{Pauses, TooMany};
 use crate::calls::{CallHead, Calls};
@@ -20,26 +20,27 @@ use tokio::time::Instant;
 use tokio_stream::Stream;
 use tonic::{Request, Status, Streaming};
 
-/// What a request waits for before it is proposed.
+/// A future that must complete before a request is proposed.
 pub type Preparing = Pin<Box<dyn Future<Output = Result<(), Refusal>> + Send>>;
 
-/// What differs between the two interfaces' produce streams.
+/// The behaviour that differs between the produce streams of `log.v1` and `duramen.v1`.
 pub trait Dialect: Send + Unpin + 'static {
-    /// What the client sends.
+    /// The request message.
     type Request: Send + Unpin + 'static;
-    /// What the client gets for each request.
+    /// The response message, sent once for each request.
     type Response: Send + 'static;
-    /// What must be kept of a request until it is answered.
+    /// The data retained from a request until its response is sent.
     type Tag: Copy + Send + Unpin;
 
-    /// What is kept of a request.
+    /// Extracts the data to retain from a request.
     fn tag(&self, request: &Self::Request) -> Self::Tag;
 
-    /// The lane of a request. Requests in one lane must not overtake one another: those to one partition
-    /// share a lane. Two partitions may share one by chance, which costs a needless refusal now and then.
+    /// Returns a request's lane. Requests in the same lane must not overtake each other, and all requests to a
+    /// partition share a lane. Two partitions may collide on a lane, which occasionally causes a needless rejection.
     fn lane(&self, request: &Self::Request) -> u64;
 
-    /// For the rare request that cannot be proposed at once. Later requests are not read meanwhile.
+    /// Returns a future to wait for in the rare case that a request cannot be proposed immediately. No later requests
+    /// are read until it completes.
     fn prepare(&self, _request: &Self::Request) -> Option<Preparing> {
         None
     }
@@ -47,10 +48,10 @@ pub trait Dialect: Send + Unpin + 'static {
     /// Proposes a request to its partition.
     fn propose(&mut self, request: Self::Request) -> Result<PendingAck, Refusal>;
 
-    /// The refusal for a request that was not acknowledged.
+    /// Converts a produce error into the error for the client.
     fn refused(&self, error: ProduceError) -> Refusal;
 
-    /// Makes the answer. An error ends the stream.
+    /// Builds the response. An error terminates the stream.
     fn answer(
         &self,
         tag: Self::Tag,
@@ -65,11 +66,11 @@ enum Waiting {
 
 enum Input {
     Open,
-    /// Nothing more is read. After the outstanding answers, the stream ends with this status.
+    /// No more requests are read. After the outstanding responses, the stream ends with this status.
     Ended(Option<Status>),
 }
 
-/// The stream of answers to a stream of requests.
+/// The stream of responses to a stream of produce requests.
 pub struct AckStream<D: Dialect> {
     dialect: D,
     requests: Streaming<D::Request>,
@@ -80,12 +81,12 @@ pub struct AckStream<D: Dialect> {
     pauses: Pauses,
     drain: DrainPoller,
     calls: Arc<Calls>,
-    /// How each request is counted and traced.
+    /// The method and trace context under which each request is recorded.
     head: CallHead,
 }
 
 impl<D: Dialect> AckStream<D> {
-    /// Answers the requests of a call, with at most `outstanding_max` of them waiting at any time.
+    /// Creates the response stream of a call, with at most `outstanding_max` requests in flight.
     pub fn new(
         dialect: D,
         call: Request<Streaming<D::Request>>,
@@ -134,7 +135,8 @@ impl<D: Dialect> AckStream<D> {
         }
     }
 
-    /// A request in a paused lane is refused at once, so a series of them waits only once.
+    /// Returns the future that a request must wait for, if any. A request in a paused lane is rejected immediately, so
+    /// that a series of them waits only once.
     fn prepare(&mut self, request: &D::Request) -> Option<Preparing> {
         let preparing = self.dialect.prepare(request)?;
         self.pauses
@@ -143,7 +145,7 @@ impl<D: Dialect> AckStream<D> {
             .then_some(preparing)
     }
 
-    /// Adds a request to the outstanding ones.
+    /// Proposes a request, and queues it among the outstanding requests.
     fn take(&mut self, request: D::Request, prepared: Result<(), Refusal>, cx: &mut Context<'_>) {
         let (tag, lane) = (self.dialect.tag(&request), self.dialect.lane(&request));
         let begun = self.calls.begin(self.head);
@@ -155,7 +157,8 @@ impl<D: Dialect> AckStream<D> {
         self.outstanding.push_back((tag, lane, begun, waiting));
     }
 
-    /// Pauses a lane whose newest request was refused, by a plugin for example, while older ones are not answered yet.
+    /// Pauses a lane if its newest request was rejected, for example by a plugin, while older requests are still
+    /// outstanding.
     fn look_at_newest(&mut self, lane: u64, cx: &mut Context<'_>) {
         if let Some((.., waiting)) = self.outstanding.iter_mut().rfind(|(_, of, ..)| *of == lane)
             && let Waiting::Ack(ack) = waiting
@@ -171,7 +174,7 @@ impl<D: Dialect> AckStream<D> {
         }
     }
 
-    /// Proposes a request, unless it would overtake one that was refused for now.
+    /// Proposes a request, unless it would overtake one that was rejected with a retriable error.
     fn propose(
         &mut self,
         request: Result<D::Request, Refusal>,

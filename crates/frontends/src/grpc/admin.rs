@@ -1,5 +1,5 @@
-//! The interface to the administrative services, which are in `duramen-admin`. Their calls pass the same dispatcher and
-//! the same table of permissions (`methods.rs`) as all others.
+//! The interface to the administrative services, which are in `duramen-admin`. Their calls go through the same
+//! dispatcher and permission table (`methods.rs`) as all other calls.
 
 use super::RpcLimits;
 use crate::backend::Backend;
@@ -13,11 +13,11 @@ use tower::util::BoxCloneSyncService;
 
 /// Builds the administrative services of a port.
 pub trait AdminServices: Send + Sync {
-    /// Returns the services that this node has. Their endless streams end when `drain` begins.
+    /// Returns this node's services. Their long-lived streams end when `drain` begins.
     fn services(&self, backend: &Backend, limits: &RpcLimits, drain: &Drain) -> Vec<BoxedService>;
 }
 
-/// A gRPC service without its type. Its code, including tonic's, is compiled in the crate that boxes it.
+/// A type-erased gRPC service. Its code, including tonic's, is compiled in the crate that boxes it.
 pub struct BoxedService {
     pub(super) name: &'static str,
     pub(super) service: BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>,

@@ -1,4 +1,4 @@
-//! A client's position in a partition, where it waits for records.
+//! A client's read position in a partition, with support for waiting for new records.
 
 use crate::net::authenticator::StreamPass;
 use crate::net::drain::Drain;
@@ -15,9 +15,9 @@ use tokio::sync::watch;
 
 pub struct Cursor {
     pub partition: Partition,
-    /// The offset that the client gets next.
+    /// The next offset to send to the client.
     pub next: Offset,
-    /// What the client sees of transactions; at first [`Isolation::Committed`].
+    /// The client's isolation level, initially [`Isolation::Committed`].
     pub isolation: Isolation,
     pub drain: Drain,
     topic: String,
@@ -28,7 +28,7 @@ pub struct Cursor {
     reader: Option<Reader>,
 }
 
-/// Where reads with this isolation end at present.
+/// Returns the offset up to which reads at this isolation level can currently go.
 pub fn end_for(partition: &Partition, isolation: Isolation) -> Offset {
     match isolation {
         Isolation::Everything => partition.high_watermark(),
@@ -37,7 +37,7 @@ pub fn end_for(partition: &Partition, isolation: Isolation) -> Offset {
 }
 
 impl Cursor {
-    /// For the client at `peer`, which reads a partition of `topic` from `next` on.
+    /// Creates a cursor for the client at `peer`, which reads a partition of `topic` starting at `next`.
     pub fn new(
         partition: Partition,
         topic: String,
@@ -52,7 +52,7 @@ impl Cursor {
         Self { partition, next, isolation, drain, topic, pass, quotas, high_watermark, reader }
     }
 
-    /// Where the client's reads end at present.
+    /// Returns the offset up to which the client can currently read.
     pub fn end(&self) -> Offset {
         end_for(&self.partition, self.isolation)
     }
@@ -62,7 +62,7 @@ impl Cursor {
         self.pass.check(Action::Consume, &self.topic)
     }
 
-    /// Shows operators what the client waits for.
+    /// Records what the client is waiting for, so that operators can see it.
     pub fn waits(&self, wait: ReaderWait) {
         if let Some(reader) = &self.reader {
             reader.waits(wait, self.next);
@@ -84,12 +84,12 @@ impl Cursor {
         }
     }
 
-    /// Counts bytes that were read for the client's quota.
+    /// Charges the bytes read to the client's quota.
     pub fn count(&self, bytes: impl FnOnce() -> usize) {
         self.quotas.count_read(self.pass.client(), bytes);
     }
 
-    /// Waits while the client is over its quota: an open stream is slowed down, not ended.
+    /// Waits while the client is over its quota. An open stream is throttled rather than closed.
     pub async fn keep_quota(&self) -> Result<(), Refusal> {
         if self.quotas.throttle(self.pass.client(), Flow::Read, 0, || 0).is_zero() {
             return Ok(());
@@ -101,10 +101,11 @@ impl Cursor {
         }
     }
 
-    /// Waits until a record or a hole at `next` is committed, and the client may read it by its quota. False: the permission must be checked again before that.
+    /// Waits until a record or a hole at `next` is committed and the client's quota allows reading it. Returns `false`
+    /// if the permission must be checked again first.
     ///
     /// # Errors
-    /// No record will come, or the node stops.
+    /// Fails if no more records will arrive, or if the node is shutting down.
     pub async fn record(&mut self) -> Result<bool, Refusal> {
         let (next, reader) = (self.next, self.reader.as_ref());
         let is_gone =

@@ -1,22 +1,22 @@
-//! How long a call may wait: the caller's deadline (`grpc-timeout`), within the node's own.
+//! Call timeouts: the caller's deadline (`grpc-timeout`), capped by the node's own limit.
 
 use std::future::Future;
 use std::time::Duration;
 use tonic::metadata::MetadataMap;
 
-/// The client's deadline, if it gives one. A malformed value counts as none.
+/// Returns the client's timeout, if it sent one. A malformed value is ignored.
 fn of(metadata: &MetadataMap) -> Option<Duration> {
     parse(metadata.get("grpc-timeout")?.to_str().ok()?)
 }
 
-/// The time that a call has: what the client gives, but at most `max`.
+/// Returns a call's timeout, which is the client's value capped at `max`.
 pub fn at_most(max: Duration, metadata: &MetadataMap) -> Duration {
     of(metadata).unwrap_or(max).min(max)
 }
 
 fn parse(text: &str) -> Option<Duration> {
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
-    // The specification's limit; it also keeps every product below within u64.
+    // The specification allows at most eight digits, which also keeps every product below within `u64`.
     if !(1..=8).contains(&digits.len()) || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
@@ -32,7 +32,7 @@ fn parse(text: &str) -> Option<Duration> {
     }
 }
 
-/// Waits for `work`, at most for `time`; `late` makes the error if the time runs out.
+/// Waits up to `time` for `work`. `late` builds the error on timeout.
 pub async fn within<T, E>(
     time: Duration,
     work: impl Future<Output = Result<T, E>>,

@@ -1,11 +1,11 @@
-//! Removes deleted records from stored batches. A client that reads from "the start" does not know its offset, so it
-//! could not leave them out itself.
+//! Removes deleted records from stored batches. A client that reads from the start of a partition does not know the
+//! start offset, so it cannot skip them itself.
 
 use duramen_api::partition::{Chunk, ReadError};
 use duramen_model::Offset;
 use duramen_model::batch::{self, BatchError, Unpacked};
 
-/// The chunk without its records before `start`. A batch that has both kinds is built anew.
+/// Returns the chunk without the records before `start`. A batch that spans `start` is rebuilt.
 pub fn without_deleted(chunk: Chunk, start: Offset) -> Result<Chunk, ReadError> {
     if chunk.base >= start {
         return Ok(chunk);
@@ -17,7 +17,7 @@ pub fn without_deleted(chunk: Chunk, start: Offset) -> Result<Chunk, ReadError> 
     for stored in batch::batches(&chunk.batches) {
         let (mut header, mut bytes) = stored.map_err(damaged)?;
         if header.base_offset < start {
-            // The new batch gets a new checksum, which must not hide damage.
+            // Verify the old checksum first, because the rebuilt batch's new checksum would hide corruption.
             batch::verify_crc(&bytes).map_err(damaged)?;
             let rest = Unpacked::new(&header, &bytes).and_then(|it| it.starting_at(start));
             let Some(rest) = rest.map_err(damaged)? else { continue };

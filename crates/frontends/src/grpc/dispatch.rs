@@ -1,5 +1,5 @@
-//! Finds the service that a call's path names. The two log services are reached without a box
-//! or a routing table; the others are not on a hot path.
+//! Routes each call to the service named in its path. The two log services are called without boxing or a routing
+//! table. The other services are not on a hot path.
 
 use super::admin::BoxedService;
 use super::log::DuramenLog;
@@ -43,7 +43,7 @@ use tower::util::BoxCloneSyncService;
 pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// The service that other nodes call.
 const PEER_SERVICE: &str = "duramen.v1.Peer";
-/// The methods of clients that nodes forward.
+/// The client methods that nodes forward to each other.
 const PASSED_ON: [&str; 5] = [
     "/duramen.v1.Log/Produce",
     "/duramen.v1.Admin/RegisterService",
@@ -51,9 +51,9 @@ const PASSED_ON: [&str; 5] = [
     "/duramen.v1.Transactions/ListTransactions",
     "/duramen.v1.Transactions/AbortTransaction",
 ];
-/// The methods of the work queue: nodes forward all of them.
+/// The path prefix of the work queue's methods, all of which nodes forward.
 const QUEUE: &str = "/duramen.v1.Queue/";
-/// Those of them in which workers wait.
+/// The work queue methods in which workers wait.
 const OF_WORKERS: [&str; 3] = ["Dequeue", "DequeueStream", "GetOffer"];
 /// The services whose messages may be as large as a batch.
 const WITH_RECORDS: [&str; 3] = ["/duramen.v1.Log/", "/duramen.v1.Keys/", QUEUE];
@@ -68,30 +68,30 @@ type NamedServices = Vec<(&'static str, BoxCloneSyncService<Call, Reply, Infalli
 /// The limits on requests and calls of the port.
 #[derive(Debug, Clone)]
 pub struct PortLimits {
-    /// The memory that clients' incomplete requests share.
+    /// The memory budget shared by clients' incomplete requests.
     pub of_clients: RequestBudget,
-    /// The same for other nodes, separate so that clients cannot use it up.
+    /// The memory budget for other nodes' incomplete requests. It is separate so that clients cannot exhaust it.
     pub of_nodes: RequestBudget,
     /// How long a request may take to arrive.
     pub time: Duration,
-    /// How large a message of `duramen.v1.Log` may be.
+    /// The maximum size of a `duramen.v1.Log` message.
     pub bytes_max: MessageMax,
-    /// How many calls clients may have open.
+    /// The limit on open calls from clients.
     pub calls: CallLimit,
-    /// The same for other nodes, separate.
+    /// The separate limit on open calls from other nodes.
     pub calls_of_nodes: CallLimit,
-    /// How many calls of the queue's workers do not count as those of clients.
+    /// The number of open calls from queue workers that do not count against the client limit.
     pub calls_of_workers: CallLimit,
 }
 
 impl PortLimits {
-    /// The call limits of a new connection.
+    /// Returns the call limits for a new connection.
     fn of_connection(&self) -> [ConnectionCalls; 3] {
         [&self.calls, &self.calls_of_nodes, &self.calls_of_workers].map(CallLimit::of_connection)
     }
 }
 
-/// All services of the port, as one service of a connection.
+/// All services of the port, combined into the single service that handles a connection.
 #[derive(Clone)]
 pub struct Dispatch {
     log_v1: log_v1::LogServer<LogV1>,
@@ -106,36 +106,36 @@ pub struct Dispatch {
     client: Option<Client>,
     /// Set on a connection that is reserved for other nodes.
     reserved: Option<ReservedForPeers>,
-    /// Passes on calls that name another node; `None` if the node has no cluster.
+    /// Relays calls that are addressed to another node. `None` if the node has no cluster.
     relay: Option<Arc<Relay>>,
 }
 
-/// Marks a connection beyond the limit for clients. It serves other nodes, or one probe, so that clients
-/// cannot lock them out. Becomes true when a call arrives on it that is not for the peer service.
+/// Marks a connection accepted beyond the client connection limit. It only serves other nodes or a single probe, so
+/// that clients cannot lock those out. The flag is set when a call arrives that is not for the peer service.
 pub type ReservedForPeers = Arc<AtomicBool>;
 
-/// A client, and where its mistakes are noted.
+/// The client of a connection.
 #[derive(Debug, Clone)]
 pub struct Client {
-    /// Its address.
+    /// The client's address.
     pub peer: SocketAddr,
-    /// Its identity, as far as the connection proves it.
+    /// The client's identity, as far as the connection proves it.
     pub caller: duramen_model::Caller,
-    /// Where its mistakes are noted.
+    /// The log in which the client's invalid requests are recorded.
     pub invalid_requests: Arc<InvalidRequestLog>,
-    /// Tracks the calls on its connection.
+    /// Tracks the calls on the client's connection.
     pub slot: ConnectionSlot,
 }
 
 impl Client {
-    /// Whether its certificate proves that it is another node.
+    /// Returns whether the client's certificate proves that it is another node.
     pub fn is_node(&self) -> bool {
         self.caller.peer.is_some()
     }
 }
 
 impl Dispatch {
-    /// The two log services.
+    /// Creates a dispatcher with only the two log services.
     pub fn new(
         log_v1: log_v1::LogServer<LogV1>,
         duramen: duramen::LogServer<DuramenLog>,
@@ -159,13 +159,13 @@ impl Dispatch {
         }
     }
 
-    /// The same services, for calls that may name another node.
+    /// Sets the relay for calls that are addressed to another node.
     #[must_use]
     pub fn relaying(self, relay: Option<Relay>) -> Self {
         Self { relay: relay.map(Arc::new), ..self }
     }
 
-    /// The same services for one client, on a connection that may be reserved for other nodes.
+    /// Returns a dispatcher for one client's connection, which may be reserved for other nodes.
     #[must_use]
     pub fn of(&self, client: Client, reserved: Option<ReservedForPeers>) -> Self {
         Self {
@@ -176,7 +176,7 @@ impl Dispatch {
         }
     }
 
-    /// The names of all services.
+    /// Returns the names of all services.
     pub fn services(&self) -> Vec<&'static str> {
         let logs = [log_v1::LogServer::<LogV1>::NAME, duramen::LogServer::<DuramenLog>::NAME];
         self.others.iter().map(|(name, _)| *name).chain(logs).collect()
@@ -215,7 +215,8 @@ impl hyper::service::Service<http::Request<Incoming>> for Dispatch {
         let needed = methods::needed(call.uri().path());
         let header = basic(call.headers()).filter(|_| needed != Needed::Nothing);
         let password = header.zip(self.client.as_ref().map(|client| client.peer));
-        // Other nodes must get through: they bring the catalogue that clients wait for.
+        // Calls from other nodes must not be held back, because they deliver the catalogue that clients are waiting
+        // for.
         let is_held =
             !matches!(needed, Needed::Nothing | Needed::Node) && self.authenticator.holds_clients();
         if password.is_none() && !is_held {
@@ -281,7 +282,7 @@ impl Dispatch {
             replying.reply = refused(denied);
             return replying;
         }
-        // A health check does not protect its connection at the connection limit.
+        // A health check does not protect its connection from eviction at the connection limit.
         replying.used =
             if needed == Needed::Nothing { used } else { used.map(ConnectionCall::authorized) };
         if let Some(relay) = &self.relay
@@ -300,7 +301,7 @@ impl Dispatch {
             Some(name) => {
                 if let Some((_, service)) = self.others.iter().find(|(known, _)| *known == name) {
                     replying.reply = Box::pin(service.clone().oneshot(call));
-                    // Mistakes of operators and probes are not noted as those of a client of the log.
+                    // Invalid requests are only recorded for clients of the log services, not for operators and probes.
                     replying.client = None;
                 }
             }
@@ -380,8 +381,7 @@ impl Dispatch {
         admitted
     }
 
-    /// Gives a call its number and its place in a trace. In a
-    /// produce stream, each request gets its own when it is read.
+    /// Assigns a call its id and trace context. In a produce stream, each request gets its own when it is read.
     fn note(&self, call: &mut Call) -> Option<OpenCall> {
         let path = call.uri().path();
         let (counts_requests, method) = (methods::counts_requests(path), methods::index(path));
@@ -396,7 +396,8 @@ impl Dispatch {
     }
 }
 
-/// Whether a node may make this call as a node: calls between nodes, and those that it forwards.
+/// Returns whether a node may make this call under its own identity. That holds for calls between nodes and for
+/// forwarded calls.
 fn is_for_nodes<B>(needed: Needed, call: &http::Request<B>) -> bool {
     let path = call.uri().path();
     let is_passed_on = PASSED_ON.contains(&path) || path.starts_with(QUEUE);
@@ -424,13 +425,13 @@ fn unimplemented() -> BoxFuture<Reply, Infallible> {
     Box::pin(std::future::ready(Ok(Status::unimplemented(message).into_http())))
 }
 
-/// A reply within [`rewritten`].
+/// The future of a call's response, which it passes through [`rewritten`].
 pub struct Replying {
     reply: BoxFuture<Reply, Infallible>,
     client: Option<Client>,
-    /// Counts the call when it is answered; `None` for a produce stream, which counts its requests.
+    /// Records the call when it responds. `None` for a produce stream, which records each request instead.
     open: Option<OpenCall>,
-    /// Held until the end of the answer; `None` if the call was refused.
+    /// Held until the response has ended. `None` if the call was rejected.
     permit: Option<CallPermit>,
     used: Option<ConnectionCall>,
 }
@@ -441,7 +442,7 @@ impl Future for Replying {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let Poll::Ready(Ok(reply)) = self.reply.as_mut().poll(cx) else { return Poll::Pending };
         if let Some(open) = self.open.take() {
-            // A call that is refused at once has its status in the headers.
+            // A call that is rejected immediately has its status in the headers.
             let status = Status::from_header_map(reply.headers());
             let outcome = status.as_ref().map_or(Outcome::Ok, reply::outcome_of);
             open.finish(outcome, || {

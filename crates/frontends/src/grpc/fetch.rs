@@ -1,4 +1,4 @@
-//! A fetch: where it begins, how much one response holds, when it ends or waits.
+//! Serves a fetch: finds its starting offset, limits the size of each response, and decides when to wait or finish.
 
 use super::cursor::{Cursor, end_for};
 use super::deleted::without_deleted;
@@ -23,27 +23,27 @@ use std::time::Duration;
 /// How long a reader pauses when a read does not advance although it is before the partition's end.
 pub const EMPTY_READ_PAUSE: Duration = Duration::from_millis(1);
 
-/// The most decoded records in one response.
+/// The maximum number of decoded records in one response.
 const RESPONSE_RECORDS_MAX: u64 = 16 << 10;
 
-/// How much one response may hold.
+/// The size limits of a fetch response.
 #[derive(Debug, Clone)]
 pub struct FetchLimits {
-    /// If the client does not say (unit: bytes).
+    /// The size limit if the client specifies none, in bytes.
     pub bytes_default: usize,
-    /// At most (unit: bytes).
+    /// The largest size limit that a client can request, in bytes.
     pub bytes_max: usize,
 }
 
-/// What is known of a fetch request beside its message.
+/// The context of a fetch request.
 pub struct FetchContext {
-    /// The client that sent it.
+    /// The client that sent the request.
     pub client: Option<Client>,
     /// The client's permission, checked before each response.
     pub pass: StreamPass,
     /// Limits what the client reads.
     pub quotas: Quotas,
-    /// The topic's number, sent with each response; 0: not known.
+    /// The topic's id, sent with each response, or 0 if it is unknown.
     pub topic_id: u32,
     /// The largest message that the client accepts.
     pub message: MessageLimit,
@@ -56,9 +56,9 @@ pub struct Fetch {
     filter: Option<KeyFilter>,
     /// Whether the client expects holes.
     has_holes: bool,
-    /// Where a fetch without `follow` ends: the log's end when it began.
+    /// The offset at which a fetch without `follow` stops, which is the log's end when the fetch began.
     end: Option<Offset>,
-    /// How many records are still wanted; `None`: all.
+    /// The number of records still wanted, or `None` if there is no limit.
     wanted: Option<u64>,
     bytes_max: usize,
     topic_id: u32,
@@ -66,7 +66,7 @@ pub struct Fetch {
 }
 
 impl Fetch {
-    /// Finds where to begin. Topic and partition have been checked.
+    /// Resolves the starting offset. The caller has already checked the topic and partition.
     pub async fn begin(
         partition: Partition,
         request: pb::FetchRequest,
@@ -114,7 +114,7 @@ impl Fetch {
         Ok(Self { cursor, format, filter, has_holes, end, wanted, bytes_max, topic_id, message })
     }
 
-    /// The next response; `None` after the last one.
+    /// Returns the next response, or `None` after the last one.
     pub async fn next(&mut self) -> Result<Option<pb::FetchResponse>, Refusal> {
         while self.wanted != Some(0) {
             if self.end.is_some_and(|end| self.cursor.next >= end) {
@@ -140,7 +140,7 @@ impl Fetch {
             }
             self.cursor.next = Offset(response.next_offset);
             if response.records.is_empty() && response.batches.is_empty() && !self.has_holes {
-                // A long hole is read without a wait, and others share this thread.
+                // Reading through a long hole never waits, so yield to the other tasks on this thread.
                 tokio::task::yield_now().await;
                 continue;
             }
@@ -153,7 +153,7 @@ impl Fetch {
         Ok(None)
     }
 
-    /// A response without records that gives the reader's position.
+    /// Returns an empty response that reports the reader's position.
     pub fn nothing(&self) -> pb::FetchResponse {
         pb::FetchResponse {
             base_offset: self.cursor.next.0,
@@ -164,14 +164,14 @@ impl Fetch {
         }
     }
 
-    /// All responses, as a stream.
+    /// Converts the fetch into a stream of responses.
     pub fn into_stream(self) -> Answers<pb::FetchResponse> {
         Box::pin(futures_util::stream::try_unfold(self, |mut fetch| async move {
             Ok(fetch.next().await?.map(|response| (response, fetch)))
         }))
     }
 
-    /// Waits until the cursor is before the end of what the client sees, and its quota lets it read on.
+    /// Waits until there is something that the client can read, and its quota allows it to continue.
     async fn wait(&mut self) -> Result<(), Refusal> {
         let cursor = &mut self.cursor;
         cursor.still_there()?;
@@ -210,7 +210,8 @@ impl Fetch {
         Ok(response)
     }
 
-    /// Also returns how many of the records are new to the client; in a batch with holes it may count too few.
+    /// Reads stored batches. Also returns the number of records that are new to the client, which may be too low for a
+    /// batch with holes.
     async fn read_batches(&self) -> Result<(pb::FetchResponse, u64), Refusal> {
         let from = self.cursor.next;
         let bytes_max = self.bytes_max.min(self.message.batches_bytes_max());
@@ -224,7 +225,7 @@ impl Fetch {
         }
         if let Some(filter) = &self.filter {
             chunk = filter.apply(chunk)?;
-            // Little is sent, so nothing else makes this read wait, and others share this thread.
+            // A filtered fetch sends little, so nothing else makes it wait. Yield to the other tasks on this thread.
             tokio::task::yield_now().await;
         }
         let base = chunk.base.min(from);

@@ -1,4 +1,4 @@
-//! `grpc.health.v1.Health`: whether the node serves, as a whole and by the names of its services.
+//! The `grpc.health.v1.Health` service, which reports the serving status of the node and of each named service.
 
 use super::{Answer, Answers};
 use crate::net::drain::Drain;
@@ -21,8 +21,8 @@ const INTERVAL: Duration = Duration::from_millis(500);
 pub struct HealthSwitch(HealthReporter);
 
 impl HealthSwitch {
-    /// Reports the node's readiness, for the node and for these services.
-    /// A degraded node serves. Once the drain begins, they do not serve.
+    /// Keeps the status of the node and of `services` in sync with the node's readiness. A degraded node counts as
+    /// serving. Once the drain begins, everything is reported as not serving.
     pub(super) async fn follow(
         &self,
         services: &[&'static str],
@@ -33,7 +33,7 @@ impl HealthSwitch {
         let mut last_sent = None;
         loop {
             let serving = readiness.is_ready();
-            // Only on a change: each call notifies the clients that watch.
+            // Only update on a change, because each update notifies the watching clients.
             if last_sent != Some(serving) {
                 self.set(services, serving).await;
                 last_sent = Some(serving);
@@ -53,14 +53,14 @@ impl HealthSwitch {
         }
     }
 
-    /// The gRPC health service.
+    /// Returns the gRPC health service.
     pub(super) fn service(&self) -> HealthServer<impl Health + use<>> {
         HealthServer::new(HealthWatch(HealthService::from_health_reporter(self.0.clone())))
     }
 }
 
-/// Wraps the library's service, which ends a watch of an unknown service. The protocol
-/// requires the answer SERVICE_UNKNOWN and an open call: clients retry when a watch ends.
+/// Wraps the library's service, which ends a watch of an unknown service. The protocol requires responding with
+/// `SERVICE_UNKNOWN` and keeping the call open, because clients retry when a watch ends.
 struct HealthWatch(HealthService);
 
 #[tonic::async_trait]

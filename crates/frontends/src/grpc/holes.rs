@@ -1,23 +1,23 @@
-//! What holes in a partition's offsets mean for a fetch: for clients that expect none, and for counting back.
+//! Handles holes in a partition's offsets, for clients that expect none and for fetches that count back from the end.
 
 use crate::refusal::Refusal;
 use duramen_api::partition::{Chunk, Partition, PartitionApi};
 use duramen_model::{Offset, batch};
 use std::ops::Range;
 
-/// Up to so many records are counted back from the end by reading them …
+/// The maximum number of records that are counted back from the end by reading them.
 const COUNTED_RECORDS_MAX: u64 = 10_000;
-/// … as long as no more than this was read (unit: bytes) …
+/// The maximum number of bytes read while counting back.
 const COUNTED_BYTES_MAX: usize = 16 << 20;
-/// … in no more than so many reads …
+/// The maximum number of reads while counting back.
 const COUNTING_READS_MAX: usize = 256;
-/// … of this size (unit: bytes).
+/// The size of each read while counting back, in bytes.
 const COUNTING_READ_BYTES: usize = 256 << 10;
 
-/// The batches of a chunk that were read at `from`, up to the first hole.
+/// Truncates a chunk that was read at `from` to the batches before its first hole.
 ///
 /// # Errors
-/// The hole is at `from`, or in the batch there.
+/// Fails if the hole is at `from`, or in the batch that contains `from`.
 pub fn before_hole(chunk: Chunk, from: Offset) -> Result<Chunk, Refusal> {
     let is_dense = chunk.base <= from && chunk.base.plus(chunk.records) == chunk.next;
     if is_dense || chunk.next <= from {
@@ -42,8 +42,8 @@ pub fn before_hole(chunk: Chunk, from: Offset) -> Result<Chunk, Refusal> {
     Ok(Chunk { batches: chunk.batches.slice(bytes), base, next, records: next.0 - base.0 })
 }
 
-/// The offset of the record that is `count` records before the end of `log`; its start if there are fewer. Beyond the
-/// limits above, and where a read fails, each offset counts as a record.
+/// Returns the offset of the record that is `count` records before the end of `log`, or its start if there are fewer.
+/// Beyond the limits above, or if a read fails, each offset is counted as a record.
 pub async fn before_end(partition: &Partition, log: Range<Offset>, count: u64) -> Offset {
     let back = |from: Offset, count: u64| Offset(from.0.saturating_sub(count)).max(log.start);
     let (mut end, mut missing, mut step) = (log.end, count, count);
@@ -59,13 +59,13 @@ pub async fn before_end(partition: &Partition, log: Range<Offset>, count: u64) -
     back(end, missing)
 }
 
-/// What counting may still read.
+/// The remaining read budget for counting back.
 struct Budget {
     bytes: usize,
     reads: usize,
 }
 
-/// The offsets in a range that have a record; `None` if they cannot be read, or not within the budget.
+/// Returns the offsets in a range that hold a record, or `None` if a read fails or the budget runs out.
 async fn offsets_in(
     partition: &Partition,
     range: Range<Offset>,
@@ -80,7 +80,7 @@ async fn offsets_in(
         budget.bytes = budget.bytes.checked_sub(bytes)?;
         offsets.extend(page.records.iter().map(|(offset, _)| *offset).filter(|at| *at < range.end));
         next = Some(page.next).filter(|after| *after > next)?;
-        // Records in the page cache are read without a wait, and others share this thread.
+        // Reads from the page cache never wait, so yield to the other tasks on this thread.
         tokio::task::yield_now().await;
     }
     Some(offsets)
@@ -92,7 +92,7 @@ mod tests {
     use duramen_model::batch::BatchBuilder;
     use duramen_model::{Record, Timestamp};
 
-    /// Batches of two records at these offsets.
+    /// Builds a chunk with a batch of two records at each of `bases`.
     fn chunk(bases: &[u64], next: u64) -> Chunk {
         let batch = |base: &u64| {
             let mut builder = BatchBuilder::new();

@@ -14,29 +14,29 @@ pub struct Idle {
     max: Duration,
     grace: Duration,
     next_check: Pin<Box<Sleep>>,
-    /// Calls that had begun at the last look.
+    /// The number of calls that had begun at the last check.
     begun: u64,
     is_asked_to_close: bool,
 }
 
-/// What to do with an idle connection.
+/// The action to take on an idle connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IdleAction {
     /// Ask the client to close it (GOAWAY).
     AskToClose,
-    /// Close it: the client was asked to, and did not.
+    /// Close the connection, because the client has ignored the GOAWAY.
     Close,
 }
 
 impl Idle {
-    /// Watches a connection. It is idle after one to two times `max`
-    /// without a call; then its client has `grace` to close it.
+    /// Starts watching a connection. It counts as idle after between `max` and twice `max` without a call. The client
+    /// then has `grace` to close it.
     pub fn new(slot: ConnectionSlot, max: Duration, grace: Duration) -> Self {
         let next_check = Box::pin(sleep(max));
         Self { slot, max, grace, next_check, begun: 0, is_asked_to_close: false }
     }
 
-    /// Ready when there is something to do. Must then be polled again.
+    /// Polls for the next action. Must be polled again after it has returned one.
     pub fn poll_action(&mut self, cx: &mut Context<'_>) -> Poll<IdleAction> {
         loop {
             ready!(self.next_check.as_mut().poll(cx));
@@ -89,7 +89,7 @@ mod tests {
             assert!(tokio::time::timeout(5 * SHORT, action(&mut idle)).await.is_err());
             drop(open);
         }
-        // A call that began and ended since the last look keeps the connection until the next.
+        // A call that began and ended since the last check keeps the connection open until the next check.
         drop(slot.call());
         idle.next_check.set(sleep(Duration::ZERO));
         assert!(tokio::time::timeout(SHORT / 2, action(&mut idle)).await.is_err());

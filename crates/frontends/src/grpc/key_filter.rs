@@ -1,4 +1,4 @@
-//! Leaves the records with other keys out of a fetch.
+//! Filters the records of a fetch by key.
 
 use crate::refusal::Refusal;
 use bytes::Bytes;
@@ -14,7 +14,7 @@ pub struct KeyFilter {
 }
 
 impl KeyFilter {
-    /// `None` if the request wants all records.
+    /// Returns the request's key filter, or `None` if it wants all records.
     pub fn of(request: &pb::FetchRequest) -> Result<Option<Self>, Refusal> {
         if request.keys.is_empty() {
             return Ok(None);
@@ -36,7 +36,7 @@ impl KeyFilter {
         })
     }
 
-    /// A chunk that covers the same offsets, as if compaction had removed the other records.
+    /// Returns a chunk that covers the same offsets, as if compaction had removed the records that do not match.
     pub fn apply(&self, chunk: Chunk) -> Result<Chunk, ReadError> {
         let (mut kept, mut rebuilt, mut records) = (Vec::new(), Vec::new(), 0);
         let sifted = batch::batches(&chunk.batches).try_for_each(|one| {

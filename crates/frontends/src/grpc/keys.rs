@@ -1,4 +1,4 @@
-//! `duramen.v1.Keys`, for clients and for nodes that pass their requests on.
+//! The `duramen.v1.Keys` service, for clients and for nodes that forward their requests.
 
 use super::{Answer, deadline};
 use crate::keys::{Asker, Keys};

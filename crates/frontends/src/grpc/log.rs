@@ -1,4 +1,4 @@
-//! `duramen.v1`: batches, keys, headers, streams with flow control.
+//! The `duramen.v1.Log` service, with batches, keys, headers and flow-controlled streams.
 
 use super::acks::{AckStream, Dialect, Preparing};
 use super::fetch::{Fetch, FetchContext, FetchLimits};
@@ -32,11 +32,11 @@ use tonic::{Request, Response, Status, Streaming};
 pub struct DuramenLog {
     pub proposer: Proposer,
     pub node: Arc<NodeInfo>,
-    /// Knows the node's place in its cluster; `None` if it has none.
+    /// The node's cluster components, or `None` if it has no cluster.
     pub cluster: Option<ClusterParts>,
     pub outstanding_max: usize,
     pub fetch_limits: FetchLimits,
-    /// The longest that one unary call may wait for its answer.
+    /// The maximum time that a unary call waits for its result.
     pub wait_max: Duration,
     pub drain: Drain,
     pub calls: Arc<Calls>,
@@ -171,7 +171,7 @@ impl pb::log_server::Log for DuramenLog {
         let auth = AuthContext::of(request.extensions());
         let pb::MetadataRequest { topics: asked, probe } = request.into_inner();
         let topics = &self.proposer.route.topics;
-        // An older catalogue is shown too: its partitions can be read without a majority.
+        // A stale catalogue is returned too, because its partitions can be read without a majority.
         let mut is_current = wait_until(|| topics.is_current()).await;
         let may_use = |name: &str| AuthContext::TOPIC_USES.iter().any(|it| auth.may(*it, name));
         if let Some(name) = asked.iter().find(|name| topics.may_lack(name, 0) && may_use(name)) {
@@ -259,7 +259,8 @@ fn progress(of: ReplicaProgress) -> pb::ReplicaProgress {
     }
 }
 
-/// The nodes, and the leaders and replicas of the topics in `asked`; if that is empty, of all topics.
+/// Builds a response with the nodes, and the leaders and replicas of the topics in `asked`. An empty `asked` means all
+/// topics.
 fn metadata(view: ClusterView, asked: &[String]) -> pb::MetadataResponse {
     let ClusterView { cluster_id, nodes, mut topics, controller_leader } = view;
     topics.retain(|topic| asked.is_empty() || asked.contains(&topic.name));
@@ -291,18 +292,19 @@ fn metadata(view: ClusterView, asked: &[String]) -> pb::MetadataResponse {
 pub struct Proposer {
     pub route: Route,
     pub clock: Arc<dyn Clock>,
-    /// The client of a stream, to note its mistakes: the stream's status does not show them.
+    /// The stream's client. Its invalid requests are recorded here, because the stream's status does not show them.
     pub client: Option<Client>,
     /// Another node forwarded the stream's requests.
     pub is_forwarded: bool,
-    /// The stream's client has asked for a line in the audit log for each request.
+    /// Whether the client requested an audit log entry for each request.
     pub is_audited: bool,
     /// The permissions of the stream's client; `None` outside a stream.
     pub pass: Option<StreamPass>,
 }
 
 impl Proposer {
-    /// Catches up with the catalogue, if that lacks the partition. A client without the permission learns nothing by that.
+    /// Returns a future that catches up with the catalogue if the partition may be missing from it. This is skipped for
+    /// unauthorized clients, so that it reveals nothing to them.
     fn learning(&self, request: &pb::ProduceRequest, pass: &StreamPass) -> Option<Preparing> {
         let (topics, topic, partition) = (&self.route.topics, &request.topic, request.partition);
         if !topics.may_lack(topic, partition) || !pass.auth().may(Action::Produce, topic) {
@@ -374,7 +376,7 @@ impl Dialect for Proposer {
     }
 
     fn propose(&mut self, request: pb::ProduceRequest) -> Result<PendingAck, Refusal> {
-        // Streams always have a pass; without one, everything is denied.
+        // Streams always have cached permissions. If they are missing, deny everything.
         let Some(mut pass) = self.pass.take() else {
             return Err(Denied::nobody().into());
         };
@@ -387,7 +389,7 @@ impl Dialect for Proposer {
         self.route.with_address(error).into()
     }
 
-    /// A refusal is an answer like any other: the stream continues.
+    /// Reports a rejection as an ordinary response, so the stream continues.
     fn answer(
         &self,
         correlation_id: u64,

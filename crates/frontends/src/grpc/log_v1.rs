@@ -1,5 +1,5 @@
-//! `log.v1`: the API of the final program of *Distributed Services with Go*, whose server is the
-//! reference: its clients work unmodified.
+//! `log.v1`, the API of proglog, the final program of *Distributed Services with Go*. Its server is the reference
+//! implementation, and its clients work unmodified.
 
 use super::acks::{AckStream, Dialect};
 use super::cursor::Cursor;
@@ -32,7 +32,7 @@ pub struct LogV1 {
     pub route: Route,
     pub clock: Arc<dyn Clock>,
     pub outstanding_max: usize,
-    /// The longest that one unary call may wait for its answer.
+    /// The maximum time that a unary call waits for its result.
     pub wait_max: Duration,
     pub drain: Drain,
     pub calls: Arc<Calls>,
@@ -63,12 +63,12 @@ fn propose(
     })
 }
 
-/// The reference server knows one log, and calls it `*`.
+/// Converts a denial to the reference server's form. That server has a single log, which it calls `*`.
 fn denied(denied: Denied) -> Refusal {
     denied.of_the_book().into()
 }
 
-/// The reference server has a single error for all that its followers reject.
+/// Converts a produce error. The reference server has a single error for everything that its followers reject.
 fn refused(error: ProduceError) -> Refusal {
     match error {
         ProduceError::NotLeader { .. } => Refusal::log_v1_not_leader(),
@@ -178,7 +178,7 @@ fn status(error: ReadError) -> Status {
     }
 }
 
-/// A produce stream of `log.v1`: a refusal ends it.
+/// A `log.v1` produce stream, which ends at the first rejected request.
 pub struct LogV1Dialect {
     route: Route,
     clock: Arc<dyn Clock>,
@@ -211,7 +211,7 @@ impl Dialect for LogV1Dialect {
     }
 }
 
-/// Reads from an offset onward, without end. Waits for an offset beyond the log's end, as the reference server does.
+/// Reads indefinitely from an offset onward. Like the reference server, it waits if the offset is beyond the log's end.
 struct Follower {
     cursor: Cursor,
     ahead: VecDeque<(Offset, Record)>,
@@ -239,7 +239,7 @@ impl Follower {
             if !self.ahead.is_empty() {
                 cursor.waits(ReaderWait::Client);
             } else if page.next > next {
-                // A long hole is read without a wait, and others share this thread.
+                // Reading through a long hole never waits, so yield to the other tasks on this thread.
                 tokio::task::yield_now().await;
             } else {
                 tokio::time::sleep(super::fetch::EMPTY_READ_PAUSE).await;

@@ -1,4 +1,4 @@
-//! The largest message that a client accepts, if the client says so.
+//! The maximum message size that a client declares it accepts.
 //!
 //! By default gRPC clients reject messages above 4 MiB, and gRPC does not send
 //! that limit to servers. A client that sends its limit as metadata gets an error that
@@ -10,7 +10,7 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use prost::Message;
 use tonic::metadata::MetadataMap;
 
-/// The most that a response takes besides its stored batches (unit: bytes).
+/// The maximum size of a response excluding its stored batches, in bytes.
 const ENVELOPE_BYTES_MAX: usize = 48;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,7 +33,7 @@ impl MessageLimit {
         bytes_max.map(|bytes_max| Self { bytes_max }).ok_or_else(wrong)
     }
 
-    /// How many bytes of stored batches fit into a response.
+    /// Returns how many bytes of stored batches fit into a response.
     pub fn batches_bytes_max(self) -> usize {
         self.bytes_max.saturating_sub(ENVELOPE_BYTES_MAX)
     }
@@ -59,7 +59,8 @@ impl MessageLimit {
         )))
     }
 
-    /// Shortens a response to the client's limit. Stored batches were read within it.
+    /// Shortens a response to the client's limit. Stored batches are not shortened, because they were already read
+    /// within the limit.
     ///
     /// # Errors
     /// A single record or stored batch is over the limit.

@@ -1,5 +1,5 @@
-//! The methods of the gRPC port: how each is counted, and what it needs. A test checks that
-//! no method is missing from the latter table, as any authenticated client could call it.
+//! The methods of the gRPC port, with their metric labels and required permissions. A test checks that the permission
+//! table lists every method, because any authenticated client could call a missing one.
 
 use crate::net::authenticator::Needed;
 use duramen_metadata::access::Action;
@@ -8,7 +8,7 @@ use duramen_observe::metrics::Protocol;
 use Action::{Admin, Alter, Consume, Create, Delete, Describe, Observe, Produce};
 use Needed::{Known, Node, Nothing, Topic, Whole};
 
-/// gRPC over HTTP/2. The spans of a method have the name of its path.
+/// gRPC over HTTP/2. A method's spans are named after its path.
 pub static PROTOCOL: Protocol = Protocol {
     name: "grpc",
     methods: &[
@@ -80,7 +80,7 @@ pub static PROTOCOL: Protocol = Protocol {
         ("upload_part", "duramen.v1.Restores/UploadPart"),
         ("restore_positions", "duramen.v1.Restores/RestorePositions"),
         ("finish_restore", "duramen.v1.Restores/FinishRestore"),
-        // Released labels of metrics: "book" stands for `log.v1`.
+        // These metric labels are released. In them, "book" stands for `log.v1`.
         ("book_produce", "log.v1.Log/Produce"),
         ("book_produce_stream", "log.v1.Log/ProduceStream"),
         ("book_consume", "log.v1.Log/Consume"),
@@ -90,7 +90,7 @@ pub static PROTOCOL: Protocol = Protocol {
     ],
 };
 
-/// What each method needs of its caller.
+/// The permission that each method requires.
 const TABLE: &[(&str, Needed)] = &[
     ("/log.v1.Log/Produce", Topic(Produce)),
     ("/log.v1.Log/Consume", Topic(Consume)),
@@ -132,10 +132,10 @@ const TABLE: &[(&str, Needed)] = &[
     ("/duramen.v1.Admin/RegisterService", Topic(Produce)),
     ("/duramen.v1.Admin/DeregisterService", Topic(Produce)),
     ("/duramen.v1.Admin/ListServices", Topic(Describe)),
-    // Their handlers also check the right to consume: every topic, and the one that is read.
+    // These handlers also check `consume`: `Hold` on every topic, and `ReadCut` on the topic that it reads.
     ("/duramen.v1.Admin/Hold", Whole(Admin)),
     ("/duramen.v1.Admin/ReadCut", Whole(Admin)),
-    // As on the Kafka port: positions of a topic need the right to consume it, which the handlers check.
+    // As on the Kafka port, a topic's committed offsets require `consume` on it, which the handlers check.
     ("/duramen.v1.Groups/ListGroups", Known),
     ("/duramen.v1.Groups/DescribeGroup", Known),
     ("/duramen.v1.Groups/CommitPositions", Topic(Consume)),
@@ -159,13 +159,14 @@ const TABLE: &[(&str, Needed)] = &[
     ("/duramen.v1.Queue/RedriveMessage", Topic(Consume)),
     ("/duramen.v1.Queue/DeleteMessage", Topic(Consume)),
     ("/duramen.v1.Queue/ListMessages", Topic(Consume)),
-    // Clients need `describe` and `admin` on the cluster, which the handlers check: nodes call these too.
+    // Nodes call these too, so the handlers check that a client has `describe` or `admin`, respectively, on the
+    // cluster.
     ("/duramen.v1.Transactions/ListTransactions", Known),
     ("/duramen.v1.Transactions/AbortTransaction", Known),
     // The permissions depend on the request's subject.
     ("/duramen.v1.Schemas/Send", Known),
     ("/duramen.v1.Keys/GetKeys", Topic(Consume)),
-    // With a condition it also needs `consume`.
+    // A conditional put also requires `consume`.
     ("/duramen.v1.Keys/PutKey", Topic(Produce)),
     ("/duramen.v1.Restores/DescribeRestore", Whole(Admin)),
     ("/duramen.v1.Restores/BeginRestore", Whole(Admin)),
@@ -206,7 +207,7 @@ const TABLE: &[(&str, Needed)] = &[
     ("/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", Known),
 ];
 
-/// Calls whose clients send any number of messages.
+/// The client-streaming methods.
 const STREAMS: [&str; 8] = [
     "/duramen.v1.Admin/Hold",
     "/log.v1.Log/ProduceStream",
@@ -223,18 +224,18 @@ pub fn is_stream(path: &str) -> bool {
     STREAMS.contains(&path)
 }
 
-/// The index in [`PROTOCOL`] of the method at this path.
+/// Returns the index in [`PROTOCOL`] of the method at this path.
 pub fn index(path: &str) -> usize {
     PROTOCOL.index(|(_, span)| path.strip_prefix('/') == Some(span))
 }
 
-/// Whether each request of the call is counted, and not the call.
+/// Returns whether each request of the call is counted, rather than the call as a whole.
 pub fn counts_requests(path: &str) -> bool {
     matches!(path, "/duramen.v1.Log/Produce" | "/log.v1.Log/ProduceStream")
 }
 
-/// What the method at this path needs. For an unknown method, a
-/// client must be authenticated to learn that it does not exist.
+/// Returns the permission that the method at this path requires. An unknown method requires authentication, so only
+/// authenticated clients learn that it does not exist.
 pub fn needed(path: &str) -> Needed {
     TABLE.iter().find(|(known, _)| *known == path).map_or(Known, |(_, needed)| *needed)
 }

@@ -1,5 +1,7 @@
-//! gRPC: `log.v1` of *Distributed Services with Go*, duramen's own `duramen.v1`, health and reflection.
-//! The administrative services are in `duramen-admin`, and are added through [`AdminServices`].
+//! The gRPC front end. It serves proglog's `log.v1`, duramen's own `duramen.v1`, health and reflection. The
+//! administrative services are in `duramen-admin`, and are added through [`AdminServices`].
+//!
+//! Start reading at `serve.rs`, which serves connections, and `dispatch.rs`, which authorizes and routes calls.
 
 mod acks;
 mod admin;
@@ -41,7 +43,7 @@ pub use peer::{PeerParts, PeerService};
 pub use serve::{ClusterParts, GrpcFrontend, RpcLimits};
 pub(super) use web::GrpcWeb;
 
-/// What a method answers.
+/// The result of a gRPC method.
 pub type Answer<T> = Result<Response<T>, Status>;
-/// What a method answers that has a stream of responses.
+/// The response stream of a server-streaming method.
 pub type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;

@@ -1,11 +1,11 @@
-//! Keeps a stream's requests in order after a temporary refusal. Requests that the client sent before
-//! it knew of the refusal must not overtake the refused one: they are refused for the same reason.
+//! Keeps a stream's requests in order after a retriable rejection. Requests that the client sent before it learned of
+//! the rejection must not overtake the rejected one, so they are rejected with the same error.
 
 use crate::refusal::Refusal;
 use std::collections::HashMap;
 use tokio::time::Instant;
 
-/// Lanes of one stream that may be paused at once. Topic names that a client invents count too.
+/// The maximum number of paused lanes in one stream. Lanes of nonexistent topics count too.
 const PAUSES_MAX: usize = 1024;
 
 /// The pauses of a stream, by lane. Requests in one lane must not overtake one another.
@@ -15,7 +15,7 @@ pub struct Pauses(HashMap<u64, Pause>);
 #[derive(Debug)]
 struct Pause {
     refusal: Refusal,
-    /// When the client may retry; `None` until it has been sent the refusal.
+    /// The time at which the client may retry. `None` until the rejection has been sent to it.
     until: Option<Instant>,
 }
 
@@ -25,7 +25,7 @@ impl Pause {
     }
 }
 
-/// Too many lanes are paused. Without another pause, later requests would overtake the refused one.
+/// The error when too many lanes are paused. Without another pause, later requests would overtake the rejected one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TooMany;
 
@@ -41,7 +41,7 @@ impl Pauses {
         self.0.is_empty()
     }
 
-    /// Why a request in this lane is refused, if it is.
+    /// Returns the error for a request in this lane if the lane is paused.
     pub fn refusal(&mut self, lane: u64, now: Instant) -> Option<Refusal> {
         let pause = self.0.get(&lane)?;
         if !pause.is_over(now) {
@@ -51,10 +51,10 @@ impl Pauses {
         None
     }
 
-    /// Pauses the lane of a refused request; the client does not know of the refusal yet.
+    /// Pauses the lane of a rejected request, before the client has learned of the rejection.
     ///
     /// # Errors
-    /// [`TooMany`].
+    /// Returns [`TooMany`] if the limit on paused lanes has been reached.
     pub fn begin(&mut self, lane: u64, refusal: &Refusal, now: Instant) -> Result<(), TooMany> {
         if refusal.retry_after().is_none() || self.0.contains_key(&lane) {
             return Ok(());
@@ -62,10 +62,11 @@ impl Pauses {
         self.insert(lane, Pause { refusal: refusal.clone(), until: None }, now)
     }
 
-    /// The client is sent a refusal. The first one of a pause decides when the client may retry.
+    /// Records that a rejection was sent to the client. The first rejection of a pause determines when the client may
+    /// retry.
     ///
     /// # Errors
-    /// [`TooMany`].
+    /// Returns [`TooMany`] if the limit on paused lanes has been reached.
     pub fn note(&mut self, lane: u64, refusal: &Refusal, now: Instant) -> Result<(), TooMany> {
         let Some(after) = refusal.retry_after() else { return Ok(()) };
         let until = Some(now + after);

@@ -38,21 +38,21 @@ use tonic::{Extensions, Request, Response, Status, Streaming};
 
 /// How long a node may take to send its introduction.
 const INTRODUCTION_MAX: Duration = Duration::from_secs(10);
-/// How often a peer that sends frames is notified that they arrived.
-/// A notice for each frame would double the number of messages.
+/// The interval at which received frames are acknowledged to a peer. Acknowledging each frame would double the number
+/// of messages.
 const NOTICE_INTERVAL: Duration = Duration::from_millis(250);
-/// How often the log reports the same rejected node.
+/// The minimum interval between log entries about the same rejected node.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
-/// Rejected nodes remembered for that.
+/// The maximum number of rejected nodes tracked for log throttling.
 const STRANGERS_MAX: usize = 64;
-/// The longest text taken from a node: its uuid, name, addresses, a label.
+/// The maximum length of a node's uuid, name, address or label.
 const TEXT_BYTES_MAX: usize = 1024;
-/// Labels taken from a node.
+/// The maximum number of labels accepted from a node.
 const LABELS_MAX: usize = 64;
-/// The longest command taken from a node.
+/// The maximum size of a command accepted from a node.
 const COMMAND_BYTES_MAX: usize = 1 << 20;
 
-/// The service. Clones share it.
+/// The `duramen.v1.Peer` service. Clones share their state.
 #[derive(Clone)]
 pub struct PeerService {
     parts: Arc<PeerParts>,
@@ -61,12 +61,12 @@ pub struct PeerService {
 
 #[derive(Default)]
 struct ForeignNodes {
-    /// When the log last reported each, by node number.
+    /// The time of the last log entry for each node, by node id.
     logged: BTreeMap<u32, Duration>,
     unlogged: u64,
 }
 
-/// What the service is made of.
+/// The components that the peer service uses.
 pub struct PeerParts {
     /// This node's identity, set once it is a member.
     pub me: Arc<OnceLock<LocalIdentity>>,
@@ -76,50 +76,50 @@ pub struct PeerParts {
     pub leadership: Arc<Leadership>,
     /// The members and their addresses.
     pub addresses: Arc<Addresses>,
-    /// The catalogue, and the way to change it.
+    /// The API for reading and changing the catalogue.
     pub control: Arc<dyn ControlApi>,
-    /// Where the partitions end that this node leads.
+    /// Provides the end offsets of the partitions that this node leads.
     pub ends: Arc<dyn EndsApi>,
     /// The cold files and the compaction of this node's replicas.
     pub compaction: Option<Arc<dyn CompactionApi>>,
-    /// The checks of their files.
+    /// Checks the integrity of the replicas' files.
     pub integrity: Option<Arc<dyn IntegrityApi>>,
     /// The coordinators of transactions, and their participants.
     pub transactions: Option<Arc<dyn TransactionsApi>>,
     /// The coordinators of share groups.
     pub groups: Option<Arc<dyn GroupsApi>>,
-    /// Limits how often the log reports rejected nodes.
+    /// The clock used to throttle log entries about rejected nodes.
     pub clock: Arc<dyn Clock>,
-    /// Where diagnostics are written.
+    /// The logger for diagnostics.
     pub logger: Logger,
 }
 
 impl PeerService {
-    /// Makes the service from its parts.
+    /// Creates the service.
     pub fn new(parts: PeerParts) -> Self {
         Self { parts: Arc::new(parts), strangers: Arc::default() }
     }
 
-    /// As a service of the gRPC port, until the drain begins.
+    /// Wraps the service for the gRPC port. It serves until the drain begins.
     pub(super) fn serve(self, drain: Drain) -> PeerServer<Serving> {
         PeerServer::new(Serving { service: self, drain })
             .max_decoding_message_size(FRAME_BYTES_MAX)
             .max_encoding_message_size(FRAME_BYTES_MAX)
     }
 
-    /// This node's identity.
+    /// Returns this node's identity, or an error if it is not a cluster member yet.
     fn me(&self) -> Result<&LocalIdentity, Status> {
         self.parts.me.get().ok_or_else(|| {
             Status::unavailable("this node is no member of a cluster yet; try again later")
         })
     }
 
-    /// A node of this cluster, for people.
+    /// Returns the human-readable name of a node of this cluster.
     fn name(&self, node: NodeId) -> String {
         node.named(&self.parts.addresses.name_of(node).unwrap_or_default())
     }
 
-    /// Checks an introduction. Returns the number of the node that sent it, and this node's identity.
+    /// Validates an introduction. Returns the sender's node id and this node's identity.
     fn admit(&self, said: &pb::Introduction) -> Result<(NodeId, &LocalIdentity), Status> {
         let me = self.me()?;
         let node = NodeId(said.node);
@@ -157,7 +157,7 @@ impl PeerService {
         self.check_protocol(node, said).map(|()| (node, me))
     }
 
-    /// The uuid of a node, if it is a member.
+    /// Returns a node's uuid, or an error if it is not a member.
     fn member(&self, node: NodeId, me: &LocalIdentity) -> Result<String, Status> {
         match self.parts.addresses.standing(node) {
             MemberState::Member { uuid } => Ok(uuid),
@@ -206,7 +206,7 @@ impl PeerService {
             "untold_before" => unlogged);
     }
 
-    /// Delivers what a frame holds.
+    /// Delivers the contents of a frame.
     fn take(&self, from: NodeId, me: NodeId, frame: pb::PeerFrame) -> Result<(), Status> {
         let wrong =
             |what: String| Status::invalid_argument(format!("{} sent {what}", self.name(from)));
@@ -259,20 +259,21 @@ fn check_name(extensions: &Extensions, name: Option<&str>) -> Result<(), Status>
     }
 }
 
-/// An exchange ends with this code for no other reason: the other node takes it as its removal from the cluster.
+/// Returns the error for a removed node. No other failure of an exchange may use this code, because the peer interprets
+/// it as its removal from the cluster.
 fn removed(name: &str) -> Status {
     Status::not_found(format!(
         "{name} was removed from the cluster: start it on an empty directory to join again"
     ))
 }
 
-/// Text from an unknown node, cut to what is safe to repeat in a message.
+/// Sanitizes and truncates text from an untrusted node, so that it is safe to include in a message.
 fn shown(text: &str) -> String {
     let short: String = text.chars().filter(|c| c.is_ascii_graphic()).take(64).collect();
     if short.is_empty() { "none".into() } else { short }
 }
 
-/// The service on a port.
+/// The peer service together with its port's drain signal.
 pub(super) struct Serving {
     service: PeerService,
     drain: Drain,
@@ -289,16 +290,17 @@ struct Exchange {
     from: NodeId,
     me: NodeId,
     taken: u64,
-    /// The count in the last notice, and when the next one is due.
+    /// The frame count in the last notice.
     acknowledged: u64,
     due: Instant,
 }
 
 impl Exchange {
-    /// Takes frames until a notice is due; `None` when the peer ended the exchange.
+    /// Receives frames until a notice is due, and returns the notice. Returns `None` when the peer has ended the
+    /// exchange.
     async fn next(&mut self) -> Result<Option<pb::PeerNotice>, Status> {
         loop {
-            // A removed node gets no more records of the catalogue: it learns of its removal from this error.
+            // A removed node receives no more catalogue records, so it learns of its removal from this error.
             if self.service.parts.addresses.standing(self.from) == MemberState::Removed {
                 return Err(removed(&self.service.name(self.from)));
             }
@@ -345,7 +347,7 @@ impl Peer for Serving {
         let peer = request.extensions().get::<Client>().map(|client| client.peer);
         let extensions = request.extensions().clone();
         let pass = AuthContext::of(&extensions).pass(false);
-        // Checked after subscribing to changes of the policy, so that none is missed.
+        // Check after subscribing to policy changes, so that no change is missed.
         pass.has(Needed::Node).map_err(Refusal::from)?;
         let mut frames = request.into_inner();
         let first = tokio::select! {
@@ -369,7 +371,7 @@ impl Peer for Serving {
         info!(self.service.parts.logger, "a peer connected"; "peer" => %from,
             "peer_name" => self.service.parts.addresses.name_of(from),
             "from" => peer.map(|peer| peer.to_string()), "version" => shown(&said.version));
-        // The peer may have restarted. Unless it is well, it reports its condition again in its next frame.
+        // The peer may have restarted, so reset its condition. If it is unhealthy, its next frame will say so.
         self.service.parts.leadership.conditions().learn(from, NodeCondition::default());
         let (service, me) = (self.service.clone(), me.node);
         let drain = self.drain.clone();

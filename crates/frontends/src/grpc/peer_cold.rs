@@ -1,4 +1,4 @@
-//! The calls of `duramen.v1.Peer` about cold files, compaction and damage.
+//! The `duramen.v1.Peer` calls for cold files, compaction and integrity checks.
 
 use super::{Answer, PeerParts};
 use duramen_client::wire::pb::duramen::v1 as pb;

@@ -5,12 +5,12 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::CONDITION_REPLICAS_MAX;
 use duramen_model::GroupId;
 
-/// Ports that are taken from one report.
+/// The maximum number of ports accepted from one report.
 const PORTS_MAX: usize = 16;
-/// The longest name of a port.
+/// The maximum length of a port name.
 const PORT_NAME_BYTES_MAX: usize = 32;
 
-/// Converts a report. Names of ports reach terminals, so those that no node would send are left out.
+/// Converts a report. Port names are printed to terminals, so names that no node would send are dropped.
 pub(super) fn from_pb(report: pb::NodeCondition) -> NodeCondition {
     let is_name = |name: &String| {
         name.len() <= PORT_NAME_BYTES_MAX && name.bytes().all(|byte| byte.is_ascii_graphic())

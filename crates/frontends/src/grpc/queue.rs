@@ -1,4 +1,4 @@
-//! `duramen.v1.Queue`.
+//! The `duramen.v1.Queue` service.
 
 use super::{Answer, deadline};
 use crate::net::authenticator::AuthContext;
@@ -16,7 +16,7 @@ use tonic::{Request, Response, Status, Streaming};
 pub struct QueueService(pub QueueRoute);
 
 impl QueueService {
-    /// Answers a request within the client's deadline.
+    /// Handles a request within the client's deadline.
     async fn answer<Q, A>(
         &self,
         request: Request<Q>,

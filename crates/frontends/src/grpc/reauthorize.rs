@@ -1,6 +1,6 @@
-//! Checks the permission for a call with one message again when the message is complete.
-//! The client may take long to send it, and the permission may be revoked meanwhile.
-//! Permissions on a topic are checked by the call's handler, which has the message.
+//! Checks the permission of a single-message call again once its message has fully arrived. The client may send it
+//! slowly, and the permission may be revoked in the meantime. Topic permissions are checked by the call's handler,
+//! which has the decoded message.
 
 use crate::net::authenticator::{AuthContext, Needed};
 use crate::refusal::Refusal;
@@ -16,12 +16,12 @@ pub struct ReauthorizeAtEnd<B> {
 }
 
 impl<B> ReauthorizeAtEnd<B> {
-    /// A body without a second check.
+    /// Wraps a body, initially without a second check.
     pub fn new(body: B) -> Self {
         Self { body, required: None }
     }
 
-    /// At the end of the body, `auth` must still have what is `needed`.
+    /// Requires that `auth` still has the `needed` permission when the body ends.
     pub fn require(&mut self, auth: AuthContext, needed: Needed) {
         self.required = Some((auth, needed));
     }

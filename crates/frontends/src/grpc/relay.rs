@@ -1,5 +1,5 @@
-//! Passes a call on to the node that it names. A web page, or a command behind a port-forward, reaches only one node,
-//! but each node knows only the groups that it coordinates and the replicas that it has.
+//! Relays a call to the node that it is addressed to. A web page, or a command behind a port-forward, can reach only
+//! one node, but each node only knows the groups that it coordinates and the replicas that it hosts.
 
 use crate::net::authenticator::AuthContext;
 use crate::peers::links::{CONNECT_MAX, NodeLinks, ON_BEHALF_OF, on_behalf_of};
@@ -23,16 +23,16 @@ use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
 use tower::ServiceExt;
 
-/// The largest request that is relayed. It is held in memory until the other node answers.
+/// The maximum size of a relayed request. The request is held in memory until the other node responds.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
 
 const FETCH: &str = "/duramen.v1.Log/FetchOnce";
 const COMMIT: &str = "/duramen.v1.Groups/CommitPositions";
-/// Any node passes these on by itself. The node that answers judges the client.
+/// The methods that any node forwards on its own initiative. The node that handles the call authorizes the client.
 const PASSED_ON: [&str; 3] =
     ["/duramen.v1.Schemas/Send", "/duramen.v1.Keys/GetKeys", "/duramen.v1.Keys/PutKey"];
 
-/// The methods that are relayed. None waits for news, and each can be repeated.
+/// The methods that can be relayed. None of them waits for new data, and all are safe to retry.
 const RELAYED: &[&str] = &[
     "/duramen.v1.Observe/Usage",
     FETCH,
@@ -45,7 +45,7 @@ const RELAYED: &[&str] = &[
     "/duramen.v1.Groups/DescribeGroup",
 ];
 
-/// The client on whose behalf a call claims to be made; `None` if it is not relayed.
+/// Returns the client on whose behalf a call claims to be made, or `None` if the call is not relayed.
 pub fn client_of<B>(call: &Request<B>) -> Option<String> {
     let path = call.uri().path();
     let is_relayed = (RELAYED.contains(&path) || PASSED_ON.contains(&path))
@@ -60,10 +60,10 @@ pub struct Relay {
 }
 
 impl Relay {
-    /// How long the other node may take.
+    /// The timeout for the other node's response.
     const ANSWER_MAX: Duration = CONNECT_MAX.saturating_mul(2);
 
-    /// The address of the node that a call names; `None` if it names none, or this one.
+    /// Returns the address of the node that a call is addressed to, or `None` if it names no node or this one.
     pub fn target<B>(&self, call: &Request<B>) -> Option<Result<String, Refusal>> {
         let number = call.headers().get(RELAY_TO_KEY)?.to_str().ok();
         let node = number.and_then(|number| number.parse().ok()).map(NodeId);
@@ -79,8 +79,8 @@ impl Relay {
         Some(address.ok_or_else(|| Refusal::not_found(unknown)))
     }
 
-    /// Makes an authorized call at another node, which checks the client's permissions itself. Records and positions
-    /// need the permission here too, because this node may have access settings of its own.
+    /// Relays an authorized call to another node, which checks the client's permissions itself. Access to records and
+    /// committed offsets is also checked here, because this node may have its own access settings.
     pub async fn pass_on(
         &self,
         address: &str,
@@ -110,7 +110,7 @@ impl Relay {
     }
 }
 
-/// Sends a client's call with the headers of a node in place of its own.
+/// Sends a client's call with this node's headers in place of the client's.
 async fn send(
     channel: Channel,
     marked: tonic::Request<Request<Bytes>>,
@@ -127,7 +127,7 @@ async fn send(
     reply.map(tonic::Response::new).map_err(|error| Status::from_error(error.into()))
 }
 
-/// The group whose positions a request sets, and the topics of these or of the records that it reads.
+/// Returns the group for which a request commits offsets, if any, and the topics that it commits or reads.
 fn consumed(path: &str, body: &[u8]) -> Result<(Option<String>, BTreeSet<String>), Refusal> {
     match path {
         FETCH => match only_message(body)? {
@@ -144,7 +144,7 @@ fn consumed(path: &str, body: &[u8]) -> Result<(Option<String>, BTreeSet<String>
     }
 }
 
-/// The message of a body that has exactly one, so that the other node reads what was checked here.
+/// Decodes a body that must contain exactly one message, so that the other node sees only what was checked here.
 fn only_message<M: Message + Default>(body: &[u8]) -> Result<M, Refusal> {
     match body.split_first_chunk::<5>() {
         Some(([0, length @ ..], message))

@@ -1,8 +1,8 @@
 //! Rewrites a reply's status below tonic, whose `Code` is a closed set.
 //!
-//! Clients of `log.v1` expect status 404, which is no gRPC code. A handler asks for
-//! it with metadata that never leaves the process. `grpc-status` is replaced here,
-//! in the trailers behind the messages or in the headers of a reply without any.
+//! Clients of `log.v1` expect status 404, which is not a gRPC code. A handler requests it through metadata that never
+//! leaves the process. This module then replaces `grpc-status`, either in the trailers or, for a reply without
+//! messages, in the headers.
 
 use super::Client;
 use crate::net::call_limit::CallPermit;
@@ -23,7 +23,8 @@ use tonic_types::pb;
 const STATUS: &str = "grpc-status";
 const STATUS_WANTED: &str = "duramen-internal-status";
 
-/// The error of `log.v1` for an offset that is not in the log: number 404 in trailer and details.
+/// Returns the `log.v1` error for an offset that is not in the log. It has the code 404 in both the trailer and the
+/// details.
 pub fn log_v1_out_of_range(offset: u64) -> Status {
     let message = format!("offset out of range: {offset}");
     let localized = pb::LocalizedMessage {
@@ -65,7 +66,7 @@ pub fn rewritten(
     http::Response::from_parts(head, ReplyBody { body, client, _held: held })
 }
 
-/// Notes the client's mistake, if the reply's status reports one.
+/// Records an invalid request, if the reply's status indicates one.
 fn note_mistake(trailers: &HeaderMap, client: Option<&Client>) {
     let Some(Client { peer, invalid_requests, .. }) = client else { return };
     let code = trailers.get(STATUS).map(|code| Code::from_bytes(code.as_bytes()));
@@ -82,7 +83,7 @@ fn rewrite(trailers: &mut HeaderMap) {
     }
 }
 
-/// What a call holds until the end of its answer.
+/// The guards that a call holds until its response has ended.
 pub type CallGuards = (Option<CallPermit>, Option<ConnectionCall>);
 
 /// A reply's body: messages pass untouched, the trailers are rewritten.
@@ -132,7 +133,7 @@ mod tests {
         let (offset, start, end) = (Offset(7), Offset(0), Offset(3));
         let duramen: Status = Refusal::from(ReadError::OutOfRange { offset, start, end }).into();
         for status in [duramen, log_v1_out_of_range(7)] {
-            // As dispatch sees it: written to headers and read back.
+            // Write the status to headers and read it back, which is how the dispatcher sees it.
             let head = status.into_http::<tonic::body::Body>();
             let read = Status::from_header_map(head.headers()).unwrap();
             assert_eq!(outcome_of(&read), Outcome::Invalid);

@@ -47,71 +47,73 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
-/// What every HTTP/2 connection begins with.
+/// The HTTP/2 connection preface.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// The answer to a client that speaks HTTP/1 to this port.
+/// The response to a client that speaks HTTP/1 to this port.
 const WRONG_PORT: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\n\
     content-length: 76\r\nconnection: close\r\n\r\n\
     this port speaks gRPC over HTTP/2; the HTTP port is another, see ports.json\n";
 
-/// How much one fetch response may hold.
+/// The size limits of a fetch response.
 const FETCH_LIMITS: FetchLimits = FetchLimits { bytes_default: 256 << 10, bytes_max: 2 << 20 };
 
-/// A silent connection is probed by TCP after this time …
+/// The idle time after which TCP keepalive probes begin.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
-/// … and closed when its peer does not acknowledge what was sent in this time.
+/// How long sent data may remain unacknowledged before the connection is closed.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
-/// The pause between two probes of a silent connection.
+/// The interval between keepalive probes.
 const KEEPALIVE_PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Connections beyond the limit that are reserved for other nodes, if the node has peers: each peer has one.
+/// The number of connections beyond the limit that are reserved for other nodes, if the node has peers. Each peer uses
+/// one.
 const PEER_CONNECTIONS: usize = 64;
 
-/// Open calls of other nodes: each node has a few for each of its threads.
+/// The maximum number of open calls from other nodes. Each node has a few per thread.
 const CALLS_OF_NODES_MAX: usize = 1024;
 
-/// What all clients together may send before the node reads it (unit: bytes). Each
-/// connection gets an equal share, but at least 256 KiB and at most 1 MiB.
+/// The total flow control window of all client connections, in bytes. Each connection gets an equal share, but at least
+/// 256 KiB and at most 1 MiB.
 const WINDOWS_IN_ALL: usize = 4 << 30;
 const CONNECTION_WINDOW: std::ops::RangeInclusive<usize> = 256 << 10..=1 << 20;
-/// The windows of a call and a connection of other nodes (unit: bytes): entries are large, nodes may be far apart.
+/// The stream and connection windows for other nodes, in bytes. Entries are large, and nodes may be far apart.
 const WINDOWS_OF_NODES: [u32; 2] = [4 << 20, 16 << 20];
-/// The largest frame of HTTP/2 that is accepted (unit: bytes). Batches arrive in few frames, which saves a
-/// sixth of the CPU of pipelined batches of 64 KiB, measured against frames of 16 KiB.
+/// The maximum HTTP/2 frame size, in bytes. Large frames save a sixth of the CPU time for pipelined 64 KiB batches,
+/// measured against 16 KiB frames.
 const HTTP2_FRAME_BYTES_MAX: u32 = 256 << 10;
-/// What the node keeps of a call's answers until the client reads them, beside two whole answers (unit: bytes).
+/// The size of a call's send buffer, in bytes. Up to two whole responses are held in addition.
 const SEND_BUFFER_BYTES: usize = 64 << 10;
 
 /// Limits of the gRPC port.
 #[derive(Debug, Clone)]
 pub struct RpcLimits {
-    /// Connections open at once. At the limit an idle one is closed for a new one, or the new one is refused.
+    /// The maximum number of open connections. At the limit, an idle connection is closed to make room, or else the new
+    /// one is refused.
     pub connections_max: usize,
-    /// Calls open at once on one connection.
+    /// The maximum number of concurrent calls on one connection.
     pub streams_max: u32,
-    /// Calls of a connection that its client cancelled before the node handled them; with more, the connection
-    /// is closed. A client may cancel all its calls at once, and begin others while the node is busy.
+    /// The maximum number of calls on a connection that the client cancelled before the node handled them. Beyond it,
+    /// the connection is closed. A client may cancel all its calls at once, and begin others while the node is busy.
     pub cancelled_max: usize,
-    /// Calls of clients open at once on all connections.
+    /// The limit on open client calls across all connections.
     pub calls: CallLimit,
-    /// Calls of the queue's workers that may be open beside those.
+    /// The maximum number of open calls from queue workers, in addition to `calls`.
     pub workers_max: usize,
     /// Whether to forward appends to leaders on other nodes.
     pub forward: bool,
-    /// The memory that clients' incomplete requests share.
+    /// The memory budget shared by clients' incomplete requests.
     pub request_budget: RequestBudget,
-    /// The largest message of `duramen.v1` taken from a client.
+    /// The maximum size of a `duramen.v1` message from a client.
     pub message_bytes_max: usize,
-    /// Requests of one produce stream that may wait for their acknowledgement.
+    /// The maximum number of unacknowledged requests in one produce stream.
     pub outstanding_batches_max: usize,
-    /// The longest that one unary call may wait for its answer.
+    /// The maximum time that a unary call waits for its result.
     pub request_deadline: Duration,
-    /// How long a new connection may take for its handshake, or to say that it speaks HTTP/2.
+    /// The timeout for a new connection's TLS handshake or HTTP/2 preface.
     pub handshake_max: Duration,
-    /// How long a connection may be without a call.
+    /// How long a connection may stay open without a call.
     pub idle_max: Duration,
-    /// How long a connection may stay after the certificates it was made with are replaced.
+    /// How long a connection may stay open after its certificates have been replaced.
     pub rotation_grace: Duration,
     /// How long open calls may take to finish after the drain began.
     pub grace: Duration,
@@ -131,41 +133,41 @@ impl RpcLimits {
     }
 }
 
-/// What the port needs to know of the cluster, for metadata, probes and relayed calls.
+/// The cluster components that the port needs for metadata, probes and relayed calls.
 #[derive(Debug, Clone)]
 pub struct ClusterParts {
     /// The catalogue, the leaders and the nodes that are alive.
     pub view: ClusterView,
-    /// Finds sick nodes and replicas.
+    /// Detects unhealthy nodes and replicas.
     pub health: Arc<dyn HealthApi>,
 }
 
 /// The gRPC front end of a node.
 #[derive(Clone)]
 pub struct GrpcFrontend {
-    /// The node that it serves.
+    /// The node's components.
     pub backend: Backend,
     /// The limits for clients.
     pub limits: RpcLimits,
-    /// Takes messages from other nodes; `None`: the node has no peers.
+    /// The service for other nodes, or `None` if the node has no peers.
     pub peer: Option<PeerService>,
-    /// The node's cluster; `None`: the node belongs to none.
+    /// The node's cluster, or `None` if it belongs to none.
     pub cluster: Option<ClusterParts>,
-    /// The administrative services; `None`: the port has none.
+    /// The administrative services, if the port has any.
     pub admin: Option<Arc<dyn AdminServices>>,
-    /// The consumer groups; `None`: the node has none.
+    /// The consumer groups, if the node has them.
     pub groups: Option<GroupParts>,
-    /// The work queue; `None`: the node has none.
+    /// The work queue, if the node has one.
     pub queue: Option<Arc<dyn QueueApi>>,
 }
 
 impl GrpcFrontend {
-    /// Serves connections until the drain begins. Then the health service reports
-    /// it, clients are asked to close, endless streams end, and open calls may
-    /// finish within the grace time. Dropping the future closes everything at once.
+    /// Serves connections until the drain begins. The health service then reports the drain, clients are asked to
+    /// disconnect, long-lived streams end, and open calls have the grace period to finish. Dropping the future closes
+    /// everything immediately.
     ///
     /// # Errors
-    /// When the socket cannot be used with the runtime.
+    /// Fails if the socket cannot be registered with the runtime.
     #[inline(never)]
     pub fn serve(
         self,
@@ -210,7 +212,7 @@ impl GrpcFrontend {
         served
     }
 
-    /// The services for clients, as the HTTP port offers them.
+    /// Returns the client services as gRPC-Web, for the HTTP port.
     pub(crate) fn web(self, drain: Drain) -> GrpcWeb {
         GrpcWeb::new(move || self.for_clients(&drain))
     }
@@ -292,7 +294,7 @@ impl GrpcFrontend {
     }
 }
 
-/// A connection, and where its bytes are counted.
+/// An accepted connection, with the metrics that count its bytes.
 struct Accepted {
     stream: Stream,
     metrics: Arc<ProtocolMetrics>,
@@ -316,7 +318,7 @@ where
     <S::ResBody as http_body::Body>::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
     keep_alive(stream.tcp())?;
-    // Within TLS both ends have agreed on HTTP/2 already.
+    // With TLS, the handshake has already negotiated HTTP/2.
     if let Stream::Plain(tcp) = &mut stream
         && !is_greeted(tcp, limits, &drain, client).await?
     {
@@ -355,7 +357,7 @@ where
         }
         let mut polled = connection.as_mut().poll(cx);
         if !is_notified && kept.as_ref().is_some_and(|kept| kept.load(Ordering::Acquire)) {
-            // Send the answer, then close: the connection is reserved for other nodes.
+            // Send the response and then close, because the connection is reserved for other nodes.
             is_notified = true;
             connection.as_mut().graceful_shutdown();
             if polled.is_pending() {
@@ -367,7 +369,7 @@ where
     .await
 }
 
-/// Has the system probe a silent connection. HTTP/2 pings would cost a timer and a clock reading for each frame.
+/// Enables TCP keepalive. HTTP/2 pings would cost a timer and a clock read for each frame.
 fn keep_alive(tcp: &TcpStream) -> io::Result<()> {
     sockopt::set_socket_keepalive(tcp, true)?;
     sockopt::set_tcp_keepidle(tcp, KEEPALIVE_IDLE)?;
@@ -382,8 +384,8 @@ fn keep_alive(tcp: &TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// Waits for the client's first bytes. False: the connection is over, as the client speaks another protocol
-/// or the node stops.
+/// Waits for the client's HTTP/2 preface. Returns `false` if the connection should close, because the client speaks
+/// another protocol or the node is shutting down.
 async fn is_greeted(
     tcp: &mut TcpStream,
     limits: &RpcLimits,
@@ -402,8 +404,8 @@ async fn is_greeted(
     Ok(true)
 }
 
-/// What a client may send of one call, and on one connection, before the node reads it (unit: bytes). A smaller window
-/// for a call costs more updates; with all of the connection's, a call that is not read would hold up the others.
+/// Returns the stream and connection flow control windows for clients, in bytes. A smaller stream window costs more
+/// window updates. If it were the whole connection window, one unread call would block the others.
 fn windows_of_clients(connections_max: usize) -> [u32; 2] {
     let share = WINDOWS_IN_ALL / connections_max.max(1);
     let window = share.clamp(*CONNECTION_WINDOW.start(), *CONNECTION_WINDOW.end()) as u32;
@@ -412,13 +414,13 @@ fn windows_of_clients(connections_max: usize) -> [u32; 2] {
 
 /// Tells a client that does not speak HTTP/2 that this is the gRPC port.
 async fn turn_away(stream: &mut TcpStream) -> io::Result<()> {
-    // Closing with unread bytes would reset the connection, and the answer with it.
+    // Closing with unread bytes would reset the connection and discard the response.
     let _ = stream.try_read(&mut [0; 16 << 10])?;
     stream.write_all(WRONG_PORT).await?;
     stream.shutdown().await
 }
 
-/// Looks at a connection's first bytes without taking them.
+/// Peeks at a connection's first bytes, and returns whether they are the HTTP/2 preface.
 async fn speaks_http2(stream: &TcpStream) -> io::Result<bool> {
     let mut first = [0; PREFACE.len()];
     loop {
@@ -429,7 +431,7 @@ async fn speaks_http2(stream: &TcpStream) -> io::Result<bool> {
         if seen == PREFACE.len() {
             return Ok(true);
         }
-        // Only a part has arrived. The socket stays readable, so readiness would not signal the rest.
+        // Only part of the preface has arrived. The socket stays readable, so readiness would not signal the rest.
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

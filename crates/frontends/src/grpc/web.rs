@@ -1,5 +1,5 @@
 //! gRPC-Web: gRPC over HTTP/1.1, with the trailers at the end of the body. The HTTP port serves it for browsers.
-//! Calls pass the same [`Dispatch`] as those of the gRPC port, with its limits and its checks of permissions.
+//! Calls go through the same [`Dispatch`] as those of the gRPC port, with the same limits and permission checks.
 
 use super::Client;
 use super::dispatch::Dispatch;
@@ -18,7 +18,7 @@ const MEDIA_TYPE: &str = "application/grpc-web+proto";
 /// The first byte of the frame with the trailers.
 const TRAILERS: u8 = 0x80;
 
-/// The methods of `duramen.v1` that are offered. None adds or removes nodes.
+/// The `duramen.v1` methods offered over gRPC-Web. None of them adds or removes nodes.
 const OFFERED: &[&str] = &[
     "Log/ProduceOnce",
     "Log/Fetch",
@@ -62,7 +62,8 @@ const OFFERED: &[&str] = &[
 
 type Lazy<S> = LazyLock<S, Box<dyn FnOnce() -> S + Send>>;
 
-/// Clones share the services, which the first call builds: most nodes never get one.
+/// The gRPC-Web endpoint. Clones share the services, which are built on the first call because most nodes never receive
+/// one.
 #[derive(Clone)]
 pub struct GrpcWeb(Arc<Lazy<Dispatch>>);
 
@@ -71,13 +72,13 @@ impl GrpcWeb {
         Self(Arc::new(LazyLock::new(Box::new(services))))
     }
 
-    /// Whether a request is a call of gRPC-Web.
+    /// Returns whether a request is a gRPC-Web call.
     pub fn serves(&self, request: &Request<Incoming>) -> bool {
         let is_web = |kind: &HeaderValue| kind == MEDIA_TYPE || kind == "application/grpc-web";
         request.method() == Method::POST && request.headers().get(CONTENT_TYPE).is_some_and(is_web)
     }
 
-    /// Answers a call.
+    /// Handles a gRPC-Web call.
     pub async fn call(&self, client: Client, request: Request<Incoming>) -> Response<Body> {
         let method = request.uri().path().strip_prefix("/duramen.v1.");
         let mut reply = if method.is_some_and(|method| OFFERED.contains(&method)) {

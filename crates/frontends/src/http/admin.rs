@@ -1,5 +1,5 @@
-//! The interface to the administrative routes, which are in `duramen-admin`. Their requests pass the same check of
-//! permissions (`admit.rs`) as all others.
+//! The interface to the administrative routes, which are in `duramen-admin`. Their requests go through the same
+//! permission check (`admit.rs`) as all other requests.
 
 use super::HttpLimits;
 use crate::backend::Backend;

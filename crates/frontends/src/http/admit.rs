@@ -21,19 +21,19 @@ pub struct Admission {
     pub admin: Arc<dyn AdminRoutes>,
 }
 
-/// What a request to this path needs.
+/// Returns the permission that a request to this path requires.
 pub(super) fn needed(path: &str) -> Needed {
     match path {
         "/livez" | "/readyz" => Needed::Nothing,
         METRICS => Needed::Whole(Action::Observe),
         "/v1/faults" => Needed::Whole(Action::Admin),
         path if path.starts_with("/observe/") => Needed::Whole(Action::Observe),
-        // A topic, whose handler checks the permission, or an unknown path.
+        // The path is either unknown, or belongs to a topic whose handler checks the permission.
         _ => Needed::Known,
     }
 }
 
-/// Passes an authorized request on, with its `AuthContext`; answers any other with the error.
+/// Passes an authorized request on with its `AuthContext`, and responds to any other with the error.
 pub async fn admit(
     State(Admission { authenticator, admin }): State<Admission>,
     mut request: Request,
@@ -50,7 +50,7 @@ pub async fn admit(
         return next.run(request).await;
     }
     let authenticator = if path == METRICS { authenticator.for_metrics() } else { authenticator };
-    // The audit log shows the call, and a key is the user's data.
+    // Strip the key from the path, because the path appears in the audit log and keys are user data.
     let key = super::keys::in_path(path).map_or("", |(_, key)| key);
     let call = format!("{} {}", request.method(), &path[..path.len() - key.len()]);
     let client = request.extensions_mut().remove();

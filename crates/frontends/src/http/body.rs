@@ -22,7 +22,7 @@ pub async fn read(body: Body, limits: &HttpLimits) -> Result<Bytes, HttpError> {
     unmarked_text(read_raw(body, limits).await?)
 }
 
-/// As [`read`], for a body that is no text.
+/// Like [`read`], but for a binary body.
 pub async fn read_raw(body: Body, limits: &HttpLimits) -> Result<Bytes, HttpError> {
     let bytes_max = limits.body_bytes_max;
     if body.size_hint().lower() > bytes_max as u64 {
@@ -50,7 +50,7 @@ pub async fn read_raw(body: Body, limits: &HttpLimits) -> Result<Bytes, HttpErro
     })
 }
 
-/// A body as UTF-8 without the byte-order mark that shells and editors on Windows put before JSON.
+/// Converts a body to UTF-8, and removes the byte-order mark that Windows shells and editors put before JSON.
 fn unmarked_text(body: Bytes) -> Result<Bytes, HttpError> {
     match unmarked(&body) {
         Ok(Cow::Borrowed(text)) => Ok(body.slice_ref(text)),

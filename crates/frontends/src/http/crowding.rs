@@ -1,4 +1,4 @@
-//! Keeps a busy HTTP port usable: probes have connections of their own, and waiting workers leave some for others.
+//! Keeps a busy HTTP port usable. Probes get reserved connections, and waiting workers cannot occupy all the others.
 
 use super::error::HttpError;
 use super::queue::{self, QueueFailure};
@@ -10,15 +10,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// Connections beyond the limit. Each serves one request, and only that of a probe.
+/// The number of connections beyond the limit that are reserved for probes. Each serves a single request.
 pub const PROBE_CONNECTIONS: usize = 64;
-/// What orchestrators and monitors ask for.
+/// The paths that orchestrators and monitoring systems probe.
 const PROBES: [&str; 3] = ["/livez", "/readyz", "/metrics"];
-/// Where workers wait.
+/// The path on which workers wait for messages.
 const DEQUEUE: &str = "/message/dequeue";
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Why a request is rejected before it is read.
+/// The reason a request is rejected before it is read.
 #[derive(Debug, Clone, Copy)]
 pub enum Crowded {
     Connections,
@@ -32,13 +32,14 @@ pub struct Crowding {
 }
 
 impl Crowding {
-    /// Workers get their own connections, and three in four of the others.
+    /// Creates the limiter. Workers may use their own connections plus three quarters of the shared ones.
     pub fn new(limits: &HttpLimits, counters: Arc<ConnectionCounters>) -> Self {
         let shared = limits.connections_max - limits.connections_max / 4;
         Self { workers: Semaphore::new(limits.workers_max + shared), counters }
     }
 
-    /// Admits a request. A worker holds the permit while it waits. `is_kept`: the connection is beyond the limit.
+    /// Admits a request. A worker holds the returned permit while it waits. `is_kept` means that the connection is
+    /// beyond the limit.
     pub fn admit(&self, path: &str, is_kept: bool) -> Result<Option<SemaphorePermit<'_>>, Crowded> {
         if is_kept && !PROBES.contains(&path) {
             self.counters.refuse();
@@ -50,7 +51,7 @@ impl Crowding {
 }
 
 impl Crowded {
-    /// The answer to a request for this path, in the form of its errors.
+    /// Returns the error response, in the error format of `path`.
     pub fn answer(self, path: &str) -> Response {
         let message = match self {
             Self::Connections => {
@@ -69,7 +70,7 @@ impl Crowded {
     }
 }
 
-/// The same response, as the last of its connection.
+/// Marks a response as the last one on its connection.
 pub fn closing(mut response: Response) -> Response {
     response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     response

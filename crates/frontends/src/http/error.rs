@@ -16,14 +16,14 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use tonic::Code;
 
-/// What the node's operator sees of a client's mistake.
+/// The text that is recorded for the operator when a client sends an invalid request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Noted {
-    /// The message.
+    /// The error message is recorded.
     Message,
-    /// This text instead: the message quotes the request, which only the client may see.
+    /// This text is recorded instead, because the message quotes the request, which only the client may see.
     Unquoted(String),
-    /// Nothing: an operator sent the request, or access control rejected it.
+    /// Nothing is recorded, because an operator sent the request or access control rejected it.
     Nothing,
 }
 
@@ -31,7 +31,7 @@ pub enum Noted {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HttpError {
     pub status: StatusCode,
-    /// A code for programs, more precise than the status.
+    /// A machine-readable code, more precise than the status.
     pub code: String,
     pub message: String,
     pub noted: Noted,
@@ -39,27 +39,27 @@ pub struct HttpError {
 }
 
 impl HttpError {
-    /// An error that a retry does not fix.
+    /// Creates an error that is not retriable.
     pub fn new(status: StatusCode, code: &str, message: impl Into<String>) -> Self {
         let (code, message) = (code.to_owned(), message.into());
         Self { status, code, message, noted: Noted::Message, retry_after: None }
     }
 
-    /// The request is invalid.
+    /// Creates the error for an invalid request.
     pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "invalid", message)
     }
 
-    /// The body is invalid.
+    /// Creates the error for an invalid JSON body.
     pub fn malformed(error: &serde_json::Error) -> Self {
         let noted = Noted::Unquoted(without_quotes(error));
         Self { noted, ..Self::invalid(error.to_string()) }
     }
 
-    /// The query is invalid.
+    /// Creates the error for an invalid query string.
     pub fn query(rejection: &QueryRejection) -> Self {
         let noted = Noted::Unquoted("the query is not one that this path knows".into());
-        // The parser's own words name neither the query nor what it expects.
+        // The parser's own message mentions neither the query nor what it expects.
         let message = rejection
             .body_text()
             .replace("Failed to deserialize query string", "the query is invalid")
@@ -67,16 +67,16 @@ impl HttpError {
         Self { noted, ..Self::invalid(message) }
     }
 
-    /// The value of the `Retry-After` header.
+    /// Returns the value of the `Retry-After` header.
     pub fn retry_after_seconds(&self) -> Option<HeaderValue> {
         let millis = self.retry_after?.as_millis().max(1);
-        // Whole seconds only: rounded up, so that no client retries too early.
+        // The header takes whole seconds. Round up, so that no client retries too early.
         let seconds = HeaderValue::from_str(&millis.div_ceil(1000).to_string());
         Some(seconds.expect("digits are a valid header value"))
     }
 }
 
-/// What is wrong with a body: the kind of error and its position, without a quote.
+/// Describes a JSON error by its kind and position, without quoting the body.
 pub fn without_quotes(error: &serde_json::Error) -> String {
     let what = match error.classify() {
         Category::Io => "cannot be read",
@@ -87,7 +87,7 @@ pub fn without_quotes(error: &serde_json::Error) -> String {
     format!("the body {what} (line {}, column {})", error.line(), error.column())
 }
 
-/// Why a request was invalid. Attached to its response within the process, never sent.
+/// The reason a request was invalid. It is attached to the response within the process, and never sent.
 #[derive(Debug, Clone)]
 pub struct Mistake(pub String);
 
@@ -99,7 +99,7 @@ impl HttpError {
             && self.code != "out_of_range"
     }
 
-    /// The error as clients get it.
+    /// Returns the error as the JSON object that clients receive.
     pub fn json(&self) -> Value {
         let millis = self.retry_after.map(|after| after.as_millis().max(1));
         json!({
@@ -109,7 +109,7 @@ impl HttpError {
         })
     }
 
-    /// The response, whose body is this object with the field `error` added.
+    /// Builds the response from `body`, with the field `error` added.
     pub fn into_response_with(self, mut body: Value) -> Response {
         let mistake = match &self.noted {
             _ if !self.is_mistake() => None,
@@ -153,7 +153,8 @@ impl From<Refusal> for HttpError {
             (_, Code::ResourceExhausted) => StatusCode::TOO_MANY_REQUESTS,
             (_, Code::Unavailable) => StatusCode::SERVICE_UNAVAILABLE,
             (_, Code::DeadlineExceeded) => StatusCode::GATEWAY_TIMEOUT,
-            // An unknown outcome too: clients retry after 503 by themselves, and would store records twice.
+            // This includes unknown outcomes, because clients automatically retry after 503 and would store records
+            // twice.
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
         let code = refusal.reason.to_ascii_lowercase();
@@ -162,7 +163,7 @@ impl From<Refusal> for HttpError {
     }
 }
 
-/// Each error with what the operator sees of it.
+/// Implements the conversion to `HttpError` for each error type, with the given `Noted` variant.
 macro_rules! refused {
     ($($error:ty: $noted:ident,)*) => {$(
         impl From<$error> for HttpError {
@@ -184,7 +185,7 @@ refused! {
     ObserveError: Nothing,
 }
 
-/// The answer for an unknown path: JSON below `/v1`, elsewhere the text that clients of `log.v1` expect.
+/// Returns the response for an unknown path: JSON below `/v1`, and elsewhere the text that `log.v1` clients expect.
 pub fn no_such_path(uri: &Uri) -> Response {
     if uri.path().starts_with("/v1") {
         let message = "there is nothing at this path; records are at /v1/topics/log/records";
@@ -193,7 +194,7 @@ pub fn no_such_path(uri: &Uri) -> Response {
     (StatusCode::NOT_FOUND, "404 page not found\n").into_response()
 }
 
-/// The answer for a method that a topic's records do not support.
+/// Returns the response for a method that a topic's records do not support.
 pub async fn method_not_allowed() -> Response {
     let message = "records are read with GET and appended with POST";
     let error = HttpError::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", message);

@@ -1,13 +1,13 @@
-//! The names of the fields that a request has, taken from its type so that no list of them can be out of date.
+//! Derives a request's field names from its type, so that no separate list can become outdated.
 
 use serde::de::value::Error;
 use serde::de::{DeserializeOwned, Error as _, Visitor};
 use serde::{Deserializer, forward_to_deserialize_any};
 
-/// The names that a struct with a derived `Deserialize` accepts; none for other types.
+/// Returns the field names that a struct with a derived `Deserialize` accepts. The list is empty for other types.
 pub fn fields_of<Q: DeserializeOwned>() -> &'static [&'static str] {
     let mut names: &[&str] = &[];
-    // It always fails, after it has noted the names.
+    // Deserialization always fails, but only after the names have been recorded.
     let _ = Q::deserialize(FieldNames(&mut names));
     names
 }

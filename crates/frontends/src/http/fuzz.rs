@@ -10,23 +10,23 @@ use duramen_model::{Offset, Record, Timestamp};
 use http::Uri;
 use serde_json::Value;
 
-/// The records in the body of a POST to `/v1/topics/{topic}/records`.
+/// Parses the records in the body of a POST to `/v1/topics/{topic}/records`.
 pub fn records(body: &[u8], arrival: Timestamp) -> Result<Vec<Record>, String> {
     let request: Append = serde_json::from_slice(body).map_err(|error| error.to_string())?;
     Ok(request.records.into_iter().map(|record| record.into_record(arrival)).collect())
 }
 
-/// A record as a client gets it.
+/// Returns a record as the JSON that a client receives.
 pub fn shown(offset: Offset, record: Record) -> Value {
     serde_json::to_value(OutRecord::new(offset, record)).expect("numbers and strings")
 }
 
-/// Whether the query is valid for POST, and for GET.
+/// Returns whether the query is valid for POST, and whether it is valid for GET.
 pub fn queries(uri: &Uri) -> [bool; 2] {
     [Query::<AppendTo>::try_from_uri(uri).is_ok(), Query::<Read>::try_from_uri(uri).is_ok()]
 }
 
-/// What a body means to `/message/enqueue`, to `/message/ack` and to `/queue/list`.
+/// Parses a body as a request to each of `/message/enqueue`, `/message/ack` and `/queue/list`.
 pub fn queue(
     body: &[u8],
 ) -> (Option<pb::EnqueueRequest>, Option<Vec<pb::SettledMessage>>, Option<pb::ListMessagesRequest>)
@@ -36,7 +36,7 @@ pub fn queue(
     (enqueue, acks, inspect::read_list(body).ok())
 }
 
-/// What the two requests of `log.v1` contain: the value to store, the offset to read.
+/// Parses a body as both `log.v1` requests. Returns the value to store and the offset to read.
 pub fn log_v1(body: &[u8]) -> (Option<Vec<u8>>, Option<u64>) {
     (log_v1::value_in(body).ok(), log_v1::offset_in(body).ok())
 }

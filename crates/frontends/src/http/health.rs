@@ -1,5 +1,5 @@
-//! `/livez`: the process answers. `/readyz`: it does its work. Neither asks an actor anything, so
-//! both answer while a shard hangs.
+//! The probes. `/livez` reports that the process responds, and `/readyz` that it is able to serve. Neither sends a
+//! message to an actor, so both respond even while a shard hangs.
 
 use super::serve::App;
 use crate::grpc::Client;
@@ -16,9 +16,9 @@ pub async fn livez() -> &'static str {
     "ok\n"
 }
 
-/// Serves `/readyz[?verbose]`. The status is 503 only when a part does not work
-/// at all. A part that works partly (a quarantined partition can be read) shows
-/// in the verbose form only: taking the node out of service would help nobody.
+/// Serves `/readyz[?verbose]`. The status is 503 only when a component does not work at all. A degraded component, such
+/// as a quarantined partition that can still be read, only appears in the verbose form, because taking the node out of
+/// service would not help.
 pub async fn readyz(
     State(app): State<Arc<App>>,
     Extension(client): Extension<Client>,
@@ -34,7 +34,7 @@ pub async fn readyz(
         Condition::Ready | Condition::Degraded => StatusCode::OK,
         Condition::NotReady => StatusCode::SERVICE_UNAVAILABLE,
     };
-    // The details name topics, and a TLS port with optional certificates may be open to everybody.
+    // The details include topic names, and a TLS port with optional client certificates may be open to everybody.
     let is_stranger = app.backend.tls.is_some() && client.caller.proof == Proof::None;
     let verbose = !is_stranger
         && query.is_some_and(|query| {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::marker::PhantomData;
 
-/// Bytes in one of their two forms.
+/// Bytes that are represented in JSON as a string or as a base64 object.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Text(pub Payload);
 
@@ -64,7 +64,8 @@ impl<'de> Visitor<'de> for TextVisitor {
     }
 }
 
-/// Reads a list of at most `max` items, which errors call `what`. An item can take far more memory than text.
+/// Deserializes a list of at most `max` items. `what` names the items in errors. The limit is needed because a decoded
+/// item can take far more memory than its text.
 pub fn list_of_at_most<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     max: usize,
     what: &'static str,
@@ -136,7 +137,7 @@ impl InRecord {
     }
 }
 
-/// A record as a client gets it.
+/// A record as a client receives it.
 #[derive(Debug, Serialize)]
 pub struct OutRecord {
     offset: u64,
@@ -147,7 +148,7 @@ pub struct OutRecord {
 }
 
 impl OutRecord {
-    /// A stored record.
+    /// Converts a stored record.
     pub fn new(offset: Offset, record: Record) -> Self {
         let header = |header: Header| JsonHeader { key: header.key, value: header.value.map(Text) };
         Self {

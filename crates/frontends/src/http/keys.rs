@@ -1,4 +1,4 @@
-//! `/v1/topics/{topic}/keys/{key}`: the body is the value itself, and the version its `ETag`.
+//! Serves `/v1/topics/{topic}/keys/{key}`. The body is the raw value, and the `ETag` is its version.
 
 use super::body;
 use super::error::{HttpError, Noted};
@@ -22,7 +22,8 @@ use serde::Deserialize;
 use serde_json::json;
 use std::sync::Arc;
 
-/// A value is whatever a client has written, so no browser may run it or guess its type.
+/// The response headers for values. A value is arbitrary client data, so browsers must not execute it or sniff its
+/// type.
 const OF_VALUES: [(HeaderName, &str); 4] = [
     (header::CONTENT_TYPE, "application/octet-stream"),
     (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
@@ -30,7 +31,7 @@ const OF_VALUES: [(HeaderName, &str); 4] = [
     (header::CACHE_CONTROL, "private, no-cache"),
 ];
 
-/// The query of GET.
+/// The query parameters of a GET request.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Get {
@@ -39,13 +40,13 @@ pub struct Get {
     stale: bool,
 }
 
-/// The topic and the key in a path, as they are written there.
+/// Returns the topic and the key in a path, still percent-encoded.
 pub fn in_path(path: &str) -> Option<(&str, &str)> {
     let (topic, rest) = path.strip_prefix("/v1/topics/")?.split_once('/')?;
     Some((topic, rest.strip_prefix("keys/")?))
 }
 
-/// The router's own decoding would reject keys that are not UTF-8.
+/// Decodes the topic and the key. The router's own decoding would reject keys that are not UTF-8.
 fn decoded(uri: &Uri) -> (String, Bytes) {
     let (topic, key) = in_path(uri.path()).unwrap_or_default();
     (percent_decode_str(topic).decode_utf8_lossy().into(), percent_decode_str(key).collect())
@@ -99,7 +100,7 @@ pub async fn get(
     Ok(response)
 }
 
-/// PUT and DELETE.
+/// Serves PUT and DELETE.
 pub async fn write(
     State(app): State<Arc<App>>,
     Extension(auth): Extension<AuthContext>,
@@ -107,7 +108,7 @@ pub async fn write(
     body: Body,
 ) -> Result<Response, HttpError> {
     let (topic, key) = decoded(&uri);
-    // Before the body is read; the write checks it again.
+    // Check before reading the body. The write checks the permission again.
     auth.check(Action::Produce, &topic)?;
     if uri.query().is_some_and(|query| !query.is_empty()) {
         return Err(HttpError::invalid("a write has no query: write a ? in a key as %3F"));
@@ -146,8 +147,8 @@ pub async fn method_not_allowed() -> Response {
     ([(header::ALLOW, "GET,HEAD,PUT,DELETE")], error).into_response()
 }
 
-/// The entity tags in all headers of a name. A header that is not ASCII counts as a tag that matches nothing. Empty
-/// list elements are skipped (RFC 9110, section 5.6.1.2).
+/// Returns the entity tags in all headers with this name. A header that is not ASCII counts as a tag that matches
+/// nothing. Empty list elements are skipped (RFC 9110, section 5.6.1.2).
 fn tags(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
     headers
         .get_all(name)
@@ -157,7 +158,7 @@ fn tags(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
         .filter(|tag| !tag.is_empty())
 }
 
-/// The version in a strong entity tag. The tag may lack its quotes, which shells remove.
+/// Returns the version in a strong entity tag. The tag may lack its quotes, which shells remove.
 fn version_in(tag: &str) -> &str {
     tag.trim_matches('"')
 }
@@ -167,7 +168,7 @@ fn condition(headers: &HeaderMap) -> Result<Option<Condition>, HttpError> {
     let listed = |name: HeaderName| {
         headers.contains_key(&name).then(|| tags(headers, name).collect::<Vec<_>>())
     };
-    // Keys have no modification date. If-Match takes precedence over one (RFC 9110, section 13.1.4).
+    // Keys have no modification date. `If-Match` takes precedence over a date condition (RFC 9110, section 13.1.4).
     let has_date = headers.contains_key(header::IF_UNMODIFIED_SINCE);
     match (listed(IF_MATCH).as_deref(), listed(IF_NONE_MATCH).as_deref()) {
         (Some(["*"]), None) => return Ok(Some(IfAbsent(false))),
@@ -181,7 +182,7 @@ fn condition(headers: &HeaderMap) -> Result<Option<Condition>, HttpError> {
     ))
 }
 
-/// An answer that is no mistake of the client.
+/// Creates an error that is a normal outcome, and is not recorded as an invalid request.
 fn outcome(status: StatusCode, code: &str, message: &str) -> HttpError {
     HttpError { noted: Noted::Nothing, ..HttpError::new(status, code, message) }
 }

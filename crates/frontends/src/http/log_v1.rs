@@ -1,6 +1,6 @@
-//! The JSON form of `log.v1`, as the reference server in chapter 1 of *Distributed Services with Go* answers it: bodies
-//! of any content type, also with GET. Unknown fields and anything after the first JSON value are ignored. Errors are
-//! plain text.
+//! The JSON form of `log.v1`, compatible with proglog, the reference server in chapter 1 of *Distributed Services with
+//! Go*. Bodies may have any content type, and are also accepted with GET. Unknown fields and anything after the first
+//! JSON value are ignored. Errors are plain text.
 
 use super::body;
 use super::error::{HttpError, Mistake, without_quotes};
@@ -22,7 +22,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::sync::Arc;
 
-/// A read returns at least one record, whatever its size.
+/// The byte limit of a read. One byte suffices, because a read always returns at least one record.
 const READ_BYTES: usize = 1;
 
 #[derive(Default, Deserialize)]
@@ -37,7 +37,7 @@ struct Produce {
 struct InRecord {
     #[serde(alias = "Value", deserialize_with = "base64_or_null")]
     value: Vec<u8>,
-    /// Checked as the reference server's decoder does, then ignored: the server assigns offsets.
+    /// The offset is validated as in the reference server and then ignored, because the server assigns offsets.
     #[serde(alias = "Offset")]
     #[allow(dead_code, reason = "it is there to be checked")]
     offset: u64,
@@ -149,19 +149,20 @@ async fn consume(app: &App, auth: &AuthContext, body: Bytes) -> Result<Response,
     Ok(json(&Consumed { record: OutRecord { value, offset: offset.0 } }))
 }
 
-/// The reference server has one status for all of these; the metrics count a more precise outcome.
+/// Returns the response for a failed append. The reference server uses one status for all failures, but the metrics
+/// record a more precise outcome.
 fn not_stored(error: NotTaken) -> Response {
     let mut response = text(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string());
     response.extensions_mut().insert(measured::outcome_of(HttpError::from(error).status));
     response
 }
 
-/// The value in a produce request.
+/// Parses the value in a produce request.
 pub(super) fn value_in(body: &[u8]) -> serde_json::Result<Vec<u8>> {
     decode(body).map(|request: Produce| request.record.unwrap_or_default().value)
 }
 
-/// The offset in a consume request.
+/// Parses the offset in a consume request.
 pub(super) fn offset_in(body: &[u8]) -> serde_json::Result<u64> {
     decode(body).map(|request: Consume| request.offset)
 }
@@ -185,14 +186,14 @@ fn base64_or_null<'de, D: Deserializer<'de>>(decoder: D) -> Result<Vec<u8>, D::E
     STANDARD.decode(text).map_err(serde::de::Error::custom)
 }
 
-/// An answer as the reference server encodes it: with a newline, and the content type that Go guesses.
+/// Encodes a response as the reference server does, with a trailing newline and the content type that Go detects.
 fn json(answer: &impl Serialize) -> Response {
     let mut body = serde_json::to_vec(answer).expect("numbers and strings can be encoded");
     body.push(b'\n');
     ([(header::CONTENT_TYPE, "text/plain; charset=utf-8")], body).into_response()
 }
 
-/// The same error as on `/v1`, in plain text and the words of `log.v1`.
+/// Returns a denial with the same status as on `/v1`, but in plain text and with the wording of `log.v1`.
 fn refused(denied: Denied) -> Response {
     let error = HttpError::from(denied.of_the_book());
     let mut response = text(error.status, &error.message);
@@ -203,7 +204,7 @@ fn refused(denied: Denied) -> Response {
     response
 }
 
-/// The same error as on `/v1`, in plain text. Not 404: the record may exist.
+/// Returns a temporary error as on `/v1`, but in plain text. It must not be 404, because the record may exist.
 fn temporary(error: impl Into<HttpError>) -> Response {
     let error = error.into();
     let after = error.retry_after_seconds();

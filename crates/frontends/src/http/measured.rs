@@ -25,7 +25,7 @@ pub static PROTOCOL: Protocol = Protocol {
         ("namespace", "/ns"),
         ("queue", "queue"),
         ("schemas", "schemas"),
-        // A released label of metrics: the JSON form of `log.v1`.
+        // This released metric label stands for the JSON form of `log.v1`.
         ("book", "/"),
         ("probe", "probe"),
         ("other", "other"),
@@ -37,7 +37,7 @@ pub async fn metrics(State(app): State<Arc<App>>) -> impl IntoResponse {
     ([(header::CONTENT_TYPE, TEXT_CONTENT_TYPE)], app.measure.snapshot().text())
 }
 
-/// Gives a request its number and its place in a trace, and counts the answer.
+/// Assigns a request its id and trace context, and records its outcome.
 pub async fn note(State(calls): State<Arc<Calls>>, mut request: Request, next: Next) -> Response {
     let method = PROTOCOL.method(method_of(request.method(), request.uri().path()));
     let open = calls.open(CallHead::new(method, request.headers()));
@@ -72,7 +72,7 @@ fn method_of(verb: &Method, path: &str) -> &'static str {
     }
 }
 
-/// The outcome for a status; some answers carry a more precise one.
+/// Returns the outcome for a status. Some responses carry a more precise one.
 pub fn outcome_of(status: StatusCode) -> Outcome {
     match status {
         StatusCode::TOO_MANY_REQUESTS

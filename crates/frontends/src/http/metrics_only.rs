@@ -1,4 +1,4 @@
-//! A port that serves nothing but `/metrics`, for a command that keeps running and is no node.
+//! A port that serves only `/metrics`, for long-running commands that are not nodes.
 
 use bytes::Bytes;
 use http::{Response, StatusCode, header};
@@ -14,7 +14,7 @@ const CONNECTIONS_MAX: usize = 16;
 const CONNECTION_MAX: Duration = Duration::from_secs(5);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Answers with what `text` returns, in Prometheus's format. Never returns.
+/// Serves the result of `text`, in Prometheus's format. Never returns.
 pub async fn serve_metrics(socket: TcpListener, text: &dyn Fn() -> String) {
     let answer = |request: http::Request<_>| async move {
         let is_known = request.uri().path() == "/metrics";
@@ -33,7 +33,7 @@ pub async fn serve_metrics(socket: TcpListener, text: &dyn Fn() -> String) {
         let mut http = hyper::server::conn::http1::Builder::new();
         let serving =
             http.keep_alive(false).serve_connection(TokioIo::new(stream), service_fn(answer));
-        // What a client does wrong concerns only that client.
+        // A connection error affects only that client, so ignore it.
         let _ = tokio::time::timeout(CONNECTION_MAX, serving).await;
     };
     futures_util::future::join_all((0..CONNECTIONS_MAX).map(|_| serve())).await;

@@ -1,5 +1,6 @@
-//! HTTP: the JSON form of `log.v1` on `/`, records as JSON on `/v1`, the work queue, health and metrics.
-//! `duramen-admin` adds its routes and the web console through [`AdminRoutes`]. `openapi/` describes the whole port.
+//! The HTTP front end. It serves the JSON form of `log.v1` on `/`, records as JSON on `/v1`, the work queue, health and
+//! metrics. `duramen-admin` adds its routes and the web console through [`AdminRoutes`]. `openapi/` describes the whole
+//! port. Start reading at `serve.rs`, which has the router.
 
 mod admin;
 mod admit;

@@ -1,5 +1,5 @@
-//! Keeps other web pages from using the port. A browser sends their requests from its user's machine and with its
-//! user's certificate, but it names the page in `Origin`. Programs send no such header.
+//! Blocks cross-origin requests. A browser sends a foreign page's requests from the user's machine and with the user's
+//! certificate, but it identifies the page in `Origin`. Other programs send no such header.
 
 use super::error::HttpError;
 use crate::net::browser::{host_name, uses_foreign_name};
@@ -11,9 +11,9 @@ use std::sync::Arc;
 /// The names by which browsers may reach a node that has neither TLS nor access control.
 #[derive(Debug, Clone, Default)]
 pub struct HostNames {
-    /// Those in the settings, with or without a port.
+    /// The names in the settings, with or without a port.
     pub configured: Vec<String>,
-    /// The address that Kafka's clients get, which may change while the node runs.
+    /// The address advertised to Kafka clients, which may change while the node runs.
     pub kafka_advertised: Arc<ArcSwapOption<String>>,
 }
 
@@ -27,7 +27,8 @@ impl HostNames {
 
 /// Checks that a request comes from a program, or from a page of this port.
 ///
-/// `names`: `None` if TLS or access control keeps out a web site that points its own name to the node.
+/// `names` is `None` if TLS or access control already protects against DNS rebinding, in which a web site points its
+/// own name to the node.
 pub fn check(headers: &HeaderMap, names: Option<&HostNames>) -> Result<(), HttpError> {
     let message = if is_of_other_page(headers) {
         "requests of other web pages are rejected: Origin differs from Host. A proxy must pass the \

@@ -23,16 +23,16 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Records in one answer, if the client does not say.
+/// The default maximum number of records in a response.
 const ANSWER_RECORDS_DEFAULT: usize = 100;
-/// The most records in one answer.
+/// The largest number of records that a client can request.
 const ANSWER_RECORDS_MAX: usize = 10_000;
-/// Payload in one answer, if the client does not say (unit: bytes).
+/// The default payload limit of a response, in bytes.
 const ANSWER_BYTES_DEFAULT: usize = 1 << 20;
-/// The most payload in one answer (unit: bytes); a single larger record is still sent.
+/// The largest payload limit that a client can request, in bytes. A single larger record is still sent.
 const ANSWER_BYTES_MAX: usize = 2 << 20;
 
-/// A body of POST.
+/// The body of a POST request.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Append {
@@ -40,24 +40,24 @@ pub struct Append {
     pub(super) records: Vec<InRecord>,
 }
 
-/// Records in one request: a record can take three bytes in the body, and a hundred in memory.
+/// The maximum number of records in a request. A record can take three bytes in the body, but a hundred in memory.
 const RECORDS_MAX: usize = 100_000;
 
 fn bounded<'de, D: Deserializer<'de>>(decoder: D) -> Result<Vec<InRecord>, D::Error> {
     list_of_at_most(RECORDS_MAX, "records", decoder)
 }
 
-/// The query of POST.
+/// The query parameters of a POST request.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AppendTo {
     #[serde(default)]
     partition: Partitioning,
-    /// False: if this node does not lead, reject the request instead of forwarding it.
+    /// If `false`, a node that is not the leader rejects the request instead of forwarding it.
     forward: Option<bool>,
 }
 
-/// Where records go, in the words of `duramen produce --partition`.
+/// The choice of partition, with the same values as `duramen produce --partition`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
 enum Partitioning {
@@ -85,7 +85,7 @@ impl TryFrom<String> for Partitioning {
     }
 }
 
-/// The answer to POST for one partition.
+/// The response to a POST request for one partition.
 #[derive(Debug, Serialize)]
 pub struct Appended {
     base_offset: u64,
@@ -105,14 +105,14 @@ impl From<Ack> for Appended {
     }
 }
 
-/// The query of GET.
+/// The query parameters of a GET request.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Read {
     #[serde(default)]
     partition: u32,
     offset: Option<u64>,
-    /// Start at the first record at or after this time (unit: ms since 1970 UTC).
+    /// Starts at the first record at or after this time, in milliseconds since the Unix epoch.
     time: Option<i64>,
     max_records: Option<usize>,
     max_bytes: Option<usize>,
@@ -121,7 +121,7 @@ pub struct Read {
     consistency: Option<String>,
 }
 
-/// The answer to GET.
+/// The response to a GET request.
 #[derive(Debug, Serialize)]
 pub struct Found {
     records: Vec<OutRecord>,
@@ -129,7 +129,7 @@ pub struct Found {
     high_watermark: u64,
 }
 
-/// Appends the records of one request. Answers once they are as safe as the answer's `durability` says.
+/// Appends the records of one request. Responds once they have reached the `durability` that the response reports.
 pub async fn append(
     State(app): State<Arc<App>>,
     Path(topic): Path<String>,
@@ -141,7 +141,7 @@ pub async fn append(
     let auth =
         auth.map_or_else(|| AuthContext::of(&http::Extensions::new()), |Extension(auth)| auth);
     auth.check(Action::Produce, &topic)?;
-    // Before the body is read, so that a request to an unknown partition fails early.
+    // Check the query before reading the body, so that a request to an unknown partition fails early.
     let Query(AppendTo { partition, forward }) = query.map_err(|error| HttpError::query(&error))?;
     let number = if let Partitioning::Number(number) = partition { Some(number) } else { None };
     learn_of(&app.route.topics, &topic, number.unwrap_or_default()).await?;
@@ -152,7 +152,7 @@ pub async fn append(
     auth.check(Action::Produce, &topic)?;
     let request: Append =
         serde_json::from_slice(&body).map_err(|error| HttpError::malformed(&error))?;
-    // Frees its memory before the wait for the acknowledgement.
+    // Free the body's memory before waiting for the acknowledgement.
     drop(body);
     if request.records.is_empty() {
         return Err(HttpError::invalid("the request holds no records"));
@@ -252,7 +252,7 @@ async fn wait_at_end(app: &App, partition: &Partition, from: Offset, time: Durat
             () = app.drain.clone().begun() => {}
         }
     };
-    // A timeout is no error: the answer is then empty.
+    // A timeout is not an error. It results in an empty response.
     let _ = tokio::time::timeout(time, waiting).await;
 }
 

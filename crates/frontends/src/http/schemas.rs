@@ -1,5 +1,5 @@
-//! The paths of the schema registry. Its errors have the form of Confluent's, also those of the port itself.
-//! `duramen-admin` serves the requests.
+//! The paths of the schema registry. All errors on these paths use Confluent's format, including those raised by the
+//! port itself. `duramen-admin` serves the requests.
 
 use super::error::HttpError;
 use axum::extract::Request;
@@ -11,7 +11,7 @@ use serde_json::json;
 
 const CONTENT_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 const MEDIA_TYPE_PREFIX: &str = "application/vnd.schemaregistry";
-/// The first parts of Confluent's paths, also of those that are not supported.
+/// The prefixes of Confluent's paths, including unsupported ones.
 const ROOTS: [&str; 10] = [
     "subjects",
     "schemas",
@@ -46,7 +46,7 @@ pub fn root(request: &Request) -> Option<Response> {
         .then(|| response(StatusCode::OK, Bytes::from_static(b"{}")))
 }
 
-/// An error of the port, such as a denial.
+/// Converts an error of the port, such as a denial, to the registry's format.
 pub fn rejection(error: &HttpError) -> Response {
     let code = match error.status.as_u16() {
         401 => 40101,

@@ -42,8 +42,8 @@ use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 use tower::{Service, ServiceExt, service_fn};
 
-/// The read buffer of a connection, which also limits the head of a request (unit: bytes).
-/// While a large body arrives, the buffer comes on top of what the request budget counts.
+/// The size of a connection's read buffer in bytes, which also limits a request's head. While a large body arrives,
+/// this buffer is in addition to what the request budget counts.
 const READ_BYTES: usize = 64 << 10;
 
 /// A node's [`HttpLimits::header_read_max`].
@@ -52,11 +52,12 @@ pub const HEADER_READ_MAX: Duration = Duration::from_secs(30);
 /// Limits of the HTTP port.
 #[derive(Debug, Clone)]
 pub struct HttpLimits {
-    /// Connections open at once. At the limit an idle one is closed for a new one, or the new one is refused.
+    /// The maximum number of open connections. At the limit, an idle connection is closed to make room, or else the new
+    /// one is refused.
     pub connections_max: usize,
-    /// Workers of the queue that may wait on further connections.
+    /// The number of additional connections on which queue workers may wait.
     pub workers_max: usize,
-    /// The memory that incomplete requests share.
+    /// The memory budget shared by incomplete requests.
     pub request_budget: RequestBudget,
     /// The largest request body.
     pub body_bytes_max: usize,
@@ -65,9 +66,9 @@ pub struct HttpLimits {
     /// How long a client may take to send a request's head; also how long it may stay silent
     /// between two requests.
     pub header_read_max: Duration,
-    /// How long a connection may stay after the certificates it was made with are replaced.
+    /// How long a connection may stay open after its certificates have been replaced.
     pub rotation_grace: Duration,
-    /// How long a request may take, the reading of its body and any waiting included.
+    /// The timeout of a request, including reading its body and any waiting.
     pub request_deadline: Duration,
     /// How long open requests may take to finish after the drain began.
     pub grace: Duration,
@@ -78,21 +79,21 @@ pub struct HttpLimits {
 /// The HTTP front end of a node.
 #[derive(Clone)]
 pub struct HttpFrontend {
-    /// The node that it serves.
+    /// The node's components.
     pub backend: Backend,
     /// The limits for clients.
     pub limits: HttpLimits,
-    /// What `/metrics` shows.
+    /// The source of the data for `/metrics`.
     pub measure: Arc<dyn Measure>,
-    /// The work queue; `None`: the node has none.
+    /// The work queue, if the node has one.
     pub queue: Option<Arc<dyn QueueApi>>,
-    /// The services that are offered as gRPC-Web; `None`: there are none.
+    /// The services offered as gRPC-Web, if any.
     pub grpc: Option<GrpcFrontend>,
     /// The administrative routes and the console.
     pub admin: Arc<dyn AdminRoutes>,
 }
 
-/// What the handlers share.
+/// The state shared by all handlers.
 pub struct App {
     pub backend: Backend,
     pub route: Route,
@@ -102,16 +103,16 @@ pub struct App {
     pub calls: Arc<Calls>,
     pub measure: Arc<dyn Measure>,
     pub queue: Option<QueueRoute>,
-    /// Counts requests, so that records without a key use the partitions in turn.
+    /// A request counter, used to spread records without a key over the partitions round-robin.
     pub turn: AtomicU32,
 }
 
 impl HttpFrontend {
-    /// Serves connections until the drain begins. Then `/readyz` reports it, connections take no further request,
-    /// and open requests may finish within the grace time. Dropping the future closes everything at once.
+    /// Serves connections until the drain begins. `/readyz` then reports the drain, connections accept no further
+    /// requests, and open requests have the grace period to finish. Dropping the future closes everything immediately.
     ///
     /// # Errors
-    /// When the socket cannot be used with the runtime.
+    /// Fails if the socket cannot be registered with the runtime.
     #[inline(never)]
     pub fn serve(
         self,
@@ -173,7 +174,7 @@ impl HttpFrontend {
     }
 }
 
-/// A connection, and where its bytes are counted.
+/// An accepted connection, with the metrics that count its bytes.
 struct Accepted {
     stream: Stream,
     metrics: Arc<ProtocolMetrics>,
@@ -221,7 +222,7 @@ fn router(app: App, admin: Arc<dyn AdminRoutes>) -> Router {
         .layer(note)
 }
 
-/// What answers the requests of all connections.
+/// The request handler shared by all connections.
 struct Port {
     authenticator: Arc<Authenticator>,
     /// `None` with TLS.
@@ -232,7 +233,7 @@ struct Port {
 }
 
 impl Port {
-    /// Answers a request if the port has room for it. `is_kept`: its connection is beyond the limit.
+    /// Handles a request if the port has room for it. `is_kept` means that its connection is beyond the limit.
     async fn admit(
         self: Arc<Self>,
         client: Client,
@@ -250,13 +251,13 @@ impl Port {
         Ok(if is_kept { closing(reply) } else { reply })
     }
 
-    /// Passes a request and its client's identity to the handler, and notes the client's mistakes.
+    /// Passes a request and its client's identity to the handler, and records invalid requests.
     async fn answer(
         &self,
         client: Client,
         mut request: http::Request<Incoming>,
     ) -> Result<Response, Infallible> {
-        // Before the check of the host, which depends on whether access control is on.
+        // Wait before checking the host, because that check depends on whether access control is on.
         if self.authenticator.holds_clients()
             && super::admit::needed(request.uri().path()) != Needed::Nothing
         {
@@ -287,10 +288,10 @@ async fn serve_connection<R>(
 where
     R: Service<http::Request<Incoming>, Response = Response, Error = Infallible> + Clone,
 {
-    // Within TLS the first request may have been read with the end of the handshake.
+    // With TLS, the first request may already have been read along with the end of the handshake.
     if let Stream::Plain(tcp) = &stream {
         tokio::select! {
-            // The first bytes of a request, or the end of the connection: hyper finds out which.
+            // Either a request has begun to arrive or the connection has closed. hyper finds out which.
             _ = tokio::time::timeout(header_read_max, tcp.readable()) => {}
             // The client has not sent a request yet: there is nothing to finish.
             () = drain.clone().begun() => return Ok(()),

@@ -1,4 +1,4 @@
-//! Appends the records of one request to several partitions, and says what became of each part.
+//! Appends the records of one request to several partitions, and reports the outcome for each partition.
 
 use super::error::HttpError;
 use super::records::Appended;
@@ -23,7 +23,7 @@ use tokio::time::{Instant, timeout_at};
 /// A request whose records may go to several partitions.
 pub struct Spread<'a> {
     pub topic: &'a str,
-    /// False: keys do not count.
+    /// Whether records are partitioned by key. If `false`, keys are ignored.
     pub by_key: bool,
     /// As in [`crate::route::Route::append`].
     pub forward_for: Option<&'a str>,
@@ -31,10 +31,10 @@ pub struct Spread<'a> {
     pub call: Call,
 }
 
-/// What became of the records for one partition.
+/// The outcome for the records of one partition.
 struct Part {
     partition: u32,
-    /// Their places in the request.
+    /// The indexes of the records in the request.
     places: Vec<usize>,
     result: Result<Appended, NotTaken>,
 }
@@ -62,7 +62,7 @@ pub async fn append(
     records: Vec<Record>,
 ) -> Result<Response, HttpError> {
     let (route, partitions) = (&app.route, partitions(&app.route.topics, topic)?);
-    // Once for the whole request, so that a quota never rejects only some of its parts.
+    // Check the quota once for the whole request, so that it never rejects only some of the partitions.
     route.quotas.admit_write(Some(auth), || records.iter().map(Record::len_bytes).sum())?;
     let in_turn = app.turn.fetch_add(1, Ordering::Relaxed) % partitions;
     let mut split: BTreeMap<u32, (Vec<usize>, Vec<Record>)> = BTreeMap::new();
@@ -98,7 +98,8 @@ pub async fn append(
     Ok(answer(&parts))
 }
 
-/// How many partitions a topic has. An outdated number would separate records that have the same key.
+/// Returns a topic's partition count. Fails if the catalogue is stale, because an outdated count would separate records
+/// with the same key.
 fn partitions(topics: &Topics, topic: &str) -> Result<u32, Refusal> {
     let known = topics.is_current().then(|| topics.topic(topic)).flatten();
     known.map(|view| view.partitions.len() as u32).filter(|count| *count > 0).ok_or_else(|| {
@@ -109,12 +110,12 @@ fn partitions(topics: &Topics, topic: &str) -> Result<u32, Refusal> {
 fn answer(parts: &[Part]) -> Response {
     let partitions: Vec<ShownPart<'_>> = parts.iter().map(Part::shown).collect();
     let failed = parts.iter().filter_map(|part| Some((part, part.result.as_ref().err()?)));
-    // An unknown outcome first: every other error tells clients that nothing was stored.
+    // Prefer an unknown outcome, because every other error tells clients that nothing was stored.
     let Some((part, error)) = failed.min_by_key(|(_, error)| is_definite(error)) else {
         return Json(Stored { partitions }).into_response();
     };
     let error = if parts.iter().any(|part| part.result.is_ok()) {
-        // Not the part's own status: after 429 and 503 clients send the whole request again.
+        // Do not use the partition's own status, because clients resend the whole request after 429 and 503.
         let message = format!(
             "only some of the records are stored; send again only those that `partitions` lists \
              with an error. Partition {}: {error}",

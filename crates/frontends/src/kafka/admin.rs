@@ -1,5 +1,5 @@
-//! The interface to the handlers of administrative requests, which are in `duramen-admin`. Their rows stay in the table
-//! of this crate, so a request has passed the check of its permission before it gets there.
+//! The interface to the handlers of administrative requests, which are in `duramen-admin`. Those requests are still
+//! listed in this crate's request table, so their permissions are checked before they reach a handler.
 //!
 //! The re-exports are all that those handlers use of the Kafka port.
 

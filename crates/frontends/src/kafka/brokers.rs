@@ -1,4 +1,4 @@
-//! The nodes as Kafka's clients see them: each with an address that the client can reach.
+//! The cluster's nodes as Kafka brokers, each with an address that the client can reach.
 
 use super::session::{App, Session};
 use crate::net::bound_socket::BoundSocket;
@@ -8,17 +8,19 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The label with which nodes announce where they serve Kafka's clients.
+/// The label in which nodes announce their Kafka address.
 pub const KAFKA_LABEL: &str = "kafka";
-/// Set if that is a loopback address which an operator has advertised, as for a container's published port.
+/// The label that is set if the Kafka address is a loopback address advertised by an operator, such as a container's
+/// published port.
 pub const KAFKA_ADVERTISED_LABEL: &str = "kafka_advertised";
 pub const RACK_LABEL: &str = "rack";
-/// For how long `Metadata` names a node that is gone. librdkafka forgets a node that is not named, and then waits for
-/// ever if it still takes it for a group's coordinator (librdkafka#5511). This covers an election and its longest pause
-/// between two attempts to connect. Tools that ask every broker wait or fail meanwhile, so it is not longer.
+/// How long `Metadata` keeps listing a lost node. librdkafka forgets a node that is not listed, and then waits forever
+/// if it still considers that node a group's coordinator (librdkafka#5511). This duration covers an election plus
+/// librdkafka's longest reconnect backoff. It is no longer than that, because tools that query every broker wait or
+/// fail in the meantime.
 const ABSENT_NAMED_FOR: Duration = Duration::from_secs(15);
 
-/// A node that serves Kafka's clients.
+/// A node that serves Kafka clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Broker {
     pub id: i32,
@@ -31,16 +33,17 @@ pub struct Broker {
 #[derive(Debug)]
 pub struct NamedListener {
     pub socket: Arc<BoundSocket>,
-    /// Where the socket listens.
+    /// The address that the socket is bound to.
     pub addr: SocketAddr,
     /// See [`listener_label`].
     pub label: String,
-    /// The address that its clients get for this node; `None`: the one that they used.
+    /// The address advertised for this node to the listener's clients. If `None`, they get the address they connected
+    /// to.
     pub advertised: Option<String>,
 }
 
 impl NamedListener {
-    /// Whether a connection to this address is one of its own.
+    /// Returns whether a connection to `local` belongs to this listener.
     pub(super) fn accepts_at(&self, local: SocketAddr) -> bool {
         let (own, used) = (self.addr.ip().to_canonical(), local.ip().to_canonical());
         let is_any = own.is_unspecified() && (own.is_ipv6() || used.is_ipv4());
@@ -48,22 +51,22 @@ impl NamedListener {
     }
 }
 
-/// The label with which nodes announce the address of their listener with this name.
+/// Returns the label in which nodes announce the address of the named listener.
 pub fn listener_label(name: &str) -> String {
     format!("{KAFKA_LABEL}.{name}")
 }
 
-/// A node's number, as Kafka's clients know it.
+/// Returns a node's Kafka broker id.
 pub fn broker_id(node: NodeId) -> i32 {
     i32::try_from(node.0).unwrap_or(i32::MAX)
 }
 
-/// How a client has reached this node. That decides which addresses it gets.
+/// The route by which a client reached this node. It determines which broker addresses the client receives.
 pub struct ClientRoute {
     pub app: Arc<App>,
-    /// The address that it used.
+    /// The address that the client connected to.
     pub local: SocketAddr,
-    /// The listener with that address; `None`: it is that of `kafka.addr`.
+    /// The named listener with that address, or `None` for `kafka.addr`.
     listener: Option<Arc<NamedListener>>,
     /// Whether the client is on this machine.
     pub is_here: bool,
@@ -79,17 +82,17 @@ impl ClientRoute {
 }
 
 impl Session {
-    /// This node's number; -1 until it has one.
+    /// Returns this node's broker id, or -1 until it has one.
     pub fn own_id(&self) -> i32 {
         self.app.control.node().map_or(-1, broker_id)
     }
 
-    /// The nodes that this client can reach.
+    /// Returns the brokers that this client can reach.
     pub fn brokers(&self) -> Vec<Broker> {
         self.route.brokers(self.app.topics.nodes_for_clients())
     }
 
-    /// The same with the nodes that were lost a moment ago, for `Metadata`.
+    /// Returns the reachable brokers plus those that were lost recently, for `Metadata`.
     pub fn brokers_and_recent(&self) -> Vec<Broker> {
         let topics = &self.app.topics;
         let named = topics.nodes_for_clients();
@@ -101,7 +104,7 @@ impl Session {
 }
 
 impl ClientRoute {
-    /// Those of the nodes that have an address for this client.
+    /// Converts nodes to brokers, omitting those that have no address for this client.
     pub fn brokers(&self, nodes: Vec<NodeAt>) -> Vec<Broker> {
         let catalogue = self.app.control.catalogue();
         let me = self.app.control.node();
@@ -127,20 +130,21 @@ impl ClientRoute {
         advertised.unwrap_or_else(|| self.local.to_string())
     }
 
-    /// Whether the address on which another node listens leads there. A loopback address does so only on that node's machine.
+    /// Returns whether the client can reach another node at `address`. A loopback address only works on that node's
+    /// machine.
     fn reaches(&self, address: &str, node: &NodeAt) -> bool {
         !is_loopback(address) || self.is_here && is_loopback(&node.rpc_addr)
     }
 }
 
-/// The host and the port of an address.
+/// Splits an address into host and port.
 pub fn split(address: &str) -> Option<(String, i32)> {
     let (host, port) = address.rsplit_once(':')?;
     let host = host.trim_start_matches('[').trim_end_matches(']');
     Some((host.to_owned(), port.parse::<u16>().ok()?.into()))
 }
 
-/// Whether an address names the machine of whoever uses it.
+/// Returns whether an address is a loopback address or `localhost`.
 pub fn is_loopback(address: &str) -> bool {
     let parsed = address.parse::<SocketAddr>();
     parsed.map_or(address.starts_with("localhost:"), |address| address.ip().is_loopback())

@@ -1,5 +1,5 @@
-//! Our typed errors as Kafka's codes. What a client does depends on the code alone: whether it asks for the leader
-//! again, sends the same batch again, or gives up. `docs/kafka.md` has the table.
+//! Maps typed errors to Kafka error codes. The code alone determines whether a client refreshes its metadata, retries
+//! the batch or gives up. `docs/kafka.md` has the table.
 
 use duramen_api::append::AppendError;
 use duramen_api::control::ControlError;
@@ -12,10 +12,10 @@ use duramen_observe::metrics::Outcome;
 pub use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::protocol::StrBytes;
 
-/// The code of success.
+/// The error code for success.
 pub const OK: i16 = 0;
 
-/// How an answer with this code counts.
+/// Returns the outcome that the metrics record for an error code.
 pub fn outcome_of(code: i16) -> Outcome {
     match Code::try_from_code(code) {
         None => Outcome::Ok,
@@ -31,7 +31,8 @@ pub fn outcome_of(code: i16) -> Outcome {
     }
 }
 
-/// No such topic or partition: clients ask again, as it may have been created just now.
+/// Returns the code for a failed topic or partition lookup. Clients retry an unknown one, since it may have just been
+/// created.
 pub fn of_topic(error: &TopicError) -> Code {
     match error {
         TopicError::Name(_) => Code::InvalidTopicException,
@@ -42,12 +43,12 @@ pub fn of_topic(error: &TopicError) -> Code {
     }
 }
 
-/// Why records were not acknowledged. Clients send them again, unless that could not help.
+/// Returns the code for a failed append. The code is retriable unless a retry cannot help.
 pub fn of_append(error: &AppendError) -> Code {
     match error {
         AppendError::InvalidTimestamp { .. } => Code::InvalidTimestamp,
         AppendError::Transaction { fault, .. } => match fault {
-            // Sent again, and enlisted then.
+            // The client retries, and the partition is then added to the transaction.
             TransactionFault::NotEnlisted => Code::NotEnoughReplicas,
             TransactionFault::Ended | TransactionFault::Conflict => Code::InvalidTxnState,
         },
@@ -60,7 +61,7 @@ fn of_produce(error: &ProduceError) -> Code {
         ProduceError::Invalid { .. } => Code::InvalidRecord,
         // Clients split the batch.
         ProduceError::TooLarge { .. } => Code::MessageTooLarge,
-        // There was no room until the request's timeout. Sent again, without asking for the leader.
+        // There was no room before the request timed out. Clients retry without refreshing their metadata.
         ProduceError::Overloaded { .. } => Code::NotEnoughReplicas,
         ProduceError::Restarting { .. } | ProduceError::Stopped { .. } => Code::LeaderNotAvailable,
         ProduceError::Quarantined { .. } | ProduceError::DiskFull { .. } => Code::KafkaStorageError,
@@ -77,7 +78,7 @@ fn of_produce(error: &ProduceError) -> Code {
     }
 }
 
-/// Why records cannot be read. Consumers treat codes that they do not expect here as bugs.
+/// Returns the code for a failed read. Consumers treat unexpected codes here as bugs.
 pub fn of_read(error: &ReadError) -> Code {
     match error {
         ReadError::OutOfRange { .. } => Code::OffsetOutOfRange,
@@ -87,7 +88,7 @@ pub fn of_read(error: &ReadError) -> Code {
     }
 }
 
-/// Why the catalogue was not changed.
+/// Returns the code for a failed change to the catalogue.
 pub fn of_control(error: &ControlError) -> Code {
     match error {
         ControlError::Rejected(rejection) => match rejection.kind {
@@ -97,14 +98,14 @@ pub fn of_control(error: &ControlError) -> Code {
             RejectionKind::NotNow | RejectionKind::Foreign => Code::PolicyViolation,
             RejectionKind::Invalid => Code::InvalidRequest,
         },
-        // Any node accepts changes: clients ask another one, or this one again.
+        // Any node accepts changes, so clients can retry on this node or another.
         ControlError::Unavailable { .. } => Code::NotController,
         ControlError::Unknown { .. } => Code::RequestTimedOut,
         ControlError::Invalid { .. } => Code::InvalidRequest,
     }
 }
 
-/// The code of a request that access control does not permit. Clients try again if the node only cannot decide yet.
+/// Returns the code for a denied request. The code is retriable if the node merely cannot decide yet.
 pub fn of_denied(denied: &Denied) -> Code {
     match denied {
         Denied::NotKnownYet { .. } => Code::NotLeaderOrFollower,
@@ -115,7 +116,7 @@ pub fn of_denied(denied: &Denied) -> Code {
 /// Kafka's error code and a human-readable message.
 pub type KafkaError = (Code, String);
 
-/// The code and the text of an outcome.
+/// Returns the error code and message for a result.
 pub fn code_and_text<T>(outcome: &Result<T, KafkaError>) -> (i16, Option<StrBytes>) {
     match outcome {
         Ok(_) => (OK, None),

@@ -4,19 +4,21 @@ use duramen_model::{PROTOCOL_MIN, SHARE_GROUPS_SINCE, TRANSACTIONS_SINCE, USERS_
 use kafka_protocol::messages::ApiVersionsResponse;
 use kafka_protocol::messages::api_versions_response::{FinalizedFeatureKey, SupportedFeatureKey};
 
-/// Each feature with its levels, and the first protocol that has each. Level 0 is left out: older clients fail on it.
+/// Each feature with its levels, and the first cluster protocol that supports each level. Level 0 is omitted because
+/// older clients fail on it.
 const FEATURES: [(&str, &[(i16, u32)]); 4] = [
-    // Kafka's 3.3-IV3, the oldest that its tools know; then 4.0-IV0, which has SCRAM and the new group protocol, and
-    // does not promise eligible leader replicas.
+    // Level 7 is Kafka's 3.3-IV3, the oldest that its tools know. Level 22 is 4.0-IV0, which has SCRAM and the new
+    // group protocol, but does not promise eligible leader replicas.
     ("metadata.version", &[(7, PROTOCOL_MIN), (22, USERS_SINCE)]),
     ("group.version", &[(1, USERS_SINCE)]),
     ("transaction.version", &[(2, TRANSACTIONS_SINCE)]),
     ("share.version", &[(1, SHARE_GROUPS_SINCE)]),
 ];
 
-/// Adds what this program supports, and what a cluster of this protocol uses; `None`: the node does not know it yet.
+/// Adds the features that this build supports, and those finalized at the cluster's `protocol`, which is `None` if the
+/// node does not know it yet.
 pub fn announce(response: &mut ApiVersionsResponse, protocol: Option<u32>) {
-    // Clients believe the answer with the highest epoch, and the protocol only rises.
+    // Clients trust the response with the highest epoch, and the protocol only increases.
     response.finalized_features_epoch = protocol.map_or(-1, i64::from);
     for (name, levels) in FEATURES {
         response.supported_features.push(

@@ -1,5 +1,5 @@
-//! The fields of Kafka's messages. Requests that carry records are read and written with these, so that no record is
-//! copied; the crate `kafka-protocol` does the others, once [`super::shape`] has walked through them.
+//! Reads and writes the fields of Kafka messages. Requests that carry records use these types, so that no record is
+//! copied. The `kafka-protocol` crate handles the other requests, after [`super::shape`] has validated them.
 //!
 //! From some version on, a message is *flexible*: lengths are varints, and each struct ends with tagged fields.
 
@@ -7,24 +7,25 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use duramen_metadata::access::Denied;
 use kafka_protocol::protocol::StrBytes;
 
-/// Items in all lists of one request: more than a cluster has partitions.
+/// The maximum total number of array items in one request. It exceeds the number of partitions in a cluster.
 const ITEMS_MAX: usize = 32_768;
-/// A partition's records up to this size are copied into the answer: one system call writes only 64 parts.
+/// A partition's records up to this size are copied into the response, because one system call writes at most 64
+/// buffers.
 const COPIED_BYTES_MAX: usize = 2 << 10;
 
-/// Why a request gets no answer but the end of its connection: there is none that its client would understand.
+/// An error that closes the connection, because there is no response that the client would understand.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unanswerable {
-    /// The client's mistake.
+    /// The client sent an invalid request.
     #[error("{0}")]
     Invalid(String),
-    /// The node cannot answer now. The client did nothing wrong, and asks again.
+    /// The node cannot respond at the moment. The request was valid, and the client will retry.
     #[error("{0}")]
     NotNow(String),
 }
 
 impl Unanswerable {
-    /// For a request that access control does not let pass.
+    /// Creates the error for a request that access control has denied.
     pub fn denied(denied: &Denied) -> Self {
         match denied {
             Denied::NotKnownYet { .. } => Self::NotNow(denied.to_string()),
@@ -37,7 +38,7 @@ impl Unanswerable {
     }
 }
 
-/// Reads fields. Every length is checked against what is there before anything is allocated.
+/// Reads fields. Every length is checked against the remaining input before anything is allocated.
 #[derive(Debug, Clone)]
 pub struct Reader {
     rest: Bytes,
@@ -46,17 +47,17 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Reads these bytes.
+    /// Creates a reader over `rest`.
     pub fn new(rest: Bytes, is_flexible: bool) -> Self {
         Self { rest, is_flexible, items_left: ITEMS_MAX }
     }
 
-    /// What is not read yet.
+    /// Returns the unread bytes.
     pub fn rest(&self) -> &Bytes {
         &self.rest
     }
 
-    /// The next `count` bytes.
+    /// Reads the next `count` bytes.
     pub fn bytes(&mut self, count: usize) -> Result<Bytes, Unanswerable> {
         if count > self.rest.len() {
             return Err(Unanswerable::cut_off());
@@ -64,7 +65,7 @@ impl Reader {
         Ok(self.rest.split_to(count))
     }
 
-    /// Bytes of a fixed number.
+    /// Reads a fixed number of bytes.
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], Unanswerable> {
         let array = *self.rest.first_chunk::<N>().ok_or_else(Unanswerable::cut_off)?;
         self.rest.advance(N);
@@ -100,7 +101,7 @@ impl Reader {
         Err(Unanswerable::Invalid("a varint has no end".into()))
     }
 
-    /// A length, as `plain` reads it where the message is not flexible; `None` means null.
+    /// Reads a length, using `plain` if the message is not flexible. Returns `None` for null.
     fn length(
         &mut self,
         plain: impl FnOnce(&mut Self) -> Result<i32, Unanswerable>,
@@ -119,7 +120,7 @@ impl Reader {
         }
     }
 
-    /// A text or a null.
+    /// Reads a nullable string.
     pub fn text(&mut self) -> Result<Option<StrBytes>, Unanswerable> {
         let Some(length) = self.length(|reader| reader.i16().map(i32::from))? else {
             return Ok(None);
@@ -128,13 +129,13 @@ impl Reader {
         text.map(Some).map_err(|_| Unanswerable::Invalid("a text is not UTF-8".into()))
     }
 
-    /// Bytes or a null.
+    /// Reads nullable bytes.
     pub fn blob(&mut self) -> Result<Option<Bytes>, Unanswerable> {
         let length = self.length(Self::i32)?;
         length.map(|length| self.bytes(length)).transpose()
     }
 
-    /// The number of items in a list; a null is an empty one.
+    /// Reads the length of an array. Null counts as empty.
     pub fn list(&mut self) -> Result<usize, Unanswerable> {
         let count = self.length(Self::i32)?.unwrap_or(0);
         // Every item has at least one byte.
@@ -150,7 +151,7 @@ impl Reader {
         Ok(count)
     }
 
-    /// The end of a struct: skips its tagged fields.
+    /// Skips the tagged fields at the end of a struct.
     pub fn end(&mut self) -> Result<(), Unanswerable> {
         if self.is_flexible {
             for _ in 0..self.varint()? {
@@ -163,7 +164,7 @@ impl Reader {
     }
 }
 
-/// Writes fields. Records are kept as parts of their own, unless they are few.
+/// Writes fields. Records are kept as separate buffers rather than copied, unless they are small.
 #[derive(Debug)]
 pub struct Writer {
     parts: Vec<Bytes>,
@@ -172,7 +173,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// An empty message.
+    /// Creates an empty message.
     pub fn new(is_flexible: bool) -> Self {
         Self { parts: Vec::new(), last: BytesMut::with_capacity(128), is_flexible }
     }
@@ -201,9 +202,9 @@ impl Writer {
         self.last.put_u8(value as u8);
     }
 
-    /// The length of a list or of bytes; `None` is a null.
+    /// Writes the length of an array or of bytes. `None` means null.
     pub fn list(&mut self, count: Option<usize>) {
-        // Answers are bounded far below 2 GiB.
+        // Responses are bounded far below 2 GiB.
         let count = count.map(|count| i32::try_from(count).unwrap_or(i32::MAX));
         match self.is_flexible {
             true => self.varint(count.map_or(0, |count| count as u32 + 1)),
@@ -211,7 +212,7 @@ impl Writer {
         }
     }
 
-    /// A text of less than 32 KiB, or a null.
+    /// Writes a nullable string of less than 32 KiB.
     pub fn text(&mut self, text: Option<&str>) {
         match text {
             None if self.is_flexible => self.varint(0),
@@ -227,7 +228,7 @@ impl Writer {
         }
     }
 
-    /// Bytes that are in several pieces.
+    /// Writes several buffers as one bytes field.
     pub fn blob(&mut self, pieces: &[Bytes]) {
         let bytes = pieces.iter().map(Bytes::len).sum();
         self.list(Some(bytes));
@@ -239,14 +240,14 @@ impl Writer {
         }
     }
 
-    /// The end of a struct: it has no tagged fields.
+    /// Ends a struct that has no tagged fields.
     pub fn end(&mut self) {
         if self.is_flexible {
             self.last.put_u8(0);
         }
     }
 
-    /// The end of a struct in a flexible version, with one tagged field.
+    /// Ends a struct with one tagged field. Only valid in flexible versions.
     pub fn end_with(&mut self, tag: u32, write: impl FnOnce(&mut Self)) {
         let mut field = Self::new(true);
         write(&mut field);
@@ -257,7 +258,7 @@ impl Writer {
         self.bytes(&field);
     }
 
-    /// The message, in pieces.
+    /// Returns the message as a list of buffers.
     pub fn finish(mut self) -> Vec<Bytes> {
         if !self.last.is_empty() {
             self.parts.push(self.last.freeze());

@@ -18,7 +18,7 @@ pub struct FirstElections(Mutex<Option<WaitPeriod>>);
 
 #[derive(Debug, Clone, Copy)]
 struct WaitPeriod {
-    /// The number of the catalogue's newest replica when the period began.
+    /// The incarnation of the catalogue's newest replica when the period began.
     last_incarnation: u32,
     end: Instant,
 }

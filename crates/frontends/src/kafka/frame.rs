@@ -1,4 +1,4 @@
-//! Requests and answers as they lie on a connection: a length, a header, a message.
+//! The framing of requests and responses, each of which consists of a length, a header and a message.
 
 use super::fields::{Reader, Unanswerable, Writer};
 use super::memory::{RequestMemory, Reservation, Reserving, UNRESERVED_BYTES_MAX};
@@ -16,27 +16,27 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::{Instant, Sleep};
 use tokio_util::io::poll_read_buf;
 
-/// The length before a request.
+/// The size of the length prefix.
 const PREFIX_BYTES: usize = 4;
-/// Key, version and correlation id.
+/// The minimum header size, which covers the API key, version and correlation id.
 const HEADER_BYTES_MIN: usize = 8;
-/// The largest raw SASL token. With its length it needs no reservation of memory.
+/// The maximum size of a raw SASL token. Including its prefix, it is small enough to need no memory reservation.
 const RAW_TOKEN_BYTES_MAX: usize = UNRESERVED_BYTES_MAX - PREFIX_BYTES;
-/// How a client begins that wants TLS.
+/// The first bytes of a TLS handshake.
 const TLS_HANDSHAKE: [u8; 2] = [22, 3];
-/// What an idle connection has room for.
+/// The read buffer size of an idle connection.
 const READ_BYTES: usize = 4 << 10;
-/// What is reserved at most for bytes that are only announced.
+/// The maximum buffer space allocated for bytes that were announced but have not arrived.
 const RESERVED_BYTES_MAX: usize = 256 << 10;
-/// How long a client may send nothing of a request whose memory others wait for.
+/// How long a client may stall in the middle of a request while others wait for its memory.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
-/// After that time, how often it is checked whether others wait.
+/// How often to check for waiters once `SILENCE_MAX` has elapsed.
 const SILENCE_LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Why nothing more is read from a connection.
+/// An error that ends reading from a connection.
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
-    /// The bytes are no request.
+    /// The bytes are not a valid request.
     #[error(transparent)]
     Unanswerable(#[from] Unanswerable),
     /// The request takes too long or too much memory.
@@ -47,20 +47,21 @@ pub enum FrameError {
     Broken(#[from] io::Error),
 }
 
-/// A request without its length.
+/// A request without its length prefix.
 #[derive(Debug)]
 pub struct Frame {
     pub bytes: Bytes,
-    /// The memory of a large request, to be held until it is answered.
+    /// The memory reservation of a large request, which must be held until its response is ready.
     pub reservation: Option<Reservation>,
 }
 
-/// The requests on a connection.
+/// Reads the request frames from a connection.
 pub struct Frames<S> {
-    /// The connection, to write answers to.
+    /// The connection, to which responses are written.
     pub stream: S,
-    /// The client has not proved a name yet, although it must. It cannot reserve memory that others would wait for:
-    /// its incomplete requests share the budget of the other ports, in which the oldest is rejected.
+    /// Whether the client must authenticate but has not done so yet. Such a client cannot reserve memory that others
+    /// would wait for. Its incomplete requests share the budget of the other ports instead, which rejects the oldest
+    /// request.
     pub is_stranger: bool,
     /// The next frame is a raw SASL token, which has no header and a much lower limit.
     pub expects_raw_token: bool,
@@ -68,9 +69,9 @@ pub struct Frames<S> {
     arriving: Arriving,
     memory: RequestMemory,
     reserving: Option<Reserving>,
-    /// The memory of the request that is arriving.
+    /// The memory reserved for the request that is arriving.
     reservation: Option<Reservation>,
-    /// Runs while nothing arrives of a request that has its memory.
+    /// A timer that runs while a request with reserved memory is stalled.
     silence: Option<Pin<Box<Sleep>>>,
     bytes_max: usize,
 }
@@ -93,10 +94,10 @@ impl<S: AsyncRead + Unpin> Frames<S> {
         }
     }
 
-    /// The next request; `None` once the client has closed the connection. If the future is dropped, nothing is lost.
+    /// Returns the next request, or `None` once the client has closed the connection. This method is cancel safe.
     ///
     /// # Errors
-    /// [`FrameError`]: the connection is of no more use.
+    /// After any [`FrameError`], the connection is unusable.
     pub async fn next(&mut self) -> Result<Option<Frame>, FrameError> {
         poll_fn(|cx| self.poll_next(cx)).await
     }
@@ -104,13 +105,13 @@ impl<S: AsyncRead + Unpin> Frames<S> {
     /// Whether anything has arrived that [`Frames::next`] has yet to return, the connection's end included.
     pub fn has_input(&mut self) -> bool {
         !self.buffer.is_empty() || {
-            // Unconstrained: a task that has used up its turn would find nothing.
+            // Bypass tokio's cooperative budget, because a task that has exhausted it would see no input.
             let read = tokio::task::unconstrained(self.stream.read_buf(&mut self.buffer));
             read.now_or_never().is_some()
         }
     }
 
-    /// Resolves when the connection ends with no further request. If the future is dropped, nothing is lost.
+    /// Resolves when the connection closes without a further request. This method is cancel safe.
     pub async fn ended(&mut self) {
         if !self.buffer.is_empty()
             || matches!(self.stream.read_buf(&mut self.buffer).await, Ok(1..))
@@ -129,7 +130,7 @@ impl<S: AsyncRead + Unpin> Frames<S> {
             if wanted > PREFIX_BYTES && self.buffer.len() >= wanted {
                 return Poll::Ready(Ok(Some(self.take(wanted))));
             }
-            // A stranger counts also while its bytes come without a pause.
+            // An unauthenticated client is charged to the budget even while its bytes arrive without a pause.
             if is_large
                 && self.is_stranger
                 && let Poll::Ready(error) = self.arriving.poll(self.buffer.len(), cx)
@@ -166,7 +167,7 @@ impl<S: AsyncRead + Unpin> Frames<S> {
     /// Waits for the memory of the request that is arriving.
     fn poll_reserve(&mut self, wanted: usize, cx: &mut Context<'_>) -> Poll<()> {
         if self.reservation.is_none() {
-            // The client's time begins when the node reads.
+            // The client's timeout only starts when the node resumes reading.
             self.arriving.complete();
             let reserving =
                 self.reserving.get_or_insert_with(|| self.memory.reserve(wanted - PREFIX_BYTES));
@@ -176,7 +177,7 @@ impl<S: AsyncRead + Unpin> Frames<S> {
         Poll::Ready(())
     }
 
-    /// Gives up a request of `bytes` that has stopped arriving while others wait for its memory.
+    /// Fails a request of `bytes` that has stalled while others wait for its memory.
     fn check_silence(&mut self, bytes: usize, cx: &mut Context<'_>) -> Result<(), Unanswerable> {
         if self.reservation.is_none() {
             return Ok(());
@@ -194,7 +195,7 @@ impl<S: AsyncRead + Unpin> Frames<S> {
         Ok(())
     }
 
-    /// How many bytes the next request has, with its length; only the length, if that is not there yet.
+    /// Returns the size of the next request including its prefix, or the prefix size if the prefix has not arrived yet.
     fn wanted(&self) -> Result<usize, Unanswerable> {
         let Some(prefix) = self.buffer.first_chunk::<PREFIX_BYTES>() else {
             return Ok(PREFIX_BYTES);
@@ -228,7 +229,7 @@ impl<S: AsyncRead + Unpin> Frames<S> {
         self.arriving.complete();
         let mut frame = self.buffer.split_to(wanted).freeze();
         if wanted > UNRESERVED_BYTES_MAX || wanted > READ_BYTES && self.buffer.is_empty() {
-            // The rest of this buffer would keep the memory of a large request.
+            // Copy the remainder, because it would otherwise keep the large request's allocation alive.
             self.buffer = BytesMut::from(&self.buffer[..]);
         }
         frame.advance(PREFIX_BYTES);
@@ -244,16 +245,16 @@ fn cut_off(wanted: usize, has: usize) -> FrameError {
     .into()
 }
 
-/// A request.
+/// A request whose common header fields have been parsed.
 #[derive(Debug, Clone)]
 pub struct Request {
-    /// Which one it is.
+    /// The API key.
     pub key: i16,
-    /// The version of its message.
+    /// The API version.
     pub version: i16,
-    /// Given back with the answer.
+    /// The correlation id, which is echoed in the response.
     pub correlation_id: i32,
-    /// What follows: the client's id, and the message.
+    /// The remaining bytes: the client id and the message.
     rest: Bytes,
 }
 
@@ -265,13 +266,13 @@ impl Request {
         Ok(Self { key, version, correlation_id, rest: reader.rest().clone() })
     }
 
-    /// How the client calls itself.
+    /// Returns the client id.
     pub fn client(&self) -> Result<String, Unanswerable> {
         let name = Reader::new(self.rest.clone(), false).text()?;
         Ok(name.map(|name| name.to_string()).unwrap_or_default())
     }
 
-    /// The message, behind the rest of the header.
+    /// Returns a reader for the message that follows the header.
     pub fn message(&self, is_flexible: bool) -> Result<Reader, Unanswerable> {
         let mut id = Reader::new(self.rest.clone(), false);
         id.text()?;
@@ -281,23 +282,23 @@ impl Request {
     }
 }
 
-/// An answer, ready to be written.
+/// An encoded response, ready to be written.
 #[derive(Debug, Clone)]
 pub struct Answer {
     parts: VecDeque<Bytes>,
-    /// Whether all went well, for metrics.
+    /// The outcome to record in metrics.
     pub outcome: Outcome,
 }
 
 impl Default for Answer {
-    /// For a client that expects none.
+    /// Returns an empty response, for a client that expects none.
     fn default() -> Self {
         Self { parts: VecDeque::new(), outcome: Outcome::Ok }
     }
 }
 
 impl Answer {
-    /// An answer to a request. `has_tags`: its header is of the newer form.
+    /// Frames the response to `request`. `has_tags` selects the newer header format, which has tagged fields.
     pub fn new(request: &Request, has_tags: bool, message: Vec<Bytes>) -> Self {
         let mut head = Writer::new(has_tags);
         let bytes: usize = message.iter().map(Bytes::len).sum();
@@ -308,7 +309,7 @@ impl Answer {
         Self { parts, outcome: Outcome::Ok }
     }
 
-    /// A raw SASL token, which has a length and no header.
+    /// Frames a raw SASL token, which has a length but no header.
     pub fn raw_token(token: Bytes) -> Self {
         let mut frame = BytesMut::with_capacity(PREFIX_BYTES + token.len());
         frame.put_i32(token.len() as i32);
@@ -316,13 +317,13 @@ impl Answer {
         Self { parts: [frame.freeze()].into(), outcome: Outcome::Ok }
     }
 
-    /// The same, with an outcome.
+    /// Sets the outcome.
     #[must_use]
     pub fn with(self, outcome: Outcome) -> Self {
         Self { outcome, ..self }
     }
 
-    /// Adds another answer behind this one.
+    /// Appends another response to this one.
     pub fn push(&mut self, next: Self) {
         self.parts.extend(next.parts);
     }

@@ -1,4 +1,4 @@
-//! A conversation as the fuzz target `kafka` has it: over any stream, without a listener.
+//! The entry point of the fuzz target `kafka`. It serves a connection over any stream, without a listener.
 
 use super::admin::AdminHandler;
 use super::fetch::FetchCache;
@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// Answers all requests on the stream. No request waits for records, or creates a topic on first use.
+/// Serves all requests on the stream. No request waits for records or auto-creates a topic.
 pub async fn converse(
     topics: Topics,
     admin: AdminHandler,

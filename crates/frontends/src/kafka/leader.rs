@@ -1,4 +1,4 @@
-//! Whether this node may answer a consumer about a partition: it leads, in the epoch that the consumer knows.
+//! Checks that this node may serve a consumer: it must lead the partition in the epoch that the consumer knows.
 
 use super::errors::{Code, of_denied, of_read, of_topic};
 use super::metadata::epoch;
@@ -15,7 +15,7 @@ use std::time::Duration;
 pub const NO_EPOCH: i32 = -1;
 
 impl Session {
-    /// The replica that leads a partition, for a client that may read it and knows this leader epoch.
+    /// Returns the local leader replica of a partition, after checking the client's permission and leader epoch.
     pub(super) fn leader_to_read(
         &mut self,
         topic: &str,
@@ -26,7 +26,7 @@ impl Session {
         check_leads(&here, known_epoch).map(|()| here)
     }
 
-    /// This node's replica of a partition, for a client that may read it.
+    /// Returns this node's replica of a partition, after checking that the client may read it.
     pub(super) fn replica_here(&mut self, topic: &str, partition: i32) -> Result<Partition, Code> {
         self.pass.check(Action::Consume, topic).map_err(|denied| of_denied(&denied))?;
         let partition = u32::try_from(partition).map_err(|_| Code::UnknownTopicOrPartition)?;
@@ -54,7 +54,7 @@ pub fn check_leads(here: &Partition, known_epoch: i32) -> Result<(), Code> {
     }
 }
 
-/// The end of a partition, once a majority has confirmed that this replica leads. Waits at most for `time`.
+/// Returns a partition's end offset once a majority has confirmed that this replica leads. Waits at most `time`.
 pub async fn confirmed_end(here: &Partition, time: Duration) -> Result<Offset, Unconfirmed> {
     let Some(term) = here.leads() else {
         // Succeeds for a partition that is out of service and has no other replica.

@@ -1,27 +1,27 @@
-//! Bounds the memory of requests by reading less. A large request is read only once its announced length is
-//! reserved, in the order of arrival, and holds that until it is answered. Meanwhile TCP slows its client down.
-//! Requests of ordinary size have a share of their own, so that they never wait behind the largest.
+//! Bounds the memory of requests through backpressure. A large request is only read once its announced length has been
+//! reserved, in order of arrival, and it holds the reservation until its response is ready. Meanwhile TCP slows the
+//! client down. Requests of ordinary size have their own pool, so that they never wait behind the largest ones.
 
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Requests up to this size need no reservation, so that heartbeats and fetches never wait behind a backlog. The
-/// limit on a connection's unanswered requests bounds them.
+/// Requests up to this size need no reservation, so that heartbeats and fetches never wait behind a backlog. The limit
+/// on a connection's outstanding requests bounds their memory.
 pub const UNRESERVED_BYTES_MAX: usize = 64 << 10;
-/// The largest ordinary request: twice what Kafka's producers send at most by default.
+/// The maximum size of an ordinary request, which is twice the default maximum of Kafka producers.
 const ORDINARY_BYTES_MAX: usize = 2 << 20;
-/// The memory for ordinary requests, and the least for larger ones.
+/// The size of the pool for ordinary requests, and the minimum size of the pool for larger ones.
 const SHARE_BYTES_MIN: usize = 64 << 20;
 
 /// Reserved memory, which is free again when this is dropped.
 pub type Reservation = OwnedSemaphorePermit;
 
-/// A reservation that is waited for. It keeps its place in the queue until it is dropped.
+/// A pending reservation. It keeps its place in the queue until it is dropped.
 pub type Reserving = Pin<Box<dyn Future<Output = Reservation> + Send + Sync>>;
 
-/// The memory that the requests of all connections share. Clones are the same memory.
+/// The memory shared by the requests of all connections. Clones use the same pools.
 #[derive(Debug, Clone)]
 pub struct RequestMemory {
     ordinary: Arc<Share>,
@@ -34,7 +34,7 @@ struct Share {
     waiters: AtomicUsize,
 }
 
-/// Counts as waiting for a share, until it is dropped.
+/// A guard that counts as a waiter for a pool until it is dropped.
 struct Waiter(Arc<Share>);
 
 impl Drop for Waiter {
@@ -44,7 +44,8 @@ impl Drop for Waiter {
 }
 
 impl RequestMemory {
-    /// Beside the ordinary requests, room for two of the largest: one arrives while the other is stored.
+    /// Creates the pools. The large pool fits two of the largest requests, so that one can arrive while the other is
+    /// stored.
     pub fn new(request_bytes_max: usize) -> Self {
         let share = |bytes| {
             Arc::new(Share { free: Arc::new(Semaphore::new(bytes)), waiters: AtomicUsize::new(0) })
@@ -55,13 +56,13 @@ impl RequestMemory {
         }
     }
 
-    /// Waits for the memory of a request, which is within the limit for one.
+    /// Reserves memory for a request, waiting if necessary. `bytes` must be within the request size limit.
     pub fn reserve(&self, bytes: usize) -> Reserving {
         let share = Arc::clone(self.share_of(bytes));
         let bytes = u32::try_from(bytes).expect("the length of a request has 31 bits");
         Box::pin(async move {
             let free = Arc::clone(&share.free);
-            // This overtakes nobody: while others wait, nothing is free.
+            // This cannot overtake a waiter, because no permits are free while anyone waits.
             if let Ok(reservation) = Arc::clone(&free).try_acquire_many_owned(bytes) {
                 return reservation;
             }
@@ -71,7 +72,7 @@ impl RequestMemory {
         })
     }
 
-    /// Whether others wait for the share from which a request of this size has its memory.
+    /// Returns whether others are waiting for the pool that serves requests of this size.
     pub fn is_awaited(&self, bytes: usize) -> bool {
         self.share_of(bytes).waiters.load(Ordering::Relaxed) > 0
     }

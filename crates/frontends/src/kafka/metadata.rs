@@ -22,13 +22,14 @@ use kafka_protocol::protocol::StrBytes;
 use std::collections::BTreeSet;
 use uuid::Uuid;
 
-/// A topic, or an error with the name and the id that were asked for.
+/// A topic, or an error code with the requested name and id.
 type Found = Result<TopicView, (Code, Option<StrBytes>, Uuid)>;
 
-/// Answers with all topics, or with those that the client names. One that is missing may be created for it.
+/// Responds with all topics, or with those that the client names. A missing topic may be auto-created.
 ///
 /// # Errors
-/// The node does not know its cluster, or is asked for all topics and does not know them: a list cannot say that.
+/// Fails if the node does not know its cluster, or if all topics are requested and it does not know them yet. The
+/// response cannot express that a list is incomplete.
 pub async fn answer(
     session: &mut Session,
     asked: MetadataRequest,
@@ -67,7 +68,8 @@ pub async fn answer(
         }
         Err((code, name, id)) => MetadataResponseTopic::default()
             .with_error_code(code.code())
-            // Before version 12 a name is no null. Java would take an empty one for the name of this id.
+            // The name is not nullable before version 12. From then on it must be null, because Java would take an
+            // empty string for this id's name.
             .with_name(name.or_else(|| (session.version < 12).then(StrBytes::new)).map(TopicName))
             .with_topic_id(id),
     });
@@ -112,8 +114,8 @@ fn lacks_leader(topic: &MetadataResponseTopic) -> bool {
 }
 
 impl Session {
-    /// The topics that the client may know of, without the namespaces of the work queue: a pattern would match them, and
-    /// its consumer would get the queue's own records.
+    /// Returns the topics that the client may see. The work queue's namespaces are omitted, because a subscription
+    /// pattern would match them and its consumer would receive the queue's internal records.
     pub fn all_topics(&self) -> Result<Vec<TopicView>, Denied> {
         let mut all = self.app.topics.cluster().topics;
         let catalogue = self.app.control.catalogue();
@@ -138,7 +140,7 @@ impl Session {
         }
     }
 
-    /// Each of the named topics once.
+    /// Looks up each of the named topics, skipping duplicates.
     async fn find_all(
         &self,
         named: Vec<MetadataRequestTopic>,
@@ -148,7 +150,7 @@ impl Session {
         let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
         for topic in named {
             let (name, id) = (topic.name.map(|name| name.0), topic.topic_id);
-            // Java's consumer asks for an id with an empty name.
+            // Java's consumer sends an empty name when it looks up a topic by id.
             let name = name.filter(|name| !name.is_empty() || id.is_nil());
             if !seen.insert((name.clone(), id)) {
                 continue;
@@ -220,7 +222,7 @@ fn describe(
         .with_partitions(partitions)
 }
 
-/// A leader that the client cannot reach is none to it.
+/// Describes a partition. A leader that the client cannot reach is reported as no leader.
 fn describe_one(
     partition: &PartitionView,
     there: &BTreeSet<i32>,
@@ -248,7 +250,7 @@ fn describe_one(
         .with_offline_replicas(replicas(&|node| !is_there(node)))
 }
 
-/// A term as the leader epoch that is also in stored batches.
+/// Converts a term to a leader epoch, as it also appears in stored batches.
 pub fn epoch(term: Term) -> i32 {
     (term.0 & i32::MAX as u64) as i32
 }

@@ -1,4 +1,5 @@
-//! Kafka's protocol, so that its clients work with a node as they are. `docs/kafka.md` says what is answered.
+//! The Kafka front end, which lets Kafka clients use a node unmodified. `docs/kafka.md` lists what is supported. Start
+//! reading at `serve.rs` and `table.rs`.
 //!
 //! ```text
 //! serve.rs        a connection: requests in, answers out in their order
@@ -11,7 +12,7 @@
 //! └─ produce.rs, fetch/, metadata.rs, …   one module for each other request
 //! ```
 //!
-//! Stored batches are Kafka's record batches: they pass in and out as they are.
+//! Stored batches are Kafka record batches, so they pass in and out unchanged.
 
 pub mod admin;
 mod brokers;

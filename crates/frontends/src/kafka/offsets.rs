@@ -1,5 +1,5 @@
-//! `ListOffsets`: where a partition begins and ends, and the first record since a time. `OffsetForLeaderEpoch`: whether
-//! a consumer's position is still valid after a change of leaders.
+//! Handles `ListOffsets`, which finds a partition's start, its end or the first record since a time, and
+//! `OffsetForLeaderEpoch`, which validates a consumer's position after a leader change.
 
 use super::errors::{Code, OK, of_read};
 use super::fetch::isolation_of;
@@ -21,15 +21,15 @@ use kafka_protocol::messages::{
     OffsetForLeaderEpochResponse,
 };
 
-/// Stand for places in the log where a time is asked for.
+/// The special timestamps below request a position in the log rather than a time.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const NEWEST_TIME: i64 = -3;
-/// Of what lies on the node itself.
+/// The first offset on the node's local disk.
 const EARLIEST_LOCAL: i64 = -4;
 /// The last offset in the object store.
 const LATEST_TIERED: i64 = -5;
-/// What is found where no record is that new.
+/// The timestamp and offset returned when no record matches.
 const NONE: (i64, i64) = (-1, -1);
 /// The first version of `ListOffsets` whose clients know `OFFSET_NOT_AVAILABLE`.
 const NOT_AVAILABLE_SINCE: i16 = 5;
@@ -71,8 +71,8 @@ pub async fn answer(session: &mut Session, asked: ListOffsetsRequest) -> ListOff
     ListOffsetsResponse::default().with_topics(topics)
 }
 
-/// Answers with the end of the partition, whatever epoch is asked for. Consumers read on if they are not beyond it: no
-/// record that could be read is ever replaced.
+/// Responds with the partition's end offset, whichever epoch is requested. Consumers continue unless they are beyond
+/// it. That is correct because a readable record is never replaced.
 pub async fn epoch_ends(
     session: &mut Session,
     asked: OffsetForLeaderEpochRequest,
@@ -109,7 +109,7 @@ pub async fn epoch_ends(
 }
 
 impl Session {
-    /// The leader epoch for clients that know of such; -1 where no leader is known.
+    /// Returns the leader epoch, or -1 if the request's version has no such field or no leader is known.
     fn epoch(&self, topic: &str, partition: i32) -> i32 {
         if self.version < 4 {
             return -1;
@@ -118,7 +118,7 @@ impl Session {
         leader.map_or(-1, |leader| epoch(leader.term))
     }
 
-    /// The time and the offset of what was asked for.
+    /// Returns the timestamp and offset that `at` refers to.
     async fn find_offset(
         &mut self,
         topic: &str,
@@ -130,7 +130,8 @@ impl Session {
         let here = self.leader_to_read(topic, partition, known_epoch)?;
         let time = self.app.limits.request_deadline;
         let found = async {
-            // A new leader does not know at once what an earlier one acknowledged, nor an old one that it is replaced.
+            // A new leader does not immediately know what its predecessor acknowledged, and an old leader does not
+            // immediately know that it was replaced.
             let end = confirmed_end(&here, time).await.map_err(|why| match why {
                 Unconfirmed::NotLeader => Code::NotLeaderOrFollower,
                 Unconfirmed::NotYet => Code::OffsetNotAvailable,
@@ -159,7 +160,7 @@ impl Session {
     }
 }
 
-/// The last offset that the store was seen to have; none if it has no record of the partition.
+/// Returns the last offset known to be in the object store, or `NONE` if the store has no record of the partition.
 fn latest_tiered(partition: &Partition) -> Result<(i64, i64), ReadError> {
     // The start is known once the store was listed.
     let start = partition.known_start()?;
@@ -167,13 +168,13 @@ fn latest_tiered(partition: &Partition) -> Result<(i64, i64), ReadError> {
     Ok(end.map_or(NONE, |end| (-1, end.0 as i64 - 1)))
 }
 
-/// The first record at or after a time. As in Kafka, markers and aborted records count: a consumer that starts at
-/// one gets the next record that it may see.
+/// Finds the first record at or after a time. As in Kafka, markers and aborted records count. A consumer that starts at
+/// one receives the next record that it may see.
 async fn since(partition: &Partition, at: Timestamp) -> Result<(i64, i64), ReadError> {
     first_from(partition, partition.find_time(at).await?).await
 }
 
-/// The time and the offset of the first record or marker from an offset on.
+/// Returns the timestamp and offset of the first record or marker at or after `from`.
 async fn first_from(partition: &Partition, mut from: Offset) -> Result<(i64, i64), ReadError> {
     loop {
         let chunk = partition.read_isolated(from, 1, Isolation::Everything).await?;
@@ -192,7 +193,8 @@ async fn first_from(partition: &Partition, mut from: Offset) -> Result<(i64, i64
     }
 }
 
-/// The first record with the newest time. The last record mostly has it; otherwise the time is found by bisection.
+/// Finds the first record with the maximum timestamp. The last record usually has that timestamp, and otherwise it is
+/// found by bisection.
 async fn newest(partition: &Partition) -> Result<(i64, i64), ReadError> {
     let end = partition.high_watermark();
     if end <= partition.start_offset() {

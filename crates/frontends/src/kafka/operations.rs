@@ -1,14 +1,14 @@
-//! What a client may do with a topic, a group or the cluster, as a set of Kafka's operations (KIP-430), and the
-//! checks of permissions on the cluster. Only a failed check is audited: listing operations attempts none of them.
+//! Computes a client's authorized operations on a topic, a group or the cluster (KIP-430), and checks cluster
+//! permissions. Only a failed check is audited, because listing operations does not attempt them.
 
 use super::errors::{Code, KafkaError};
 use super::session::Session;
 use duramen_metadata::access::{ANYONE, Action, Denied, Named, Operation};
 use duramen_model::Proof;
 
-/// The bit of an operation that Kafka's brokers need among each other. No rule can name it.
+/// The bit of the operation that Kafka brokers use among themselves. No ACL can name it.
 const CLUSTER_ACTION: i32 = 1 << 9;
-/// No topic's name begins so: only the rules for all topics match it.
+/// A name that no topic begins with, so that only ACLs for all topics match it.
 const ANY_TOPIC: &str = "?";
 
 fn bits<const N: usize>(operations: [(Operation, bool); N]) -> i32 {
@@ -29,7 +29,7 @@ impl Session {
         })
     }
 
-    /// Checks that the client may see the state of the cluster. As in Kafka, one that may change it may.
+    /// Checks that the client may describe the cluster. As in Kafka, permission to change the cluster implies this.
     pub fn may_describe_cluster(&self) -> Result<(), KafkaError> {
         if self.auth.may(Action::Admin, ANYONE) {
             return Ok(());
@@ -37,7 +37,8 @@ impl Session {
         self.check_cluster(Action::Describe)
     }
 
-    /// Checks that the client may change the cluster. Without access control the same clients may as change topics.
+    /// Checks that the client may change the cluster. Without access control, this is allowed to the same clients that
+    /// may change topics.
     pub fn may_administer(&self) -> Result<(), KafkaError> {
         if self.is_stranger() {
             let message =
@@ -63,7 +64,8 @@ impl Session {
         ])
     }
 
-    /// By the rules for the group. Its members and positions can demand permissions on their topics too.
+    /// Returns the operations that the group's ACLs allow. Its members and committed offsets may also require
+    /// permissions on their topics.
     pub(super) fn operations_on_group(&self, group: &str) -> i32 {
         let may = |action| self.auth.permits_named(action, Named::Group, group) == Ok(true);
         let consumes = self.auth.may(Action::Consume, &self.auth.some_object(Action::Consume));

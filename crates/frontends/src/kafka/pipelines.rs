@@ -1,8 +1,9 @@
-//! Decides when an idempotent producer that its partition does not know may go on at any sequence, as with Kafka.
+//! Decides when an idempotent producer that is unknown to a partition may resume at an arbitrary sequence number, as
+//! Kafka allows.
 //!
-//! A producer sends several batches without waiting. If the first is rejected and the second were taken as the
-//! producer's new beginning, the first could never be stored. So a batch may resume its producer only if no earlier one
-//! of its connection is unanswered or was rejected. All others need a producer that is known.
+//! A producer sends several batches without waiting. If the first were rejected and the second accepted as the
+//! producer's new starting point, the first could never be stored. So a batch may only resume its producer if no
+//! earlier batch on its connection is in flight or was rejected. All other batches require a known producer.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
@@ -11,11 +12,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Where the header of a batch has the producer's id, its epoch and the first sequence (unit: bytes).
+/// The byte offset of the producer id in a batch header. The epoch and the base sequence follow it.
 const PRODUCER_AT: usize = 43;
-/// How long a rejected batch holds later ones back. Then its client has given it up, or sent it to another leader.
+/// How long a rejected batch holds back later ones. After that, its client has abandoned it or sent it to another
+/// leader.
 const REJECTED_FOR: Duration = Duration::from_secs(60);
-/// Pipelines that a connection keeps: more than a cluster has partitions. Beyond that, no producer of it resumes.
+/// The maximum number of pipelines per connection, which exceeds the number of partitions in a cluster. Beyond it, no
+/// producer on the connection can resume.
 const PIPELINES_MAX: usize = 16_384;
 
 /// The batches of each producer to each partition, on one connection. Clones share them.
@@ -24,7 +27,7 @@ pub struct Pipelines(Arc<Mutex<Table>>);
 
 #[derive(Debug, Default)]
 struct Table {
-    /// Only those with a batch that is unanswered or was rejected.
+    /// The pipelines that have an in-flight or rejected batch.
     pipelines: HashMap<Key, Pipeline>,
     has_overflowed: bool,
 }
@@ -35,29 +38,29 @@ type Key = (u64, i32, i64);
 #[derive(Debug, Default)]
 struct Pipeline {
     unanswered: usize,
-    /// The first batch that was rejected, and until when that counts.
+    /// The first rejected batch, and the time at which it stops holding back others.
     rejected: Option<(Number, Instant)>,
 }
 
-/// Which of its producer's batches one is.
+/// A batch's position in its producer's sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Number {
     epoch: i16,
     sequence: i32,
 }
 
-/// An idempotent batch that is not answered yet.
+/// An idempotent batch that is in flight.
 #[derive(Debug)]
 pub struct Unanswered {
     pipelines: Pipelines,
     key: Key,
     number: Number,
-    /// Whether its producer may go on at it, if the partition does not know the producer.
+    /// Whether the producer may resume at this batch if the partition does not know the producer.
     pub may_resume: bool,
 }
 
 impl Pipelines {
-    /// Notes a batch that is about to be proposed. `None` if it is not idempotent, or cannot be tracked.
+    /// Registers a batch that is about to be proposed. Returns `None` if it is not idempotent, or cannot be tracked.
     pub fn begin(
         &self,
         topic: &[u8],
@@ -91,14 +94,14 @@ impl Pipelines {
 }
 
 impl Pipeline {
-    /// The rejected batch that must come next.
+    /// Returns the rejected batch that must be retried first, if any.
     fn missing(&self, now: Instant) -> Option<Number> {
         self.rejected.filter(|(_, until)| now < *until).map(|(number, _)| number)
     }
 }
 
 impl Unanswered {
-    /// Notes the batch's outcome. Batches end in the order in which they began.
+    /// Records the batch's outcome. Batches complete in the order in which they began.
     pub fn end(self, is_stored: bool, now: Instant) {
         let mut table = self.pipelines.lock();
         let Some(pipeline) = table.pipelines.get_mut(&self.key) else { return };

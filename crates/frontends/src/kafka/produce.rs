@@ -1,9 +1,9 @@
-//! `Produce`: batches as clients built them, for any number of partitions.
+//! Handles `Produce`, which appends batches as clients built them, to any number of partitions.
 //!
-//! All of a request is proposed as soon as it is read, so that the requests of a connection share flushes. The
-//! answer follows when all its records are as safe as their topics say, whatever `acks` the client asked for.
-//! While a partition has too many requests in progress, its batches wait and the connection is not read. The
-//! batches for the other partitions of the request do not wait for it.
+//! A whole request is proposed as soon as it is read, so that the requests of a connection share flushes. The response
+//! follows once all its records have the durability that their topics require, regardless of the client's `acks`. While
+//! a partition has too many requests in progress, its batches wait and the connection is not read. Batches for the
+//! request's other partitions do not wait for it.
 
 use super::brokers::ClientRoute;
 use super::errors::{Code, OK, of_denied, of_topic};
@@ -34,22 +34,22 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
 
-/// The oldest version with record batches of the only format that is stored.
+/// The oldest version that uses the only record batch format that is stored.
 const VERSION_MIN: i16 = 3;
-/// From this version on, an answer can name the leader.
+/// From this version on, a response can include the current leader.
 const NAMES_LEADER: i16 = 10;
 /// From this version on, the request adds its partitions to its transaction.
 const ADDS_PARTITIONS: i16 = 12;
 /// The first version that names topics by id.
 const IDS_SINCE: i16 = 13;
-/// The client expects no answer.
+/// The client expects no response.
 const ACKS_NONE: i16 = 0;
 /// The client expects its records on all replicas. Only then does its timeout count.
 const ACKS_ALL: i16 = -1;
-/// The client expects them on the leader.
+/// The client expects its records on the leader.
 const ACKS_LEADER: i16 = 1;
 
-/// What a request asks for.
+/// A decoded `Produce` request.
 struct ProduceState {
     transactional_id: Option<StrBytes>,
     acks: i16,
@@ -57,11 +57,11 @@ struct ProduceState {
     topics: Vec<(Topic, Vec<(i32, Bytes)>)>,
 }
 
-/// What became of the batches for one partition.
+/// The state of the batches for one partition.
 struct Part {
     index: i32,
     start: i64,
-    /// Whether the records get the time of their append.
+    /// Whether the records are stamped with their append time.
     sets_timestamps: bool,
     /// The batches, while they are still to be proposed.
     unsent: Option<Bytes>,
@@ -77,15 +77,16 @@ impl Part {
     }
 }
 
-/// How batches are proposed.
+/// The way in which batches are proposed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Plain,
-    /// In the transaction with this number; without one, in the transaction that is open in the partition.
+    /// Transactional batches. They belong to the transaction with this number or, if `None`, to the one that is open in
+    /// the partition.
     Transactional(Option<u32>),
 }
 
-/// Proposes all batches of a request, and answers it later.
+/// Proposes all batches of a request, and returns the future of its response.
 pub fn propose<'s>(session: &'s mut Session, request: Request, api: &'static Api) -> Beginning<'s> {
     session.has_produced = true;
     Box::pin(propose_all(session, api.is_flexible(request.version), request))
@@ -156,7 +157,8 @@ async fn propose_all(
     }
 }
 
-/// Applies a requested fault. If it ends the connection, no later request is read: its answer would be lost too.
+/// Applies an injected fault. If the fault closes the connection, no later request is read, because its response would
+/// be lost too.
 async fn inject(
     session: &mut Session,
     request: &Request,
@@ -201,7 +203,7 @@ fn read(
     Ok(ProduceState { transactional_id, acks, time, topics })
 }
 
-/// A topic as the request names it: a node that has yet to learn of an id has no name for it.
+/// Returns a topic's name or id as given in the request. A node that has not yet learned of an id has no name for it.
 fn as_named(topic: &Topic) -> &[u8] {
     match topic {
         Topic::Named(name) => name.as_bytes(),
@@ -210,7 +212,7 @@ fn as_named(topic: &Topic) -> &[u8] {
 }
 
 impl Session {
-    /// Notes the batches for one partition, which are yet to be proposed.
+    /// Creates the state for one partition's batches, which have not been proposed yet.
     fn part(&self, topic: &Topic, index: i32, batches: Bytes) -> Part {
         let numbered = self.pipelines.begin(as_named(topic), index, &batches, Instant::now());
         let (unsent, proposed) = (Some(batches), Err(NotStored::UNTRIED));
@@ -225,7 +227,7 @@ impl Session {
         }
     }
 
-    /// Asks the coordinator, once for all partitions in which the producer has no open transaction.
+    /// Sends the coordinator a single request for all partitions in which the producer has no open transaction.
     async fn enlist_parts(
         &mut self,
         id: &str,
@@ -263,7 +265,7 @@ impl Session {
         }
     }
 
-    /// Tries all unsent batches once. If partitions had no room, returns when to try theirs again.
+    /// Tries once to propose all unsent batches. If any partition was overloaded, returns the delay before a retry.
     fn propose_unsent(
         &mut self,
         topics: &mut [(Topic, Vec<Part>)],
@@ -278,7 +280,7 @@ impl Session {
                 let may_resume = part.numbered.as_ref().is_some_and(|batch| batch.may_resume);
                 let facts = (&mut part.start, &mut part.sets_timestamps);
                 part.proposed = match overloaded.get(&place) {
-                    // A partition that is named twice keeps the order of its batches.
+                    // If a partition is listed twice, its later batches must not overtake the earlier ones.
                     Some(refusal) => Err(refusal.clone()),
                     None => {
                         self.try_propose(topic, index, &batches, (part.kind, may_resume), facts)
@@ -313,7 +315,7 @@ impl Session {
         let name = topic.name().map_err(|code| refusal(code, code.to_string()))?;
         self.pass.check(Action::Produce, name).map_err(|denied| match topic {
             Topic::Named(_) => refusal(of_denied(&denied), denied.to_string()),
-            // Ids can be computed, and the denial names the topic.
+            // Use a generic message, because topic ids can be computed and the denial would reveal the topic's name.
             Topic::Identified(..) => refusal(of_denied(&denied), of_denied(&denied).to_string()),
         })?;
         let unknown = |_| refusal(Code::UnknownTopicOrPartition, "no such partition".into());
@@ -375,8 +377,8 @@ async fn stored(
     stored
 }
 
-/// Ends a request without acks. Its client learns only from the closed connection that records were refused.
-/// The outcome is waited for only where it is needed: a large request holds its memory until then.
+/// Completes a request with `acks=0`. The only way to report rejected records to its client is to close the connection.
+/// The outcome is only awaited where necessary, such as for a large request, which holds its memory until then.
 async fn no_answer(
     topics: Vec<(Topic, Vec<Part>)>,
     is_large: bool,
@@ -432,7 +434,8 @@ async fn answer(
             if let Err(refusal) = &stored {
                 outcome = refusal.outcome();
                 if let (true, Ok(name)) = (refusal.is_misdirected, topic.name()) {
-                    // Older clients gain from the wait too: their next `Metadata` has the leader.
+                    // Older clients benefit from the wait too, because their next `Metadata` response then has the
+                    // leader.
                     let found = timeout_at(until, redirects.leader(&route, name, index));
                     leader = Box::pin(found).await.ok().flatten();
                 }

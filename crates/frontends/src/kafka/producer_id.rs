@@ -4,7 +4,8 @@ use super::session::Session;
 use super::transactions;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 
-/// Draws an id. 63 random bits: no two producers ever get the same, and nothing has to be stored.
+/// Generates a producer id from the top 63 bits of a version 4 UUID, 59 of which are random. That makes ids unique in
+/// practice, so nothing has to be stored.
 pub async fn answer(session: &mut Session, asked: InitProducerIdRequest) -> InitProducerIdResponse {
     if let Some(id) = &asked.transactional_id {
         return transactions::init(session, id, &asked).await;

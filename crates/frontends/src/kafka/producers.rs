@@ -10,7 +10,8 @@ use kafka_protocol::messages::describe_producers_response::{
 };
 use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse, ProducerId};
 
-/// Once an answer has this many producers, further partitions get an error. A request may name one many times.
+/// Once a response has this many producers, further partitions get an error. A request may list the same partition many
+/// times.
 const PRODUCERS_MAX: usize = 200_000;
 
 pub async fn describe(
@@ -23,7 +24,7 @@ pub async fn describe(
         for index in topic.partition_indexes {
             let found = match listed < PRODUCERS_MAX {
                 true => session.producers_of(&topic.name, index).await,
-                // Clients ask again for the partitions that are left.
+                // This error makes clients retry the remaining partitions.
                 false => Err(Code::NotLeaderOrFollower),
             };
             let answer = PartitionResponse::default().with_partition_index(index);

@@ -1,5 +1,6 @@
-//! Consumers with `client.rack` read from a replica in their rack. The leader names one that answers and keeps up; that
-//! one serves its committed records, and sends the consumer back if it cannot confirm that it has all of them.
+//! Lets consumers with `client.rack` fetch from a replica in their rack. The leader names a replica that is reachable
+//! and keeps up. That replica serves its committed records, and sends the consumer back if it cannot confirm that it
+//! has all of them.
 
 use super::brokers::{RACK_LABEL, broker_id};
 use super::errors::{Code, of_read};
@@ -11,25 +12,26 @@ use std::collections::HashMap;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// Entries that a replica may lack when consumers are sent to it: under load some are always on their way.
+/// The maximum number of entries by which a preferred replica may lag. Under load, some entries are always in flight.
 const LAG_MAX: u64 = 32;
 /// How often a leader looks for a replica in the rack, and how often that replica confirms that it is not behind.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a follower may take to confirm it.
+/// The timeout for a follower's confirmation.
 const CONFIRM_MAX: Duration = Duration::from_secs(1);
 /// How long the leader serves a consumer that has come back from the replica that it was sent to.
 const RETURN_PAUSE: Duration = Duration::from_secs(30);
-/// Partitions that a connection remembers. When there are more, all are forgotten.
+/// The maximum number of partitions tracked per connection. When it is exceeded, all are forgotten.
 const REMEMBERED_MAX: usize = 16_384;
 
-/// The number of a topic, a partition, and whether this node follows.
+/// A topic id, a partition, and whether this node is a follower.
 type Key = (u32, u32, bool);
 
-/// When the replicas that one connection reads are checked next.
+/// The times of the next checks for the replicas that one connection reads.
 #[derive(Debug, Default)]
 pub struct RackChecks {
     due: HashMap<Key, Instant>,
-    /// Until then no follower serves: each further confirmation could take as long as the one that failed.
+    /// No follower serves before this time, because each further confirmation could take as long as the one that
+    /// failed.
     behind_until: Option<Instant>,
 }
 
@@ -51,13 +53,13 @@ fn keeps_up(progress: &ReplicaProgress) -> bool {
 }
 
 impl Session {
-    /// The rack of this node.
+    /// Returns this node's rack.
     pub fn own_rack(&self) -> Option<String> {
         let control = &self.app.control;
         control.catalogue().nodes.get(&control.node()?)?.labels.get(RACK_LABEL).cloned()
     }
 
-    /// Checks that a follower may serve a consumer in its rack: it is not behind.
+    /// Checks that a follower is not behind, so that it may serve a consumer in its rack.
     pub(super) async fn check_follower(
         &mut self,
         here: &Partition,
@@ -80,7 +82,7 @@ impl Session {
         Ok(())
     }
 
-    /// The node to which this leader sends a consumer in another rack, if there is one.
+    /// Returns the preferred read replica for a consumer in another rack, if there is one.
     pub(super) fn nearer_replica(
         &mut self,
         topic: &str,

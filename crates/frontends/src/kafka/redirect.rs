@@ -1,7 +1,7 @@
-//! Names a partition's leader in the answer to a client that has asked another node (KIP-951). Without that, clients
-//! wait for their next `Metadata`, some for seconds.
+//! Includes a partition's current leader in the response to a client that sent its request to another node (KIP-951).
+//! Without that, clients wait for their next `Metadata` refresh, some of them for seconds.
 //!
-//! During a hand-over the successor is not known yet, so the answer waits for it.
+//! During a leadership transfer the successor is not known yet, so the response waits for it.
 
 use super::brokers::{Broker, ClientRoute, broker_id};
 use super::fields::Writer;
@@ -25,7 +25,7 @@ impl CurrentLeader {
         answer.end();
     }
 
-    /// Ends the struct of a partition, which has its leader under this tag.
+    /// Ends a partition's struct, with its leader, if any, as the tagged field `tag`.
     pub fn end(leader: Option<Self>, answer: &mut Writer, tag: u32) {
         match leader {
             Some(leader) => answer.end_with(tag, |field| leader.write(field)),
@@ -34,21 +34,22 @@ impl CurrentLeader {
     }
 }
 
-/// The leaders that one answer names.
+/// The leaders that one response refers to.
 #[derive(Debug, Default)]
 pub struct Redirects {
-    /// Until when the answer waits for elections, for all its partitions together.
+    /// The deadline for waiting for elections, shared by all partitions of the response.
     until: Option<Instant>,
     nodes: Vec<Broker>,
 }
 
 impl Redirects {
-    /// For an answer that must not wait, because it has records whose permission is not checked again.
+    /// Creates redirects that never wait. They are for a response with records, whose permission would not be checked
+    /// again after a wait.
     pub fn without_wait() -> Self {
         Self { until: Some(Instant::now()), ..Self::default() }
     }
 
-    /// The leader of a partition that the client has a permission for, if the client can reach it.
+    /// Returns a partition's leader, if the client can reach it. The client must have a permission for the partition.
     pub async fn leader(
         &mut self,
         route: &ClientRoute,
@@ -81,7 +82,7 @@ impl Redirects {
         }
     }
 
-    /// Ends an answer that has that list as its first tagged field, if it has one.
+    /// Ends a response, with the leaders' addresses as its first tagged field if there are any.
     pub fn end(&self, answer: &mut Writer) {
         match self.nodes.is_empty() {
             true => answer.end(),

@@ -1,4 +1,4 @@
-//! Why the batches for a partition were not stored, and which of their records are at fault (KIP-467).
+//! The error for batches that were not stored, including the records that caused it (KIP-467).
 
 use super::errors::{Code, of_append, outcome_of};
 use bytes::Bytes;
@@ -8,14 +8,15 @@ use duramen_model::batch::{self, BatchError};
 use duramen_observe::metrics::Outcome;
 use std::time::Duration;
 
-/// Why nothing was stored.
+/// The reason a partition's batches were not stored.
 #[derive(Clone)]
 pub struct NotStored {
     pub code: Code,
     pub message: String,
-    /// Set if the partition only has no room at present: when to look again.
+    /// The delay before a retry, set if the partition is only temporarily overloaded.
     pub room_after: Option<Duration>,
-    /// Clients give the records that are not listed another error. If none is listed, all get the code.
+    /// The offending records. Clients report a different error for records that are not listed. If the list is empty,
+    /// all records get `code`.
     pub faults: Vec<RecordFault>,
     /// The client may write to the partition, but this node does not lead it.
     pub is_misdirected: bool,
@@ -29,16 +30,16 @@ impl NotStored {
         Self { code, message, room_after: None, faults: Vec::new(), is_misdirected: false }
     }
 
-    /// For an error of a client whose permission was checked.
+    /// Creates an error for a client whose permission has been checked.
     pub fn of_permitted(code: Code, message: String) -> Self {
         Self { is_misdirected: code == Code::NotLeaderOrFollower, ..Self::new(code, message) }
     }
 
-    /// For batches that a partition has rejected when they were proposed.
+    /// Creates the error for batches that a partition rejected when they were proposed.
     pub fn of_batches(error: AppendError, partition: &Partition, raw: &Bytes) -> Self {
         let refusal = Self::from(error);
         match refusal.code {
-            // Damaged on the way: clients send it again.
+            // The batch was corrupted in transit. This code makes clients resend it.
             Code::InvalidRecord if has_wrong_checksum(raw) => {
                 Self { code: Code::CorruptMessage, ..refusal }
             }
@@ -49,7 +50,8 @@ impl NotStored {
         }
     }
 
-    /// Adds those faults that explain the code. As in Kafka, a wrong timestamp among them decides it.
+    /// Attaches the record errors that explain the code. As in Kafka, an invalid timestamp among them determines the
+    /// code.
     pub fn with_faults(mut self, mut faults: Vec<RecordFault>) -> Self {
         let is_too_large = self.code == Code::MessageTooLarge;
         faults.retain(|fault| (fault.kind == FaultKind::TooLarge) == is_too_large);
@@ -59,7 +61,7 @@ impl NotStored {
         Self { faults, ..self }
     }
 
-    /// How it counts in metrics.
+    /// Returns the outcome to record in metrics.
     pub fn outcome(&self) -> Outcome {
         if self.code == Code::CorruptMessage {
             Outcome::Invalid

@@ -1,5 +1,5 @@
-//! `SaslHandshake` and `SaslAuthenticate`: a client proves its name by a user's password (SCRAM, `PLAIN`) or by one of the
-//! node's access tokens (`OAUTHBEARER`, or as the password of `PLAIN`).
+//! Handles `SaslHandshake` and `SaslAuthenticate`. A client authenticates with a user's password (SCRAM, `PLAIN`) or
+//! with one of the node's access tokens (`OAUTHBEARER`, or as the password of `PLAIN`).
 //!
 //! After version 0 of the handshake, SASL's messages are *raw tokens*: a length and the message, without a request header
 //! or an error code. Both forms are verified by [`Session::sign_in`].
@@ -26,17 +26,17 @@ const RAW_HANDSHAKE: i16 = 0;
 /// The longest pause between two checks of a token's expiry. The wall clock can jump, which a timer does not notice.
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How far a connection's sign-in is.
+/// The SASL state of a connection.
 #[derive(Debug, Default)]
 pub struct Sasl {
     mechanism: Option<Mechanism>,
     scram: Option<PendingScram>,
     framing: Framing,
-    /// Gets the first sign-in whose end closes the connection: see [`until_invalid`].
+    /// Receives the first authentication whose invalidation must close the connection. See [`until_invalid`].
     pub signed_in: Option<oneshot::Sender<AuthContext>>,
 }
 
-/// How a connection carries the messages of SASL.
+/// The framing of SASL messages on a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum Framing {
     /// In `SaslAuthenticate` requests.
@@ -58,14 +58,14 @@ impl Sasl {
 /// The node's reply to a message that it has accepted.
 struct Reply {
     message: String,
-    /// When the client must authenticate again, if it can.
+    /// The time until the client must re-authenticate, if it is able to.
     lifetime: Option<Duration>,
 }
 
-/// Why a message was not accepted.
+/// The reason a SASL message was not accepted.
 enum SignInError {
     Rejected(Code, String),
-    /// The node cannot verify it yet. Clients take a rejection for final, so the connection is closed instead.
+    /// The node cannot verify the message yet. Clients treat a rejection as final, so the connection is closed instead.
     NotKnownYet(Denied),
 }
 
@@ -76,7 +76,7 @@ enum Mechanism {
     Scram(Scram),
 }
 
-/// What a client's message shows.
+/// The credentials in a client's message.
 #[cfg_attr(test, derive(Debug, PartialEq))]
 enum Shown<'m> {
     Token(&'m str),
@@ -98,7 +98,7 @@ impl Mechanism {
 
     fn read(self, message: &str) -> Result<Shown<'_>, String> {
         match self {
-            // [authorization id] NUL user name NUL password. A token alone says who the client is.
+            // The format is `[authorization id] NUL user name NUL password`. A token identifies the client by itself.
             Self::Plain => match message.splitn(4, '\0').collect::<Vec<_>>()[..] {
                 [_, _, token, ..] if is_token(token) => Ok(Shown::Token(token)),
                 [identity, name, password, ..] if !password.is_empty() => {
@@ -117,14 +117,15 @@ impl Mechanism {
     }
 }
 
-/// The token in a message of `OAUTHBEARER`: a header, then pairs of key and value, each ended by the character 1.
+/// Extracts the token from an `OAUTHBEARER` message, which is a header followed by key-value pairs, each terminated by
+/// the byte 1.
 fn bearer(message: &str) -> Option<&str> {
     let value = message.split('\u{1}').find_map(|pair| pair.strip_prefix("auth="))?;
     let (scheme, token) = value.split_once(' ')?;
     Some(token.trim()).filter(|token| scheme.eq_ignore_ascii_case("bearer") && !token.is_empty())
 }
 
-/// The names of the mechanisms that are offered.
+/// Returns the names of the supported mechanisms.
 pub fn mechanisms() -> Vec<&'static str> {
     Mechanism::ALL.map(Mechanism::name).into()
 }
@@ -193,8 +194,8 @@ pub async fn authenticate_raw(session: &mut Session, token: &[u8]) -> Result<Ans
     Ok(Answer::raw_token(reply.message.into()))
 }
 
-/// Resolves, with the reason, when a sign-in no longer holds: its user was deleted or has another password, or its
-/// access token has expired.
+/// Resolves with the reason once an authentication is no longer valid, because the user was deleted, the password
+/// changed, or the access token expired.
 pub async fn until_invalid(auth: &AuthContext) -> Denied {
     while let Some(left) = auth.token_lifetime() {
         // Without access control an expired token does no harm.
@@ -213,8 +214,8 @@ fn refused(code: Code, message: String) -> SaslAuthenticateResponse {
 }
 
 impl Session {
-    /// Verifies a message. From then on the connection acts for the name that it proves; a later sign-in must have the
-    /// same name.
+    /// Verifies a message. From then on, the connection acts as the authenticated principal, and any re-authentication
+    /// must be for the same principal.
     async fn sign_in(&mut self, message: &[u8]) -> Result<Reply, SignInError> {
         let failed = |reason| SignInError::Rejected(Code::SaslAuthenticationFailed, reason);
         let Some(mechanism) = self.sasl.mechanism else {
@@ -226,7 +227,7 @@ impl Session {
             Denied::NotKnownYet { .. } => SignInError::NotKnownYet(denied),
             _ => failed(denied.to_string()),
         })?;
-        // Without access control invalid credentials are no error. They change nothing either.
+        // Without access control, invalid credentials are ignored.
         let Some(auth) = auth.filter(|auth| auth.caller().proof == Proof::Token) else {
             return Ok(Reply { message, lifetime: None });
         };
@@ -255,8 +256,8 @@ impl Session {
         Ok(Reply { message, lifetime })
     }
 
-    /// Verifies a message. Returns the client, unless another message must follow, and the answer. Where too many
-    /// attempts from this address failed, it waits: clients take a rejection for final.
+    /// Verifies a message. Returns the authenticated client, or `None` if another message must follow, along with the
+    /// reply. If too many attempts from this address have failed, it waits, because clients treat a rejection as final.
     async fn verified(
         &mut self,
         shown: &Shown<'_>,

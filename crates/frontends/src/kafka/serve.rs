@@ -1,4 +1,4 @@
-//! Serves the Kafka port. The answers on a connection leave in the order of its requests.
+//! Serves the Kafka port. Responses on a connection are sent in the order of their requests.
 
 use super::admin::AdminHandler;
 use super::brokers::NamedListener;
@@ -38,40 +38,40 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// How long a request may still take when the node begins to stop.
+/// How long a request in progress may continue once its connection has to close.
 const FAREWELL: Duration = Duration::from_millis(500);
 
-/// Why a client without a name is rejected while access control is on.
+/// The error message for an unauthenticated client while access control is on.
 const UNPROVEN: &str = "access control is on, and the client has not proved its name: it needs a certificate, or SASL \
     with a user's password or an access token";
 
 /// The Kafka front end of a node.
 #[derive(Clone)]
 pub struct KafkaFrontend {
-    /// The node.
+    /// The node's components.
     pub backend: Backend,
     /// Serves the administrative requests.
     pub admin: AdminHandler,
-    /// The catalogue, and the way to change it.
+    /// The API for reading and changing the catalogue.
     pub control: Arc<dyn ControlApi>,
     /// Consumer groups.
     pub groups: Arc<dyn GroupsApi>,
-    /// Where partitions end; `None`: the lag of share groups is not known.
+    /// Provides the end offsets of partitions. If `None`, the lag of share groups is unknown.
     pub ends: Option<Arc<dyn EndsApi>>,
-    /// Transactions; `None`: the node has none.
+    /// The transaction coordinator, if the node has one.
     pub transactions: Option<Arc<dyn TransactionsApi>>,
     /// The limits for clients.
     pub limits: KafkaLimits,
-    /// Further listeners, beside the socket that is served.
+    /// The listeners in addition to the main socket.
     pub listeners: Vec<Arc<NamedListener>>,
 }
 
 impl KafkaFrontend {
-    /// Serves connections until the drain begins. Then open requests may finish within the grace time. Dropping the
-    /// future closes everything at once.
+    /// Serves connections until the drain begins. Open requests then have the grace period to finish. Dropping the
+    /// future closes everything immediately.
     ///
     /// # Errors
-    /// When the socket cannot be used with the runtime.
+    /// Fails if the socket cannot be registered with the runtime.
     #[inline(never)]
     pub fn serve(
         self,
@@ -162,16 +162,16 @@ async fn converse(
     Conversation { session, frames, slot, waiting: VecDeque::new() }.run(drain).await
 }
 
-/// A connection: its requests, and the answers that are due.
+/// A connection, with its incoming requests and pending responses.
 pub(super) struct Conversation<S> {
     pub session: Session,
     pub frames: Frames<S>,
     pub slot: ConnectionSlot,
-    /// In the order of their requests.
+    /// The pending responses, in request order.
     pub waiting: VecDeque<Waiting>,
 }
 
-/// An answer that is due.
+/// A pending response.
 pub(super) struct Waiting {
     answer: Answering<'static>,
     call: OpenCall,
@@ -179,8 +179,8 @@ pub(super) struct Waiting {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Conversation<S> {
-    /// Answers requests until the client or the drain ends the connection. What came before a
-    /// request that cannot be read is answered too.
+    /// Serves requests until the client or the drain ends the connection. Requests that precede an unreadable one still
+    /// get their responses.
     pub async fn run(mut self, drain: Drain) -> Result<(), FrameError> {
         let ended = self.run_to_end(drain).await;
         drop(self.frames);
@@ -286,7 +286,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Conversation<S> {
         Ok(())
     }
 
-    /// Begins a request. If that has to wait, earlier requests are answered meanwhile.
+    /// Begins a request. While that has to wait, the responses to earlier requests are written.
     async fn begin(
         &mut self,
         begin: for<'s> fn(&'s mut Session, Request, &'static Api) -> Beginning<'s>,
@@ -311,7 +311,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Conversation<S> {
         }
     }
 
-    /// Checks that a request can be answered, and that its caller may make it.
+    /// Checks that a request is supported, and that its caller may make it.
     fn admit(
         &self,
         request: &Request,
@@ -349,7 +349,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Conversation<S> {
         Ok(())
     }
 
-    /// Writes an answer, together with those behind it that are ready too.
+    /// Writes a response, together with any following responses that are also ready.
     async fn answer_with(&mut self, mut answer: Answer) -> Result<(), FrameError> {
         let mut ended = Ok(());
         while ended.is_ok()
@@ -367,7 +367,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Conversation<S> {
     }
 }
 
-/// Writes an answer, for which the client has `time` to read it.
+/// Writes a response. Fails if the client does not read it within `time`.
 async fn write(
     stream: &mut (impl AsyncWrite + Unpin),
     mut answer: Answer,
@@ -382,7 +382,7 @@ async fn write(
     written.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 
-/// The next request, after the pause of a client that is over its quota. If the future is dropped, nothing is lost.
+/// Reads the next request, after any quota pause has elapsed. This function is cancel safe.
 async fn next<S: AsyncRead + Unpin>(
     frames: &mut Frames<S>,
     paused_until: &mut Option<Instant>,
@@ -394,14 +394,15 @@ async fn next<S: AsyncRead + Unpin>(
     frames.next().await
 }
 
-/// Resolves when a request has to end because the node stops: joining a group, for example, can take minutes.
+/// Resolves when a request must be aborted because the node is shutting down. Joining a group, for example, can take
+/// minutes.
 async fn stopping(drain: Drain) {
     drain.begun().await;
     tokio::time::sleep(FAREWELL).await;
 }
 
-/// Resolves when the connection has to end because its sign-in no longer holds. Further requests are denied at once, but
-/// one in progress may finish: it may be the one that changed the password.
+/// Resolves when the connection must close because its authentication is no longer valid. Further requests are denied
+/// immediately, but one in progress may finish, since it may be the one that changed the password.
 async fn signed_out(user: oneshot::Receiver<AuthContext>) -> Unanswerable {
     let Ok(user) = user.await else { return std::future::pending().await };
     let reason = sasl::until_invalid(&user).await;
@@ -409,19 +410,19 @@ async fn signed_out(user: oneshot::Receiver<AuthContext>) -> Unanswerable {
     Unanswerable::Invalid(reason.to_string())
 }
 
-/// The first answer that is due. If the future is dropped, nothing is lost.
+/// Waits for the oldest pending response. This function is cancel safe.
 async fn first(waiting: &mut VecDeque<Waiting>) -> Result<Answer, Unanswerable> {
     let Some(next) = waiting.front_mut() else { return std::future::pending().await };
     let answer = next.answer.as_mut().await;
     let Some(answered) = waiting.pop_front() else { return Ok(Answer::default()) };
     if answer.is_err() {
-        // The answers behind it would seem to be for other requests.
+        // Drop the later responses, which the client would match to the wrong requests.
         waiting.clear();
     }
     finish(answered.call, answer)
 }
 
-/// Counts an answered request.
+/// Records a completed request.
 fn finish(
     call: OpenCall,
     answer: Result<Option<Answer>, Unanswerable>,

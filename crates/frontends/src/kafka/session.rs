@@ -1,4 +1,4 @@
-//! A connection's client, and what the requests on all connections share.
+//! The per-connection state of the Kafka port, and the state that all connections share.
 
 use super::admin::AdminHandler;
 use super::brokers::{ClientRoute, NamedListener, broker_id};
@@ -36,119 +36,121 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Limits and choices of the Kafka port.
+/// The limits and settings of the Kafka port.
 #[derive(Debug, Clone)]
 pub struct KafkaLimits {
-    /// Connections open at once. At the limit an idle one is closed for a new one, or the new one is refused.
+    /// The maximum number of open connections. At the limit, an idle connection is closed to make room, or else the new
+    /// one is refused.
     pub connections_max: usize,
-    /// The memory that incomplete requests of clients share which have yet to prove their name.
+    /// The memory budget shared by the incomplete requests of clients that have yet to authenticate.
     pub request_budget: RequestBudget,
     /// The largest request.
     pub request_bytes_max: usize,
-    /// Produce requests of one connection that may be unanswered.
+    /// The maximum number of outstanding `Produce` requests on one connection.
     pub outstanding_max: usize,
-    /// How long a request may take to arrive, and then to be answered.
+    /// The timeout for receiving a request, and again for processing it.
     pub request_deadline: Duration,
-    /// How long a client may take to read an answer.
+    /// How long a client may take to read a response.
     pub write_max: Duration,
-    /// How long a connection may stay after the certificates it was made with are replaced.
+    /// How long a connection may stay open after its certificates have been replaced.
     pub rotation_grace: Duration,
     /// How long open requests may take to finish after the drain began.
     pub grace: Duration,
-    /// The address that clients get for this node; `None`: the one that they used. May change while the node runs.
+    /// The address advertised for this node. If `None`, clients get the address they connected to. May change while the
+    /// node runs.
     pub advertised: Arc<ArcSwapOption<String>>,
-    /// Whether a topic is created when a producer first asks for it …
+    /// Whether a topic is created automatically when a producer first requests it.
     pub creates_topics: bool,
-    /// … with how many partitions …
+    /// The partition count of an automatically created topic.
     pub partitions: u32,
-    /// … and with how many replicas.
+    /// The replication factor of an automatically created topic.
     pub replication_factor: u32,
     /// Whether an older client's `EndTxn` needs a connection that was used in its transaction.
     pub rejects_late_ends: bool,
-    /// What holds for topics that do not set it.
+    /// The default values of settings that a topic does not set.
     pub defaults: TopicDefaults,
     /// Whether clients on other machines may change topics without authentication (the setting `insecure_listen`).
     pub anyone_may_act: bool,
-    /// The node's data directory, as operators' tools show it.
+    /// The node's data directory, as reported to administrative tools.
     pub data_dir: String,
-    /// The bytes that each client may append and read in a second, as they show it.
+    /// The bytes per second that each client may append and read, as reported to administrative tools.
     pub quota_bytes: Option<u64>,
-    /// Whether the port is encrypted, as they show it.
+    /// Whether the port is encrypted, as reported to administrative tools.
     pub has_tls: bool,
-    /// The setting `kafka.group_session_timeout`, as they show it.
+    /// The setting `kafka.group_session_timeout`, as reported to administrative tools.
     pub group_session_timeout: Duration,
-    /// The same for `kafka.group_initial_rebalance_delay`.
+    /// The setting `kafka.group_initial_rebalance_delay`, as reported to administrative tools.
     pub group_initial_rebalance_delay: Duration,
 }
 
-/// What all connections share.
+/// The state shared by all connections.
 pub struct App {
     /// Finds partitions and their leaders.
     pub topics: Topics,
-    /// The catalogue, and the way to change it.
+    /// The API for reading and changing the catalogue.
     pub control: Arc<dyn ControlApi>,
     /// Serves the administrative requests.
     pub admin: AdminHandler,
     /// Consumer groups.
     pub groups: Arc<dyn GroupsApi>,
-    /// Where partitions end, for the lag of share groups.
+    /// Provides the end offsets of partitions, for the lag of share groups.
     pub ends: Option<Arc<dyn EndsApi>>,
     pub shares: ShareSessions,
     pub transactions: Option<Arc<dyn TransactionsApi>>,
     pub late_ends: LateEnds,
     pub ids: TopicIds,
     pub first_elections: FirstElections,
-    /// Bounds what connections keep between their fetches.
+    /// Limits the state that connections cache between fetches.
     pub fetches: FetchCache,
     /// Limits what each client appends and reads.
     pub quotas: Quotas,
     pub limits: KafkaLimits,
     pub listeners: Vec<Arc<NamedListener>>,
     pub faults: KafkaFaults,
-    /// Shows in the log and in `explain` what a client does not show itself.
+    /// Reports errors that a client does not display itself, in the log and in `explain`.
     pub invalid_requests: Option<Arc<duramen_observe::InvalidRequestLog>>,
     /// Counts and traces requests.
     pub calls: Arc<Calls>,
     pub drain: Drain,
 }
 
-/// A connection's client.
+/// The state of one client connection.
 pub struct Session {
     pub app: Arc<App>,
     /// The client's address.
     pub peer: SocketAddr,
     pub route: Arc<ClientRoute>,
-    /// The client as its connection alone proves it.
+    /// The client's identity as established by the connection alone.
     pub connection: AuthContext,
-    /// How far its sign-in is.
+    /// The state of SASL authentication.
     pub sasl: Sasl,
-    /// The client as its connection, token or password proves it.
+    /// The client's identity as established by its connection, token or password.
     pub auth: AuthContext,
-    /// The same, for permissions that are asked for often.
+    /// The cached permissions of `auth`, for frequent checks.
     pub pass: StreamPass,
-    /// The version of the request in hand.
+    /// The version of the current request.
     pub version: i16,
-    /// How the client called itself in it.
+    /// The client id in the current request.
     pub client: String,
-    /// Until then no request is read, because the client is over its quota.
+    /// The time until which no request is read, because the client is over its quota.
     pub paused_until: Option<Instant>,
-    /// The connection is closed after the answer in hand.
+    /// Whether to close the connection after the current response.
     pub is_ending: bool,
-    /// Its idempotent batches that are unanswered or were rejected.
+    /// The connection's idempotent batches that are in flight or were rejected.
     pub pipelines: Pipelines,
-    /// Its transactional producers.
+    /// The connection's transactional producers.
     pub producers: KnownProducers,
-    /// When its `ApiVersions` was answered.
+    /// The time of the response to the connection's `ApiVersions` request.
     pub greeting: Greeting,
-    /// Whether the client named librdkafka as its software there.
+    /// Whether the client identified itself as librdkafka in `ApiVersions`.
     pub is_librdkafka: bool,
-    /// Whether it has sent a `Produce` request.
+    /// Whether the client has sent a `Produce` request.
     pub has_produced: bool,
-    /// For a consumer that names its rack.
+    /// The replica checks for a consumer that names its rack.
     pub racks: RackChecks,
-    /// Its fetch session, or the partitions of its last fetch.
+    /// The connection's fetch session, or the partitions of its last fetch.
     pub fetch: KeptFetch,
-    /// The share sessions that end with it.
+    /// The share sessions that end with this connection.
     pub shares: OpenedSessions,
 }
 
@@ -177,8 +179,8 @@ impl Session {
         }
     }
 
-    /// Counts a request for the client's quota. If it is over that, the connection is paused: returns for how many
-    /// milliseconds. The answer contains that time, and the client then sends nothing for as long.
+    /// Charges a request to the client's quota, and pauses the connection if the quota is exceeded. Returns the
+    /// throttle time in milliseconds for the response, during which the client sends nothing.
     pub fn throttle(&mut self, flow: Flow, bytes: impl FnOnce() -> usize) -> i32 {
         self.pause(self.app.quotas.throttle(Some(&self.auth), flow, 1, bytes))
     }
@@ -190,7 +192,8 @@ impl Session {
     }
 
     fn pause(&mut self, pause: Duration) -> i32 {
-        // Clients give up on requests that wait longer. What is left counts for the next pause.
+        // Cap the pause, because clients time out on requests that wait longer. The remainder carries over to the next
+        // pause.
         let pause = pause.min(self.app.limits.request_deadline);
         if !pause.is_zero() {
             self.paused_until = self.paused_until.max(Some(Instant::now() + pause));
@@ -200,7 +203,7 @@ impl Session {
 }
 
 impl Session {
-    /// Gives a node that has just started a moment to learn all topics and the policy.
+    /// Waits briefly for a node that has just started to learn all topics and the access policy.
     pub async fn until_informed(&self) -> Result<(), Unanswerable> {
         let (topics, auth) = (&self.app.topics, &self.auth);
         wait_until(|| topics.is_current() && auth.check_policy_known().is_ok()).await;
@@ -212,8 +215,8 @@ impl Session {
         }
     }
 
-    /// The code of a request to a group that this node cannot decide yet. Clients repeat it here, or look for the
-    /// coordinator again.
+    /// Returns the error code for a group request that this node cannot decide yet. Clients either retry here or look
+    /// up the coordinator again.
     pub(super) fn not_known_yet(&self) -> Code {
         match self.app.topics.is_cut_off() {
             true => Code::NotCoordinator,

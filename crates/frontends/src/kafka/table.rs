@@ -21,30 +21,30 @@ use std::pin::Pin;
 use Needed::{Known, Nothing, Topic};
 use Serve::{AtOnce, InTurn};
 
-/// A pending answer; `None`: the client expects none.
+/// The future of a response. It yields `None` if the client expects no response.
 pub type Answering<'s> =
     Pin<Box<dyn Future<Output = Result<Option<Answer>, Unanswerable>> + Send + 's>>;
 
 /// The part of a request's work that must be done before the next request is read.
 pub type Beginning<'s> = Pin<Box<dyn Future<Output = Answering<'static>> + Send + 's>>;
 
-/// A request that is answered.
+/// A supported request type.
 pub struct Api {
     pub key: ApiKey,
-    /// The oldest and the newest version.
+    /// The oldest and the newest supported version.
     pub versions: (i16, i16),
     /// The first flexible version; see `fields.rs`.
     pub flexible_from: i16,
-    /// What the caller needs, asked before anything is done.
+    /// The permission that the caller needs, checked before anything else is done.
     pub needed: Needed,
     pub serve: Serve,
 }
 
-/// How a request is answered.
+/// The way in which a request is served.
 pub enum Serve {
-    /// At once, without a wait for the answers to earlier requests.
+    /// The request starts immediately, without waiting for the responses to earlier requests.
     AtOnce(for<'s> fn(&'s mut Session, Request, &'static Api) -> Beginning<'s>),
-    /// Once all earlier requests are answered.
+    /// The request starts once all earlier requests have their responses.
     InTurn(for<'s> fn(&'s mut Session, Request, &'static Api) -> Answering<'s>),
 }
 
@@ -88,8 +88,8 @@ macro_rules! typed {
     };
 }
 
-/// Declares the protocol and its requests: the name in metrics, the oldest and the newest version, the first flexible
-/// one, what the caller needs, and how it is served.
+/// Declares the protocol and its requests. Each row has the metric label, the oldest and newest version, the first
+/// flexible version, the required permission, and the handler.
 macro_rules! apis {
     ($($key:ident $label:literal $versions:expr, $flexible:literal, $needed:expr => $serve:expr;)+) => {
         /// Kafka's protocol.
@@ -99,7 +99,7 @@ macro_rules! apis {
         };
 
         impl Api {
-            /// All of them, in the order of the protocol's methods.
+            /// All supported requests, in the order of the protocol's methods.
             pub const ALL: &'static [Self] = &[$(Self {
                 key: ApiKey::$key,
                 versions: $versions,
@@ -112,7 +112,8 @@ macro_rules! apis {
 }
 
 apis! {
-    // Versions 0 to 2 are gone, as in Kafka 4: older clients take them for a sign that compression works.
+    // As in Kafka 4, versions 0 to 2 are rejected but still advertised, because older clients take them as a sign that
+    // compression works.
     Produce "produce" (0, 13), 9, Topic(Action::Produce) => AtOnce(produce::propose);
     Fetch "fetch" (4, 18), 12, Topic(Action::Consume)
         => InTurn(|session, request, api| Box::pin(fetch::answer(session, request, api)));
@@ -178,7 +179,8 @@ apis! {
         => InTurn(admin::pass_on);
     DescribeTopicPartitions "describe_topic_partitions" (0, 0), 0, Known
         => typed!(try, topic_partitions::describe_topic_partitions);
-    // These check `describe` or `admin` on the cluster themselves, so that a denial is answered with its code.
+    // These handlers check `describe` or `admin` on the cluster themselves, so that a denial is reported with an error
+    // code.
     DescribeAcls "describe_acls" (1, 3), 2, Known => InTurn(admin::pass_on);
     CreateAcls "create_acls" (1, 3), 2, Known => InTurn(admin::pass_on);
     DeleteAcls "delete_acls" (1, 3), 2, Known => InTurn(admin::pass_on);
@@ -213,12 +215,12 @@ apis! {
 }
 
 impl Api {
-    /// The row of a request, with the index of its method.
+    /// Returns the method index and the table row for an API key.
     pub fn find(key: i16) -> Option<(usize, &'static Self)> {
         Self::ALL.iter().enumerate().find(|(_, api)| api.key as i16 == key)
     }
 
-    /// Whether requests of this version can be read.
+    /// Returns whether this version is supported.
     pub fn speaks(&self, version: i16) -> bool {
         (self.versions.0..=self.versions.1).contains(&version)
     }

@@ -2,20 +2,20 @@
 
 use std::time::Duration;
 
-/// What holds for topics that do not set it.
+/// The default values of settings that a topic does not set.
 #[derive(Debug, Clone, Default)]
 pub struct TopicDefaults {
-    /// How long records are kept; `None`: for ever.
+    /// How long records are retained, or `None` for no limit.
     pub retention_age: Option<Duration>,
-    /// How much a partition may hold; `None`: any amount.
+    /// The maximum size of a partition, or `None` for no limit.
     pub retention_bytes: Option<u64>,
-    /// When a segment is closed.
+    /// The size at which a segment is closed.
     pub segment_bytes: u64,
-    /// The same by its age; `None`: at any age.
+    /// The age at which a segment is closed, or `None` for no limit.
     pub segment_age: Option<Duration>,
-    /// The largest batch.
+    /// The maximum size of a batch.
     pub batch_bytes_max: u64,
-    /// How safe a record is when it is acknowledged.
+    /// The durability level that a record has reached when it is acknowledged.
     pub durability: String,
     /// Whether this node has an object store.
     pub has_store: bool,

@@ -1,4 +1,4 @@
-//! `DescribeTopicPartitions`: what `Metadata` says of topics, in pages.
+//! Handles `DescribeTopicPartitions`, a paginated form of the topic data in `Metadata`.
 
 use crate::kafka::fields::Unanswerable;
 use crate::kafka::metadata;
@@ -14,13 +14,13 @@ use kafka_protocol::messages::{
 };
 use std::collections::BTreeSet;
 
-/// Partitions in one answer.
+/// The maximum number of partitions in one response.
 pub const PARTITIONS_MAX: usize = 2_000;
 
 /// Describes the named topics, or all, in the order of their names and from the cursor on.
 ///
 /// # Errors
-/// Those of [`metadata::answer`].
+/// Returns the errors of [`metadata::answer`].
 pub async fn describe_topic_partitions(
     session: &mut Session,
     asked: DescribeTopicPartitionsRequest,

@@ -2,8 +2,8 @@
 
 use ring::digest::{Context, SHA256};
 
-/// The id of the topic with this number. Nothing has to be stored for it: numbers are given out once, so a topic that
-/// is created again under the same name has another id.
+/// Derives a topic's UUID from the cluster id and the topic's numeric id, so nothing has to be stored. Numeric ids are
+/// never reused, so a topic that is recreated under the same name gets a different UUID.
 pub fn topic_uuid(cluster_id: &str, number: u32) -> [u8; 16] {
     let mut context = Context::new(&SHA256);
     context.update(cluster_id.as_bytes());

@@ -1,4 +1,4 @@
-//! How requests name topics, by name or by id, and topics that are created when they are first used.
+//! Resolves topics by name or id, and auto-creates topics on first use.
 
 use super::errors::{Code, of_control, of_denied};
 use super::fields::{Reader, Unanswerable, Writer};
@@ -20,12 +20,12 @@ use std::time::Duration;
 /// The id of a topic.
 pub type TopicUuid = [u8; 16];
 
-/// A topic as a request names it.
+/// A topic as identified in a request.
 #[derive(Debug, Clone)]
 pub enum Topic {
-    /// By its name.
+    /// A topic identified by its name.
     Named(StrBytes),
-    /// By its id, with the name if there is such a topic.
+    /// A topic identified by its id, along with its name if the topic exists.
     Identified(TopicUuid, Option<Arc<str>>),
 }
 
@@ -43,7 +43,7 @@ impl Topic {
         Ok(Self::Identified(id, session.app.name(id)))
     }
 
-    /// Writes it into the answer, as the request had it.
+    /// Writes the topic to the response in the same form as in the request.
     pub fn write(&self, answer: &mut Writer) {
         match self {
             Self::Named(name) => answer.text(Some(name)),
@@ -51,10 +51,10 @@ impl Topic {
         }
     }
 
-    /// Its name.
+    /// Returns the topic's name.
     ///
     /// # Errors
-    /// There is no topic with this id (any more).
+    /// Fails if no topic has this id, or it was deleted.
     pub fn name(&self) -> Result<&str, Code> {
         match self {
             Self::Named(name) => Ok(name),
@@ -63,34 +63,34 @@ impl Topic {
     }
 }
 
-/// The names and numbers of topics by their ids. They are listed again only for an id that is missing.
+/// A cache of topic names and numeric ids by UUID. It is only rebuilt when a lookup misses.
 pub type TopicIds = ArcSwap<IdTable>;
 
 #[derive(Debug, Default)]
 pub struct IdTable {
     topics: BTreeMap<TopicUuid, (Arc<str>, u32)>,
-    /// It has all topics of this catalogue.
+    /// The catalogue from which the table was built. The table has all of its topics.
     listed_from: Weak<Catalogue>,
 }
 
 impl App {
-    /// The id of the topic with this number.
+    /// Returns the UUID of the topic with this numeric id.
     pub fn id_of(&self, number: u32) -> TopicUuid {
         topic_uuid(&self.control.catalogue().cluster_id, number)
     }
 
-    /// Whether the nodes keep the state of a service in this topic.
+    /// Returns whether this is an internal topic, which holds the state of a service.
     pub fn is_internal(&self, topic: &str) -> bool {
         let catalogue = self.control.catalogue();
         catalogue.topics.get(topic).is_some_and(|topic| topic.internal().is_some())
     }
 
-    /// The name of the topic with this id.
+    /// Returns the name of the topic with this UUID.
     pub fn name(&self, id: TopicUuid) -> Option<Arc<str>> {
         self.named(id).map(|(name, _)| name)
     }
 
-    /// The name and the number of the topic with this id.
+    /// Returns the name and the numeric id of the topic with this UUID.
     pub fn named(&self, id: TopicUuid) -> Option<(Arc<str>, u32)> {
         let (catalogue, table) = (self.control.catalogue(), self.ids.load());
         // Another topic may have the name by now.
@@ -113,7 +113,7 @@ impl App {
 }
 
 impl Session {
-    /// Creates a topic for a client that is about to use it, if that is turned on, and waits until it can be used.
+    /// Auto-creates a topic if that is enabled, and waits until it can be used.
     pub async fn on_first_use(&self, name: &str) -> Result<TopicView, Code> {
         let unknown = Code::UnknownTopicOrPartition;
         let topic = TopicName::new(name).map_err(|_| Code::InvalidTopicException)?;
@@ -122,7 +122,7 @@ impl Session {
         }
         self.auth.check(Action::Create, name).map_err(|denied| of_denied(&denied))?;
         let KafkaLimits { partitions, replication_factor, .. } = self.app.limits;
-        // Before the command becomes a record of the controller's log.
+        // Check before the command is appended to the controller's log.
         let catalogue = self.app.control.catalogue_with_restoring();
         catalogue.check_not_restoring(&topic, RejectionKind::Exists).map_err(|_| unknown)?;
         catalogue.check_room(partitions).map_err(|no| of_control(&no.into()))?;
@@ -136,7 +136,8 @@ impl Session {
         self.app.topics.topic(name).ok_or(Code::LeaderNotAvailable)
     }
 
-    /// Gives a new topic a moment to get its leaders, and returns whether it has them. If not, its clients ask again.
+    /// Waits briefly for a new topic to elect its leaders, and returns whether it has them. If not, its clients will
+    /// retry.
     pub async fn until_usable(&self, name: &str) -> bool {
         let topics = &self.app.topics;
         let has_leader = |partition: u32| match topics.partition(name, partition) {
@@ -150,12 +151,12 @@ impl Session {
         wait_until(|| (0..partitions).all(has_leader)).await
     }
 
-    /// Changes the catalogue on the client's behalf, and notes that in the audit log.
+    /// Changes the catalogue on the client's behalf, and records that in the audit log.
     pub async fn change(&self, command: Command) -> Result<(), ControlError> {
         self.change_within(command, self.app.limits.request_deadline).await
     }
 
-    /// The same with a time limit of the request's own.
+    /// Like `change`, but with the request's own timeout.
     pub async fn change_within(
         &self,
         command: Command,

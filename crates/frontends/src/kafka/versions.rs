@@ -1,4 +1,4 @@
-//! `ApiVersions`: which requests and versions this node answers.
+//! Handles `ApiVersions`, which lists the requests and versions that this node supports.
 
 use super::errors::{Code, OK};
 use super::fields::Unanswerable;
@@ -15,8 +15,8 @@ use kafka_protocol::protocol::Encodable;
 /// The first version that lists features.
 const FEATURES_SINCE: i16 = 3;
 
-/// Answers whatever the client sent: its message may be malformed, or of a newer version. Then the
-/// answer is of version 0 with an error, and the client asks again.
+/// Responds even if the request's message is malformed. For an unsupported version, the response uses version 0 and has
+/// an error, and the client retries.
 pub fn answer(session: &mut Session, request: &Request) -> Result<Option<Answer>, Unanswerable> {
     let catalogue = Some(session.app.control.catalogue()).filter(|it| it.is_founded());
     let protocol = catalogue.map(|catalogue| catalogue.protocol);
@@ -45,6 +45,6 @@ pub fn answer(session: &mut Session, request: &Request) -> Result<Option<Answer>
         .map_err(|error| Unanswerable::Invalid(error.to_string()))?;
     session.is_librdkafka = librdkafka::is_sender_of(request);
     session.greeting.answered(session.app.late_ends.clock.monotonic());
-    // The header is of the old form in every version, because the client does not know yet what the node speaks.
+    // Every version uses the old header format, because the client does not know yet what the node supports.
     Ok(Some(Answer::new(request, false, vec![message.freeze()])))
 }

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::task::Poll;
 use tokio::net::{TcpListener, TcpStream};
 
-/// Listening sockets, which take turns, so that a busy one does not starve the others.
+/// A set of listening sockets, polled round-robin so that a busy one does not starve the others.
 pub(super) struct Acceptor {
     sockets: Vec<TcpListener>,
     next: usize,
@@ -19,7 +19,7 @@ impl Acceptor {
         Ok(Self { sockets, next: 0 })
     }
 
-    /// The next connection. If the future is dropped, nothing is lost.
+    /// Accepts the next connection. This method is cancel safe.
     pub async fn accept(&mut self) -> io::Result<(TcpStream, SocketAddr)> {
         poll_fn(|cx| {
             let mut polls = (0..self.sockets.len()).map(|_| {

@@ -1,21 +1,21 @@
-//! A listening socket that outlives restarts of its front end, so that its port stays the node's.
+//! A listening socket that outlives restarts of its front end, so that the node keeps its port.
 
 use parking_lot::Mutex;
 use std::io;
 use std::net::TcpListener;
 
-/// A listening socket, of which each start of a front end gets a copy. The system accepts connections while the
-/// original or any copy is open.
+/// A listening socket that is duplicated for each start of a front end. The operating system accepts connections while
+/// the original or any duplicate is open.
 #[derive(Debug)]
 pub struct BoundSocket(Mutex<Option<TcpListener>>);
 
 impl BoundSocket {
-    /// Takes the original.
+    /// Takes ownership of the original socket.
     pub fn new(socket: TcpListener) -> Self {
         Self(Mutex::new(Some(socket)))
     }
 
-    /// Returns a copy.
+    /// Returns a duplicate of the socket.
     ///
     /// # Errors
     /// The socket was closed, or the process has too many open files.

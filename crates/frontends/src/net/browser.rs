@@ -1,15 +1,16 @@
-//! Protects ports without authentication from DNS rebinding: a web site serves a page, then points its own name to the
-//! port, and the browser lets the page read the answers. The `Host` of such a request is the site's name.
+//! Protects ports without authentication from DNS rebinding. In that attack, a web site serves a page and then points
+//! its own name to the port, so the browser lets the page read the responses. The `Host` of such a request is the
+//! site's name.
 
 use http::uri::Authority;
 use http::{HeaderMap, header};
 use std::net::IpAddr;
 
-/// Names with these ends are never those of a web site: browsers resolve the first themselves, nodes the second.
+/// Suffixes that never belong to a web site. Browsers resolve the first one themselves, and nodes resolve the second.
 const PRIVATE_SUFFIXES: [&str; 2] = [".localhost", ".node.duramen"];
 
-/// Whether a browser sent the request, and used a name that could belong to a web site. `is_own`: whether a name in
-/// lower case is known to be this server's.
+/// Returns whether a browser sent the request with a host name that could belong to a web site. `is_own` returns
+/// whether a lowercase name is known to be this server's.
 pub fn uses_foreign_name(headers: &HeaderMap, is_own: impl FnOnce(&str) -> bool) -> bool {
     let Some(host) = headers.get(header::HOST).filter(|_| is_browser(headers)) else {
         return false;
@@ -22,14 +23,15 @@ pub fn uses_foreign_name(headers: &HeaderMap, is_own: impl FnOnce(&str) -> bool)
     !is_safe
 }
 
-/// The host of `HOST` or `HOST:PORT`, in lower case and without a final dot.
+/// Returns the host of `HOST` or `HOST:PORT`, in lower case and without a final dot.
 pub fn host_name(authority: &str) -> Option<String> {
     let authority: Authority = authority.parse().ok()?;
     let host = authority.host();
     Some(host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase())
 }
 
-/// Browsers send no `Origin` when a page reads from its own site. PowerShell only imitates their `User-Agent`.
+/// Returns whether a browser sent the request. `User-Agent` is checked too, because browsers send no `Origin` when a
+/// page reads from its own site. PowerShell merely imitates a browser's `User-Agent`.
 fn is_browser(headers: &HeaderMap) -> bool {
     let is_browser = |agent: &[u8]| {
         agent.starts_with(b"Mozilla/") && !String::from_utf8_lossy(agent).contains("PowerShell/")

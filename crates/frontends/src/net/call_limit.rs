@@ -1,5 +1,5 @@
-//! Limits the calls that are open on a port: each holds memory for as long as its client likes. At the limit each
-//! connection still gets a few, so that a client with few calls is served.
+//! Limits the number of open calls on a port, because each holds memory for as long as its client wants. At the limit,
+//! each connection may still open a few, so that clients with few calls are served.
 
 use duramen_observe::metrics::Counter;
 use duramen_observe::metrics::Snapshot;
@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// A connection may always have this many calls. So the limit can be exceeded, by this many for each connection.
+/// The number of calls that a connection may always open. Each connection can therefore exceed the limit by this many.
 const FEW: usize = 8;
-/// When a client should retry after the limit was reached.
+/// The retry delay for a client that has hit the limit.
 pub const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Why a call is rejected.
+/// The error for a call that exceeds the limit.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "{calls_max} calls are open on this port, as many as may (rpc.calls_max), and {own} of them are of \
@@ -24,14 +24,14 @@ pub struct TooManyCalls {
     own: usize,
 }
 
-/// The limit of a port. Clones share it.
+/// The call limit of a port. Clones share it.
 #[derive(Debug, Clone)]
 pub struct CallLimit(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
     calls_max: usize,
-    /// Calls that a connection may have beyond the limit.
+    /// The number of calls that a connection may always open, even at the limit.
     few: usize,
     taken: AtomicUsize,
     refused: Counter,
@@ -52,12 +52,12 @@ struct ConnectionCount {
 pub struct CallPermit(ConnectionCalls);
 
 impl CallLimit {
-    /// Allows `calls_max` open calls.
+    /// Creates a limit of `calls_max` open calls.
     pub fn new(calls_max: usize) -> Self {
         Self::with(calls_max, FEW)
     }
 
-    /// The same, without the few calls that each connection may always have.
+    /// Creates a limit without the few calls that each connection may always open.
     pub fn strict(calls_max: usize) -> Self {
         Self::with(calls_max, 0)
     }
@@ -67,7 +67,7 @@ impl CallLimit {
         Self(Arc::new(Shared { calls_max, few, taken, refused }))
     }
 
-    /// Counts the calls of a new connection.
+    /// Creates the call counter for a new connection.
     pub fn of_connection(&self) -> ConnectionCalls {
         let taken = AtomicUsize::new(0);
         ConnectionCalls(Arc::new(ConnectionCount { port: self.clone(), taken }))
@@ -84,7 +84,7 @@ impl ConnectionCalls {
     /// Counts a new call.
     ///
     /// # Errors
-    /// [`TooManyCalls`]: only connections with few calls may still begin one.
+    /// Returns [`TooManyCalls`] if the port is at its limit and this connection has used its guaranteed calls.
     pub fn take(&self) -> Result<CallPermit, TooManyCalls> {
         let ConnectionCount { port, taken } = &*self.0;
         let Shared { calls_max, few, taken: all, refused } = &*port.0;

@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// A client's certificate chain, empty if it has shown none, and the TLS configuration that accepted it.
+/// A client's certificate chain, which is empty if it presented none, and the TLS configuration that accepted it.
 pub(super) struct ClientChain {
     pub chain: Vec<CertificateDer<'static>>,
     pub not_after: Timestamp,
@@ -35,8 +35,8 @@ pub(super) struct CertificateWatch {
 }
 
 impl CertificateWatch {
-    /// Closes the connection when its time is over. Returns when the
-    /// connection ends by itself: it holds the other half of `ended`.
+    /// Closes the connection once its certificates no longer allow it to stay open. Returns early if the connection
+    /// ends by itself, which drops the sender of `ended`.
     pub async fn run(
         mut self,
         connection: AbortHandle,

@@ -1,4 +1,5 @@
-//! The connections of a port: how many may be open, and which one is closed when another one comes.
+//! The connection table of a port. It limits the number of open connections, and chooses which one to evict for a new
+//! one.
 //!
 //! At the limit each new connection closes an old one: first the oldest that never made an authorized call,
 //! then the one that has been idle for longest. If all are in use, the new one is refused.
@@ -22,33 +23,34 @@ pub struct ConnectionSlot(Arc<Usage>);
 #[derive(Debug)]
 struct Usage {
     clock: Arc<dyn Clock>,
-    /// Calls that are open.
+    /// The number of open calls.
     open: AtomicUsize,
-    /// Calls that ever began.
+    /// The total number of calls begun.
     begun: AtomicU64,
-    /// Authorized calls that are open.
+    /// The number of open authorized calls.
     authorized: AtomicUsize,
-    /// When authorized calls last began, ended or sent data (monotonic, unit: ms); 0 before the first.
+    /// The monotonic time in milliseconds at which an authorized call last began, ended or sent data. 0 before the
+    /// first one.
     used_ms: AtomicU64,
     is_closed: AtomicBool,
 }
 
 impl ConnectionSlot {
-    /// A new connection without a call.
+    /// Creates the slot of a new connection.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         let (open, authorized) = Default::default();
         let (begun, used_ms, is_closed) = Default::default();
         Self(Arc::new(Usage { clock, open, begun, authorized, used_ms, is_closed }))
     }
 
-    /// A call begins on the connection.
+    /// Records the start of a call, which stays open until the returned guard is dropped.
     pub fn call(&self) -> ConnectionCall {
         self.0.open.fetch_add(1, Ordering::Relaxed);
         self.0.begun.fetch_add(1, Ordering::Relaxed);
         ConnectionCall { slot: self.clone(), is_authorized: false }
     }
 
-    /// How many calls have begun on it.
+    /// Returns the total number of calls begun on the connection.
     pub fn begun(&self) -> u64 {
         self.0.begun.load(Ordering::Relaxed)
     }
@@ -58,7 +60,7 @@ impl ConnectionSlot {
         self.0.open.load(Ordering::Relaxed) > 0
     }
 
-    /// Records that bytes of a response are written: a connection that made authorized calls counts as used.
+    /// Records that response bytes were written. This counts as use if the connection has made authorized calls.
     pub fn writes(&self) {
         if self.0.used_ms.load(Ordering::Relaxed) > 0 {
             self.0.used_ms.store(self.now_ms(), Ordering::Relaxed);
@@ -75,13 +77,13 @@ impl ConnectionSlot {
 }
 
 impl Default for ConnectionSlot {
-    /// For a request without a connection.
+    /// Returns a slot for a request that has no connection.
     fn default() -> Self {
         Self::new(Arc::new(SystemClock::new()))
     }
 }
 
-/// A call on a connection, open for as long as this lives.
+/// A guard that keeps a call counted as open on its connection.
 #[derive(Debug)]
 pub struct ConnectionCall {
     slot: ConnectionSlot,
@@ -125,12 +127,12 @@ impl Drop for OpenConnection {
     }
 }
 
-/// Which part of the table has room for a connection.
+/// The part of the table that a connection occupies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ConnectionClass {
-    /// For any client.
+    /// A connection that any client may use.
     Ordinary,
-    /// Beyond the limit, for other nodes and probes only. The first call identifies them.
+    /// A connection beyond the limit, for other nodes and probes only. The first call identifies them.
     Reserved,
 }
 
@@ -139,7 +141,7 @@ pub(super) struct ConnectionTable {
     limit: usize,
     reserved: usize,
     open: Vec<Entry>,
-    /// The connection that was last closed for a new one, if another thread has to release its socket.
+    /// The most recently evicted connection, if another thread has to release its socket.
     evicted: Option<AbortHandle>,
     counters: Arc<ConnectionCounters>,
     clock: Arc<dyn Clock>,
@@ -150,7 +152,7 @@ struct Entry {
     slot: ConnectionSlot,
     connection: AbortHandle,
     class: ConnectionClass,
-    /// Its shard, unless that is the acceptor's own.
+    /// The lease of the connection's shard, unless that is the acceptor's own shard.
     lease: Option<Arc<Lease>>,
 }
 
@@ -165,8 +167,8 @@ impl ConnectionTable {
         Self { limit, reserved, open: Vec::new(), evicted: None, counters, clock, logger }
     }
 
-    /// Finds room for one more connection. `None`: the new connection is refused.
-    /// The second value says whether another connection was closed for it.
+    /// Finds room for one more connection. Returns its class and whether another connection was evicted for it, or
+    /// `None` if it must be refused.
     pub fn make_room(&mut self) -> Option<(ConnectionClass, bool)> {
         self.open.retain(|entry| !entry.slot.is_closed());
         for (class, limit) in
@@ -193,7 +195,7 @@ impl ConnectionTable {
         if !has_files && class == ConnectionClass::Ordinary {
             counters.short_of_files.one();
             let short = counters.short_of_files.get();
-            // Powers of two: a flood of connections must not become a flood of log lines.
+            // Log only at powers of two, so that a flood of connections does not flood the log.
             if short.is_power_of_two() {
                 warn!(self.logger, "the process has nearly as many files open as it may: new \
                         connections close idle ones, or are refused";
@@ -204,7 +206,7 @@ impl ConnectionTable {
         has_files
     }
 
-    /// Closes the connection that has been unused for longest. False: all are in use.
+    /// Closes the connection that has been idle longest. Returns `false` if all are in use.
     fn close_idlest(&mut self, class: ConnectionClass) -> bool {
         let idle_since = self.clock.monotonic().saturating_sub(IDLE_MIN).as_millis() as u64;
         let candidates = self.open.iter().enumerate().filter_map(|(at, entry)| {
@@ -227,12 +229,12 @@ impl ConnectionTable {
         true
     }
 
-    /// The connection that was closed for the last new one, if it runs on another thread.
+    /// Takes the most recently evicted connection, if it runs on another thread.
     pub fn take_evicted(&mut self) -> Option<AbortHandle> {
         self.evicted.take()
     }
 
-    /// Closes the connections on shards whose lease has ended. Those on a thread that hangs no longer count.
+    /// Closes the connections on shards whose lease has ended. They stop counting as open even if their thread hangs.
     pub fn close_stranded(&mut self) {
         let is_stranded = |entry: &mut Entry| entry.lease.as_ref().is_some_and(|it| it.has_ended());
         for Entry { slot, connection, .. } in self.open.extract_if(.., is_stranded) {
@@ -318,7 +320,7 @@ mod tests {
         drop(user.call().authorized());
         let (refused, first) = port.ordinary();
         let (_silent, second) = port.ordinary();
-        // A call that is not authorized does not keep its connection.
+        // An unauthorized call does not protect its connection from eviction.
         let _open = refused.call();
         let (_newer, third) = port.ordinary();
         assert!(is_closed(first).await);

@@ -1,4 +1,4 @@
-//! Counts the bytes of a connection, both ways. A connection is in use while an answer is being written.
+//! Counts a connection's bytes in both directions. A connection counts as in use while a response is being written.
 
 use super::connections::ConnectionSlot;
 use super::stream::Stream;

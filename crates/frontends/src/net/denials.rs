@@ -10,7 +10,7 @@ const REASONS: [&str; 6] =
 #[derive(Debug, Default)]
 pub struct Denials {
     rejected: Tally,
-    /// Policies and token keys that could not be used.
+    /// The number of policies and token keys that could not be used.
     pub unusable_files: Counter,
 }
 

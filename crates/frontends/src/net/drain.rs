@@ -1,4 +1,5 @@
-//! The drain: the node announces once that it stops serving. Connections then close, and endless streams end.
+//! The drain is a one-time signal that the node is about to stop serving. Connections then close, and long-lived
+//! streams end.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -31,7 +32,7 @@ impl Drop for DrainSwitch {
 /// Shows connections and streams whether the drain has begun.
 #[derive(Debug, Clone)]
 pub struct Drain {
-    /// For the hot path: reading it is one load, where the channel would take a lock.
+    /// A copy of the signal for the hot path. Reading it is a single load, whereas the channel would take a lock.
     begun: Arc<AtomicBool>,
     signal: watch::Receiver<bool>,
 }
@@ -64,8 +65,8 @@ impl Drain {
     }
 }
 
-/// Polls for the drain from a hand-written future. It sits on the hottest path there
-/// is, so it registers a task's waker once; later polls cost one comparison.
+/// Polls for the drain from a hand-written future. It is used on the hottest path, so it registers a task's waker only
+/// once, and later polls cost one comparison.
 pub struct DrainPoller {
     signal: Drain,
     /// `None` once the drain has begun.
@@ -75,7 +76,7 @@ pub struct DrainPoller {
 }
 
 impl DrainPoller {
-    /// True once the drain has begun; until then the task is woken when it does.
+    /// Returns whether the drain has begun. If not, the task is woken when it does.
     pub fn poll_begun(&mut self, cx: &mut Context<'_>) -> bool {
         let Some(begun) = &mut self.begun else { return true };
         let registered = self.waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker()));

@@ -1,5 +1,5 @@
-//! Partitions that receive far more than usual: counts what each client sends to them, and slows one client down.
-//! While there is no such partition, a request costs one atomic load.
+//! Tracks flooded partitions, which receive far more than usual. It counts what each client sends to them, and can
+//! throttle one client. While no partition is flooded, a request costs one atomic load.
 
 use super::authenticator::AuthContext;
 use super::quota::QuotaClient;
@@ -12,7 +12,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Clients that are counted for one partition. A client that floods is among the first to come.
+/// The maximum number of clients tracked per partition. A flooding client will be among the first to arrive.
 const CLIENTS_MAX: usize = 1024;
 
 /// The flooded partitions of a node.
@@ -36,13 +36,14 @@ struct Clients {
 }
 
 impl Floods {
-    /// The flood of a partition, if it has one.
+    /// Returns a partition's flood, if it has one.
     pub fn find(&self, topic: &str, partition: u32) -> Option<Arc<Flood>> {
         let is_it = |(name, number): &PartitionName| *number == partition && name.as_str() == topic;
         self.0.load().iter().find(|flood| is_it(&flood.partition)).cloned()
     }
 
-    /// As [`Floods::find`], or a new flood, which counts once it is [set](Floods::set).
+    /// Like [`Floods::find`], but creates a flood if there is none. A new flood only takes effect once it is
+    /// [set](Floods::set).
     pub fn of(&self, partition: &PartitionName, clock: &Arc<dyn Clock>) -> Arc<Flood> {
         self.find(partition.0.as_str(), partition.1).unwrap_or_else(|| {
             let (partition, since) = (partition.clone(), clock.monotonic());
@@ -83,7 +84,7 @@ impl Flood {
     /// Counts a request, unless its client must still pause.
     ///
     /// # Errors
-    /// The rest of the pause.
+    /// Returns the remaining pause if the client is throttled.
     pub fn admit(&self, client: &AuthContext, bytes: usize) -> Result<(), Duration> {
         let pause = self.count(client, 0);
         if !pause.is_zero() {
@@ -93,7 +94,7 @@ impl Flood {
         Ok(())
     }
 
-    /// The client that has sent more than all others together, and its bytes in a second.
+    /// Returns the client that has sent more than all others together, if any, with its rate in bytes per second.
     pub fn busiest(&self) -> Option<(QuotaClient, f32)> {
         let clients = self.clients();
         let all: u64 = clients.bytes.values().sum();

@@ -1,9 +1,9 @@
-//! The TLS handshakes of a port, limited in number and time, with a log line for each that fails. A
-//! handshake takes as much CPU time as hundreds of records. So each port has a thread for them, which
-//! also accepts its connections. A client that passes is handed over to the thread that serves.
+//! Runs the TLS handshakes of a port, with limits on their number and duration, and logs failures. A handshake takes as
+//! much CPU time as hundreds of records, so each port has a dedicated thread for them, which also accepts its
+//! connections. After a successful handshake, the client is handed over to the serving thread.
 //!
-//! At the limit a new handshake aborts the oldest one. A client that is alive finishes
-//! in milliseconds, so it gets in however many others keep their handshakes open.
+//! At the limit, a new handshake aborts the oldest one. A live client finishes in milliseconds, so it gets in no matter
+//! how many others keep their handshakes open.
 
 use super::acceptor::Acceptor;
 use super::certificate_watch::ClientChain;
@@ -34,28 +34,28 @@ use tokio_rustls::server::TlsStream;
 pub const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// How many handshakes may be in progress on one port.
 pub const HANDSHAKES_MAX: usize = 512;
-/// The same while the process is short of open files.
+/// The handshake limit while the process is short of file descriptors.
 const HANDSHAKES_SHORT_MAX: usize = 16;
-/// Clients that passed and wait to be served. Beyond this number accepting pauses.
+/// The maximum number of clients that have completed the handshake and wait to be served. Beyond it, accepting pauses.
 const PENDING_CLIENTS_MAX: usize = 64;
-/// Log lines about failures: so many at once, then this many a second.
+/// The rate limit for log entries about failures.
 const LINES: TokenBucketOptions = TokenBucketOptions { capacity: 30, refill_per_second: 1 };
 /// The first byte of a TLS connection: the type of a handshake record.
 const TLS_HANDSHAKE: u8 = 22;
-/// How much unsent data TLS buffers for a client before a write waits (unit: bytes).
+/// The number of unsent bytes that TLS buffers for a client before a write waits.
 const WRITE_BUFFER: usize = 64 << 10;
 
-/// How much is still read from a rejected client, so that it receives the reason (unit: bytes) …
+/// The maximum number of bytes still read from a rejected client, so that it receives the reason.
 const REST_MAX: usize = 64 << 10;
-/// … and for how long.
+/// The maximum time spent reading from a rejected client.
 const FAREWELL_MAX: Duration = Duration::from_secs(1);
 
-/// The answer to a client that speaks HTTP/1 without TLS.
+/// The response to a client that speaks HTTP/1 without TLS.
 const NEEDS_TLS_HTTP1: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\n\
     content-length: 40\r\nconnection: close\r\n\r\n\
     this port speaks TLS only: write https\r\n";
-/// The answer to a client that speaks HTTP/2 without TLS: SETTINGS,
-/// then GOAWAY with INADEQUATE_SECURITY (RFC 9113, 6.8 and 7).
+/// The response to a client that speaks HTTP/2 without TLS: SETTINGS, then GOAWAY with INADEQUATE_SECURITY (RFC 9113,
+/// 6.8 and 7).
 const NEEDS_TLS_HTTP2: &[u8] = b"\0\0\0\x04\0\0\0\0\0\
     \0\0\x2d\x07\0\0\0\0\0\0\0\0\0\0\0\0\x0cthis port speaks TLS only (--tls-dir)";
 
@@ -67,9 +67,9 @@ pub struct Secured {
     pub alpn: &'static str,
     /// How long a handshake may take.
     pub handshake_max: Duration,
-    /// How long a connection may stay after the certificates it was made with are replaced.
+    /// How long a connection may stay open after its certificates have been replaced.
     pub rotation_grace: Duration,
-    /// For the limit of log lines, and to see which certificates have expired.
+    /// The clock used to rate-limit logging and to detect expired certificates.
     pub clock: Arc<dyn Clock>,
 }
 
@@ -87,7 +87,7 @@ pub(super) struct TlsClient {
     pub shown: ClientChain,
 }
 
-/// The same, sent to the serving thread: the socket belongs to no runtime.
+/// A client that passed the handshake, on its way to the serving thread. Its socket is not registered with any runtime.
 pub(super) struct DetachedClient {
     tcp: std::net::TcpStream,
     tls: ServerConnection,
@@ -160,10 +160,10 @@ impl TlsListener {
         let _ = self.gone.await;
     }
 
-    /// The next client that passes the handshake.
+    /// Returns the next client that completes the handshake.
     ///
     /// # Errors
-    /// When the thread has ended.
+    /// Fails if the handshake thread has exited.
     pub async fn next(&mut self) -> io::Result<Box<DetachedClient>> {
         let passed = self.let_in.recv().await;
         passed.ok_or_else(|| io::Error::other("the thread of the handshakes has ended"))
@@ -271,7 +271,7 @@ impl Handshakes {
         self.counters.set_handshakes_open(self.under_way.len());
     }
 
-    /// The next client that passes; never resolves while no handshake is in progress.
+    /// Returns the next client that completes the handshake. Never resolves while no handshake is in progress.
     async fn next(&mut self) -> Box<DetachedClient> {
         loop {
             let Some(ended) = self.under_way.join_next().await else {
@@ -319,7 +319,7 @@ impl HandshakeLog {
 enum Failure {
     /// The client closed the connection without sending anything, as probes do.
     Silent,
-    /// The reason, with the connection if the client can still get it.
+    /// The handshake failed for this reason. The connection is included if the client can still receive the reason.
     Reported(String, Option<TcpStream>),
 }
 
@@ -368,7 +368,7 @@ fn identify(
     Ok((caller, ClientChain { chain, not_after, generation }))
 }
 
-/// Answers a client without TLS that it needs TLS, in its own protocol if that is known.
+/// Tells a plaintext client that it needs TLS, in its own protocol if that is recognized.
 async fn refuse_plaintext(stream: &mut TcpStream, first: &[u8]) -> std::io::Result<()> {
     if first == b"PRI" {
         stream.write_all(NEEDS_TLS_HTTP2).await?;
@@ -381,7 +381,7 @@ async fn refuse_plaintext(stream: &mut TcpStream, first: &[u8]) -> std::io::Resu
 /// Closes a connection so that the last bytes sent still arrive.
 async fn farewell(mut stream: TcpStream) -> std::io::Result<()> {
     stream.shutdown().await?;
-    // Closing with unread bytes would reset the connection, and the client would lose the answer.
+    // Closing with unread bytes would reset the connection, and the client would lose the response.
     let (mut rest, mut left) = ([0; 1 << 10], REST_MAX);
     while left > 0 {
         match stream.read(&mut rest).await? {

@@ -1,4 +1,4 @@
-//! Accepts connections for a front end, up to a limit. During a drain they get a grace time to finish.
+//! Accepts connections for a front end, up to a limit. During a drain they get a grace period to finish.
 
 use super::acceptor::Acceptor;
 use super::certificate_watch::CertificateWatch;
@@ -25,8 +25,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::{AbortHandle, JoinSet};
 
-/// How many connections may wait to be accepted. The system drops
-/// further ones, and their clients try again after a second.
+/// The listen backlog. The operating system drops further connection attempts, and their clients retry after a second.
 const BACKLOG: i32 = 4096;
 
 /// Opens a socket that listens at this address.
@@ -65,7 +64,7 @@ fn is_served(mut addr: SocketAddr) -> bool {
 
 /// How long accepting pauses after an error such as "too many open files".
 const ACCEPT_ERROR_PAUSE: Duration = Duration::from_millis(100);
-/// Accepted connections that may wait for the answer of a shard. Further ones stay in the backlog.
+/// The maximum number of accepted connections waiting for a shard to respond. Further ones stay in the backlog.
 const PLACING_MAX: usize = 16;
 /// How long the acceptor waits for other shards to release connections that it has closed. They may hang.
 const RELEASE_MAX: Duration = Duration::from_millis(250);
@@ -95,7 +94,7 @@ pub struct ConnectionCounters {
     shards: OnceLock<Arc<ShardPool>>,
 }
 
-/// Says how many connections a port takes at present beyond its `connections_max`.
+/// A callback that returns how many connections a port currently accepts beyond its `connections_max`.
 struct Extra(Box<dyn Fn() -> usize + Send + Sync>);
 
 impl std::fmt::Debug for Extra {
@@ -105,27 +104,28 @@ impl std::fmt::Debug for Extra {
 }
 
 impl ConnectionCounters {
-    /// Counters of a port that leaves open files for other uses; fewer of them if it serves probes.
+    /// Creates the counters of a port that leaves some file descriptors for other uses. A port that serves probes
+    /// leaves fewer.
     pub fn sharing(files: &Arc<OpenFiles>, is_for_probes: bool) -> Self {
         Self { files: Arc::clone(files), is_for_probes, ..Self::default() }
     }
 
-    /// Lets the port take as many further connections as `extra` says. It is asked only at the limit.
+    /// Lets the port accept as many additional connections as `extra` returns. It is only called at the limit.
     pub fn allow_extra(&self, extra: impl Fn() -> usize + Send + Sync + 'static) {
         self.extra.get_or_init(|| Extra(Box::new(extra)));
     }
 
-    /// Deals the port's connections to these shards. Otherwise they stay on the acceptor's runtime.
+    /// Distributes the port's connections over these shards. Otherwise they stay on the acceptor's runtime.
     pub fn deal_to(&self, shards: &Arc<ShardPool>) {
         self.shards.get_or_init(|| Arc::clone(shards));
     }
 
-    /// How many connections the port takes at present beyond its `connections_max`.
+    /// Returns how many connections the port currently accepts beyond its `connections_max`.
     pub fn extra(&self) -> usize {
         self.extra.get().map_or(0, |Extra(extra)| extra())
     }
 
-    /// Whether enough open files are left for one more connection. `is_kept`: it is a reserved one.
+    /// Returns whether enough file descriptors are left for one more connection. `is_kept` means a reserved connection.
     pub(super) fn has_files(&self, is_kept: bool, now: Duration) -> bool {
         let claim = match (self.is_for_probes, is_kept) {
             (true, true) => FileClaim::Probe,
@@ -135,7 +135,7 @@ impl ConnectionCounters {
         self.files.admit(claim, now)
     }
 
-    /// Connections open now.
+    /// Returns the number of open connections.
     pub fn open(&self) -> usize {
         self.open.load(Ordering::Relaxed)
     }
@@ -151,12 +151,12 @@ impl ConnectionCounters {
         self.files.disconnected();
     }
 
-    /// Connections accepted so far.
+    /// Returns the total number of accepted connections.
     pub fn accepted(&self) -> u64 {
         self.accepted.load(Ordering::Relaxed)
     }
 
-    /// Handshakes under way now.
+    /// Returns the number of handshakes in progress.
     pub fn handshakes_open(&self) -> usize {
         self.handshakes_open.load(Ordering::Relaxed)
     }
@@ -165,12 +165,12 @@ impl ConnectionCounters {
         self.handshakes_open.store(count, Ordering::Relaxed);
     }
 
-    /// Counts a connection that is refused because too many are open. Returns how many were.
+    /// Counts a connection that is refused because too many are open. Returns the new total.
     pub fn refuse(&self) -> u64 {
         self.refused.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// New connections that were refused because too many were open.
+    /// Returns the number of connections refused because too many were open.
     pub fn refused(&self) -> u64 {
         self.refused.load(Ordering::Relaxed)
     }
@@ -200,28 +200,28 @@ pub struct Listener {
     pub sockets: Vec<std::net::TcpListener>,
     /// How many connections may be open; see [`super::connections`].
     pub connections_max: usize,
-    /// How many more may be open, for other nodes and probes only. The first call identifies them.
+    /// The number of additional connections reserved for other nodes and probes. The first call identifies them.
     pub kept: usize,
     /// How long open connections may take to finish after the drain began.
     pub grace: Duration,
     /// Counts the connections.
     pub counters: Arc<ConnectionCounters>,
-    /// Measures how long a connection is without a call.
+    /// The clock that measures how long a connection has been idle.
     pub clock: Arc<dyn Clock>,
     /// Logs refused and closed connections.
     pub logger: Logger,
     /// Begins when the listener should stop.
     pub drain: Drain,
-    /// TLS. `None`: any client may connect, and nothing is encrypted.
+    /// The TLS configuration. If `None`, any client may connect, and nothing is encrypted.
     pub secured: Option<Arc<Secured>>,
 }
 
 impl Listener {
-    /// Serves every connection with `serve`, on the runtime of its shard, until the drain begins. Then connections have
-    /// the grace time to finish, and the rest are closed. Dropping the future closes all of them at once.
+    /// Serves every connection with `serve`, on the runtime of its shard, until the drain begins. Connections then have
+    /// the grace period to finish, and the rest are closed. Dropping the future closes all of them immediately.
     ///
     /// # Errors
-    /// When the socket cannot be used with the runtime, or the handshake thread ends.
+    /// Fails if a socket cannot be registered with the runtime, or the handshake thread exits.
     pub async fn run<S, F>(mut self, serve: S) -> io::Result<()>
     where
         S: Fn(Admitted) -> F,
@@ -293,7 +293,7 @@ impl Listener {
         let found = open.table.make_room();
         if found.is_none() {
             let refused = self.counters.refuse();
-            // Powers of two: a flood of connections must not become a flood of log lines.
+            // Log only at powers of two, so that a flood of connections does not flood the log.
             if refused.is_power_of_two() {
                 warn!(self.logger, "connection refused: too many are open and in use";
                     "peer" => %peer, "connections_max" => self.connections_max, "refused" => refused);
@@ -385,7 +385,8 @@ struct Open {
     has_closed: bool,
 }
 
-/// Boxed: the table's abort handle would otherwise keep the memory of a closed connection.
+/// The future that serves a connection. It is boxed because the table's abort handle would otherwise keep a closed
+/// connection's memory alive.
 type Connection = Pin<Box<dyn Future<Output = ()> + Send>>;
 type Serve<'a> = &'a dyn Fn(Admitted) -> Connection;
 
@@ -408,7 +409,7 @@ impl Open {
         handle
     }
 
-    /// A connection that was closed to make room releases its socket before the next one is accepted.
+    /// Waits for an evicted connection to release its socket before the next connection is accepted.
     async fn release_evicted(&mut self) {
         if !std::mem::take(&mut self.has_closed) {
             return;
@@ -433,7 +434,7 @@ async fn place(client: Client, shards: &ShardPool) -> (Client, Placed) {
     (client, shards.place().await)
 }
 
-/// Where connections come from: the sockets themselves, or the handshakes of a TLS port.
+/// The source of new connections: the sockets themselves, or the handshake thread of a TLS port.
 enum Entry {
     Open(Acceptor),
     Tls(TlsListener),
@@ -468,7 +469,7 @@ pub(super) async fn accepted(
     if let Err(error) = &found {
         counters.not_accepted.one();
         let failed = counters.not_accepted.get();
-        // Powers of two: this may go on for hours.
+        // Log only at powers of two, because the error may persist for hours.
         if failed.is_power_of_two() {
             warn!(logger, "cannot accept a connection"; "error" => %error, "failed" => failed);
         }

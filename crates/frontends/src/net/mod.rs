@@ -1,5 +1,5 @@
-//! What all front ends share: listeners, the TLS handshake, the connection
-//! table, authentication, the memory budget of requests, and draining.
+//! The infrastructure shared by all front ends: listeners, the TLS handshake, the connection table, authentication, the
+//! memory budget of requests, and draining. Start reading at `listener.rs` and `authenticator/mod.rs`.
 
 mod acceptor;
 pub mod authenticator;

@@ -1,5 +1,5 @@
-//! State of which each thread has its own. Tasks and connections to other nodes run on the thread that started them.
-//! If threads shared them, one that hangs would stop all others, and also the thread that replaces it.
+//! Per-thread state. Tasks and connections to other nodes run on the thread that started them. If threads shared them,
+//! a hung thread would block all others, including the thread that replaces it.
 
 use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
@@ -14,7 +14,7 @@ thread_local! {
 pub struct PerThread<T>(Mutex<Vec<(Weak<()>, Arc<T>)>>);
 
 impl<T: Default> PerThread<T> {
-    /// The value of the calling thread. A thread's first call drops the values of those that have ended.
+    /// Returns the calling thread's value. A thread's first call also drops the values of threads that have exited.
     pub fn get(&self) -> Arc<T> {
         THREAD.with(|thread| {
             let mut all = self.0.lock();

@@ -1,5 +1,5 @@
-//! Deals the connections of a node to its shard threads. The acceptors run on shard 0; each other shard lends its
-//! runtime for as long as its actor lives. A connection never moves.
+//! Distributes a node's connections over its shard threads. The acceptors run on shard 0. Each other shard lends its
+//! runtime for as long as its actor lives. A connection never moves to another shard.
 
 use duramen_model::Chance;
 use std::fmt;
@@ -10,10 +10,10 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-/// How long a new connection waits for a shard to answer or to start, before it goes to another one.
+/// How long a new connection waits for a shard to respond or to start, before it tries another one.
 const ANSWER_MAX: Duration = Duration::from_millis(100);
 
-/// The shards of a node, as its ports share them.
+/// The shards of a node, shared by all its ports.
 pub struct ShardPool {
     home: Arc<Lease>,
     /// Shards 1 and up.
@@ -26,17 +26,17 @@ pub struct ShardPool {
 
 struct PooledShard {
     lease: watch::Sender<Option<Arc<Lease>>>,
-    /// It has not run yet, and is worth waiting for.
+    /// Whether the shard has not run yet, and is therefore worth waiting for.
     is_unused: AtomicBool,
 }
 
 /// A shard's runtime, and the connections on it.
 #[derive(Debug, Default)]
 pub(super) struct Lease {
-    /// `None`: the acceptor's own.
+    /// The shard's runtime, or `None` for the acceptor's own.
     runtime: Option<Handle>,
     connections: AtomicUsize,
-    /// Since when it has not answered, if that is longer than [`ANSWER_MAX`].
+    /// The time since which the shard has been unresponsive, once that exceeds [`ANSWER_MAX`].
     silent_since: parking_lot::Mutex<Option<Instant>>,
     has_ended: AtomicBool,
 }
@@ -53,17 +53,17 @@ pub struct Lent {
 #[derive(Debug)]
 pub(super) struct Placed(Arc<Lease>);
 
-/// The connections of one shard at a moment.
+/// A snapshot of one shard's connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ShardConnections {
-    /// How many are open.
+    /// The number of open connections.
     pub open: usize,
-    /// How long a new connection has waited in vain for the shard; `None` if it answers.
+    /// How long the shard has been unresponsive to a new connection, or `None` if it is responsive.
     pub silent_for: Option<Duration>,
 }
 
 impl ShardPool {
-    /// A pool of `count` shards. `start` is called with the number of one that is needed for the first time; that
+    /// Creates a pool of `count` shards. `start` is called with a shard's number when it is first needed, and that
     /// shard then calls [`ShardPool::lend`].
     pub fn new(count: usize, start: Box<dyn Fn(usize) + Send + Sync>) -> Self {
         let shard =
@@ -72,10 +72,10 @@ impl ShardPool {
         Self { home: Arc::default(), others, start, ended, draws: AtomicU64::new(0) }
     }
 
-    /// Lends the current runtime as that of shard `number`, in place of an earlier one.
+    /// Registers the current runtime as that of shard `number`, replacing any earlier one.
     ///
     /// # Panics
-    /// When the number is 0 or that of no shard.
+    /// Panics if `number` is 0 or out of range.
     pub fn lend(self: &Arc<Self>, number: usize) -> Lent {
         let lease = Arc::new(Lease { runtime: Some(Handle::current()), ..Lease::default() });
         let shard = &self.others[number - 1];
@@ -87,7 +87,7 @@ impl ShardPool {
         Lent { pool: Arc::clone(self), number, lease }
     }
 
-    /// The connections of each shard, by number.
+    /// Returns the connections of each shard, indexed by shard number.
     pub fn connections(&self) -> Vec<ShardConnections> {
         let read = |lease: Arc<Lease>| ShardConnections {
             open: lease.open(),
@@ -97,18 +97,18 @@ impl ShardPool {
         (0..=self.others.len()).map(of).collect()
     }
 
-    /// The place of every connection, if there is only one shard.
+    /// Places a connection immediately if there is only one shard.
     pub(super) fn only_place(&self) -> Option<Placed> {
         self.others.is_empty().then(|| Placed::on(Arc::clone(&self.home)))
     }
 
-    /// Finds the shard with the fewest connections among those that answer.
+    /// Places a connection on the responsive shard with the fewest connections.
     pub(super) async fn place(&self) -> Placed {
         let mut passed_over = Vec::new();
         loop {
             let number = self.emptiest(&passed_over);
             let Some(lease) = self.lease(number) else {
-                // Other connections may come to it meanwhile, so choose again.
+                // Other connections may be placed on the shard while it starts, so choose again afterwards.
                 if !self.has_started(number).await {
                     passed_over.push(number);
                 }
@@ -122,7 +122,7 @@ impl ShardPool {
         }
     }
 
-    /// Signals that a lease has ended.
+    /// Returns a receiver that is notified whenever a lease ends.
     pub(super) fn ended(&self) -> watch::Receiver<()> {
         self.ended.subscribe()
     }
@@ -134,8 +134,9 @@ impl ShardPool {
         }
     }
 
-    /// Among equals a shard that runs comes first, and then chance decides. In turn, clients that open an idle and a
-    /// busy connection each would put all the busy ones on the same shards.
+    /// Returns the shard with the fewest connections. Ties go to a running shard, and are then broken at random. With
+    /// round-robin, clients that each open an idle and a busy connection would put all the busy ones on the same
+    /// shards.
     fn emptiest(&self, passed_over: &[usize]) -> usize {
         let mut chance = Chance::new(self.draws.fetch_add(1, Ordering::Relaxed));
         let numbers = (0..=self.others.len()).filter(|number| !passed_over.contains(number));
@@ -146,7 +147,7 @@ impl ShardPool {
                     self.others[number - 1].is_unused.load(Ordering::Acquire).then_some((0, true))
                 }
             };
-            // Unused shards start in order, so that connections that come together start no more than they need.
+            // Unused shards start in order, so that simultaneous connections start no more shards than they need.
             rank.map(|(open, is_new)| {
                 (open, is_new, if is_new { 0 } else { chance.next_u64() }, number)
             })
@@ -170,7 +171,7 @@ impl ShardPool {
 }
 
 impl Default for ShardPool {
-    /// One shard: all connections stay on the acceptor's runtime.
+    /// Returns a pool of one shard, in which all connections stay on the acceptor's runtime.
     fn default() -> Self {
         Self::new(1, Box::new(|_| ()))
     }
@@ -195,7 +196,7 @@ impl Lease {
         self.connections.load(Ordering::Relaxed)
     }
 
-    /// Whether its thread runs a task in time. If not, it counts as silent until it does.
+    /// Returns whether the shard's thread runs a task in time. If not, it counts as unresponsive until it does.
     async fn answers(self: &Arc<Self>) -> bool {
         let Some(runtime) = &self.runtime else { return true };
         let asked = Instant::now();
@@ -224,12 +225,12 @@ impl Placed {
         Self(lease)
     }
 
-    /// The shard's runtime, unless it is the acceptor's own.
+    /// Returns the shard's runtime, unless it is the acceptor's own.
     pub fn runtime(&self) -> Option<Handle> {
         self.0.runtime.clone()
     }
 
-    /// Its lease, unless the shard is the acceptor's own.
+    /// Returns the shard's lease, unless it is the acceptor's own shard.
     pub fn lease(&self) -> Option<Arc<Lease>> {
         self.0.runtime.is_some().then(|| Arc::clone(&self.0))
     }

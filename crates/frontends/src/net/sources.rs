@@ -1,7 +1,7 @@
-//! Limits attempts to authenticate with invalid tokens or passwords: a number of failures at once, then one a second.
-//! Each source has that allowance for each of a few names, and once more for all others together. So a client with an
-//! outdated password slows down only itself. The table is bounded. Filling it from other addresses does not clear a
-//! source that failed often.
+//! Rate-limits failed authentication attempts: a burst of failures is allowed, and then one per second. Each source
+//! address has that allowance for each of a few names, plus one shared by all other names. So a client with an outdated
+//! password only slows itself down. The table is bounded, but filling it from other addresses does not clear a source
+//! that has failed often.
 
 use duramen_guards::{TokenBucket, TokenBucketOptions};
 use std::collections::HashMap;
@@ -9,11 +9,11 @@ use std::hash::{BuildHasher, RandomState};
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
-/// How many failing sources are remembered.
+/// The maximum number of failing sources that are tracked.
 pub const SOURCES_MAX: usize = 4096;
-/// How many names of one source have an allowance of their own.
+/// The maximum number of names per source that have their own allowance.
 const NAMES_MAX: usize = 8;
-/// An allowance: how often a client may fail at once, and how many attempts it gets back each second.
+/// The size of an allowance: the burst of failures, and the number of attempts regained per second.
 const FAILURES: TokenBucketOptions = TokenBucketOptions { capacity: 20, refill_per_second: 1 };
 /// The part of an IPv6 address that identifies one customer's network: the upper half.
 const NETWORK: u128 = !0 << 64;
@@ -21,7 +21,7 @@ const NETWORK: u128 = !0 << 64;
 #[derive(Debug, Default)]
 pub struct Sources {
     failures: HashMap<IpAddr, Failures>,
-    /// Names and tokens are kept only as hashes.
+    /// The hasher for names and tokens, which are only stored as hashes.
     names: RandomState,
     forgotten: u64,
 }
@@ -33,7 +33,7 @@ struct Failures {
     others: TokenBucket,
 }
 
-/// An IPv4 address, also if it is mapped into IPv6; for IPv6 the network of 64 bits.
+/// Returns the source of an address: the IPv4 address, even if it is IPv6-mapped, or else the /64 IPv6 network.
 pub(super) fn source(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(v6) => Ipv6Addr::from_bits(v6.to_bits() & NETWORK).into(),
@@ -42,14 +42,14 @@ pub(super) fn source(address: IpAddr) -> IpAddr {
 }
 
 impl Failures {
-    /// The allowance that decides about this name.
+    /// Returns the allowance that applies to this name.
     fn of(&mut self, name: Option<u64>) -> &mut TokenBucket {
         let own = self.names.iter_mut().find(|(known, _)| Some(*known) == name);
         own.map_or(&mut self.others, |(_, bucket)| bucket)
     }
 
     fn count(&mut self, name: Option<u64>, now: Duration) {
-        // Only a name that has all its attempts back gives up its place, so that nobody gains any.
+        // A name is only dropped once its allowance is full again, so that nobody gains attempts.
         self.names.retain_mut(|(_, bucket)| used(bucket, now) > 0.0);
         let new = name.filter(|name| self.names.iter().all(|(known, _)| known != name));
         if let Some(name) = new.filter(|_| self.names.len() < NAMES_MAX) {
@@ -58,7 +58,7 @@ impl Failures {
         self.of(name).allow(now);
     }
 
-    /// The attempts that have not come back yet.
+    /// Returns the number of attempts that have not been regained yet.
     fn used(&mut self, now: Duration) -> f64 {
         let of_names: f64 = self.names.iter_mut().map(|(_, bucket)| used(bucket, now)).sum();
         of_names + used(&mut self.others, now)
@@ -70,7 +70,7 @@ fn used(bucket: &mut TokenBucket, now: Duration) -> f64 {
 }
 
 impl Sources {
-    /// How long this address must wait before its next attempt with this name or token; zero: not at all.
+    /// Returns how long this address must wait before its next attempt with this name or token, which may be zero.
     pub fn wait(&mut self, address: IpAddr, name: Option<&str>, now: Duration) -> Duration {
         let Some(known) = self.failures.get_mut(&source(address)) else { return Duration::ZERO };
         known.of(name.map(|name| self.names.hash_one(name))).wait(now)
@@ -99,12 +99,12 @@ impl Sources {
         }
     }
 
-    /// Sources that are remembered.
+    /// Returns the number of tracked sources.
     pub fn remembered(&self) -> usize {
         self.failures.len()
     }
 
-    /// Sources that were forgotten early because the table was full.
+    /// Returns the number of sources that were forgotten early because the table was full.
     pub fn forgotten(&self) -> u64 {
         self.forgotten
     }
@@ -146,7 +146,7 @@ mod tests {
         assert!(later.is_zero(), "one comes back each second");
     }
 
-    /// How many of these attempts are looked at, if all fail.
+    /// Returns how many of these attempts are admitted, if all of them fail.
     fn heard(sources: &mut Sources, names: impl Iterator<Item = usize>, now: Duration) -> usize {
         let address = IpAddr::from([192, 0, 2, 1]);
         let is_heard = |name: &String| {

@@ -10,14 +10,14 @@ use tokio_rustls::server::TlsStream;
 
 #[derive(Debug)]
 pub enum Stream {
-    /// Anyone on the network path can read and change the data.
+    /// An unencrypted connection. Anyone on the network path can read and change the data.
     Plain(TcpStream),
-    /// Encrypted; the client has shown a certificate.
+    /// A connection encrypted with TLS.
     Tls(Box<TlsStream<ReadAhead>>),
 }
 
 impl Stream {
-    /// The TCP connection below.
+    /// Returns the underlying TCP connection.
     pub fn tcp(&self) -> &TcpStream {
         match self {
             Self::Plain(stream) => stream,

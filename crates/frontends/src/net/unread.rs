@@ -1,7 +1,8 @@
-//! Some requests are answered before all of their body has arrived: too large, not permitted, too many at once. The
-//! rest of the body is read for a moment and discarded. Otherwise an HTTP/1 client that sends everything before it
-//! reads would find the connection closed, and lose the response (RFC 9112, section 9.6). With HTTP/2, each message
-//! that arrives after its call has ended is an error, and after a thousand the library closes the connection.
+//! Drains request bodies that were not fully read. Some requests get a response before their whole body has arrived,
+//! because they are too large, not permitted, or too many. The rest of the body is then read briefly and discarded.
+//! Otherwise an HTTP/1 client that sends everything before it reads would find the connection closed, and lose the
+//! response (RFC 9112, section 9.6). With HTTP/2, each message that arrives after its call has ended is an error, and
+//! after a thousand of them the library closes the connection.
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
@@ -13,9 +14,9 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
-/// How long the rest of an answered request is read.
+/// The maximum time spent draining a request.
 const TIME_MAX: Duration = Duration::from_secs(2);
-/// How many bytes of it are read.
+/// The maximum number of bytes drained from a request.
 const BYTES_MAX: usize = 64 << 20;
 /// How many requests are drained at a time. Beyond that, the rest of a request is left to its connection.
 const REQUESTS_MAX: usize = 1024;
@@ -36,7 +37,7 @@ impl DrainOnDrop {
         Self { body: (!body.is_end_stream()).then_some(body), is_endless: false }
     }
 
-    /// With `is_endless` the rest is not read: the client may never stop sending.
+    /// Disables draining if `is_endless`, because the client may never stop sending.
     #[must_use]
     pub fn unless(mut self, is_endless: bool) -> Self {
         self.is_endless = is_endless;

@@ -19,22 +19,23 @@ use tokio::time::{Instant, sleep};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-/// The most that may be in flight, of all clients to all nodes (unit: KiB) …
+/// The maximum size of all forwarded requests in flight, across all clients and nodes, in KiB.
 const IN_FLIGHT_KIB_MAX: usize = 64 << 10;
-/// … and the least that a request counts for.
+/// The minimum size that a request is counted as, in KiB.
 const REQUEST_KIB_MIN: u32 = 16;
-/// Requests sent to one node and not yet answered.
+/// The maximum number of outstanding requests to one node.
 const OUTSTANDING_MAX: usize = 256;
 /// A connection without requests is closed after this time.
 const IDLE_MAX: Duration = Duration::from_secs(30);
-/// So is one whose node answers pings, but none of the waiting requests. They hold room that other leaders' need.
+/// A connection is also closed if its node responds to pings but to no outstanding request for this long. Those
+/// requests hold capacity that requests to other leaders need.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
-/// When to retry after an error of forwarding.
+/// The retry delay after a forwarding error.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// The largest answer: they hold numbers and a sentence.
+/// The maximum size of a response. Responses only hold a few numbers and an error message.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
-/// Has a connection of its own to each leader, on each thread. Clones share them.
+/// Forwards appends to leaders, over a dedicated connection per leader and thread. Clones share the connections.
 #[derive(Debug, Clone)]
 pub struct Forwarder(Arc<Inner>);
 
@@ -69,11 +70,11 @@ impl Forwarder {
         Self(Arc::new(Inner { streams: PerThread::default(), in_flight, request_bytes_max, links }))
     }
 
-    /// Forwards a request to a leader. `name` and `partition` name it and its target in error
-    /// messages. Never waits. Must be called on a thread with a runtime.
+    /// Forwards a request to a leader. `name` and `partition` identify the leader and the partition in error messages.
+    /// Never waits. Must be called on a thread with a runtime.
     ///
     /// # Errors
-    /// Too much is in flight: nothing is stored.
+    /// Fails if too much is in flight, in which case nothing is stored.
     #[allow(
         clippy::disallowed_methods,
         reason = "the next request replaces a stream that has ended"
@@ -133,14 +134,14 @@ async fn run_stream(
     match opened.unwrap_or_else(|_| Err("it does not answer".into())) {
         Err(reason) => ended = reason,
         Ok((outgoing, mut responses)) => {
-            // Dropping this answers the requests that are left in it: their outcome is unknown.
+            // Dropping this queue completes the remaining requests with an unknown outcome.
             let mut unanswered: VecDeque<(AckSender, OwnedSemaphorePermit)> = VecDeque::new();
             let mut limit = pin!(sleep(IDLE_MAX));
             loop {
                 tokio::select! {
                     job = jobs.recv(), if unanswered.len() < OUTSTANDING_MAX => {
                         let Some(Job { request, answer, permit, .. }) = job else { break };
-                        // Never full: the channel has room for all requests that may be unanswered.
+                        // The channel is never full, because it has room for all outstanding requests.
                         if outgoing.try_send(request).is_err() {
                             break;
                         }
@@ -190,7 +191,7 @@ async fn open(address: &str, inner: &Inner) -> Result<Opened, String> {
     Ok((outgoing, responses))
 }
 
-/// Turns a leader's answer back into the result that the leader's front end had.
+/// Converts a leader's response back into the result that the leader's front end had.
 fn outcome(response: pb::ProduceResponse) -> Result<Ack, ProduceError> {
     if let Some(error) = response.error {
         return Err(produce_error(error));

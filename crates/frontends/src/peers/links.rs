@@ -1,6 +1,6 @@
-//! Calls to other nodes. A node has one [`NodeLinks`], which gives each call TLS or the node's proof, keep-alive and a
-//! time limit, and replaces connections that fail. A node serves only so many calls on one connection, and workers wait
-//! in theirs, so there are as many connections as the open calls need.
+//! The connection pool for calls to other nodes. A node has one [`NodeLinks`], which gives each call TLS or the node's
+//! proof, keep-alive and a timeout, and replaces failed connections. A node limits the number of calls per connection,
+//! and workers wait in their calls, so the pool opens as many connections as the open calls need.
 
 use crate::net::per_thread::PerThread;
 use crate::refusal::Refusal;
@@ -22,41 +22,42 @@ use tonic::{Code, Request, Response, Status};
 
 /// The metadata key that marks a call whose requests were forwarded.
 pub const FORWARDED: &str = "duramen-forwarded";
-/// The key of the name of the client that a node asks for.
+/// The metadata key for the name of the client on whose behalf a node calls.
 pub(crate) const ON_BEHALF_OF: &str = "duramen-on-behalf-of-bin";
-/// The key of the id that the forwarding node knows the request's topic by.
+/// The metadata key for the topic id as known to the forwarding node.
 const TOPIC_ID: &str = "duramen-topic-id";
 
-/// In place of a client's name: the node asks for itself.
+/// The client name that means that the node calls on its own behalf.
 pub const OWN: &str = "";
 
 /// How long connecting to a node may take; after that, its requests fail and clients can retry.
 pub(crate) const CONNECT_MAX: Duration = Duration::from_secs(2);
-/// Calls fail when their node has answered no ping for this long. It is longer than for Raft's messages, which are sent
-/// again without harm: here a false alarm leaves clients with appends whose outcome is unknown.
+/// Calls fail once their node has not responded to pings for this long. The timeout is longer than for Raft messages,
+/// which are safe to resend, because a false alarm here leaves clients with appends whose outcome is unknown.
 const SILENCE_MAX: Duration = Duration::from_secs(4);
-/// The most calls on one connection: half of the default of `rpc.streams_max`, which the other node may have.
+/// The maximum number of calls per connection. It is half the default `rpc.streams_max`, which the other node may be
+/// using.
 const CALLS_PER_CONNECTION_MAX: u32 = 64;
 
 /// A connection, opened by its first call. Each open call holds a reference, and so does the list.
 type Connection = Arc<OnceCell<Channel>>;
 
-/// Why a call to another node has no result.
+/// The error of a call to another node.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
     /// The call was not sent.
     #[error("the node at {address} cannot be reached: {reason}")]
     Unreachable { address: String, reason: String },
-    /// The connection broke, or the time was over. The node may have carried the call out.
+    /// The connection broke or the call timed out. The node may have executed the call.
     #[error("the node at {address} does not answer: {reason}")]
     Unanswered { address: String, reason: String },
-    /// The node answered with an error.
+    /// The node responded with an error.
     #[error("the node at {address} says: {}", status.message())]
     Refused { address: String, status: Status },
 }
 
 impl CallError {
-    /// The code of the node's answer; `None` if there is none.
+    /// Returns the status code of the node's response, if there was one.
     pub fn code(&self) -> Option<Code> {
         match self {
             Self::Refused { status, .. } => Some(status.code()),
@@ -69,7 +70,7 @@ impl From<CallError> for Refusal {
     fn from(error: CallError) -> Self {
         match error {
             CallError::Refused { status, .. } => Self::of_leader(status),
-            // Workers give up at any other code.
+            // Both cases must use `UNAVAILABLE`, because workers give up on any other code.
             CallError::Unreachable { .. } => Self::unavailable(error.to_string()),
             CallError::Unanswered { .. } => Self::interrupted(error.to_string()),
         }
@@ -89,16 +90,18 @@ struct Inner {
 }
 
 impl NodeLinks {
-    /// Connects over TLS if `tls` is given. The other nodes trust the names in requests because of this node's
-    /// certificate or `proof`. They are taken to serve `streams_max` calls on a connection, as this node does.
+    /// Creates a pool that connects over TLS if `tls` is given. Other nodes trust the client names in requests because
+    /// of this node's certificate or `proof`. They are assumed to serve `streams_max` calls per connection, as this
+    /// node does.
     pub fn new(tls: Option<ClientTls>, proof: PeerProof, streams_max: u32) -> Self {
         // Half, because the other node counts a cancelled call a little longer.
         let calls_per_connection = (streams_max / 2).clamp(1, CALLS_PER_CONNECTION_MAX) as usize;
         Self(Arc::new(Inner { channels: PerThread::default(), tls, proof, calls_per_connection }))
     }
 
-    /// Makes a call once, on behalf of `client` or as the node's [`OWN`]. `send` gets a connection and the marked
-    /// request. The node has `time` to answer; otherwise the next call opens a new connection.
+    /// Makes a call without retries, on behalf of `client` or as the node's [`OWN`]. `send` receives a connection and
+    /// the request, marked as forwarded. If the node does not respond within `time`, the next call opens a new
+    /// connection.
     ///
     /// # Errors
     /// [`CallError`].
@@ -112,7 +115,7 @@ impl NodeLinks {
     ) -> Result<A, CallError> {
         let connection = self.connection_with_room(address);
         let connecting = connection.get_or_try_init(|| self.connect(address));
-        // Calls that share a connection try in turn to open it, so each needs a limit of its own.
+        // Calls that share a connection take turns trying to open it, so each needs its own timeout.
         let channel = timeout(CONNECT_MAX, connecting).await;
         let channel = channel.unwrap_or_else(|_| Err(no_answer(CONNECT_MAX))).cloned();
         let channel =
@@ -123,7 +126,7 @@ impl NodeLinks {
         request.metadata_mut().insert_bin(ON_BEHALF_OF, name);
         let reason = match timeout(time, send(channel, request)).await {
             Ok(Ok(answer)) => return Ok(answer.into_inner()),
-            // Only a status that the transport has made has a cause.
+            // Only a status created by the transport has a source error.
             Ok(Err(status)) => match status.source().map(with_causes) {
                 Some(cause) => cause,
                 None => return Err(CallError::Refused { address: address.into(), status }),
@@ -135,8 +138,8 @@ impl NodeLinks {
         Err(CallError::Unanswered { address: address.into(), reason })
     }
 
-    /// As [`NodeLinks::call`], for a request that can be repeated without harm. If its connection breaks, as one does
-    /// that the other node no longer knows, it is sent once more on a new one, in the time that is left.
+    /// Like [`NodeLinks::call`], for a request that is safe to retry. If its connection breaks, for example because the
+    /// other node no longer knows it, the request is sent once more on a new connection within the remaining time.
     ///
     /// # Errors
     /// [`CallError`].
@@ -156,7 +159,8 @@ impl NodeLinks {
         self.call(address, time.saturating_sub(began.elapsed()), client, message, send).await
     }
 
-    /// Opens a connection outside the pool, for a stream whose bulk would delay calls. The error is the reason.
+    /// Opens a connection outside the pool, for a stream whose volume would delay other calls. The error describes the
+    /// failure.
     pub(crate) async fn connect(&self, address: &str) -> Result<Channel, String> {
         let channel = dial::to_node(address, self.0.tls.as_ref(), CONNECT_MAX, SILENCE_MAX).await;
         channel.map_err(|error| match error {
@@ -165,7 +169,7 @@ impl NodeLinks {
         })
     }
 
-    /// A request with this node's proof, marked so that it is not forwarded again.
+    /// Builds a request with this node's proof, marked so that it is not forwarded again.
     pub(crate) fn forwarded<Q>(&self, message: Q) -> Request<Q> {
         let mut request = Request::new(message);
         request.metadata_mut().insert(FORWARDED, MetadataValue::from_static("1"));
@@ -196,7 +200,7 @@ pub(crate) fn is_forwarded(headers: &http::HeaderMap) -> bool {
     headers.contains_key(FORWARDED)
 }
 
-/// The client on whose behalf another node asks; empty for requests of clients.
+/// Returns the client on whose behalf another node calls, or an empty string for a client's own request.
 pub fn on_behalf_of(headers: &tonic::metadata::MetadataMap) -> String {
     let name = headers.get_bin(ON_BEHALF_OF).and_then(|name| name.to_bytes().ok());
     name.and_then(|name| String::from_utf8(name.into()).ok()).unwrap_or_default()
@@ -208,7 +212,7 @@ pub(crate) fn with_topic_id<Q>(mut request: Request<Q>, id: u32) -> Request<Q> {
     request
 }
 
-/// The topic id of a forwarded call. Clients and nodes of version 0.3 send none.
+/// Returns the topic id of a forwarded call. Clients and nodes of version 0.3 send none.
 pub(crate) fn forwarded_topic_id(headers: &tonic::metadata::MetadataMap) -> Option<u32> {
     if !headers.contains_key(FORWARDED) {
         return None;

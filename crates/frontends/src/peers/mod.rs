@@ -1,5 +1,5 @@
-//! Calls to other nodes. They arrive in `grpc/peer.rs`. The folders `groups/`, `storage/` and `transactions/` add the
-//! calls of their features to [`OtherNode`].
+//! Calls to other nodes, which receive them in `grpc/peer.rs`. The folders `groups/`, `storage/` and `transactions/`
+//! add the calls of their features to [`OtherNode`]. Start reading at `links.rs`.
 
 pub mod forward;
 pub mod links;
@@ -7,7 +7,7 @@ pub mod links;
 use crate::peers::links::NodeLinks;
 use std::time::Duration;
 
-/// How long the node may take to answer.
+/// The timeout of a call to another node.
 pub const CALL_MAX: Duration = Duration::from_secs(5);
 
 /// Another node of this cluster.

@@ -19,7 +19,7 @@ pub fn too_many() -> Refusal {
     Refusal::invalid(format!("a request has at most {MESSAGES_MAX} messages"))
 }
 
-/// Checks new messages. Returns how many bytes they hold.
+/// Validates new messages, and returns their total size in bytes.
 pub fn checked(messages: &[pb::QueueMessage]) -> Result<usize, Refusal> {
     if messages.len() > MESSAGES_MAX {
         return Err(too_many());
@@ -48,7 +48,7 @@ pub fn checked(messages: &[pb::QueueMessage]) -> Result<usize, Refusal> {
     Ok(bytes)
 }
 
-/// What the producer should know about messages that are accepted: one sentence for each kind.
+/// Returns warnings for the producer about messages that are accepted, with one warning per kind of problem.
 pub fn warnings(messages: &[pb::QueueMessage]) -> Vec<String> {
     let mut lost = messages.iter().filter(|new| (1..=new.delay_ms).contains(&new.lifetime_ms));
     let Some(first) = lost.next() else { return Vec::new() };
@@ -156,7 +156,7 @@ pub fn shard_count(shards: u32) -> Result<u32, Refusal> {
     Err(Refusal::invalid(format!("a namespace has 1 to {SHARDS_MAX} shards")))
 }
 
-/// How many messages a request gets at most.
+/// Clamps a requested message count to the allowed range.
 pub fn limit(asked: u32) -> usize {
     (asked as usize).clamp(1, MESSAGES_MAX)
 }
@@ -165,7 +165,7 @@ pub fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Payload and metadata of a message (unit: bytes).
+/// Returns the size of a message's payload and metadata, in bytes.
 pub fn size(delivered: &pb::DeliveredMessage) -> usize {
     delivered.message.as_ref().map_or(0, |message| message.payload.len() + message.metadata.len())
 }

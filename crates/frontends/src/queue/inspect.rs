@@ -10,11 +10,11 @@ use duramen_metadata::access::Action;
 use duramen_model::DetailedReason;
 use duramen_model::released_texts::MESSAGE;
 
-/// Steps without a message that one request for a list makes. The client then continues by itself.
+/// The maximum number of empty steps in one list request. After that, the client continues from the returned cursor.
 const LIST_STEPS_MAX: usize = 32;
 
 impl QueueRoute {
-    /// As `GetMessage`.
+    /// Handles `GetMessage`.
     pub async fn message(
         &self,
         request: pb::MessageRequest,
@@ -29,7 +29,7 @@ impl QueueRoute {
         Ok(pb::DeliveredMessage { current_queue, namespace, ..delivered(delivery) })
     }
 
-    /// As `DeleteMessage` and `RedriveMessage`.
+    /// Handles `DeleteMessage` and `RedriveMessage`.
     pub async fn sweep_message(
         &self,
         request: pb::MessageRequest,
@@ -39,7 +39,7 @@ impl QueueRoute {
         let (scope, message) = self.find_message(&request, client).await?;
         let id = message.id;
         let swept = self.sweep_found(&scope, message, request, sweep).await;
-        // To delete one message is ordinary work: programs cancel jobs that way.
+        // Deleting a single message is not audited, because it is how programs routinely cancel jobs.
         if sweep == Sweep::Redrive {
             client.audit(format!("redrive the message {id}"), &swept);
         }
@@ -64,7 +64,7 @@ impl QueueRoute {
         Ok(pb::SweepQueueResponse { messages: 1 })
     }
 
-    /// As `ListMessages`.
+    /// Handles `ListMessages`.
     pub async fn list(
         &self,
         mut request: pb::ListMessagesRequest,
@@ -77,7 +77,7 @@ impl QueueRoute {
         for _ in 0..LIST_STEPS_MAX {
             let shard = request.from.map_or(0, |from| from.shard);
             if !scope.shards().contains(&shard) {
-                // The shard was retired since the answer before, so it is empty.
+                // The shard was retired since the previous response, so it is empty.
                 return Ok(pb::ListMessagesResponse::default());
             }
             let pb::ListMessagesResponse { messages, next } =
@@ -111,7 +111,7 @@ impl QueueRoute {
         Ok(pb::ListMessagesResponse { messages, next: next.map(position) })
     }
 
-    /// The namespace of the message that a request names, if the client may consume there.
+    /// Resolves the message that a request names and its namespace, and checks that the client may consume there.
     async fn find_message(
         &self,
         request: &pb::MessageRequest,

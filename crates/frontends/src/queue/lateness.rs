@@ -1,22 +1,24 @@
-//! Which shards a dequeue asks and waits for, when some have answered late.
+//! Decides which shards a dequeue queries and waits for when some shards respond slowly.
 //!
-//! A shard that does not answer must not delay the others, so it is left out. One that answers late must still deliver:
-//! of each queue's dequeues, one in a while waits for it, and so does each for which the others have nothing.
+//! An unresponsive shard must not delay the others, so it is skipped. A slow shard must still deliver its messages, so
+//! an occasional dequeue of each queue waits for it, as does every dequeue for which the other shards have nothing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A shard that answers this much later than the others is left out.
+/// A shard that responds this much later than the others is skipped.
 pub(super) const LATE_AFTER: Duration = Duration::from_millis(250);
-/// How long a shard may take to answer.
+/// The timeout for a shard's response.
 pub(super) const ANSWER_MAX: Duration = Duration::from_secs(5);
-/// A request waits for a slow shard this many times as long as its last answer took.
+/// A request waits for a slow shard for this multiple of its last response time.
 const PATIENCE: u32 = 2;
-/// A slow shard's next turn comes after this multiple of its answer's time. A turn takes two answers: offer and lease.
+/// A slow shard's next turn comes after this multiple of its response time. A turn takes two round trips: the offer and
+/// the lease.
 const TURN_AFTER: u32 = 4;
-/// For how many queues a slow shard's turns are kept. With one more, it has a turn in all of them again.
+/// The maximum number of queues for which a slow shard's turns are tracked. Beyond it, its turn is due again in all of
+/// them.
 const TURNS_MAX: usize = 1024;
-/// A slow shard is forgotten if nobody asks it for this long, as in a deleted namespace.
+/// A slow shard is forgotten if it is not queried for this long, as happens in a deleted namespace.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
 
 /// A namespace's id and one of its shards.
@@ -24,14 +26,15 @@ type Shard = (u32, u32);
 
 #[derive(Debug)]
 enum Late {
-    /// It was left out, and its answer has not come yet.
+    /// The shard was skipped, and its response has not arrived yet.
     Overdue,
-    /// Its last answer came late.
+    /// The shard's last response was late.
     Slow {
         took: Duration,
-        /// Until then new messages go to other shards.
+        /// The time until which new messages go to other shards.
         avoided_until: Duration,
-        /// When its next turn is, by queue, so that an idle queue takes none from a busy one. No entry: at once.
+        /// The time of the shard's next turn in each queue, so that an idle queue does not take turns from a busy one.
+        /// A missing entry means that the turn is due.
         turns: BTreeMap<String, Duration>,
     },
 }
@@ -40,23 +43,23 @@ enum Late {
 #[derive(Debug, Default)]
 pub(super) struct Lateness(BTreeMap<Shard, Late>);
 
-/// Why the shards are asked for their offers.
+/// The reason the shards are queried for their offers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// Takes the turns that are due.
+    /// A dequeue, which takes the turns that are due.
     Dequeue,
-    /// Waits for every slow shard, and takes no turn: it delivers nothing.
+    /// A peek, which waits for every slow shard and takes no turn, because it delivers nothing.
     Peek,
 }
 
-/// The shards that one request asks for their offers; the slow ones with the longest wait for each.
+/// The shards that one request queries for their offers. Each slow shard comes with its timeout.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
-    /// Asked, and left out if they are late.
+    /// The shards that are queried immediately, and skipped if they are late.
     pub prompt: Vec<u32>,
     /// Slow shards that the request waits for.
     pub due: Vec<(u32, Duration)>,
-    /// The other slow shards, which are asked if no shard offers anything.
+    /// The other slow shards, which are only queried if no shard offers anything.
     pub last: Vec<(u32, Duration)>,
 }
 
@@ -102,7 +105,7 @@ impl Lateness {
         })
     }
 
-    /// A request has gone on without this shard's answer.
+    /// Records that a request has continued without this shard's response.
     pub fn left_out(&mut self, shard: Shard, now: Duration) {
         self.0.retain(|_, late| match late {
             Late::Overdue => true,
@@ -111,7 +114,7 @@ impl Lateness {
         self.0.insert(shard, Late::Overdue);
     }
 
-    /// A shard that was left out or slow has answered the question from the time `asked`.
+    /// Records that a skipped or slow shard has responded to the request sent at time `asked`.
     pub fn answered(&mut self, shard: Shard, asked: Duration, now: Duration) {
         let took = now.saturating_sub(asked);
         let turns = match self.0.remove(&shard) {
@@ -124,8 +127,8 @@ impl Lateness {
         }
     }
 
-    /// A shard that was left out or slow has not answered. The next request asks it like any other, and may find
-    /// another leader.
+    /// Records that a skipped or slow shard has failed to respond. The next request treats it like any other shard, and
+    /// may find a new leader.
     pub fn failed(&mut self, shard: Shard) {
         self.0.remove(&shard);
     }
@@ -141,7 +144,7 @@ mod tests {
         Duration::from_millis(millis)
     }
 
-    /// What a dequeue does with the shard.
+    /// Describes how a dequeue treats the shard.
     fn part(lateness: &mut Lateness, queue: &str, millis: u64) -> String {
         let Plan { prompt, due, last } = lateness.plan(Purpose::Dequeue, 7, 2, queue, ms(millis));
         match (&prompt[..], &due[..], &last[..]) {

@@ -1,4 +1,4 @@
-//! Asks the node that leads a shard, for requests that came to another node.
+//! Forwards requests to the node that leads a shard.
 
 use crate::peers::links::{NodeLinks, with_topic_id};
 use crate::refusal::Refusal;
@@ -10,18 +10,18 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
-/// The key of the number of the shard that a node asks.
+/// The metadata key for the shard that a forwarded request is for.
 const SHARD: &str = "duramen-shard";
-/// Room for messages with their names and keys beside their payload (unit: bytes).
+/// The maximum message size in bytes. It leaves room for the names and keys of messages in addition to their payloads.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
-/// The shard that another node asks. Nodes of version 0.2 name none, and know only the first.
+/// Returns the shard that a forwarded request is for. Nodes of version 0.2 send none, and only know the first shard.
 pub fn shard_asked(headers: &tonic::metadata::MetadataMap) -> u32 {
     let shard = headers.get(SHARD).and_then(|shard| shard.to_str().ok()?.parse::<u8>().ok());
     shard.map_or(0, u32::from)
 }
 
-/// The way to a shard that another node leads.
+/// A link to a shard that another node leads.
 pub(super) struct ShardLink<'r> {
     pub links: &'r NodeLinks,
     pub queue: &'r dyn QueueApi,
@@ -30,12 +30,12 @@ pub(super) struct ShardLink<'r> {
     pub namespace_id: u32,
     pub shard: u32,
     pub on_behalf_of: &'r str,
-    /// How long the leader may take to answer.
+    /// The timeout for the leader's response.
     pub time: Duration,
 }
 
 impl ShardLink<'_> {
-    /// Asks the leader for a client.
+    /// Sends a request to the leader on the client's behalf.
     pub async fn ask<Q, A>(
         &self,
         request: Q,
@@ -49,7 +49,7 @@ impl ShardLink<'_> {
                 .max_encoding_message_size(ANSWER_BYTES_MAX);
             call(&mut client, with_topic_id(request, namespace_id)).await
         };
-        // Boxed, so that requests which stay on this node need no room for a call.
+        // Boxed, so that the futures of requests that stay on this node need no space for the call.
         let answer = Box::pin(links.call(&leader.rpc_addr, time, on_behalf_of, request, send));
         answer.await.map_err(|error| match error.code() {
             Some(Code::Unimplemented) => Refusal::not_now(format!(

@@ -1,8 +1,9 @@
-//! Dequeues from a namespace with several shards: asks each what it would deliver next, then leases the best of that.
-//! Nothing is leased in advance, so a node that crashes here holds up no messages but those it was delivering.
+//! Dequeues from a namespace with several shards. It asks each shard what it would deliver next, and then leases the
+//! best of those messages. Nothing is leased in advance, so if this node crashes, it only holds up the messages that it
+//! was delivering.
 //!
-//! While a queue is empty, its requests wait in turn. Only the first one watches the shards, so a new message wakes
-//! one request on each node, however many workers wait.
+//! While a queue is empty, its requests wait in line. Only the first one watches the shards, so a new message wakes one
+//! request on each node, however many workers are waiting.
 
 use super::QueueRoute;
 use super::convert::{millis, verdict};
@@ -25,25 +26,25 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-/// How long the shards are watched at a time. New shards and leaders are noticed after it.
+/// The duration of one watch of the shards. New shards and leaders are noticed when it expires.
 const WATCH: Duration = Duration::from_secs(1);
-/// Pause before a shard that failed is watched again.
+/// The pause before a failed shard is watched again.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
-/// How often a request looks again after its time is over, because other workers took what was offered.
+/// The maximum number of attempts after a request's wait has elapsed, when other workers took the offered messages.
 const OVERTAKEN_MAX: u32 = 3;
 
 type Delivered = Result<Vec<pb::DeliveredMessage>, Refusal>;
 
-/// What the requests of a front end share.
+/// The state shared by the requests of a front end.
 #[derive(Debug, Default)]
 pub struct Merging {
     draws: AtomicU64,
     pub(super) lateness: Mutex<Lateness>,
-    /// By namespace and queue.
+    /// The wait lists, by namespace id and queue name.
     wait_lists: Mutex<HashMap<(u32, String), Weak<WaitList>>>,
 }
 
-/// The requests that wait at one queue. Each of them holds it, and so does each watch.
+/// The requests waiting on one queue. Each of them holds a reference, as does each watch.
 #[derive(Debug, Default)]
 struct WaitList {
     first: tokio::sync::Mutex<()>,
@@ -52,7 +53,8 @@ struct WaitList {
 }
 
 impl Merging {
-    /// One of so many shards. Not in turn: clients with a regular pattern would always meet the same one.
+    /// Picks one of `shards` at random. With round-robin, clients with a regular pattern would always hit the same
+    /// shard.
     pub(super) fn draw(&self, shards: usize) -> usize {
         Chance::new(self.draws.fetch_add(1, Ordering::Relaxed)).below(shards as u64) as usize
     }
@@ -70,7 +72,7 @@ impl Merging {
 }
 
 impl QueueRoute {
-    /// Leases the next messages of all shards, and waits for one until this monotonic time.
+    /// Leases the next messages across all shards, waiting for one until the monotonic time `until`.
     pub(super) async fn dequeue_merged(
         &self,
         mut scope: Scope,
@@ -81,7 +83,8 @@ impl QueueRoute {
         while overtaken < OVERTAKEN_MAX {
             let (mut order, away) =
                 self.look(Purpose::Dequeue, &scope, &request.queue, request.limit).await?;
-            // A worker that waits is only told that nothing came in time. Others would take the queue for empty.
+            // Report an unreachable shard only to callers that do not wait, which would otherwise conclude that the
+            // queue is empty. A waiting worker only learns that nothing arrived in time.
             away.filter(|_| order.is_empty() && request.wait_ms == 0).map_or(Ok(()), Err)?;
             let left = until.saturating_sub(self.clock.monotonic());
             if order.is_empty() {
@@ -132,7 +135,7 @@ impl QueueRoute {
         loop {
             self.refresh(scope)?;
             self.watch(scope, &request.queue, &wait_list);
-            // Without news, too: a shard that does not answer may have another leader by now.
+            // Check again even without a notification, because an unresponsive shard may have a new leader by now.
             let _ = timeout(WATCH, wait_list.woken.notified()).await;
             let (order, _) =
                 self.look(Purpose::Dequeue, scope, &request.queue, request.limit).await?;
@@ -142,7 +145,8 @@ impl QueueRoute {
         }
     }
 
-    /// Has each shard wake the wait list when it has a message. A watch goes on for the next request in the list.
+    /// Starts a watch on each shard that wakes the wait list when it has a message. A running watch carries over to the
+    /// next request in the list.
     #[allow(clippy::disallowed_methods, reason = "one request to a shard")]
     fn watch(&self, scope: &Scope, queue: &str, wait_list: &Arc<WaitList>) {
         let mut watched = wait_list.watched.lock();
@@ -162,7 +166,7 @@ impl QueueRoute {
         }
     }
 
-    /// Gives back leased messages that do not fit into the answer. If that fails, their leases end by themselves.
+    /// Releases leased messages that do not fit into the response. If that fails, their leases simply expire.
     async fn release(&self, scope: &Scope, messages: Vec<pb::DeliveredMessage>) {
         let mut by_shard = vec![(Vec::new(), Vec::new()); scope.shards().len()];
         for pb::DeliveredMessage { id, attempt, .. } in messages {
@@ -187,7 +191,7 @@ impl QueueRoute {
     }
 }
 
-/// Takes its share from each shard. A failure counts only if no other shard delivers.
+/// Takes each shard's share of the messages. A failure is only reported if no other shard delivers.
 async fn gather<'r>(
     scope: &Scope,
     order: &Order,
@@ -205,7 +209,7 @@ async fn gather<'r>(
     failure.filter(|_| messages.is_empty()).map_or(Ok(messages), Err)
 }
 
-/// How many of the messages fit into one answer. The first one always does.
+/// Returns how many of the messages fit into one response. The first one always does.
 fn fitting(messages: &[pb::DeliveredMessage]) -> usize {
     let mut bytes = 0;
     let excess = messages.iter().position(|message| {

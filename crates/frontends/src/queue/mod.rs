@@ -1,5 +1,6 @@
-//! The work queue for all protocols: checks requests and permissions, and answers from the leaders of the namespace's
-//! shards, on this node or on others. Requests and answers are those of `duramen.v1.Queue`.
+//! The work queue front end, shared by all protocols. It validates requests, checks permissions, and calls the leaders
+//! of the namespace's shards, on this node or on others. Requests and responses are the messages of `duramen.v1.Queue`.
+//! Start reading at `QueueRoute`.
 
 mod convert;
 mod inspect;
@@ -43,13 +44,13 @@ use std::time::Duration;
 /// A client of the queue.
 #[derive(Debug, Clone)]
 pub struct QueueClient {
-    /// What the client may do.
+    /// The client's permissions.
     pub pass: StreamPass,
-    /// If another node forwards the request: the shard that it is for.
+    /// The target shard, if another node forwarded the request.
     pub forwarded_to: Option<u32>,
     /// The id that the forwarding node knows the namespace by.
     pub namespace_id: Option<u32>,
-    /// The client for which another node asks.
+    /// The client on whose behalf another node calls.
     pub on_behalf_of: String,
     /// The request's span, if it is traced.
     pub trace: Option<TraceContext>,
@@ -64,7 +65,7 @@ impl QueueClient {
         Ok(Scope { namespace, client, forwarded_to: self.forwarded_to })
     }
 
-    /// Audits a purge or redrive, on the node that the client asked.
+    /// Audits a purge or redrive, but only on the node that the client contacted.
     fn audit(&self, what: String, swept: &Result<pb::SweepQueueResponse, Refusal>) {
         if self.forwarded_to.is_none() {
             let outcome = swept.as_ref().map_or_else(ToString::to_string, |_| "done".into());
@@ -77,29 +78,29 @@ impl QueueClient {
     }
 }
 
-/// The way to the work queue. Cheap to clone.
+/// Routes requests to the work queue. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct QueueRoute {
-    /// The queue, as far as this node leads it.
+    /// The work queue's shards that this node leads.
     pub queue: Arc<dyn QueueApi>,
-    /// Asks other nodes; `None`: requests are not forwarded.
+    /// The connections to other nodes, or `None` if requests are not forwarded.
     pub links: Option<NodeLinks>,
     /// Limits what each client enqueues and dequeues.
     pub quotas: Quotas,
-    /// The longest that a request may wait.
+    /// The maximum time that a request may wait.
     pub wait_max: Duration,
     /// Ends the wait for messages when the node stops.
     pub drain: Drain,
     /// Records how long traced messages have waited.
     pub tracer: Arc<Tracer>,
-    /// The time of the messages.
+    /// The clock for message times.
     pub clock: Arc<dyn Clock>,
-    /// What the requests to namespaces with several shards share, on each thread.
+    /// The per-thread state shared by requests to namespaces with several shards.
     pub merging: Arc<PerThread<Merging>>,
 }
 
 impl QueueRoute {
-    /// Finds a namespace for a client. One without the permission does not learn whether there is one.
+    /// Looks up a namespace for a client. A client without the permission does not learn whether it exists.
     async fn find(
         &self,
         asked: &str,
@@ -125,7 +126,7 @@ impl QueueRoute {
         Ok(find())
     }
 
-    /// As `CreateNamespace`.
+    /// Handles `CreateNamespace`.
     pub async fn create_namespace(
         &self,
         request: pb::CreateNamespaceRequest,
@@ -147,7 +148,7 @@ impl QueueRoute {
         Ok(wire_namespace(created?))
     }
 
-    /// As `ResizeNamespace`.
+    /// Handles `ResizeNamespace`.
     pub async fn resize_namespace(
         &self,
         request: pb::ResizeNamespaceRequest,
@@ -165,7 +166,7 @@ impl QueueRoute {
         Ok(wire_namespace(resized?))
     }
 
-    /// As `DeleteNamespace`.
+    /// Handles `DeleteNamespace`.
     pub async fn delete_namespace(
         &self,
         request: pb::DeleteNamespaceRequest,
@@ -184,14 +185,14 @@ impl QueueRoute {
         Ok(pb::DeleteNamespaceResponse {})
     }
 
-    /// As `ListNamespaces`.
+    /// Handles `ListNamespaces`.
     pub fn namespaces(&self, client: &QueueClient) -> Result<Vec<pb::Namespace>, Refusal> {
         let (all, uses) = (self.queue.namespaces()?, [Action::Produce, Action::Consume]);
         let usable = client.auth().permitted(&uses, all, |namespace| namespace.name.as_str())?;
         Ok(usable.into_iter().map(wire_namespace).collect())
     }
 
-    /// As `Enqueue`.
+    /// Handles `Enqueue`.
     pub async fn enqueue(
         &self,
         request: pb::EnqueueRequest,
@@ -212,7 +213,7 @@ impl QueueRoute {
         Ok(pb::EnqueueResponse { messages, warnings })
     }
 
-    /// As `Dequeue`.
+    /// Handles `Dequeue`.
     pub async fn dequeue(
         &self,
         request: pb::DequeueRequest,
@@ -227,7 +228,7 @@ impl QueueRoute {
             messages = self.dequeue_at(&scope, shard, request.clone()).await?;
         }
         if messages.is_empty() {
-            // The wait at a single shard ends early when the namespace gets more.
+            // The wait on a single shard ends early if the namespace gains more shards.
             self.refresh(&mut scope)?;
             if scope.only_shard().is_none() {
                 messages = Box::pin(self.dequeue_merged(scope, &request, until)).await?;
@@ -237,7 +238,7 @@ impl QueueRoute {
         Ok(pb::DequeueResponse { messages })
     }
 
-    /// As `GetOffer`.
+    /// Handles `GetOffer`.
     pub async fn offer(
         &self,
         request: pb::GetOfferRequest,
@@ -248,7 +249,7 @@ impl QueueRoute {
         self.offer_at(&scope, scope.forwarded_to.unwrap_or_default(), request).await
     }
 
-    /// As `Settle`.
+    /// Handles `Settle`.
     pub async fn settle(
         &self,
         request: pb::SettleRequest,
@@ -302,7 +303,7 @@ impl QueueRoute {
         Ok(pb::SettleResponse { settled, stores_errors })
     }
 
-    /// The result of a message, if the client may append it.
+    /// Resolves a message's result record, and checks that the client may append it.
     async fn result(
         &self,
         produce: &pb::ProducedResult,
@@ -332,7 +333,7 @@ impl QueueRoute {
         })
     }
 
-    /// As `DescribeQueues`.
+    /// Handles `DescribeQueues`.
     pub async fn describe(
         &self,
         request: pb::DescribeQueuesRequest,
@@ -344,7 +345,7 @@ impl QueueRoute {
         Ok(pb::DescribeQueuesResponse { queues, shards: Vec::new() })
     }
 
-    /// As `PeekQueue`.
+    /// Handles `PeekQueue`.
     pub async fn peek(
         &self,
         request: pb::PeekQueueRequest,
@@ -358,7 +359,7 @@ impl QueueRoute {
         Ok(pb::DequeueResponse { messages })
     }
 
-    /// As `PurgeQueue` and `RedriveQueue`.
+    /// Handles `PurgeQueue` and `RedriveQueue`.
     pub async fn sweep(
         &self,
         request: pb::SweepQueueRequest,

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// A shard, and what it said.
+/// A shard with its offer or error.
 type Answer = (u32, Result<pb::ShardOffer, Refusal>);
 
 /// Limits the wait for one of several shards.
@@ -28,7 +28,7 @@ pub(super) async fn in_time<T>(
 }
 
 impl QueueRoute {
-    /// Asks a shard for its offer. The question may outlast the request.
+    /// Requests a shard's offer. The returned future may outlive the client's request.
     pub(super) fn offer_of(
         &self,
         scope: &Scope,
@@ -41,7 +41,8 @@ impl QueueRoute {
         Box::pin(async move { (shard, in_time(route.offer_at(&scope, shard, request)).await) })
     }
 
-    /// Which shards have the next messages, and a refusal if some do not answer; an error if none does.
+    /// Determines which shards have the next messages. Also returns an error value if some shards did not respond, and
+    /// fails if none did.
     pub(super) async fn look(
         &self,
         purpose: Purpose,
@@ -89,7 +90,7 @@ impl QueueRoute {
         answered.map(|()| (Order::of(&offers, merging.draw(offers.len()), limit(asked)), away))
     }
 
-    /// The answers of these shards, without those that are late.
+    /// Collects the offers of these shards, skipping those that are late.
     #[allow(clippy::disallowed_methods, reason = "one request to a shard")]
     async fn ask_prompt(
         &self,
@@ -128,7 +129,7 @@ impl QueueRoute {
         answers
     }
 
-    /// The answers of these slow shards, each within its time.
+    /// Collects the offers of these slow shards, each within its own timeout.
     async fn ask_slow(
         &self,
         scope: &Scope,

@@ -10,7 +10,7 @@ use duramen_client::wire::pb::duramen::v1::ShardOffer;
 pub struct Order(Vec<usize>);
 
 impl Order {
-    /// `offers` has an entry for each shard, and `first` is the shard that has the first turn.
+    /// Computes the order. `offers` has an entry for each shard, and `first` is the shard that has the first turn.
     pub fn of(offers: &[ShardOffer], first: usize, limit: usize) -> Self {
         let limit = limit.min(offers.iter().map(|offer| offer.ranks.len()).sum());
         let mut left: Vec<&[i64]> = offers.iter().map(|offer| &offer.ranks[..]).collect();
@@ -33,12 +33,12 @@ impl Order {
         self.0.is_empty()
     }
 
-    /// How many messages a shard is to deliver.
+    /// Returns the number of messages that a shard should deliver.
     pub fn share(&self, shard: u32) -> u32 {
         self.0.iter().filter(|known| **known == shard as usize).count() as u32
     }
 
-    /// Puts what each shard has delivered in this order. It may be less than its share.
+    /// Merges the shards' messages in this order. A shard may have delivered less than its share.
     pub fn arrange<M>(&self, by_shard: Vec<Vec<M>>) -> Vec<M> {
         let mut by_shard: Vec<_> = by_shard.into_iter().map(Vec::into_iter).collect();
         self.0.iter().filter_map(|shard| by_shard[*shard].next()).collect()

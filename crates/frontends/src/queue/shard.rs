@@ -1,4 +1,4 @@
-//! Asks one shard, on this node or on the one that leads it. Requests are checked before they come here.
+//! Sends requests to a single shard, either locally or on the node that leads it. Requests have already been validated.
 
 use super::QueueRoute;
 use super::convert::{delivered, limit, new_message, wire_status};
@@ -13,18 +13,18 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The namespace of a request whose client has the permission.
+/// The namespace of an authorized request.
 #[derive(Debug, Clone)]
 pub struct Scope {
     pub namespace: Namespace,
     /// The name of the client.
     pub client: Arc<str>,
-    /// If another node forwards the request: the shard that it is for.
+    /// The target shard, if another node forwarded the request.
     pub forwarded_to: Option<u32>,
 }
 
 impl Scope {
-    /// The shards that the request is for.
+    /// Returns the shards that the request is for.
     pub fn shards(&self) -> Range<u32> {
         self.forwarded_to.map_or(0..self.namespace.shards.used, |shard| shard..shard + 1)
     }
@@ -36,7 +36,7 @@ impl Scope {
 }
 
 impl QueueRoute {
-    /// Looks up which shards the namespace has by now.
+    /// Refreshes the namespace's current shards.
     pub(super) fn refresh(&self, scope: &mut Scope) -> Result<(), Refusal> {
         scope.namespace = self.queue.namespace(scope.namespace.name.as_str())?;
         Ok(())
@@ -46,7 +46,7 @@ impl QueueRoute {
         Duration::from_millis(asked_ms).min(self.wait_max)
     }
 
-    /// Where a request goes on to; `None`: this node answers.
+    /// Returns the link over which to forward a request, or `None` if this node handles it.
     pub(super) fn link<'r>(
         &'r self,
         scope: &'r Scope,
@@ -119,7 +119,8 @@ impl QueueRoute {
         Ok(deliveries.into_iter().map(|delivery| delivered(self.traced(delivery))).collect())
     }
 
-    /// Records the wait of a message in the trace of its producer. The worker's spans belong below it.
+    /// Records a message's time in the queue as a span in its producer's trace. The worker's spans become children of
+    /// that span.
     fn traced(&self, mut delivery: Delivery) -> Delivery {
         let above = delivery.message.trace.parse::<TraceContext>();
         if let Some(above) = above.ok().filter(|above| above.sampled && self.tracer.is_on()) {
@@ -155,7 +156,7 @@ impl QueueRoute {
         Ok(pb::ShardOffer { ranks, fairness_key })
     }
 
-    /// `as_asked` gives the same messages in the form that another node needs.
+    /// Settles messages at a shard. `as_asked` returns the same messages in the form needed for forwarding.
     pub(super) async fn settle_at(
         &self,
         scope: &Scope,

@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use tonic::Code;
 
 impl QueueRoute {
-    /// Messages with a unique key go to the shard of that key. All others go to one shard together, and last:
-    /// so a request that failed half-way can be repeated without storing anything twice.
+    /// Enqueues messages across shards. A message with a unique key goes to that key's shard. All others go to a single
+    /// shard and are stored last, so that a request that failed halfway can be retried without storing anything twice.
     pub(super) async fn enqueue_spread(
         &self,
         scope: &Scope,
@@ -70,7 +70,7 @@ impl QueueRoute {
         Err(full.unwrap_or_else(|| QueueError::Busy.into()))
     }
 
-    /// The queues of all shards that answer; an error if none does.
+    /// Sums up the queues of all shards that respond. Fails if none does.
     pub(super) async fn describe_all(
         &self,
         scope: &Scope,

@@ -1,4 +1,4 @@
-//! `DequeueStream`: dequeues again and again, as far as the worker has given credit.
+//! Handles `DequeueStream`, which dequeues repeatedly for as long as the worker has credit.
 
 use super::{QueueClient, QueueRoute};
 use crate::refusal::Refusal;
@@ -9,13 +9,13 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
-/// Pause after a dequeue without messages, which a leader that is stopping answers at once.
+/// The pause after an empty dequeue. A leader that is shutting down returns those immediately.
 const AGAIN_AFTER: Duration = Duration::from_millis(20);
 
 type Answers = mpsc::Sender<Result<pb::DequeueResponse, Status>>;
 
 impl QueueRoute {
-    /// Serves a stream until the worker is gone, is refused, or can get nothing more.
+    /// Serves a stream until the worker disconnects, is rejected, or can receive nothing more.
     pub async fn dequeue_stream(
         self,
         requests: Streaming<pb::DequeueStreamRequest>,
@@ -50,7 +50,7 @@ impl QueueRoute {
             let limit = credit;
             let request = pb::DequeueRequest { limit, ..request.clone() };
             let mut sending = pin!(self.send_next(&request, &mut client, answers));
-            // A dequeue that has begun is not dropped for more credit: it may have leased messages.
+            // A dequeue in progress is not dropped when more credit arrives, because it may have leased messages.
             credit -= loop {
                 tokio::select! {
                     biased;
@@ -73,14 +73,15 @@ impl QueueRoute {
         Ok(())
     }
 
-    /// Returns how many messages were sent. Waits out a change of leader, and the client's quota.
+    /// Dequeues once, and returns the number of messages sent. After a retriable error, such as a leader change or an
+    /// exceeded quota, it pauses and returns 0.
     async fn send_next(
         &self,
         request: &pb::DequeueRequest,
         client: &mut QueueClient,
         answers: &Answers,
     ) -> Result<u32, Status> {
-        // Nothing is leased while the last answer cannot be sent.
+        // Lease nothing until there is room to send the response.
         let room = answers.reserve().await.map_err(|_| Status::cancelled("the worker is gone"))?;
         let pause = match self.dequeue(request.clone(), client).await {
             Ok(answer) if answer.messages.is_empty() => AGAIN_AFTER,

@@ -1,5 +1,6 @@
-//! Why a request was refused, the same for every protocol. gRPC sends it as a call's status, or as an `error`
-//! within a stream; HTTP has a status for each code.
+//! The protocol-independent error for a rejected request, and the conversions from the node's typed errors. gRPC sends
+//! it as a call's status, or as an `error` field within a stream, and HTTP maps each code to a status. Start reading at
+//! `Refusal`.
 
 mod forwarded;
 #[cfg(test)]
@@ -35,32 +36,32 @@ use tonic_types::{ErrorDetails, StatusExt};
 /// Another node leads the partition, or coordinates the group.
 const NOT_LEADER: &str = "NOT_LEADER";
 
-/// When to ask for a group again whose coordinator is starting.
+/// The retry delay for a group whose coordinator is starting.
 const COORDINATOR_RETRY_AFTER: Duration = Duration::from_millis(200);
 
 /// The client lacks the permission.
 const DENIED: &str = "DENIED";
 
-/// Converts a leader for an answer.
+/// Converts a leader hint to its protobuf message.
 pub fn to_pb(leader: LeaderHint) -> pb::Leader {
     pb::Leader { node: leader.node.0, rpc_addr: leader.rpc_addr, term: leader.term.0 }
 }
 
-/// A refusal that is sent to the client.
+/// An error that is sent to the client.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Refusal {
     pub(super) code: Code,
-    /// A code for programs, more precise than `code` (`google.rpc.ErrorInfo.reason`).
+    /// A machine-readable code, more precise than `code` (`google.rpc.ErrorInfo.reason`).
     pub(super) reason: Cow<'static, str>,
     pub(super) message: String,
     pub(super) retry_after: Option<Duration>,
-    /// The case within `reason`, where programs tell several apart.
+    /// The specific case within `reason`, where programs need to distinguish several.
     detailed_reason: Option<DetailedReason>,
     definite: bool,
     /// The leader that accepts the request.
     pub leader: Option<LeaderHint>,
-    /// Why a batch of an idempotent producer is not its next one.
+    /// The reason an idempotent producer's batch is out of sequence.
     fault: Option<SequenceFault>,
 }
 
@@ -79,7 +80,7 @@ impl Refusal {
         }
     }
 
-    /// Adds the case of the error. The message must have that reason's released text, for released clients.
+    /// Sets the detailed reason. The message must contain that reason's released text, which released clients match on.
     #[must_use]
     pub fn because(self, reason: DetailedReason) -> Self {
         Self { detailed_reason: Some(reason), ..self }
@@ -96,7 +97,7 @@ impl Refusal {
         Self::new(Code::InvalidArgument, "INVALID", message)
     }
 
-    /// The answer is larger than the client accepts.
+    /// The response is larger than the client accepts.
     pub fn message_too_large(message: impl Into<String>) -> Self {
         Self::new(Code::ResourceExhausted, "MESSAGE_TOO_LARGE", message)
     }
@@ -115,7 +116,7 @@ impl Refusal {
         Self::new(Code::Unavailable, "STOPPING", "the node is stopping; try again later")
     }
 
-    /// The partition's replica has left this node, or was started again.
+    /// The partition's replica has left this node, or was restarted.
     pub fn gone() -> Self {
         Self::new(Code::Unavailable, "STOPPED", "the partition has stopped; try again later")
     }
@@ -129,26 +130,26 @@ impl Refusal {
         Self::new(Code::ResourceExhausted, "OVERLOADED", message)
     }
 
-    /// The deadline passed before a read was answered.
+    /// The deadline passed before a read completed.
     pub fn read_deadline() -> Self {
         Self::new(Code::DeadlineExceeded, "DEADLINE", "the deadline passed; nothing was changed")
     }
 
-    /// The deadline passed before a search for keys had ended.
+    /// The deadline passed before a search for keys completed.
     pub fn search_deadline() -> Self {
         let message = "the deadline passed before the search had ended, so it is not known whether the key exists: \
                        name its partition, or use a table (docs/keys.md)";
         Self::new(Code::DeadlineExceeded, "DEADLINE", message)
     }
 
-    /// The schema registry has not answered a request that it may have carried out.
+    /// The schema registry has not responded to a request, but may have executed it.
     pub fn registry_silent() -> Self {
         let message = "the schema registry has not answered, and may have carried the request out: \
                        `duramen schema list` shows its state";
         Self { definite: false, ..Self::new(Code::DeadlineExceeded, "DEADLINE", message) }
     }
 
-    /// The deadline passed before an action had started; it is carried out all the same.
+    /// The deadline passed before an action started. The action is still carried out.
     pub fn action_deadline() -> Self {
         let message = "the deadline passed before the action was under way; see `duramen ps`";
         Self { definite: false, ..Self::new(Code::DeadlineExceeded, "DEADLINE", message) }
@@ -168,7 +169,7 @@ impl Refusal {
         Self::new(Code::PermissionDenied, "NOT_THIS_MACHINE", message)
     }
 
-    /// Another node leads, in the words of `log.v1`.
+    /// The `log.v1` form of the error that this node is not the leader.
     pub fn log_v1_not_leader() -> Self {
         Self::new(Code::Unknown, NOT_LEADER, "node is not the leader")
     }
@@ -178,12 +179,12 @@ impl Refusal {
         Self { leader: Some(leader), ..Self::new(Code::Unavailable, NOT_LEADER, message) }
     }
 
-    /// The state of the cluster does not allow it.
+    /// The current state of the cluster does not allow the request.
     pub fn not_now(message: impl Into<String>) -> Self {
         Self::new(Code::FailedPrecondition, "NOT_NOW", message)
     }
 
-    /// There is no such thing in the cluster.
+    /// The requested object does not exist in the cluster.
     pub fn not_found(message: impl Into<String>) -> Self {
         Self::new(Code::NotFound, "NOT_FOUND", message)
     }
@@ -199,7 +200,7 @@ impl Refusal {
         Self { definite: false, ..Self::unavailable(message) }
     }
 
-    /// The reason, for people.
+    /// Returns the human-readable message.
     pub fn message(&self) -> &str {
         &self.message
     }
@@ -209,22 +210,22 @@ impl Refusal {
         self.reason == DENIED
     }
 
-    /// The outcome that the metrics count.
+    /// Returns the outcome to record in metrics.
     pub fn outcome(&self) -> Outcome {
         if self.definite { outcome_of(self.code) } else { Outcome::Failed }
     }
 
-    /// When the same request may succeed, where that is known.
+    /// Returns the delay after which the same request may succeed, if known.
     pub fn retry_after(&self) -> Option<Duration> {
         self.retry_after
     }
 
-    /// What is wrong with the request, if the client made a mistake.
+    /// Returns the message if the error was caused by an invalid request.
     pub fn mistake(&self) -> Option<&str> {
         matches!(self.code, Code::InvalidArgument | Code::NotFound).then_some(&self.message)
     }
 
-    /// The refusal as a field of a stream's response.
+    /// Converts the error to the `error` field of a stream's response.
     pub fn into_pb(self) -> pb::Error {
         let retry_after_ms = self
             .retry_after
@@ -245,7 +246,7 @@ impl Refusal {
     }
 }
 
-/// The outcome that the metrics count for a call that ended with this code.
+/// Returns the outcome to record in metrics for a call that ended with this code.
 pub fn outcome_of(code: Code) -> Outcome {
     match code {
         Code::Ok => Outcome::Ok,
@@ -294,7 +295,7 @@ impl From<ProduceError> for Refusal {
             ProduceError::Denied { .. } => (Code::PermissionDenied, DENIED),
             ProduceError::Sequence { .. } => (Code::FailedPrecondition, "SEQUENCE"),
             ProduceError::Stopped { .. } => (Code::Unavailable, "STOPPED"),
-            // Not UNAVAILABLE: clients retry that by themselves, and would store records twice.
+            // This must not be `UNAVAILABLE`, because clients retry that automatically and would store records twice.
             ProduceError::Unknown { .. } => (Code::Unknown, "OUTCOME_UNKNOWN"),
             ProduceError::Deadline => (Code::DeadlineExceeded, "DEADLINE"),
         };

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
-/// How a released program recognises an error. The texts are copied from the releases.
+/// The check with which a released program recognises an error. The texts are copied from the releases.
 type ReleasedMatcher = fn(&str) -> bool;
 
 fn detailed_reason(status: &Status) -> Option<DetailedReason> {
@@ -49,7 +49,7 @@ fn released_programs_recognise_errors_about_records() {
     let invalid = |error: ProduceError, reason, matcher: ReleasedMatcher| {
         check(error, Code::InvalidArgument, "INVALID", reason, matcher);
     };
-    // Nodes, since 765f2046.
+    // Nodes have matched these texts since 765f2046.
     invalid(ProduceError::invalid_timestamp("old"), DetailedReason::InvalidTimestamp, |message| {
         message.starts_with("a record's timestamp is out of range: ")
     });
@@ -58,13 +58,13 @@ fn released_programs_recognise_errors_about_records() {
         DetailedReason::TransactionConflict,
         |message| message.starts_with("the batch conflicts with a transaction: "),
     );
-    // The client, since 765f2046.
+    // The client has matched this text since 765f2046.
     let message = released_texts::IN_OBJECT_STORE.into();
     let in_store = ReadError::Unavailable { message, retry_after: Duration::from_secs(1) };
     check(in_store, Code::Unavailable, "UNAVAILABLE", DetailedReason::InObjectStore, |message| {
         message.contains("the partition's old records are in the object store")
     });
-    // The command line, since c6aee65.
+    // The command line has matched this text since c6aee65.
     let unknown = TopicError::unknown_topic("orders", std::iter::once("log"));
     check(unknown, Code::NotFound, "UNKNOWN_TOPIC", DetailedReason::UnknownTopic, |message| {
         message.starts_with("there is no topic")
@@ -79,7 +79,7 @@ fn released_programs_recognise_denials() {
         object: "log".into(),
         reason: reason.map(Into::into),
     };
-    // The command line, since c6aee65.
+    // The command line has matched these texts since c6aee65.
     let denied = Code::PermissionDenied;
     check(forbidden(None), denied, "DENIED", DetailedReason::MissingPermission, |message| {
         message.split_once(" not permitted to ").is_some_and(|(_, asked)| !asked.contains(": "))
@@ -100,7 +100,7 @@ fn released_programs_recognise_denials() {
 
 #[test]
 fn released_programs_recognise_errors_of_groups_and_the_queue() {
-    // The command line, since 3a22a1c.
+    // The command line has matched these texts since 3a22a1c.
     let unknown = GroupError::UnknownGroup;
     check(unknown, Code::NotFound, "UNKNOWN_GROUP", DetailedReason::UnknownGroup, |message| {
         message.contains("no such group")
@@ -114,7 +114,7 @@ fn released_programs_recognise_errors_of_groups_and_the_queue() {
     check(unknown, Code::NotFound, "UNKNOWN_NAMESPACE", reason, |message| {
         message.contains("no such namespace")
     });
-    // The Python package, since 765f2046.
+    // The Python package has matched this text since 765f2046.
     assert!(QueueError::NameTaken.to_string().starts_with("there is a topic of this name"));
 }
 

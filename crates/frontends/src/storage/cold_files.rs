@@ -11,11 +11,11 @@ use std::time::Duration;
 
 /// How long the node may take to report on its replicas.
 const REPORT_MAX: Duration = Duration::from_secs(2);
-/// How long it may take to send a part of a cold file.
+/// The timeout for receiving a chunk of a cold file.
 const PART_MAX: Duration = Duration::from_secs(20);
 
 impl OtherNode<'_> {
-    /// What the node says of its replicas of a topic. `start` asks them for a pass.
+    /// Returns the compaction status of the node's replicas of a topic. `start` also requests a compaction run.
     pub async fn compaction(
         &self,
         (name, id): (&TopicName, TopicId),
@@ -31,7 +31,7 @@ impl OtherNode<'_> {
         decoded.map(|all| all.replicas).map_err(|error| error.to_string())
     }
 
-    /// A part of a cold file; nothing at its end.
+    /// Reads a chunk of a cold file. The result is empty at the end of the file.
     pub async fn read_cold(
         &self,
         group: GroupId,

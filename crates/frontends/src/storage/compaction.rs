@@ -1,4 +1,4 @@
-//! What the gRPC port asks of a node about compaction and cold files.
+//! The node's interface for compaction and cold files, as used by the gRPC port.
 
 use bytes::Bytes;
 use duramen_api::compaction::CompactionStatus;
@@ -8,12 +8,13 @@ use duramen_model::{GroupId, TopicId, TopicName};
 use futures_util::future::BoxFuture;
 use std::fmt;
 
-/// Callable from any thread. With `start`, a method first requests a pass on each replica that it reports.
+/// Reports on compaction, and reads cold files. Callable from any thread. With `start`, a method first requests a
+/// compaction run on each replica that it reports.
 pub trait CompactionApi: Send + Sync + fmt::Debug {
-    /// The replicas of a topic on this node.
+    /// Returns the compaction status of a topic's replicas on this node.
     fn here(&self, name: &str, topic: TopicId, start: bool) -> Vec<pb::ReplicaCompaction>;
 
-    /// All replicas of a topic, by partition and node.
+    /// Returns the compaction status of all replicas of a topic, by partition and node.
     fn everywhere<'a>(
         &'a self,
         name: &'a TopicName,
@@ -21,7 +22,7 @@ pub trait CompactionApi: Send + Sync + fmt::Debug {
         start: bool,
     ) -> BoxFuture<'a, Vec<pb::ReplicaCompaction>>;
 
-    /// Bytes of a cold file of the group's replica on this node; none at the end of the file.
+    /// Reads a chunk of a cold file of the group's replica on this node. The result is empty at the end of the file.
     fn read_cold(
         &self,
         group: GroupId,
@@ -30,7 +31,7 @@ pub trait CompactionApi: Send + Sync + fmt::Debug {
     ) -> BoxFuture<'_, Result<Bytes, String>>;
 }
 
-/// The status as clients get it.
+/// Converts a compaction status to its protobuf message.
 pub fn to_pb(status: CompactionStatus) -> pb::Compaction {
     pb::Compaction {
         state: status.state.code().into(),

@@ -1,4 +1,4 @@
-//! What the gRPC port asks of a node about damage in the files of replicas.
+//! The node's interface for integrity checks of replicas' files, as used by the gRPC port.
 
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::NodeId;
@@ -6,13 +6,13 @@ use futures_util::future::BoxFuture;
 use std::fmt;
 use std::ops::RangeInclusive;
 
-/// Callable from any thread. `groups` are raw numbers of groups. With `start`, a method first requests a check of
-/// each replica that it reports.
+/// Reports on integrity checks. Callable from any thread. `groups` is a range of raw group ids. With `start`, a method
+/// first requests a check of each replica that it reports.
 pub trait IntegrityApi: Send + Sync + fmt::Debug {
-    /// The replicas of these groups on this node. Names are left to the caller.
+    /// Returns the check status of these groups' replicas on this node. The caller fills in the names.
     fn here(&self, groups: RangeInclusive<u64>, start: bool) -> Vec<pb::ReplicaCheck>;
 
-    /// The same of any node, or why it is not known.
+    /// Returns the check status of these groups' replicas on any node, or the error that prevented reading it.
     fn at(
         &self,
         node: NodeId,

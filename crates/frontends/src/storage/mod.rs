@@ -1,4 +1,5 @@
-//! Compaction, cold files and checks for damage: what the gRPC port asks of this node, and what a node asks of others.
+//! Compaction, cold files and integrity checks. `compaction.rs` and `integrity.rs` declare the interfaces that the gRPC
+//! port calls on this node, and `cold_files.rs` has the calls to other nodes.
 
 mod cold_files;
 pub mod compaction;

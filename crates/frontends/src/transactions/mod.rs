@@ -14,7 +14,7 @@ use duramen_metadata::cluster::Catalogue;
 use duramen_model::{Timestamp, TopicId};
 use std::time::Duration;
 
-/// The errors that `Peer.Enlist` names, from 1 on. Others are sent as the first.
+/// The errors that `Peer.Enlist` can return, numbered from 1. Any other error is sent as the first.
 const ERRORS: [Error; 11] = [
     Error::Loading,
     Error::NotCoordinator,
@@ -29,16 +29,16 @@ const ERRORS: [Error; 11] = [
     Error::Newer,
 ];
 
-/// The answer to `Peer.Enlist`.
+/// Encodes the response to `Peer.Enlist`.
 pub fn enlisted_to_pb(enlisted: Result<u32, Error>) -> pb::EnlistResponse {
     let number_of = |error| ERRORS.iter().position(|known| *known == error).unwrap_or(0) as u32 + 1;
     pb::EnlistResponse { number: enlisted.unwrap_or(0), error: enlisted.err().map_or(0, number_of) }
 }
 
-/// Reads that answer.
+/// Decodes the response to `Peer.Enlist`.
 ///
 /// # Errors
-/// The coordinator's. One of a newer node counts as retriable.
+/// Returns the coordinator's error. An unknown error from a newer node is treated as retriable.
 pub fn enlisted_from_pb(answer: pb::EnlistResponse) -> Result<u32, Error> {
     match (answer.error as usize).checked_sub(1) {
         None => Ok(answer.number),
@@ -62,7 +62,7 @@ pub fn participant_from_pb(named: pb::Participant) -> Participant {
     named.group.map_or(partition, Participant::Group)
 }
 
-/// The phase with this name.
+/// Returns the phase with this name.
 pub fn phase_named(name: &str) -> Option<Phase> {
     Phase::ALL.into_iter().find(|phase| phase.name() == name)
 }
@@ -98,7 +98,7 @@ pub fn described_to_pb(described: Described, catalogue: &Catalogue) -> pb::Trans
     }
 }
 
-/// `None` if a newer node has sent what this one does not know.
+/// Decodes a transaction's description. Returns `None` if a newer node has sent a value that this one does not know.
 pub fn described_from_pb(sent: pb::Transaction) -> Option<Described> {
     let partitions = sent.partitions.iter();
     let partitions =
@@ -117,7 +117,7 @@ pub fn described_from_pb(sent: pb::Transaction) -> Option<Described> {
     })
 }
 
-/// Notes an operator's abort in the audit log.
+/// Records an operator's abort in the audit log.
 pub fn audit_abort(auth: &AuthContext, id: &str, refusal: Option<&Refusal>) {
     let id = &id[..id.floor_char_boundary(ID_BYTES_MAX)];
     let outcome = refusal.map_or("done", Refusal::message).to_owned();

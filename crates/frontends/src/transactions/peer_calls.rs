@@ -37,7 +37,8 @@ impl OtherNode<'_> {
         enlisted_from_pb(answer.await.map_err(|_| TransactionError::Loading)?)
     }
 
-    /// For each participant, why it may not have the marker.
+    /// Sends a marker to the participants on the other node. Returns an error for each participant that may not have
+    /// stored it.
     pub async fn mark(&self, marker: Marker, participants: &[Participant]) -> Vec<Option<String>> {
         let request = pb::MarkRequest {
             cluster_id: self.cluster_id.clone(),
@@ -98,7 +99,7 @@ impl OtherNode<'_> {
     }
 }
 
-/// Asking again helps, unless the other node denies this one.
+/// Converts a failed call to a retriable error, unless the other node denied access to this one.
 fn failed(error: &CallError) -> TransactionError {
     match error.code() {
         Some(Code::PermissionDenied | Code::Unauthenticated) => TransactionError::NodeDenied,

@@ -1,4 +1,4 @@
-//! The calls of `duramen.v1.Peer` that carry transactions, at the node that receives them.
+//! The server side of the `duramen.v1.Peer` calls for transactions.
 
 use crate::grpc::{Answer, PeerParts};
 use crate::transactions::{enlisted_to_pb, participant_from_pb};
@@ -18,7 +18,7 @@ fn epoch(sent: i32) -> Result<i16, Status> {
     sent.try_into().map_err(|_| Status::invalid_argument("an epoch has 16 bits"))
 }
 
-/// `Peer.Enlist`.
+/// Handles `Peer.Enlist`.
 pub async fn enlist(parts: &PeerParts, asked: pb::EnlistRequest) -> Answer<pb::EnlistResponse> {
     let transactions = of_cluster(parts, &asked.cluster_id)?;
     let enlist = Enlist {
@@ -32,7 +32,7 @@ pub async fn enlist(parts: &PeerParts, asked: pb::EnlistRequest) -> Answer<pb::E
     Ok(Response::new(enlisted_to_pb(granted.map(|granted| granted.number))))
 }
 
-/// `Peer.Mark`.
+/// Handles `Peer.Mark`.
 pub async fn mark(parts: &PeerParts, asked: pb::MarkRequest) -> Answer<pb::MarkResponse> {
     let transactions = of_cluster(parts, &asked.cluster_id)?;
     let pb::MarkRequest { producer_id, number, commit: is_commit, .. } = asked;

@@ -1,4 +1,4 @@
-//! The record file: names with their records. It has short lines of its own, and those of zone files.
+//! The record file, which maps names to records. It accepts both zone file syntax and a short form of its own.
 
 mod parse;
 #[cfg(test)]
@@ -8,7 +8,7 @@ use super::members::is_apex;
 use hickory_proto::rr::{Name, Record, RecordType};
 use std::collections::{HashMap, HashSet};
 
-/// How long clients may keep a record whose line does not say (unit: seconds).
+/// The default TTL, in seconds, of a record whose line specifies none.
 pub const TTL: u32 = 300;
 
 /// The parsed record file.
@@ -16,28 +16,28 @@ pub const TTL: u32 = 300;
 pub struct Records {
     /// A blocked name has no records.
     by_name: HashMap<Name, Vec<Record>>,
-    /// The names that have names of the file below them.
+    /// The ancestors of the names in the file.
     branches: HashSet<Name>,
-    /// The names below which the file has all names: those with a SOA record, and the parents of wildcards.
+    /// The zones for which the file is authoritative: names with a SOA record, and the parents of wildcards.
     zones: HashSet<Name>,
     warnings: Vec<RecordError>,
 }
 
-/// What is wrong with a line of the file.
+/// A problem with a line of the record file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {cause}")]
 pub struct RecordError {
-    /// Its number, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// What is wrong, and what is expected.
+    /// A description of the problem and of the expected input.
     pub cause: String,
 }
 
 impl Records {
-    /// Reads the text of a record file.
+    /// Parses the text of a record file.
     ///
     /// # Errors
-    /// A line that cannot be used.
+    /// Returns an error if a line is invalid.
     pub fn parse(text: &str) -> Result<Self, RecordError> {
         let (mut records, mut servers) = (Self::default(), Vec::new());
         let mut reader = parse::Reader::default();
@@ -63,7 +63,8 @@ impl Records {
         }
     }
 
-    /// The records of a name, or of the wildcard that stands for it (RFC 4592); `None`: the file has neither.
+    /// Returns the records of a name, or of the wildcard that matches it (RFC 4592). Returns `None` if the file has
+    /// neither.
     pub fn of(&self, name: &Name) -> Option<&[Record]> {
         if let Some(records) = self.by_name.get(name) {
             return Some(records);
@@ -77,7 +78,8 @@ impl Records {
         self.by_name.get(&closest.prepend_label("*").ok()?).map(Vec::as_slice)
     }
 
-    /// The lines that are used, but probably not as they were meant. They do not keep a node from starting.
+    /// Returns warnings about lines that were accepted but are probably mistakes. They do not prevent a node from
+    /// starting.
     pub fn warnings(&self) -> &[RecordError] {
         &self.warnings
     }
@@ -87,7 +89,7 @@ impl Records {
         self.branches.contains(name)
     }
 
-    /// The closest name above this one below which the file has all names.
+    /// Returns the closest ancestor of `name` for which the file is authoritative.
     pub fn zone_above(&self, name: &Name) -> Option<Name> {
         if self.zones.is_empty() {
             return None;
@@ -95,7 +97,7 @@ impl Records {
         above(name).find(|above| self.zones.contains(above))
     }
 
-    /// The file's SOA record of the zone that a name is in.
+    /// Returns the file's SOA record for the zone that contains `name`.
     pub fn soa(&self, name: &Name) -> Option<&Record> {
         if self.zones.is_empty() {
             return None;
@@ -107,7 +109,7 @@ impl Records {
         self.by_name.get(name)?.iter().find(|record| record.record_type() == RecordType::SOA)
     }
 
-    /// Adds a record, or with `None` blocks the name.
+    /// Adds a record, or blocks the name if `record` is `None`.
     fn add(&mut self, name: Name, record: Option<Record>) -> Result<(), String> {
         let is = |kind| move |record: &Record| record.record_type() == kind;
         if let Some(known) = self.by_name.get(&name) {
@@ -138,7 +140,8 @@ impl Records {
     }
 }
 
-/// The names above this one, the closest first. They end at the cluster's zone, so that `*.` does not hide that.
+/// Returns the ancestors of a name, closest first. The iteration stops at the cluster's zone, so that `*.` cannot
+/// shadow that zone.
 fn above(name: &Name) -> impl Iterator<Item = Name> + use<> {
     let parent = |name: &Name| (!name.is_root() && !is_apex(name)).then(|| name.base_name());
     std::iter::successors(parent(name), parent)

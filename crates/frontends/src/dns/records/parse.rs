@@ -8,7 +8,7 @@ use hickory_proto::rr::{Name, RData, Record, RecordType};
 use hickory_proto::serialize::txt::{Parser, parse_ttl};
 use std::net::IpAddr;
 
-/// The types that a line can name, with the number of words in their values where that is fixed.
+/// The supported record types, each with the number of words in its value if that number is fixed.
 const TYPES: [(RecordType, Option<usize>); 10] = [
     (RecordType::A, Some(1)),
     (RecordType::AAAA, Some(1)),
@@ -21,14 +21,14 @@ const TYPES: [(RecordType, Option<usize>); 10] = [
     (RecordType::SRV, Some(4)),
     (RecordType::TXT, None),
 ];
-/// Instead of an address: the name exists and has no records.
+/// The keyword that replaces an address to declare a name that exists but has no records.
 const BLOCK: &str = "BLOCK";
-/// Clients take a longer time for zero (RFC 2181, section 8; unit: seconds).
+/// The maximum TTL, in seconds. Clients treat larger values as zero (RFC 2181, section 8).
 const TTL_MAX: u32 = i32::MAX.unsigned_abs();
 
-/// The entries of a text, each with the number of its first line. Comments are left out: from `;` anywhere or `#`
-/// at the beginning of a word, unless they are quoted. Lines in parentheses are joined; `(` opens them only at the
-/// beginning of a word.
+/// Splits the text into entries, each with the number of its first line. Comments are removed. They start at an
+/// unquoted `;` anywhere, or at an unquoted `#` at the beginning of a word. Lines in parentheses are joined, but `(`
+/// only counts at the beginning of a word.
 pub fn entries(text: &str) -> Result<Vec<(usize, String)>, RecordError> {
     let (mut entries, mut entry) = (Vec::new(), String::new());
     let (mut first, mut is_open) = (1, false);
@@ -64,18 +64,19 @@ pub fn entries(text: &str) -> Result<Vec<(usize, String)>, RecordError> {
     Ok(entries)
 }
 
-/// What earlier lines have set for the following ones.
+/// The parser state that carries over from one line to the next.
 #[derive(Debug, Default)]
 pub struct Reader {
     origin: Option<Name>,
     ttl: Option<u32>,
     last_name: Option<Name>,
-    /// About entries that are used, but probably not as they were meant.
+    /// Warnings about entries that were accepted but are probably mistakes.
     pub warnings: Vec<String>,
 }
 
 impl Reader {
-    /// The name of an entry, and its record unless it is blocked; `None`: it is empty or a directive.
+    /// Parses an entry into its name and its record. A blocked name has no record. Returns `None` for an empty entry or
+    /// a directive.
     pub fn read(&mut self, entry: &str) -> Result<Option<(Name, Option<Record>)>, String> {
         let (first, rest) = word(entry);
         if first.is_empty() {
@@ -130,7 +131,7 @@ impl Reader {
         Ok(())
     }
 
-    /// A name without a final dot is below the origin, if there is one.
+    /// Parses a name. A name without a final dot is relative to the origin, if one is set.
     fn name(&mut self, text: &str) -> Result<Name, String> {
         if text == "@" {
             let missing = || "@ needs a line such as \"$ORIGIN example.net.\" above it".to_owned();
@@ -151,7 +152,7 @@ impl Reader {
         Ok(name)
     }
 
-    /// An address, a type and its value, or `BLOCK`, which is no record.
+    /// Parses an address, or a type followed by its value. Returns `None` for `BLOCK`.
     fn value(&mut self, text: &str) -> Result<Option<RData>, String> {
         let (first, rest) = word(text);
         if rest.is_empty() {
@@ -173,7 +174,8 @@ impl Reader {
             Some(words) => self.words(rest, words).map_err(odd)?,
             None => rest.to_owned(),
         };
-        // The parser reads whole zones. The name is not the user's, as some begin commands of zone files.
+        // The parser only reads whole zones. Use `@` instead of the user's name, which could be mistaken for a zone
+        // file directive.
         let origin = self.origin.clone().unwrap_or_else(Name::root);
         let zone = Parser::new(format!("@ {TTL} IN {kind} {value}\n"), None, Some(origin)).parse();
         let (_, sets) = zone.map_err(|error| odd(escape::one_line(&error.to_string()).into()))?;
@@ -181,7 +183,7 @@ impl Reader {
         data.map(|record| Some(record.data.clone())).ok_or_else(|| format!("{kind} needs a value"))
     }
 
-    /// A value of so many words, with the origin in place of `@`.
+    /// Returns the first `wanted` words of a value, with `@` replaced by the origin.
     fn words(&mut self, value: &str, wanted: usize) -> Result<String, String> {
         let spelled = |word: &str| match word {
             "@" => self.name(word).map(|origin| origin.to_ascii()),
@@ -196,20 +198,20 @@ impl Reader {
     }
 }
 
-/// The first word, and the text after it.
+/// Splits off the first word, and returns it with the remaining text.
 fn word(text: &str) -> (&str, &str) {
     let text = text.trim();
     text.split_once(char::is_whitespace).map_or((text, ""), |(word, rest)| (word, rest.trim()))
 }
 
-/// Whether an indented line leaves out its name, as zone files do. `mx 10.0.0.7` has one.
+/// Returns whether an indented line omits its name, as zone files allow. In `mx 10.0.0.7`, `mx` is a name.
 fn follows_a_name(first: &str, rest: &str) -> bool {
     let has_more = !word(rest).1.is_empty();
     let is_type = TYPES.iter().any(|(kind, _)| kind.to_string() == first);
     is_type || has_more && (is_time(first) || first.eq_ignore_ascii_case("IN"))
 }
 
-/// The entry of [`TYPES`] for a word, in capitals or not.
+/// Looks up a word in [`TYPES`], ignoring case.
 fn type_named(word: &str) -> Option<(RecordType, Option<usize>)> {
     TYPES.into_iter().find(|(kind, _)| kind.to_string().eq_ignore_ascii_case(word))
 }

@@ -1,4 +1,4 @@
-//! How far a group is behind and why, as protobuf messages.
+//! Converts a group's lag and its diagnoses to protobuf messages.
 
 use duramen_api::groups::DescribedGroup;
 use duramen_api::lag::{self, Finding, HistoryApi, Progress};
@@ -6,7 +6,7 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::Timestamp;
 use std::time::Duration;
 
-/// What descriptions and lists say of a group's progress.
+/// A group's lag and diagnoses, as reported in descriptions and lists.
 #[derive(Debug, Default)]
 pub struct Judged {
     pub lag: Option<u64>,
@@ -16,7 +16,7 @@ pub struct Judged {
 }
 
 impl Judged {
-    /// Judges a group by the partitions that the client may see, which were just measured.
+    /// Evaluates a group from fresh measurements of the partitions that the client may see.
     pub fn of(
         name: &str,
         group: &DescribedGroup,

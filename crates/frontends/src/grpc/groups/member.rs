@@ -1,5 +1,5 @@
-//! A client as a member of a group. The node joins, assigns and sends heartbeats in its place, and tells it which
-//! partitions to read. The member leaves when the client's stream ends.
+//! Group membership for a gRPC client. The node joins the group, assigns partitions and sends heartbeats on the
+//! client's behalf, and tells the client which partitions to read. The member leaves when the client's stream ends.
 
 use super::{GroupsService, range};
 use crate::cluster::named;
@@ -23,19 +23,21 @@ use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tonic::{Status, Streaming};
 
-/// Topics that one member reads.
+/// The maximum number of topics that a member subscribes to.
 const TOPICS_MAX: usize = 1_000;
-/// The session timeout, if the client names none: how long its place is kept when its node fails.
+/// The default session timeout. It determines how long a member stays in the group after its node fails.
 const SESSION_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
-/// How long the client may take to release its partitions, if it does not say.
+/// The default time that a client has to release its partitions.
 const REBALANCE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
-/// A member learns of a rebalance with its next heartbeat, so they are frequent. They stay within this process.
+/// The heartbeat interval. It is short because a member only learns of a rebalance from its next heartbeat, and
+/// heartbeats never leave this process.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(300);
-/// How often a leader checks whether its topics have got more partitions.
+/// How often the group leader checks whether its topics have gained partitions.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
-/// How often a member tries to join while its group has no coordinator. The pauses make some seconds.
+/// The maximum number of join attempts while the group has no coordinator. The pauses between them add up to a few
+/// seconds.
 const TRIES_MAX: u32 = 50;
-/// Pause before a request that was overtaken by a rebalance is repeated.
+/// The pause before retrying a request that a rebalance interrupted.
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
 
 pub struct Member {
@@ -46,21 +48,21 @@ pub struct Member {
     events: mpsc::Sender<Result<pb::MemberEvent, Status>>,
     asked: JoinAs,
     topics: Vec<TopicName>,
-    /// Its id; empty until the group has given it one.
+    /// The member id, which is empty until the group assigns one.
     id: String,
     generation: i32,
-    /// If it leads the group: all topics of the members, with the partitions that it has assigned.
+    /// If this member leads the group, all subscribed topics with their partition counts at the last assignment.
     counted: Vec<(TopicName, u32)>,
 }
 
-/// Why a client's stream ends.
+/// The reason a client's stream ends.
 #[derive(Debug)]
 enum End {
-    /// The client ended it, or is gone.
+    /// The client closed the stream or disconnected.
     Left,
-    /// The client has to know this.
+    /// An error occurred that must be reported to the client.
     Refused(Refusal),
-    /// Another node coordinates the group, or will soon. The member keeps its place there.
+    /// Another node coordinates the group, or soon will. The member stays in the group.
     Moved(Refusal),
 }
 
@@ -92,7 +94,7 @@ impl Member {
         Self { service, pass, host, requests, events, asked, topics, id, generation, counted }
     }
 
-    /// Takes part until the client's stream ends.
+    /// Participates in the group until the client's stream ends.
     pub async fn run(mut self) {
         let drain = self.service.drain.clone();
         let end = tokio::select! {
@@ -105,9 +107,10 @@ impl Member {
         if !matches!(end, End::Moved(_)) && !self.id.is_empty() {
             let (member, reason) = (self.id.clone(), Some("its stream ended".to_owned()));
             let leave = GroupRequest::Leave(vec![LeavingMember { member, instance: None, reason }]);
-            // A member leaves also if its permission was revoked. Until it has joined, its id is only the client's claim.
+            // A member leaves even if its permission was revoked. Before it has joined, its id is only the client's
+            // claim, so permissions are checked then.
             let by = asker(self.pass.auth()).filter(|_| self.generation == 0);
-            // Without an answer, the group notices the missing heartbeats.
+            // If this request fails, the group will notice the missing heartbeats.
             let _ = self.service.parts.groups.ask(&self.asked.group, leave, by).await;
         }
         if let End::Refused(refusal) | End::Moved(refusal) = end {
@@ -150,12 +153,12 @@ impl Member {
         }
         let mut deleted = None;
         for topic in &asked.topics {
-            // First the permission: without it, nobody learns which topics there are.
+            // Check the permission first, so that unauthorized clients cannot learn which topics exist.
             self.pass.check(Action::Consume, topic)?;
             learn_of(&self.service.topics, topic, 0).await.map_err(Refusal::from)?;
             match self.service.topics.partition(topic, 0) {
                 Ok(_) => self.topics.extend(TopicName::new(topic)),
-                // It existed when the member joined first.
+                // The topic existed when the member first joined.
                 Err(error @ TopicError::UnknownTopic { .. }) if !asked.id.is_empty() => {
                     deleted = Some(error);
                 }
@@ -174,13 +177,13 @@ impl Member {
         read(self.requests.message().await)
     }
 
-    /// Asks the group for what it answers at once.
+    /// Sends a request to which the group responds immediately.
     async fn ask(&self, request: GroupRequest) -> Result<Result<GroupAnswer, GroupError>, End> {
         let by = asker(self.pass.auth());
         self.unless_moved(self.service.parts.groups.ask(&self.asked.group, request, by).await)
     }
 
-    /// Asks the group for what depends on other members. The client may leave meanwhile.
+    /// Sends a request whose response depends on other members. The client may leave in the meantime.
     async fn await_others(
         &mut self,
         request: GroupRequest,
@@ -227,7 +230,7 @@ impl Member {
         Ok(())
     }
 
-    /// Takes part in the next generation.
+    /// Joins the group's next generation.
     async fn join(&mut self) -> Result<Joined, End> {
         let or = |asked: u32, default| match asked {
             0 => default,
@@ -266,7 +269,8 @@ impl Member {
         }
     }
 
-    /// Gets the member's partitions, and assigns those of all members if it leads; `None`: it must join again.
+    /// Returns the member's partitions, or `None` if it must rejoin. The group leader first computes the assignment for
+    /// all members.
     async fn sync(&mut self, joined: Joined) -> Result<Option<Vec<TopicPartition>>, End> {
         let is_leader = joined.leader == joined.member;
         let topics = if is_leader { range::all_topics(&joined.members) } else { Vec::new() };
@@ -292,7 +296,7 @@ impl Member {
         }
     }
 
-    /// The topics with the number of their partitions.
+    /// Returns each topic with its partition count.
     fn count(&self, topics: impl Iterator<Item = TopicName>) -> Vec<(TopicName, u32)> {
         let counted = topics.map(|topic| {
             let known = self.service.topics.topic(topic.as_str());
@@ -324,7 +328,7 @@ impl Member {
         Ok(with_positions.collect())
     }
 
-    /// Sends heartbeats and stores positions, until the group rebalances and the client has released its partitions.
+    /// Sends heartbeats and commits offsets until the group rebalances and the client has released its partitions.
     async fn stay(&mut self) -> Result<(), End> {
         let mut is_revoked = false;
         let (mut heartbeats, mut looks) = (interval(HEARTBEAT_INTERVAL), interval(LOOK_INTERVAL));
@@ -366,7 +370,7 @@ impl Member {
         self.count(topics) != self.counted
     }
 
-    /// Stores the valid positions, and tells the client of the others: their topics may be deleted.
+    /// Commits the valid offsets, and reports the others to the client. Their topics may have been deleted.
     async fn commit(&mut self, commit: pb::Positions) -> Result<(), End> {
         let (mut positions, mut invalid) = (Vec::new(), Vec::new());
         for wanted in commit.positions {
@@ -383,7 +387,7 @@ impl Member {
     }
 }
 
-/// The client's request; a stream that has ended or broken means that it left.
+/// Extracts the client's request. A closed or broken stream means that the client has left.
 fn read(received: Result<Option<pb::MemberRequest>, Status>) -> Result<Request, End> {
     match received {
         Ok(Some(pb::MemberRequest { request: Some(request) })) => Ok(request),

@@ -1,5 +1,5 @@
-//! `duramen.v1.Groups`: shows consumer groups, sets their positions, and lets clients be members. The node that
-//! coordinates a group answers; others name it.
+//! The `duramen.v1.Groups` service, which describes consumer groups, commits their offsets, and lets clients join them.
+//! A group's coordinator handles its requests, and other nodes redirect the client there.
 
 mod judged;
 mod member;
@@ -34,19 +34,19 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-/// Groups in one message of a list.
+/// The maximum number of groups in one list response.
 const LISTED_AT_ONCE: usize = 1_000;
-/// Events that a member has yet to read.
+/// The maximum number of events buffered for a member.
 const EVENTS_WAITING_MAX: usize = 16;
 
-/// The consumer groups that the service is about.
+/// The components that the `Groups` service uses.
 #[derive(Debug, Clone)]
 pub struct GroupParts {
-    /// The groups.
+    /// The group coordinator.
     pub groups: Arc<dyn GroupsApi>,
-    /// Where partitions end.
+    /// Provides the end offsets of partitions.
     pub ends: Arc<dyn EndsApi>,
-    /// What was seen of the groups lately.
+    /// The recent history of the groups.
     pub histories: Arc<dyn HistoryApi>,
 }
 
@@ -54,13 +54,13 @@ pub struct GroupParts {
 pub struct GroupsService {
     pub parts: GroupParts,
     pub topics: Topics,
-    /// The longest that one unary call may wait for its answer.
+    /// The maximum time that a unary call waits for its result.
     pub wait_max: Duration,
     pub drain: Drain,
 }
 
 impl GroupsService {
-    /// Asks the group's coordinator, if that is this node.
+    /// Sends a request to the group's coordinator. Fails if this node is not the coordinator.
     async fn ask(
         &self,
         group: &str,
@@ -71,7 +71,7 @@ impl GroupsService {
         answer.map_err(|error| self.refusal(group, error))
     }
 
-    /// The refusal for an error. It names the coordinator if that is another node.
+    /// Converts a group error for the client. If another node is the coordinator, the error names it.
     fn refusal(&self, group: &str, error: GroupError) -> Refusal {
         if error != GroupError::NotCoordinator {
             return error.into();
@@ -91,7 +91,7 @@ impl GroupsService {
         }
     }
 
-    /// The partitions of a group in the topics that the client may consume, not measured yet.
+    /// Returns the group's partitions in the topics that the client may consume. Their lag is not measured yet.
     async fn partitions(
         &self,
         group: &str,
@@ -161,13 +161,13 @@ impl GroupsService {
         })
     }
 
-    /// A group of a list with its partitions; `None` if it was deleted or has moved meanwhile.
+    /// Returns a listed group with its partitions, or `None` if it has since been deleted or moved.
     async fn found(
         &self,
         group: &str,
         auth: &AuthContext,
     ) -> Option<(DescribedGroup, Vec<Progress>)> {
-        // The coordinator confirms that it leads when it is asked for the positions.
+        // A hint suffices here, because the coordinator confirms its leadership when the committed offsets are fetched.
         let Ok(GroupAnswer::Described(described)) = self.parts.groups.describe_hint(group).await
         else {
             return None;
@@ -176,7 +176,7 @@ impl GroupsService {
         Some((described, partitions))
     }
 
-    /// The groups with their lag and findings, as far as the client may see them.
+    /// Summarizes groups with their lag and diagnoses, limited to what the client may see.
     async fn summaries(
         &self,
         mut groups: Vec<(ListedGroup, GroupType)>,
@@ -187,7 +187,7 @@ impl GroupsService {
             let found = self.share_group(&listed.group, auth).await;
             shares.extend(found.map(|found| (listed.group.clone(), found)));
         }
-        // One that was not described stays in the list, without its lag.
+        // A share group that could not be described stays in the list, without its lag.
         groups.retain(|(listed, _)| !shares.contains_key(&listed.group));
         let shares = shares.into_iter().collect();
         let shares = self.share_descriptions(shares).await.into_iter().map(share::summary);
@@ -222,7 +222,7 @@ impl GroupsService {
         Ok(all)
     }
 
-    /// A position of a request, if its partition exists.
+    /// Validates an offset to commit, and checks that its partition exists.
     fn checked(
         &self,
         wanted: pb::PartitionPosition,
@@ -303,15 +303,15 @@ impl pb::groups_server::Groups for GroupsService {
             GroupRequest::Commit(CommitPositions { by: None, positions: positions.clone() });
         let committing = async {
             match self.parts.groups.ask(&group, commit, asker(&auth)).await {
-                // An operator is no member that could join again.
+                // The caller is an operator and cannot rejoin like a member, so report that the group is not empty.
                 Err(GroupError::UnknownMember) => Err(GroupError::NonEmptyGroup.into()),
-                // A commit creates a group, unless a share group has the name.
+                // A commit creates a missing group, so this error means that the name belongs to a share group.
                 Err(GroupError::UnknownGroup) => self.set_starts(&group, positions, &auth).await,
                 done => done.map(drop).map_err(|error| self.refusal(&group, error)),
             }
         };
         let committed = deadline::within(time, committing, Refusal::action_deadline).await;
-        // Without the offsets, so that the lines of a client that commits often become one with a count.
+        // Omit the offsets, so that frequent commits by one client merge into a single audit entry with a count.
         let outcome = committed.as_ref().map_or_else(ToString::to_string, |_| "done".into());
         auth.changed(format!("set positions of the group {group:?}"), outcome);
         committed?;
@@ -342,7 +342,7 @@ impl pb::groups_server::Groups for GroupsService {
         let host = client.map_or_else(String::new, |client| client.peer.ip().to_string());
         let (events, to_client) = mpsc::channel(EVENTS_WAITING_MAX);
         let member = Member::new(self.clone(), pass, host, request.into_inner(), events);
-        // A task of its own: the member must leave its group also when nobody reads the answer any more.
+        // The member needs its own task, because it must leave its group even if nobody reads the responses any more.
         tokio::spawn(member.run());
         Ok(Response::new(ReceiverStream::new(to_client)))
     }

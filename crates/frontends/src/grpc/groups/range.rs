@@ -1,5 +1,4 @@
-//! The assignor `range`, as Kafka's consumers have it. So a member of this port can lead a group of Kafka's clients,
-//! and the other way round.
+//! Kafka's `range` assignor. It lets a gRPC member lead a group of Kafka clients, and vice versa.
 
 use duramen_api::groups::JoinedMember;
 use duramen_api::groups::consumer::{assignment, topics};
@@ -10,7 +9,7 @@ use std::collections::BTreeMap;
 /// The assignor's name.
 pub const NAME: &str = "range";
 
-/// Assigns the partitions of all topics. `count` says how many a topic has.
+/// Assigns the partitions of all topics. `count` returns a topic's partition count.
 pub fn assign(
     members: &[JoinedMember],
     count: impl Fn(&TopicName) -> u32,
@@ -23,7 +22,7 @@ pub fn assign(
     }
     let mut assigned: BTreeMap<&str, Vec<(TopicName, Vec<u32>)>> = BTreeMap::new();
     for (topic, mut readers) in readers {
-        // In Kafka's order, in which members with an instance id come first.
+        // Sort as Kafka does, with members that have an instance id first.
         readers.sort_by_key(|member| {
             (Reverse(member.instance.is_some()), &member.instance, &member.member)
         });
@@ -46,7 +45,7 @@ pub fn assign(
     members.iter().map(of).collect()
 }
 
-/// All topics that the members read.
+/// Returns all topics that the members subscribe to.
 pub fn all_topics(members: &[JoinedMember]) -> Vec<TopicName> {
     let mut all: Vec<_> = members.iter().flat_map(|member| topics(&member.metadata)).collect();
     all.sort_unstable();
@@ -72,7 +71,7 @@ mod tests {
         JoinedMember { member: id.into(), instance: instance.map(Into::into), metadata }
     }
 
-    /// What each member gets, as in `a/0 a/1`.
+    /// Returns each member's assignment, formatted like `a/0 a/1`.
     fn assigned(members: &[JoinedMember], count: u32) -> Vec<(String, String)> {
         let shown = |payload: &Payload| {
             let partitions = partitions(payload);

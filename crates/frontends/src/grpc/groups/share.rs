@@ -1,4 +1,4 @@
-//! Share groups in descriptions and lists.
+//! Describes and lists share groups.
 
 use super::judged::{self, millis};
 use super::{GroupsService, member};
@@ -16,7 +16,7 @@ use duramen_metadata::access::Action;
 use duramen_model::{NodeId, Timestamp};
 use std::ops::Range;
 
-/// Ranges of unsettled records that the description of a partition lists.
+/// The maximum number of unsettled record ranges listed for a partition.
 const UNSETTLED_MAX: usize = 100;
 
 impl GroupsService {
@@ -34,7 +34,7 @@ impl GroupsService {
         })
     }
 
-    /// A share group, with the partitions that the client may consume.
+    /// Returns a share group, with only the partitions that the client may consume.
     pub(super) async fn share_group(
         &self,
         group: &str,
@@ -50,7 +50,7 @@ impl GroupsService {
         Ok(*found)
     }
 
-    /// Measures and describes share groups, each with its name.
+    /// Measures the lag of the given share groups, and describes them.
     pub(super) async fn share_descriptions(
         &self,
         groups: Vec<(String, ShareGroup)>,
@@ -66,7 +66,7 @@ impl GroupsService {
         all.collect()
     }
 
-    /// Lets a share group go on at these positions.
+    /// Sets the offsets from which a share group continues.
     pub(super) async fn set_starts(
         &self,
         group: &str,

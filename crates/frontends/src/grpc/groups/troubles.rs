@@ -1,5 +1,5 @@
-//! The released field `troubles`: what keeps a group from progressing at one moment. Pure. Findings, which also consider
-//! its history, are made in `duramen_api::lag`.
+//! Computes the released `troubles` field, which lists what currently keeps a group from making progress. This module
+//! is pure. Diagnoses that also consider the group's history are made in `duramen_api::lag`.
 
 use crate::cluster::named;
 use duramen_api::groups::{DescribedGroup, GroupState};
@@ -7,10 +7,10 @@ use duramen_api::lag::start_consumers;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use std::time::Duration;
 
-/// A member that was not heard of for so long may be gone: Kafka's clients send a heartbeat every three seconds.
+/// A member that has been silent this long may be gone, since Kafka clients send a heartbeat every three seconds.
 const SILENCE_MIN: Duration = Duration::from_secs(10);
 
-/// The reasons, the most serious first.
+/// Returns the group's problems, most serious first.
 pub fn of(group: &DescribedGroup, partitions: &[pb::GroupPartition]) -> Vec<pb::GroupTrouble> {
     let mut troubles = Vec::new();
     let mut add = |reason: &str, sentence: String, since: Option<Duration>, advice: String| {

@@ -1,4 +1,4 @@
-//! `/openapi.json`: the description of the port. Its parts are the JSON files in this folder.
+//! Serves `/openapi.json`, the port's OpenAPI description, which is merged from the JSON files in this folder.
 
 use axum::response::IntoResponse;
 use http::header::CONTENT_TYPE;
@@ -19,7 +19,7 @@ pub(super) async fn serve() -> impl IntoResponse {
     ([(CONTENT_TYPE, "application/json")], TEXT.as_str())
 }
 
-/// The whole description.
+/// Returns the complete OpenAPI description.
 pub fn description() -> Value {
     let mut whole = Value::Null;
     for part in PARTS {

@@ -1,4 +1,4 @@
-//! What the calls of the queue share: how a request is read, and the form of answers and errors.
+//! Request parsing and the response and error formats shared by the queue's handlers.
 
 use crate::http::body;
 use crate::http::error::HttpError;
@@ -22,7 +22,7 @@ use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Messages in an answer, if the client does not say.
+/// The default maximum number of messages in a response.
 pub const LIMIT_DEFAULT: u32 = 20;
 
 pub type Answer = Result<Response, QueueFailure>;
@@ -53,7 +53,7 @@ impl FromRequest<Arc<App>> for QueueCall {
     }
 }
 
-/// An error in the form of these paths.
+/// An error in the format of the queue's paths.
 pub struct QueueFailure(HttpError);
 
 impl<E: Into<HttpError>> From<E> for QueueFailure {
@@ -75,7 +75,7 @@ impl IntoResponse for QueueFailure {
     }
 }
 
-/// Waits for an answer as long as the gRPC port does.
+/// Waits for a result with the same timeout as the gRPC port.
 pub async fn in_time<A>(
     route: &QueueRoute,
     answer: impl Future<Output = Result<A, Refusal>>,
@@ -98,7 +98,7 @@ pub fn object<Q: DeserializeOwned>(body: &[u8]) -> Result<Q, HttpError> {
 
 /// Reads a request that may have unknown fields.
 ///
-/// Their names are read in a second pass: `serde(flatten)` would decode their values, and fail on some.
+/// The field names are read in a second pass, because `serde(flatten)` would decode their values and fail on some.
 pub fn one<Q: DeserializeOwned>(body: &[u8]) -> Result<(Q, Ignored), HttpError> {
     let request = parse(body)?;
     // A request may be an array of its values, which has no names.
@@ -106,7 +106,7 @@ pub fn one<Q: DeserializeOwned>(body: &[u8]) -> Result<(Q, Ignored), HttpError> 
     Ok((request, Ignored::among([fields], fields_of::<Q>())))
 }
 
-/// Reads a list of such requests.
+/// Reads a list of requests that may have unknown fields.
 pub fn list<Q: DeserializeOwned>(body: &[u8]) -> Result<(Vec<Q>, Ignored), HttpError> {
     let Messages(requests) = parse(body)?;
     let fields: Vec<Fields> = serde_json::from_slice(body).unwrap_or_default();
@@ -128,7 +128,7 @@ impl<'de, Q: Deserialize<'de>> Deserialize<'de> for Messages<Q> {
 /// The fields of an object, with `None` for `null`.
 type Fields = BTreeMap<String, Option<IgnoredAny>>;
 
-/// The fields of a request that have no meaning here. They do not fail it, and its answer names them.
+/// The unrecognized fields of a request. They do not fail the request, but the response lists them.
 pub struct Ignored(pub BTreeSet<String>);
 
 impl Ignored {
@@ -149,7 +149,7 @@ impl Ignored {
     }
 }
 
-/// The number or the name of a namespace.
+/// The id or the name of a namespace.
 #[derive(Deserialize)]
 #[serde(untagged, expecting = "a namespace is given by its name or its number")]
 pub enum NamespaceKey {
@@ -166,7 +166,7 @@ impl From<NamespaceKey> for String {
     }
 }
 
-/// A time in milliseconds; 0 if there is none.
+/// Converts seconds to milliseconds. A missing value becomes 0.
 pub fn millis(seconds: Option<f64>) -> Result<u64, HttpError> {
     match seconds.unwrap_or_default() {
         seconds if seconds >= 0.0 => Ok((seconds * 1e3).ceil() as u64),

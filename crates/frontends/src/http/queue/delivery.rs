@@ -1,4 +1,4 @@
-//! A message as clients get it.
+//! The JSON form of a delivered message.
 
 use crate::http::json::Text;
 use duramen_api::queue::MessageId;
@@ -90,11 +90,11 @@ impl From<pb::DeliveredMessage> for Delivery {
     }
 }
 
-/// An answer with messages.
+/// A response that contains messages.
 #[derive(Serialize)]
 pub struct Deliveries {
     messages: Vec<Delivery>,
-    /// Where a listing continues.
+    /// The cursor from which a listing continues.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<String>,
 }

@@ -7,7 +7,8 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 
-/// New fields have a default, so that an array of the first seven values stays a valid request.
+/// A message to enqueue. Newer fields have defaults, so that an array of the first seven values remains a valid
+/// request.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NewMessage {
@@ -37,7 +38,7 @@ struct Created {
     warnings: Vec<String>,
 }
 
-/// `existed` is left out unless a unique key was taken.
+/// The ids of the enqueued messages. `existed` is omitted unless a unique key was already in use.
 #[derive(Serialize)]
 #[serde(untagged, rename_all_fields = "camelCase")]
 enum Ids {
@@ -60,7 +61,7 @@ fn is_all_new(existed: &[bool]) -> bool {
 pub async fn enqueue(QueueCall { route, mut client, body }: QueueCall) -> Answer {
     let is_list = is_list(&body);
     let (request, ignored) = read(&body)?;
-    // Frees its memory before the wait for the disk.
+    // Free the body's memory before waiting for the disk.
     drop(body);
     let pb::EnqueueResponse { mut messages, warnings } = match request.messages.is_empty() {
         true => pb::EnqueueResponse::default(),
@@ -82,7 +83,7 @@ fn is_list(body: &[u8]) -> bool {
     rest.is_some_and(|rest| matches!(rest.trim_ascii_start().first(), Some(b'{' | b']')))
 }
 
-/// The messages in a body.
+/// Parses the messages in a body.
 pub fn read(body: &[u8]) -> Result<(pb::EnqueueRequest, Ignored), HttpError> {
     let (all, ignored): (Vec<NewMessage>, _) = match is_list(body) {
         true => call::list(body)?,

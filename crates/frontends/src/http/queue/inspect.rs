@@ -1,6 +1,7 @@
-//! Shows, sends back and removes messages without a lease: all of a queue below `/queue/`, one below `/message/`.
+//! Inspects, redrives and deletes messages without leasing them. Paths below `/queue/` act on a whole queue, and paths
+//! below `/message/` on a single message.
 //!
-//! Unknown fields fail these requests. Otherwise a purge that was given an `id` would remove all messages.
+//! These requests reject unknown fields. Otherwise a purge that was given an `id` would delete all messages.
 
 use super::call::{self, Answer, LIMIT_DEFAULT, NamespaceKey, QueueCall, in_time};
 use super::delivery::{Deliveries, Delivery};
@@ -80,7 +81,7 @@ enum ListedState {
     Leased,
 }
 
-/// The request in a body of `/queue/list`.
+/// Parses the body of `/queue/list`.
 pub fn read_list(body: &[u8]) -> Result<pb::ListMessagesRequest, HttpError> {
     let List { namespace, topic, state, limit, from } = call::object(body)?;
     let wrong = || HttpError::invalid("from is the next of an earlier answer; or leave it out");
@@ -99,7 +100,7 @@ pub async fn list(QueueCall { route, mut client, body }: QueueCall) -> Answer {
     Ok(Json(Deliveries::new(found.messages, found.next.map(position_text))).into_response())
 }
 
-/// A text, because JavaScript would round the numbers.
+/// Encodes a listing cursor as a string, because JavaScript would round the numbers.
 fn position_text(pb::ListPosition { shard, leader, due, place }: pb::ListPosition) -> String {
     format!("{shard}.{leader}.{due}.{place}")
 }

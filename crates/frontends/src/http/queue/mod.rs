@@ -1,5 +1,5 @@
-//! The work queue with JSON: `/ns`, `/message/…` and `/queue/…`. Errors are `{"error": "…"}`. Within a namespace the
-//! queue of a message is called its topic.
+//! The work queue's JSON API: `/ns`, `/message/…` and `/queue/…`. Errors are `{"error": "…"}`. In this API, a queue
+//! within a namespace is called a topic.
 
 mod call;
 mod delivery;
@@ -12,7 +12,7 @@ pub use call::QueueFailure;
 #[cfg(test)]
 pub use delivery::FIELDS as DELIVERY_FIELDS;
 
-/// Whether a path is one of the queue, whose errors have a form of their own.
+/// Returns whether a path belongs to the queue, which has its own error format.
 pub fn serves(path: &str) -> bool {
     path == "/ns" || ["/ns/", "/message/", "/queue/"].iter().any(|start| path.starts_with(start))
 }

@@ -8,7 +8,7 @@ use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-/// Namespaces that `GET /ns` lists.
+/// The maximum number of namespaces that `GET /ns` lists.
 const LISTED_MAX: usize = 100;
 
 #[derive(Deserialize)]
@@ -38,7 +38,7 @@ pub async fn create(QueueCall { route, client, body }: QueueCall) -> Answer {
     let request = pb::CreateNamespaceRequest { name, shards: shards.unwrap_or(1) };
     let created = route.create_namespace(request, &client).await?;
     Ok(match shards {
-        // A namespace that existed may have another number than the request.
+        // An existing namespace may have a different shard count than the request asked for.
         Some(_) => ignored.answer(StatusCode::OK, Namespace::from(created)),
         None => ignored.answer(StatusCode::OK, json!({ "id": created.id, "name": created.name })),
     })

@@ -10,7 +10,7 @@ use http::StatusCode;
 use pb::settled_message::Verdict;
 use serde::{Deserialize, Serialize};
 
-/// How long to wait for a message, if the client does not say (unit: seconds).
+/// The default time to wait for a message, in seconds.
 const WAIT_DEFAULT: f64 = 30.0;
 
 #[derive(Deserialize)]
@@ -38,7 +38,7 @@ pub async fn dequeue(QueueCall { route, mut client, body }: QueueCall) -> Answer
     Ok(ignored.answer(status, Deliveries::new(messages, None)))
 }
 
-/// New fields have a default, so that an array of the first two values stays a valid request.
+/// An acknowledgement. Newer fields have defaults, so that an array of the first two values remains a valid request.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Ack {
@@ -75,7 +75,7 @@ impl Ack {
         }
         let (verdict, error) = match (ack, release.unwrap_or_default()) {
             (true, false) => {
-                // No error: the work is done, and earlier versions accept these fields too.
+                // This is not an error, because the work is done and earlier versions accept these fields too.
                 ignored.0.extend(of_return.map(str::to_owned));
                 (Verdict::Done(true), None)
             }
@@ -95,7 +95,7 @@ impl Ack {
     }
 }
 
-/// The verdicts in a body of `/message/ack`.
+/// Parses the acknowledgements in a body of `/message/ack`.
 pub fn read_acks(body: &[u8]) -> Result<(Vec<pb::SettledMessage>, Ignored), HttpError> {
     let (asked, mut ignored): (Vec<Ack>, _) = call::list(body)?;
     let messages = asked.into_iter().map(|ack| ack.settled(&mut ignored));

@@ -6,23 +6,23 @@ use crate::kafka::errors::Code;
 use crate::kafka::fields::Unanswerable;
 use crate::kafka::session::Session;
 
-/// What is left to do for the handler of a request. The default: nothing.
+/// The effects of a fault that the request's handler still has to apply. The default has none.
 #[derive(Debug, Default)]
 pub struct Injected {
     pub has_fired: bool,
     error: Option<Code>,
-    /// The error is for this topic alone.
+    /// The topic that the error is limited to, if any.
     topic: Option<String>,
     pub loses_answer: bool,
 }
 
 impl Injected {
-    /// The error with which the partitions of a topic are answered.
+    /// Returns the error to report for a topic's partitions, if any.
     pub fn error_for(&self, topic: Option<&str>) -> Option<Code> {
         self.error.filter(|_| self.topic.is_none() || self.topic.as_deref() == topic)
     }
 
-    /// The injected error, whichever topic it is for.
+    /// Returns the injected error, regardless of topic.
     pub fn error(&self) -> Option<Code> {
         self.error
     }
@@ -31,7 +31,7 @@ impl Injected {
         self.error.is_some()
     }
 
-    /// The answer, unless it is to be lost.
+    /// Returns the response, or an error if the fault drops it.
     pub fn deliver<A>(&self, answer: A) -> Result<A, Unanswerable> {
         match self.loses_answer {
             true => Err(Unanswerable::NotNow("a requested fault loses the answer".into())),
@@ -41,11 +41,11 @@ impl Injected {
 }
 
 impl Session {
-    /// Applies the first fault for a request of [`Session::client`], if there is one. `names` says whether the request
-    /// has a topic.
+    /// Applies the first fault that matches a request from [`Session::client`], if any. `names` returns whether the
+    /// request includes a given topic.
     ///
     /// # Errors
-    /// The connection is to close before the work.
+    /// Fails if the connection must close before the request is processed.
     pub(in crate::kafka) async fn inject(
         &self,
         kind: RequestKind,

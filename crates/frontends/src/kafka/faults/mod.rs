@@ -1,5 +1,5 @@
-//! Faults on request: the next requests of a kind fail, wait or lose their answer, so that people can test what their
-//! clients do then. `docs/faults.md` is the manual.
+//! Fault injection for Kafka requests. The next requests of a given kind fail, are delayed or lose their response, so
+//! that users can test how their clients react. `docs/faults.md` is the manual.
 //!
 //! ```text
 //! rule.rs     one fault, and how gRPC and HTTP spell it
@@ -24,7 +24,7 @@ use slog::{Logger, info};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// How many faults a node lists. A new one replaces the oldest that is spent.
+/// The maximum number of faults on a node. At the limit, a new fault replaces the oldest exhausted one.
 const FAULTS_MAX: usize = 64;
 
 /// The faults of a node. Clones share them.
@@ -34,24 +34,24 @@ pub struct KafkaFaults(Option<Arc<Table>>);
 #[derive(Debug)]
 struct Table {
     faults: Mutex<Vec<Fault>>,
-    /// Whether one of them is not spent. Otherwise requests take no lock.
+    /// Whether any fault can still fire. If not, requests skip the lock.
     is_armed: AtomicBool,
     logger: Logger,
 }
 
 impl KafkaFaults {
-    /// For a node that accepts faults. The default rejects them.
+    /// Creates the fault table of a node that accepts faults. The default value rejects them.
     pub fn allowed(logger: Logger) -> Self {
         let (faults, is_armed) = Default::default();
         Self(Some(Arc::new(Table { faults, is_armed, logger })))
     }
 
-    /// All faults, in the order in which they were added.
+    /// Returns all faults, in the order in which they were added.
     pub fn list(&self) -> Result<pb::KafkaFaults, Refusal> {
         self.change(|_| Ok(()))
     }
 
-    /// Adds a fault, and returns all.
+    /// Adds a fault, and returns all faults.
     pub fn add(&self, asked: pb::KafkaFault, by: &AuthContext) -> Result<pb::KafkaFaults, Refusal> {
         let all = self.change(|faults| {
             let fault = Fault::read(asked).map_err(Refusal::invalid)?;
@@ -95,12 +95,13 @@ impl KafkaFaults {
         Ok(pb::KafkaFaults { faults: faults.iter().map(Fault::to_pb).collect() })
     }
 
-    /// Whether a request may meet a fault.
+    /// Returns whether any fault can still fire.
     pub(super) fn is_armed(&self) -> bool {
         self.0.as_ref().is_some_and(|table| table.is_armed.load(Ordering::Acquire))
     }
 
-    /// Counts the first fault that applies to a request, and returns it. `names` says whether the request has a topic.
+    /// Returns the first fault that applies to a request, and counts it as fired. `names` returns whether the request
+    /// includes a given topic.
     fn fire(&self, kind: RequestKind, client: &str, names: impl Fn(&str) -> bool) -> Option<Fault> {
         let table = self.0.as_ref().filter(|_| self.is_armed())?;
         let mut faults = table.faults.lock();

@@ -1,39 +1,39 @@
-//! One fault, and how gRPC and HTTP spell it.
+//! A single fault, and its representation in the gRPC and HTTP APIs.
 
 use crate::kafka::errors::Code;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::TopicName;
 use std::time::Duration;
 
-/// The longest delay of a request.
+/// The maximum delay of a request.
 const DELAY_MAX: Duration = Duration::from_secs(600);
-/// The longest client id that a fault can name (unit: bytes).
+/// The maximum length of a fault's client id, in bytes.
 const CLIENT_ID_BYTES_MAX: usize = 1024;
-/// Kafka's error codes lie below this number.
+/// An exclusive upper bound on Kafka's error codes.
 const CODES_END: i16 = 256;
 
-/// The requests that can be given a fault.
+/// The kinds of request that a fault can target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RequestKind {
     Produce,
     Fetch,
-    /// Also within a transaction.
+    /// An offset commit, including a transactional one.
     OffsetCommit,
-    /// Of both group protocols.
+    /// A heartbeat of either group protocol.
     Heartbeat,
     EndTxn,
 }
 
-/// What happens to a request.
+/// The effect of a fault on a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
-    /// It is answered with this error, and nothing is stored.
+    /// The request fails with this error, and nothing is stored.
     Error(Code),
-    /// Its work begins later.
+    /// The request is processed after this delay.
     Delay(Duration),
-    /// Its work is done, and the connection closes instead of the answer.
+    /// The request is processed, but the connection closes instead of sending the response.
     LoseAnswer,
-    /// The connection closes before its work.
+    /// The connection closes before the request is processed.
     Disconnect,
 }
 
@@ -92,7 +92,7 @@ impl Effect {
 }
 
 impl Fault {
-    /// The error says what is wrong with the fault.
+    /// Validates and converts a fault. The error describes what is wrong with it.
     pub fn read(asked: pb::KafkaFault) -> Result<Self, String> {
         let (kind, effect) = (RequestKind::read(&asked.request)?, Effect::read(&asked)?);
         let pb::KafkaFault { topic, client_id, times, .. } = asked;
@@ -134,7 +134,7 @@ impl Fault {
         self.fired >= self.times
     }
 
-    /// `names` says whether the request has a topic.
+    /// Returns whether the fault applies to a request. `names` returns whether the request includes a given topic.
     pub fn applies_to(
         &self,
         kind: RequestKind,
@@ -148,9 +148,9 @@ impl Fault {
     }
 }
 
-/// An error by its name in Kafka's protocol guide, or by its number.
+/// Looks up an error by its name in Kafka's protocol guide, or by its number.
 fn error_named(text: &str) -> Result<Code, String> {
-    // Its name before Kafka 2.6, which librdkafka and kafka-python still print.
+    // This was the error's name before Kafka 2.6, and librdkafka and kafka-python still print it.
     if is_spelled("NotLeaderForPartition", text) {
         return Ok(Code::NotLeaderOrFollower);
     }
@@ -168,7 +168,7 @@ fn known_errors() -> impl Iterator<Item = Code> {
     (-1..CODES_END).filter_map(Code::try_from_code).filter(|code| !matches!(code, Code::Unknown(_)))
 }
 
-/// `NOT_LEADER_OR_FOLLOWER` for `NotLeaderOrFollower`.
+/// Returns an error's protocol name, such as `NOT_LEADER_OR_FOLLOWER` for `NotLeaderOrFollower`.
 fn name_of(code: Code) -> String {
     let mut name = String::new();
     for letter in code.to_string().chars() {

@@ -85,7 +85,7 @@ impl FaultTarget<EndTxnResponse> for EndTxnRequest {
     }
 }
 
-/// Both requests that commit offsets have the same fields, but types of their own.
+/// Implements `FaultTarget` for the two offset commit requests, which have the same fields but distinct types.
 macro_rules! offset_commit_target {
     ($request:ty, $response:ty, $topic:ty, $partition:ty) => {
         impl FaultTarget<$response> for $request {

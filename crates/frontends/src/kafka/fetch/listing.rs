@@ -1,6 +1,7 @@
-//! The partitions of a fetch: what the client wants of each, what was found, and which must be read.
+//! Tracks the partitions of a fetch: what the client requested from each, what was read, and which are due to be read.
 //!
-//! A partition that is not due has nothing to send, its [`Ends`] are current, and its next change marks it.
+//! If a partition is not due, it has nothing to send, its [`Ends`] are current, and its next change will mark it as
+//! due.
 
 use super::request::{TopicKey, Wanted};
 use crate::kafka::errors::OK;
@@ -15,19 +16,19 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How often a request reads all its partitions: the checks of racks are due by time, not by a change.
+/// The interval at which all partitions are read, because the rack checks depend on time rather than on changes.
 const READ_ALL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A partition keeps its slot, an index into `parts`, for as long as it is listed.
+/// The partitions of a fetch. Each keeps its slot, an index into `parts`, for as long as it is listed.
 #[derive(Debug, Default)]
 pub struct FetchedPartitions {
     parts: Vec<Option<Part>>,
     free: Vec<u32>,
-    /// Empty in a listing that serves only one request.
+    /// The slot of each partition. Empty if the listing serves only one request.
     slots: BTreeMap<TopicKey, BTreeMap<i32, u32>>,
-    /// To be read. May have a slot twice, and free ones.
+    /// The slots that are due to be read. May contain duplicates and free slots.
     due: Vec<u32>,
-    /// What the answer to the request in hand may have to report.
+    /// The slots that the response to the current request may have to report.
     answered: Vec<u32>,
     next_rank: u64,
     /// The generation of the access policy under which the partitions were read.
@@ -37,12 +38,12 @@ pub struct FetchedPartitions {
     pub changes: Arc<ChangeSet>,
 }
 
-/// What a request says for all its partitions.
+/// The parameters of a request that apply to all its partitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Terms {
     pub isolation: Isolation,
     pub rack: Option<Box<str>>,
-    /// The rack is this node's, so a follower may serve.
+    /// Whether the client is in this node's rack, in which case a follower may serve it.
     pub is_near: bool,
 }
 
@@ -51,18 +52,18 @@ pub struct Terms {
 pub struct Part {
     pub topic: TopicKey,
     pub wanted: Wanted,
-    /// Partitions are read, and so get room in the answer, from the lowest rank up.
+    /// The partition's priority. Lower ranks are read first, and so get room in the response first.
     rank: u64,
     is_answered: bool,
-    /// The topic's name, and the entry among the readers of the replica, once that was found.
+    /// The topic's name and the reader registered with the replica, once the replica has been found.
     pub attached: Option<(Arc<str>, Reader)>,
     pub ends: Ends,
-    /// The ends that the client knows.
+    /// The offsets last reported to the client.
     reported: Ends,
     pub found: Found,
 }
 
-/// The offsets that an answer reports of a partition.
+/// The offsets that a response reports for a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ends {
     pub high_watermark: i64,
@@ -70,18 +71,18 @@ pub struct Ends {
     pub start: i64,
 }
 
-/// What the request in hand has found in a partition.
+/// The result of reading a partition for the current request.
 #[derive(Debug)]
 pub struct Found {
     pub next: Offset,
     pub batches: Vec<Bytes>,
     pub bytes: usize,
     pub code: i16,
-    /// Whether records are left that the answer has no room for, or that are still being loaded.
+    /// Whether there are more records that did not fit into the response or are still being loaded.
     pub has_more: bool,
-    /// The node in its rack at which the consumer should read instead.
+    /// The preferred read replica: a node in the consumer's rack from which it should fetch instead.
     pub nearer: Option<i32>,
-    /// Set if the client has asked the wrong node, or with an old epoch.
+    /// The current leader, set if the client sent the request to the wrong node or with a stale epoch.
     pub leader: Option<CurrentLeader>,
 }
 
@@ -123,7 +124,7 @@ impl Part {
 }
 
 impl FetchedPartitions {
-    /// For a request after which nothing is kept.
+    /// Creates a listing for a single request without a session.
     pub fn for_one_request(topics: &[(TopicKey, Vec<Wanted>)]) -> Self {
         let mut listing = Self::default();
         for (topic, partitions) in topics {
@@ -140,12 +141,13 @@ impl FetchedPartitions {
         self.parts.len() == self.free.len()
     }
 
-    /// For how many partitions it has memory.
+    /// Returns the number of allocated partition slots.
     pub fn capacity(&self) -> usize {
         self.parts.len()
     }
 
-    /// Lists exactly these partitions, in this order. Those that are wanted as before do not become due.
+    /// Replaces the listing with these partitions, in this order. Partitions whose parameters are unchanged do not
+    /// become due.
     pub fn replace(&mut self, topics: &[(TopicKey, Vec<Wanted>)]) {
         let first_rank = self.next_rank;
         self.list(topics, true);
@@ -156,7 +158,7 @@ impl FetchedPartitions {
         }
     }
 
-    /// Adds partitions, changes what is wanted of others, and removes the forgotten ones.
+    /// Adds or updates the given partitions, and removes the forgotten ones.
     pub fn update(
         &mut self,
         topics: &[(TopicKey, Vec<Wanted>)],
@@ -229,7 +231,7 @@ impl FetchedPartitions {
         self.due.extend(0..self.parts.len() as u32);
     }
 
-    /// The slots to read now, each once and by rank.
+    /// Takes the slots that are due, deduplicated and sorted by rank.
     pub fn take_due(&mut self) -> Vec<u32> {
         let mut due = std::mem::take(&mut self.due);
         self.changes.take(&mut due);
@@ -251,12 +253,12 @@ impl FetchedPartitions {
         slots.dedup();
     }
 
-    /// The topics of all partitions, with repetitions.
+    /// Returns the topic of each partition, including duplicates.
     pub fn topics(&self) -> impl Iterator<Item = &TopicKey> {
         self.parts.iter().flatten().map(|part| &part.topic)
     }
 
-    /// Answers a partition with an error code instead of its records, if `code_of` has one for its topic.
+    /// Replaces a partition's records with an error code if `code_of` returns one for its topic.
     pub fn fail(&mut self, code_of: impl Fn(&TopicKey) -> Option<i16>) {
         for (slot, part) in self.parts.iter_mut().enumerate() {
             let Some(part) = part else { continue };
@@ -268,12 +270,13 @@ impl FetchedPartitions {
         }
     }
 
-    /// The partition in a slot, with what its read needs of the listing.
+    /// Returns the partition in a slot, along with the shared state needed to read it.
     pub fn part(&mut self, slot: u32) -> Option<(&mut Part, &Terms, &Arc<ChangeSet>)> {
         Some((self.parts[slot as usize].as_mut()?, &self.terms, &self.changes))
     }
 
-    /// The partitions of the answer, by rank: all, or those of which the client has something to learn.
+    /// Returns the partitions to include in the response, sorted by rank. Unless `is_full`, only those with something
+    /// new are included.
     pub fn to_report(&self, is_full: bool) -> Vec<&Part> {
         let mut slots = match is_full {
             true => (0..self.parts.len() as u32).collect(),
@@ -285,14 +288,14 @@ impl FetchedPartitions {
         parts.filter(|part| is_full || has_news(part)).collect()
     }
 
-    /// Ends a request whose answer is written. Partitions that had records go to the end of the order, so that each
-    /// gets its turn when answers are full.
+    /// Finishes a request after its response has been written. Partitions that returned records move to the end of the
+    /// order, so that none is starved when responses are full.
     pub fn end(&mut self) {
         let mut answered = std::mem::take(&mut self.answered);
         self.sort(&mut answered);
         for slot in answered.drain(..) {
             let Some(part) = &mut self.parts[slot as usize] else { continue };
-            // The client moves its offset, not the node: if it does not, it gets the same records again.
+            // Only the client advances its fetch offset. If it does not, it receives the same records again.
             let found = std::mem::replace(&mut part.found, Found::nothing(part.wanted.offset));
             if found.must_be_sent() || found.has_more || part.attached.is_none() {
                 self.due.push(slot);

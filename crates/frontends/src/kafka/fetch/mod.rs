@@ -1,4 +1,4 @@
-//! `Fetch`: stored batches as they are on disk, from any number of partitions.
+//! Handles `Fetch`, which returns stored batches as they are on disk, from any number of partitions.
 //!
 //! ```text
 //! request.rs    what a request asks for
@@ -8,8 +8,8 @@
 //! response.rs   the answer
 //! ```
 //!
-//! A partition is read when a request lists it anew, and from then on only when it has changed. If there is too little
-//! to send, the request waits for such a change. Each read goes on where the last one stopped.
+//! A partition is read when a request first lists it, and afterwards only when it has changed. If there is too little
+//! to send, the request waits for such a change. Each read continues where the previous one stopped.
 //!
 //! The node leaves aborted batches out for `read_committed`, so the list of aborted transactions is always empty.
 
@@ -41,12 +41,12 @@ use tokio::time::Instant;
 
 const READ_COMMITTED: i8 = 1;
 
-/// What a client sees at one of Kafka's isolation levels.
+/// Converts a Kafka isolation level.
 pub fn isolation_of(level: i8) -> Isolation {
     if level == READ_COMMITTED { Isolation::CommittedWithMarkers } else { Isolation::Everything }
 }
 
-/// Answers once enough records are there, something is wrong, or the time that the client gave is over.
+/// Responds once enough records are available, an error occurs, or the client's maximum wait has elapsed.
 pub async fn answer(
     session: &mut Session,
     request: Request,
@@ -74,7 +74,7 @@ pub async fn answer(
     let wait = asked.wait.min(session.app.limits.request_deadline);
     let wait = if injected.has_error() { Duration::ZERO } else { wait };
     session.collect(&mut fetch.listing, &mut progress, now, wait).await;
-    // An idle consumer's request was waiting when the fault was added.
+    // Check again, because a fault may have been added while an idle consumer's request was waiting.
     if session.app.faults.is_armed() && !injected.has_fired {
         injected = Box::pin(session.inject_fetch(&request, &fetch.listing)).await?;
     }
@@ -90,7 +90,7 @@ pub async fn answer(
 }
 
 impl Session {
-    /// Applies a requested fault. Within a fetch session, a request is also for the topics that it does not list again.
+    /// Applies an injected fault. In a fetch session, a request also covers the topics that it does not list again.
     async fn inject_fetch(
         &mut self,
         request: &Request,
@@ -109,7 +109,7 @@ impl Session {
         }
     }
 
-    /// Reads and waits until the answer can be sent.
+    /// Reads and waits until the response can be sent.
     async fn collect(
         &mut self,
         listing: &mut FetchedPartitions,

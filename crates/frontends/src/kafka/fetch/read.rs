@@ -15,22 +15,22 @@ use duramen_model::{Offset, Timestamp};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How many reads of one partition may find only aborted batches before the answer is sent.
+/// The maximum number of reads of one partition that find only aborted batches before the response is sent.
 const EMPTY_READS_MAX: u32 = 16;
-/// After so many batches that were read and did not fit into the answer, it counts as full.
+/// The response counts as full after this many batches were read but did not fit.
 const MISFITS_MAX: u32 = 4;
 
-/// How full the answer is.
+/// Tracks how full the response is.
 #[derive(Debug, Default)]
 pub struct Progress {
     pub bytes: usize,
-    /// How often a partition was looked at.
+    /// The number of partition reads.
     pub reads: u64,
     pub redirects: Redirects,
     bytes_min: usize,
     bytes_max: usize,
     misfits: u32,
-    /// Waiting would only delay an error, or a partition's backlog.
+    /// Whether to respond without waiting, because waiting would only delay an error or a partition's backlog.
     is_urgent: bool,
 }
 
@@ -39,7 +39,7 @@ impl Progress {
         Self { bytes_min, bytes_max, ..Self::default() }
     }
 
-    /// Whether the answer can be sent.
+    /// Returns whether the response can be sent.
     pub fn is_enough(&self) -> bool {
         self.is_urgent || self.bytes >= self.bytes_min.min(self.bytes_max)
     }
@@ -50,7 +50,7 @@ impl Progress {
 }
 
 impl Session {
-    /// Reads on in the partitions that are due.
+    /// Continues reading the partitions that are due.
     pub(super) async fn read_due(
         &mut self,
         listing: &mut FetchedPartitions,
@@ -69,7 +69,7 @@ impl Session {
             if code != Code::OffsetOutOfRange {
                 part.ends = Ends::UNKNOWN;
             }
-            // The client may have lost its permission for the records that were found before.
+            // Discard the records read earlier, because the client may have lost its permission for them.
             progress.bytes -= part.found.bytes;
             part.found = Found { code: code.code(), ..Found::nothing(part.wanted.offset) };
             (part.attached, progress.is_urgent) = (None, true);
@@ -83,7 +83,7 @@ impl Session {
         }
     }
 
-    /// Reads one partition, and has its next change marked.
+    /// Reads one partition, and subscribes to its next change.
     async fn read_partition(
         &mut self,
         part: &mut Part,
@@ -109,7 +109,7 @@ impl Session {
             }
         }
         let here = self.replica_here(&name, index)?;
-        // The replica may belong to an earlier or a later topic of this name. 0 is "not known".
+        // The replica may belong to an earlier or a later topic with the same name. An id of 0 means unknown.
         let number_here = || self.app.topics.topic_id(&name, index.cast_unsigned());
         if number.is_some_and(|number| ![0, number].contains(&number_here())) {
             return Err(Code::NotLeaderOrFollower);
@@ -119,7 +119,7 @@ impl Session {
             part.attached = reader.map(|reader| (Arc::clone(&name), reader));
         }
         if let Some((_, reader)) = &part.attached {
-            // Before the replica's state is read: a change after that must wake the request.
+            // Subscribe before reading the replica's state, so that any later change wakes the request.
             reader.mark_at_change(changes, slot);
             reader.gone().map_or(Ok(()), |gone| Err(of_gone(gone, &part.topic)))?;
         }
@@ -132,8 +132,9 @@ impl Session {
             if code != Code::OffsetOutOfRange || is_confirmed {
                 return Err(code);
             }
-            // "Out of range" makes consumers start over, and the offset may be valid at a newer leader. The replica
-            // may run on another thread, and can have stepped down and cut its log since it was checked.
+            // Confirm leadership first, because an out-of-range error makes consumers reset their offset, which may be
+            // valid on a newer leader. The replica may run on another thread, and may have stepped down and truncated
+            // its log since it was checked.
             let confirmed = confirmed_end(&here, self.app.limits.request_deadline).await;
             confirmed.map_err(|_| Code::NotLeaderOrFollower)?;
             is_confirmed = true;
@@ -142,7 +143,7 @@ impl Session {
             pass_hole(part, progress);
         }
         if part.found.batches.is_empty() && !here.is_follower() && here.leads().is_none() {
-            // Its actors are down. If there are other replicas, new records go to one of those.
+            // The replica's actors are down. If there are other replicas, new records go to one of them.
             confirmed_end(&here, Duration::ZERO).await.map_err(|_| Code::NotLeaderOrFollower)?;
         }
         if let Some((_, reader)) = &part.attached {
@@ -161,7 +162,7 @@ fn of_gone(gone: Gone, topic: &TopicKey) -> Code {
     }
 }
 
-/// Reads a partition up to its limit, the room in the answer, or its end.
+/// Reads a partition until its byte limit is reached, the response is full, or there are no more records.
 async fn read_on(
     here: &Partition,
     Part { wanted, ends, found, .. }: &mut Part,
@@ -171,21 +172,23 @@ async fn read_on(
     let (mut empty_reads, mut last_bytes) = (0, 0);
     found.has_more = false;
     loop {
-        // In this order: the stable offset is never reported above the high watermark.
+        // Read in this order, so that the reported stable offset never exceeds the high watermark.
         let (stable, written) = (here.stable_offset(), here.high_watermark());
         let start = here.start_offset().0 as i64;
         *ends = Ends { high_watermark: written.0 as i64, stable: stable.0 as i64, start };
         if found.next > here.written_end() {
             return Err(Code::OffsetOutOfRange);
         }
-        // Beyond the high watermark a new leader may still learn what was committed.
+        // An offset beyond the high watermark is not an error, because a new leader may not yet know what was
+        // committed.
         if found.next >= if isolation == Isolation::Everything { written } else { stable } {
             return Ok(());
         }
-        // An answer without records gets a batch of any size.
+        // The first batch of a response may have any size.
         let is_first = progress.bytes == 0;
         let room = progress.room().min(wanted.bytes_max.saturating_sub(found.bytes));
-        // A read that took most of the room has ended at its limit: the next batch would be read and not fit.
+        // A read that used most of the remaining room stopped at its limit, so the next batch would be read and not
+        // fit.
         if !is_first && (room == 0 || room < last_bytes) || empty_reads == EMPTY_READS_MAX {
             break;
         }
@@ -194,7 +197,7 @@ async fn read_on(
             read => read.map_err(|error| of_read(&error))?,
         };
         let Some(chunk) = chunk else {
-            // The end of the load is a change of the partition.
+            // The completed load counts as a change of the partition, and wakes the request.
             found.has_more = true;
             return Ok(());
         };
@@ -219,12 +222,13 @@ async fn read_on(
     Ok(())
 }
 
-/// Makes the client go on at `next`, although no batch before it is sent. An answer without batches would leave
-/// its position where it is, and KafkaJS does not pass an empty batch. Every client passes a marker.
+/// Moves the client on to `next` by sending a transaction marker, when there is no batch before `next` to send. A
+/// response without batches would not advance the client's position, and KafkaJS does not skip an empty batch. Every
+/// client skips a marker.
 fn pass_hole(Part { wanted, found, .. }: &mut Part, progress: &mut Progress) {
     let marker = Marker { producer_id: 0, epoch: 0, number: 1, is_commit: true };
     let Some(batch) = marker.to_batch(Timestamp(0)) else { return };
-    // No leader epoch: clients would take it for that of their position.
+    // Omit the leader epoch, because clients would adopt it as the epoch of their position.
     let batch = batch.stamped(Offset(found.next.0 - 1), NO_EPOCH.cast_unsigned()).into_bytes();
     if progress.bytes > 0 && batch.len() > progress.room().min(wanted.bytes_max) {
         (found.has_more, progress.is_urgent) = (true, true);

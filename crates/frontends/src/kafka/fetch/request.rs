@@ -9,7 +9,7 @@ use duramen_model::Offset;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Records in one answer (unit: bytes); a single larger batch is still sent.
+/// The maximum size of the records in one response, in bytes. A single larger batch is still sent.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
 /// The first version that has sessions.
 pub const SESSIONS_SINCE: i16 = 7;
@@ -18,7 +18,7 @@ pub const RACK_SINCE: i16 = 11;
 /// The first version that names topics by id.
 const IDS_SINCE: i16 = 13;
 
-/// The id in requests and answers outside a session.
+/// The session id in requests and responses without a session.
 pub const NO_SESSION: i32 = 0;
 /// The epoch of a request that lists all its partitions and asks for a session.
 pub const OPENING_EPOCH: i32 = 0;
@@ -40,14 +40,14 @@ pub struct FetchRequest {
     pub rack: Option<Box<str>>,
 }
 
-/// A topic as the client names it. A copy: a session must not keep the request's buffer.
+/// A topic's name or id, as given by the client. It is copied, because a session must not retain the request's buffer.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TopicKey {
     Name(Arc<str>),
     Id(TopicUuid),
 }
 
-/// What the client wants of one partition.
+/// The fetch parameters of one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Wanted {
     pub index: i32,
@@ -60,7 +60,7 @@ pub struct Wanted {
 impl FetchRequest {
     pub fn read(mut message: Reader, version: i16) -> Result<Self, Unanswerable> {
         if version <= 14 {
-            // The id of a broker that follows; clients have none.
+            // Skip the replica id, which only follower brokers set.
             message.i32()?;
         }
         let (wait_ms, bytes_min, bytes_max) = (message.i32()?, message.i32()?, message.i32()?);
@@ -90,12 +90,12 @@ impl FetchRequest {
         })
     }
 
-    /// Whether it lists all its partitions.
+    /// Returns whether this is a full fetch, which lists all its partitions.
     pub fn is_full(&self) -> bool {
         matches!(self.session_epoch, OPENING_EPOCH | CLOSING_EPOCH)
     }
 
-    /// How many partitions it lists.
+    /// Returns the number of partitions listed.
     pub fn partitions(&self) -> usize {
         self.topics.iter().map(|(_, partitions)| partitions.len()).sum()
     }

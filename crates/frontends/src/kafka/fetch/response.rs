@@ -1,4 +1,4 @@
-//! The answer to a `Fetch`.
+//! Encodes the response to a `Fetch`.
 
 use super::listing::Part;
 use super::request::{NO_SESSION, RACK_SINCE, SESSIONS_SINCE, TopicKey};
@@ -10,10 +10,10 @@ use crate::kafka::redirect::{CurrentLeader, Redirects};
 use duramen_api::partition::Isolation;
 use duramen_observe::metrics::Outcome;
 
-/// From this version on, an answer can name the leader, with its address.
+/// The first version whose response can include the current leader and its address.
 const NAMES_LEADER: i16 = 16;
 
-/// The answer with what was found.
+/// Encodes the response from the records that were read.
 pub fn write(
     request: &Request,
     is_flexible: bool,
@@ -51,7 +51,7 @@ pub fn write(
     Answer::new(request, is_flexible, answer.finish()).with(failed.map_or(Outcome::Ok, outcome_of))
 }
 
-/// The answer to a request that does not continue a session.
+/// Encodes the error response for a request that does not validly continue a session.
 pub fn of_error(request: &Request, is_flexible: bool, code: Code, throttle_ms: i32) -> Answer {
     let mut answer = Writer::new(is_flexible);
     answer.i32(throttle_ms);

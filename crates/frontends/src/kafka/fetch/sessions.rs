@@ -1,7 +1,7 @@
-//! Fetch sessions (KIP-227), and the limits for what connections keep between their fetches.
+//! Fetch sessions (KIP-227), and the limits on the state that connections cache between fetches.
 //!
-//! A session belongs to its connection, which has at most one. A client without a session that lists many partitions
-//! has its listing kept too, so that only what differs from its last request is read.
+//! A session belongs to its connection, which has at most one. The listing of a client without a session is also cached
+//! if it has many partitions, so that only the differences from its last request are read.
 
 use super::listing::FetchedPartitions;
 use super::request::{FetchRequest, NO_SESSION, OPENING_EPOCH, TopicKey};
@@ -14,23 +14,24 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Partitions that all connections keep together. Each takes about 400 bytes.
+/// The maximum number of cached partitions across all connections. Each takes about 400 bytes.
 const KEPT_PARTITIONS_MAX: usize = 250_000;
-/// Partitions in one session: as many as a request can list.
+/// The maximum number of partitions in a session, which is as many as a request can list.
 const SESSION_PARTITIONS_MAX: usize = 32_768;
-/// No topic has a longer name, and a request with one is not kept.
+/// The maximum length of a topic name. A request with a longer name is not cached.
 const NAME_BYTES_MAX: usize = 255;
-/// Without a session, a request with fewer partitions is not kept: reading them all costs as little.
+/// The minimum number of partitions for caching a request without a session. With fewer, reading them all is just as
+/// cheap.
 const KEPT_PARTITIONS_MIN: usize = 16;
-/// What was not used for so long is evicted when another connection needs the room.
+/// The idle time after which a cached fetch is evicted if another connection needs the room.
 pub const IDLE_MAX: Duration = Duration::from_secs(120);
-/// How often a full cache looks for something to evict.
+/// The minimum interval between eviction scans of a full cache.
 const EVICTION_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A connection's fetch between two requests, and when it was last used. Only eviction competes for the lock.
+/// A connection's cached fetch and the time of its last use. Only eviction contends for the lock.
 type Idle = Mutex<Option<(Fetch, Instant)>>;
 
-/// Bounds what the connections of a node keep.
+/// Limits the fetch state cached by all connections of a node.
 #[derive(Debug)]
 pub struct FetchCache {
     budget: Arc<Budget>,
@@ -49,14 +50,14 @@ struct Connections {
     next_eviction: Option<Instant>,
 }
 
-/// Partitions that count against the budget until this is dropped.
+/// A number of partitions charged to the budget, and released on drop.
 #[derive(Debug)]
 struct Charge {
     budget: Arc<Budget>,
     partitions: usize,
 }
 
-/// What one connection keeps.
+/// The fetch state cached for one connection.
 #[derive(Debug, Default)]
 pub struct KeptFetch(Option<Arc<Idle>>);
 
@@ -64,17 +65,17 @@ pub struct KeptFetch(Option<Arc<Idle>>);
 #[derive(Debug)]
 pub struct Fetch {
     pub listing: FetchedPartitions,
-    /// Whether the answer has all partitions.
+    /// Whether the response includes all partitions.
     pub is_full: bool,
     session: Option<FetchSession>,
-    /// `None`: nothing is kept after this request.
+    /// The charge against the cache budget, or `None` if nothing is cached after this request.
     charge: Option<Charge>,
 }
 
 #[derive(Debug)]
 struct FetchSession {
     id: i32,
-    /// That of the next request.
+    /// The epoch expected in the next request.
     epoch: i32,
     has_ids: bool,
     principal: Option<Arc<str>>,
@@ -95,13 +96,13 @@ impl FetchCache {
         &self.budget.metrics.fetches
     }
 
-    /// Raises a charge to so many partitions, if there is room or idle connections can make it.
+    /// Raises a charge to `partitions`, evicting idle fetches if necessary. Returns whether there was room.
     fn raise(&self, charge: &mut Charge, partitions: usize, now: Instant) -> bool {
         partitions <= SESSION_PARTITIONS_MAX
             && (charge.raise(partitions) || self.evict(now) && charge.raise(partitions))
     }
 
-    /// Drops all that is idle for too long. Returns whether there was any.
+    /// Evicts all fetches that have been idle too long. Returns whether there were any.
     fn evict(&self, now: Instant) -> bool {
         let idle: Vec<Arc<Idle>> = {
             let mut connections = self.connections.lock();
@@ -154,7 +155,7 @@ impl Drop for Charge {
 impl FetchSession {
     fn open(cache: &FetchCache, has_ids: bool, principal: Option<Arc<str>>) -> Self {
         cache.metrics().sessions_opened.one();
-        // Random, so that the id of an earlier connection is not taken for this one.
+        // The id is random, so that a session of an earlier connection is not mistaken for this one.
         let id = (RandomState::new().hash_one(0) % i32::MAX as u64) as i32 + 1;
         Self { id, epoch: 1, has_ids, principal, budget: Arc::clone(&cache.budget) }
     }
@@ -167,7 +168,7 @@ impl Drop for FetchSession {
 }
 
 impl Fetch {
-    /// The id that the answer has.
+    /// Returns the session id for the response.
     pub fn session_id(&self) -> i32 {
         self.session.as_ref().map_or(NO_SESSION, |session| session.id)
     }
@@ -190,7 +191,7 @@ impl Fetch {
 }
 
 impl KeptFetch {
-    /// The partitions for a request of this principal.
+    /// Begins a request from `principal`, and returns the partitions to fetch.
     ///
     /// # Errors
     /// The request does not continue the connection's session. Its client then lists all partitions again.
@@ -222,7 +223,7 @@ impl KeptFetch {
                 let mut idle = idle.lock();
                 let id = idle.as_ref().map_or(NO_SESSION, |(old, _)| old.session_id());
                 if !opens && id != NO_SESSION && id != asked.session_id {
-                    // The request is outside the session, and leaves it as it is.
+                    // The request does not belong to the session, which is left unchanged.
                     return Fetch::for_one_request(asked);
                 }
                 idle.take()
@@ -231,7 +232,7 @@ impl KeptFetch {
         if count < (if opens { 1 } else { KEPT_PARTITIONS_MIN }) || has_long_name(asked) {
             return Fetch::for_one_request(asked);
         }
-        // A listing that would be mostly empty gives its memory back.
+        // Drop a listing that would be mostly empty, to release its memory.
         let old = old.filter(|(old, _)| old.listing.capacity() <= 2 * count);
         let (mut listing, charge) =
             old.map(|(old, _)| (old.listing, old.charge)).unwrap_or_default();
@@ -276,7 +277,7 @@ impl KeptFetch {
         Ok(Fetch { is_full: false, ..fetch })
     }
 
-    /// Keeps the partitions of an answered request for the next one, if there is room for them.
+    /// Caches the partitions of a completed request for the next one, if there is room for them.
     pub(super) fn end(&mut self, cache: &FetchCache, mut fetch: Fetch) {
         if fetch.charge.is_some() {
             fetch.listing.end();

@@ -1,4 +1,4 @@
-//! Requests as bytes, and the limits for what is kept. `tests/it/frontends/kafka_fetch.rs` has the rest.
+//! Tests of request decoding and of the cache limits. The other fetch tests are in `tests/it/frontends/kafka_fetch.rs`.
 
 use super::request::{CLOSING_EPOCH, FetchRequest, NO_SESSION, OPENING_EPOCH, TopicKey};
 use super::sessions::{FetchCache, IDLE_MAX, KeptFetch};
@@ -33,7 +33,7 @@ fn request(session: (i32, i32), listed: Range<i32>) -> FetchRequest {
     FetchRequest::read(Reader::new(encoded(11, session, listed, 0..0), false), 11).unwrap()
 }
 
-/// The id of the session that the request is answered in.
+/// Runs a request, and returns the session id of its response.
 fn ask(
     kept: &mut KeptFetch,
     cache: &FetchCache,

@@ -1,4 +1,4 @@
-//! Looking at groups, and deleting them.
+//! Lists, describes and deletes groups.
 
 use super::{Connection, OK, client_host, code, done};
 use crate::groups::{describe, visible};
@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The state of a group that does not exist.
 const DEAD: &str = "Dead";
 
-/// Lists the groups that this node coordinates, all or those in certain states and of certain types.
+/// Lists the groups that this node coordinates, optionally filtered by state and type.
 pub async fn list_groups<C: Connection>(
     from: &mut C,
     asked: ListGroupsRequest,
@@ -51,7 +51,7 @@ pub async fn list_groups<C: Connection>(
     response.with_groups(listed.collect())
 }
 
-/// Describes classic groups with their members. As in Kafka, any other is not known here.
+/// Describes classic groups with their members. As in Kafka, groups of other types are reported as unknown.
 pub async fn describe_groups<C: Connection>(
     from: &mut C,
     asked: DescribeGroupsRequest,

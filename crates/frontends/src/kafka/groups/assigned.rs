@@ -21,13 +21,13 @@ use uuid::Uuid;
 /// The type of a member that uses this protocol.
 const CONSUMER_MEMBER: i8 = 1;
 
-/// Lets a member join, stay or leave, and tells it what to read.
+/// Handles a heartbeat with which a member joins, stays or leaves, and returns its assignment.
 pub async fn consumer_heartbeat(
     from: &mut Session,
     asked: ConsumerGroupHeartbeatRequest,
 ) -> ConsumerGroupHeartbeatResponse {
     let newest_topic = from.app.control.catalogue().last_topic;
-    // No topic has an invalid name; clients learn of their mistake from `Metadata`.
+    // Drop invalid names, which cannot match any topic. Clients learn of the error from `Metadata`.
     let valid =
         |names: Vec<Name>| names.iter().filter_map(|name| TopicName::new(name).ok()).collect();
     let beat = Heartbeat {
@@ -61,7 +61,7 @@ pub async fn consumer_heartbeat(
     }
 }
 
-/// What a member reports, without the topics that this node does not know.
+/// Returns the partitions that a member reports owning, without topics that this node does not know.
 fn owned(app: &App, topics: &[asked::TopicPartitions]) -> Partitions {
     let mut owned = Partitions::new();
     for topic in topics {
@@ -82,7 +82,7 @@ fn assignment(app: &App, partitions: &Partitions) -> told::Assignment {
     told::Assignment::default().with_topic_partitions(topics.collect())
 }
 
-/// Describes groups of this type. For any other, clients go on to `DescribeGroups`.
+/// Describes KIP-848 consumer groups. For other groups, clients fall back to `DescribeGroups`.
 pub async fn consumer_describe(
     from: &mut Session,
     asked: ConsumerGroupDescribeRequest,
@@ -125,7 +125,7 @@ fn described(
         .with_members(members))
 }
 
-/// A member, without the topics that the client may not consume.
+/// Describes a member, omitting the topics that the client may not consume.
 fn described_member(
     from: &Session,
     member: DescribedMember,
@@ -151,7 +151,7 @@ fn described_member(
         Ok::<_, Code>(shown::Assignment::default().with_topic_partitions(all))
     };
     let (assigned, target) = (visible(details.assigned)?, visible(details.target)?);
-    // A pattern can spell out names: it is shown with a topic that it found.
+    // A pattern can reveal topic names, so it is only shown if it matched a topic that the client may see.
     let is_shown = from.asker().is_none() || !target.topic_partitions.is_empty();
     let pattern = Some(details.pattern).filter(|pattern| is_shown || pattern.is_empty());
     Ok(shown::Member::default()
@@ -168,7 +168,7 @@ fn described_member(
         .with_member_type(CONSUMER_MEMBER))
 }
 
-/// Checks the epoch of a member of such a group. A classic group has no objection.
+/// Checks the epoch of a member of a KIP-848 group. The check always passes for a classic group.
 pub(super) async fn check_epoch<C: Connection>(
     from: &mut C,
     group: &str,
@@ -188,7 +188,8 @@ fn consumer_code(error: &ConsumerError) -> Code {
         ConsumerError::InvalidPattern(_) => Code::InvalidRegularExpression,
         ConsumerError::Full => code(&GroupError::GroupFull),
         ConsumerError::Classic | ConsumerError::Share => Code::GroupIdNotFound,
-        // Also before the upgrade is finished: for `UNSUPPORTED_VERSION` clients show a text of their own.
+        // This code is also used while the upgrade is unfinished, because clients show their own text for
+        // `UNSUPPORTED_VERSION`.
         _ => Code::InvalidRequest,
     }
 }

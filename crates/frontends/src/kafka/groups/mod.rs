@@ -29,9 +29,9 @@ use kafka_protocol::protocol::StrBytes;
 use std::time::Duration;
 
 const OK: i16 = 0;
-/// Of a member that is in no generation.
+/// The generation id of a member that belongs to no generation.
 const NO_GENERATION: i32 = -1;
-/// Asks for the coordinator of a group; other kinds are for transactions.
+/// The `FindCoordinator` key type of a group. Other key types are for transactions.
 pub(super) const KEY_OF_GROUP: i8 = 0;
 /// From this version on, members without an id get one before they join.
 const JOIN_NEEDS_ID: i16 = 4;
@@ -41,42 +41,44 @@ const JOIN_HAS_TYPE: i16 = 7;
 const JOIN_SKIPS_ASSIGNMENT: i16 = 9;
 /// From this version on, several members can leave at once.
 const LEAVE_HAS_MEMBERS: i16 = 3;
-/// From this version on, several coordinators can be asked for at once.
+/// From this version on, one request can look up several coordinators.
 pub(super) const FIND_HAS_KEYS: i16 = 4;
 
-/// What these requests need to know of the connection that they came by.
+/// The view of a connection that the group request handlers need.
 pub trait Connection {
-    /// The groups.
+    /// Returns the group coordinator.
     fn groups(&self) -> &dyn GroupsApi;
-    /// The version of the request in hand.
+    /// Returns the version of the current request.
     fn version(&self) -> i16;
-    /// How the client calls itself.
+    /// Returns the client id.
     fn client(&self) -> String;
-    /// The client's address, without its port.
+    /// Returns the client's address, without its port.
     fn host(&self) -> String;
-    /// Number, host and port of a node that the client can reach.
+    /// Returns the broker id, host and port of a node, if the client can reach it.
     fn broker(&self, node: NodeId) -> Option<(i32, String, i32)>;
-    /// The answer in hand names no leader or coordinator. If this node is cut off it will never know one, and clients
-    /// ask another node only when their connection ends: so it is closed after the answer.
+    /// Notes that the current response names no leader or coordinator. If this node is cut off, it will never learn of
+    /// one, and clients only try another node when their connection closes. In that case the connection is closed after
+    /// the response.
     fn send_elsewhere(&mut self);
-    /// The client's permissions, for the coordinator.
+    /// Returns the client's permissions, for the coordinator to check.
     fn asker(&self) -> CallerPermissions;
-    /// Checks that the client may read a topic, and so commit positions in it.
+    /// Checks that the client may read a topic, and therefore commit offsets for it.
     fn check_consume(&self, topic: &str) -> Result<(), Code>;
-    /// Whether it may read this topic or, with `None`, any. A "no" is not audited; an error: the node cannot decide.
+    /// Returns whether the client may read this topic, or any topic if `None`. A denial is not audited. Fails if the
+    /// node cannot decide yet.
     fn may_consume(&self, topic: Option<&str>) -> Result<bool, Code>;
-    /// What the client may do with a group, as a set of Kafka's operations.
+    /// Returns the client's authorized operations on a group, as Kafka's bit set.
     fn group_operations(&self, group: &str) -> i32;
-    /// Checks that there is such a partition.
+    /// Checks that the partition exists.
     fn check_partition(&self, topic: &str, partition: u32) -> Result<(), Code>;
 
-    /// Asks a group on the client's behalf.
+    /// Sends a request to a group on the client's behalf.
     fn ask(&self, group: &str, request: GroupRequest) -> Answering<GroupAnswer> {
         self.groups().ask(group, request, self.asker())
     }
 }
 
-/// Names the node that coordinates a group.
+/// Returns the node that coordinates a group.
 pub async fn find_coordinator<C: Connection>(
     from: &mut C,
     asked: FindCoordinatorRequest,
@@ -110,7 +112,7 @@ pub async fn find_coordinator<C: Connection>(
     coordinators_response(found, has_keys)
 }
 
-/// The answer in the form of its version: with a list, or with one coordinator.
+/// Builds the response with either a list of coordinators or a single one, depending on the version.
 pub fn coordinators_response(
     mut found: Vec<Coordinator>,
     has_keys: bool,
@@ -128,7 +130,7 @@ pub fn coordinators_response(
         .with_port(found.port)
 }
 
-/// Answers when the next generation of the group begins.
+/// Joins a group, and responds when its next generation begins.
 pub async fn join<C: Connection>(from: &mut C, asked: JoinGroupRequest) -> JoinGroupResponse {
     let version = from.version();
     let session_timeout = millis(asked.session_timeout_ms);
@@ -185,7 +187,7 @@ fn joined_response(joined: Joined) -> JoinGroupResponse {
         .with_members(members.collect())
 }
 
-/// Answers with the member's assignment when the leader has made it.
+/// Responds with the member's assignment once the leader has provided it.
 pub async fn sync<C: Connection>(from: &mut C, asked: SyncGroupRequest) -> SyncGroupResponse {
     let assignments = asked.assignments.into_iter();
     let assignments =
@@ -206,7 +208,7 @@ pub async fn sync<C: Connection>(from: &mut C, asked: SyncGroupRequest) -> SyncG
     }
 }
 
-/// Keeps a member's session alive, and answers whether it must join again.
+/// Keeps a member's session alive, and reports whether it must rejoin.
 pub async fn heartbeat<C: Connection>(from: &mut C, asked: HeartbeatRequest) -> HeartbeatResponse {
     let by = membership(asked.generation_id, &asked.member_id, asked.group_instance_id);
     let answer = from.ask(&asked.group_id, GroupRequest::Heartbeat(by)).await;
@@ -253,7 +255,7 @@ fn text(text: Option<StrBytes>) -> Option<String> {
     text.map(|text| text.to_string())
 }
 
-/// A member's address as Kafka writes it. Tools cut off the first character.
+/// Formats a member's host with a leading slash, as Kafka does. Tools strip the first character.
 pub fn client_host(host: &str) -> StrBytes {
     format!("/{host}").into()
 }
@@ -262,22 +264,22 @@ fn millis(millis: i32) -> Duration {
     Duration::from_millis(u64::try_from(millis).unwrap_or(0))
 }
 
-/// A copy: the group keeps it, and should not keep the whole request with it.
+/// Copies bytes that the group will store, so that it does not retain the whole request buffer.
 fn kept(bytes: &Bytes) -> Payload {
     Payload(Bytes::copy_from_slice(bytes))
 }
 
-/// The code of a request that is answered with success or an error alone.
+/// Returns the error code for a request whose response only reports success or failure.
 fn done(answer: &Result<GroupAnswer, GroupError>) -> i16 {
     answer.as_ref().map_or_else(|error| code(error).code(), |_| OK)
 }
 
-/// The code of an answer that is not the one that was asked for.
+/// Returns the error code for a result that is not the expected response.
 fn refused(answer: &Result<GroupAnswer, GroupError>) -> Code {
     answer.as_ref().map_or_else(code, |_| Code::UnknownServerError)
 }
 
-/// Kafka's code for an error. Clients know what to do from it alone.
+/// Maps a group error to Kafka's error code, which alone determines how clients react.
 pub fn code(error: &GroupError) -> Code {
     match error {
         GroupError::UnknownMember => Code::UnknownMemberId,

@@ -1,4 +1,4 @@
-//! Positions of groups: committing, fetching and deleting them.
+//! Commits, fetches and deletes the committed offsets of groups.
 
 use super::assigned::check_epoch;
 use super::{Connection, OK, done, membership, refused};
@@ -28,16 +28,16 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// From this version on, an error is that of the whole answer, not of each partition.
+/// From this version on, an error applies to the whole response rather than to each partition.
 const FETCH_HAS_ERROR: i16 = 2;
-/// From this version on, several groups can be asked for at once.
+/// From this version on, one request can fetch the offsets of several groups.
 const FETCH_HAS_GROUPS: i16 = 8;
 /// From this version on, a commit may come from a member that has an epoch.
 const COMMIT_HAS_EPOCH: i16 = 9;
-/// What clients take for the absence of a position.
+/// The value that tells clients that there is no committed offset.
 const NO_POSITION: Position = Position { offset: -1, leader_epoch: -1, text: String::new() };
 
-/// Stores positions. Those that the client may not store get an error each, the others are stored.
+/// Commits offsets. Each offset that the client may not commit gets its own error, and the others are stored.
 pub async fn commit<C: Connection>(
     from: &mut C,
     asked: OffsetCommitRequest,
@@ -67,7 +67,7 @@ pub async fn commit<C: Connection>(
     if !positions.is_empty() {
         let commit = CommitPositions { by: (generation >= 0).then(|| by.clone()), positions };
         let mut code = done(&from.ask(&asked.group_id, GroupRequest::Commit(commit)).await);
-        // An outdated epoch has a code of its own, after which clients stay in their group.
+        // A stale member epoch has its own error code, after which clients stay in their group.
         if code == Code::IllegalGeneration.code() && from.version() >= COMMIT_HAS_EPOCH {
             code =
                 check_epoch(from, &asked.group_id, by).await.map_or_else(|no| no.code(), |()| code);
@@ -78,7 +78,7 @@ pub async fn commit<C: Connection>(
     OffsetCommitResponse::default().with_topics(topics)
 }
 
-/// A position that the client may store.
+/// Validates an offset to commit, and checks that the client may commit it.
 pub fn position<C: Connection>(
     from: &C,
     topic: &str,
@@ -94,7 +94,7 @@ pub fn position<C: Connection>(
     Ok((at, Position { offset, leader_epoch, text: text.to_string() }))
 }
 
-/// A partition that the client may read, if there is one of this name.
+/// Checks that the client may read a topic, and that the name and partition index are well-formed.
 fn readable<C: Connection>(from: &C, topic: &str, index: i32) -> Result<TopicPartition, Code> {
     from.check_consume(topic)?;
     let unknown = Code::UnknownTopicOrPartition;
@@ -102,15 +102,17 @@ fn readable<C: Connection>(from: &C, topic: &str, index: i32) -> Result<TopicPar
     Ok(TopicPartition { topic, partition: u32::try_from(index).map_err(|_| unknown)? })
 }
 
-/// Whether the node could not decide. Clients ask again only if that is the code of the whole group.
+/// Returns whether the code means that the node cannot decide yet. Clients only retry if such a code is reported for
+/// the whole group.
 fn is_undecided(code: Code) -> bool {
     matches!(code, Code::CoordinatorLoadInProgress | Code::NotCoordinator)
 }
 
-/// A topic with its partitions: number, error and position of each.
+/// A topic with the index, error code and committed offset of each partition.
 type Fetched = (Name, Vec<(i32, i16, Position)>);
 
-/// The topics of an answer. `kafka-protocol` has a type of its own for them in either form of the answer.
+/// Builds the topics of a response. It is a macro because `kafka-protocol` has distinct types for the two response
+/// layouts.
 macro_rules! answered {
     ($topics:expr, $Topic:ident, $Partition:ident) => {{
         let topics = $topics.into_iter().map(|(name, partitions)| {
@@ -128,7 +130,7 @@ macro_rules! answered {
     }};
 }
 
-/// Reads positions.
+/// Fetches committed offsets.
 pub async fn fetch<C: Connection>(from: &mut C, asked: OffsetFetchRequest) -> OffsetFetchResponse {
     let response = OffsetFetchResponse::default();
     if from.version() < FETCH_HAS_GROUPS {
@@ -162,8 +164,8 @@ pub async fn fetch<C: Connection>(from: &mut C, asked: OffsetFetchRequest) -> Of
     response.with_groups(groups)
 }
 
-/// As [`fetch_group`]. With `is_stable`, a position that an unfinished transaction sets is an error, after which clients
-/// ask again. The transactions are asked for first, so one that ends in between is not missed.
+/// Like [`fetch_group`], but with `is_stable`, an offset that is pending in an unfinished transaction gets a retriable
+/// error. Pending offsets are queried first, so that a transaction that ends in between is not missed.
 async fn fetch_stable<C: Connection>(
     from: &mut C,
     group: &str,
@@ -191,7 +193,7 @@ async fn fetch_stable<C: Connection>(
     (code, topics)
 }
 
-/// The positions of one group, in all topics or in some.
+/// Fetches one group's committed offsets for the given topics, or for all topics.
 async fn fetch_group<C: Connection>(
     from: &mut C,
     group: &str,
@@ -230,7 +232,7 @@ async fn fetch_group<C: Connection>(
     (OK, topics.collect())
 }
 
-/// The positions in a group's answer.
+/// Extracts the committed offsets from a group's response.
 fn positions(
     answer: Result<GroupAnswer, GroupError>,
 ) -> Result<BTreeMap<TopicPartition, Position>, Code> {
@@ -238,7 +240,7 @@ fn positions(
     Ok(found.into_iter().filter_map(|(at, position)| Some((at, position?))).collect())
 }
 
-/// Those that the client may see.
+/// Groups committed offsets by topic, omitting topics that the client may not consume.
 fn by_topic<C: Connection>(
     from: &C,
     found: BTreeMap<TopicPartition, Position>,
@@ -256,7 +258,7 @@ fn by_topic<C: Connection>(
     Ok(shown)
 }
 
-/// Deletes positions, except in topics that members of the group read.
+/// Deletes committed offsets, except for topics that members of the group subscribe to.
 pub async fn delete_positions<C: Connection>(
     from: &mut C,
     asked: OffsetDeleteRequest,

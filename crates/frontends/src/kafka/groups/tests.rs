@@ -18,7 +18,7 @@ use std::fmt::Debug;
 use std::future::ready;
 use std::ops::RangeInclusive;
 
-/// Gives one answer to everything, and notes the last request.
+/// A fake that returns a fixed response to every request, and records the last request.
 #[derive(Debug)]
 struct Fake {
     answer: Result<GroupAnswer, GroupError>,
@@ -111,7 +111,7 @@ impl Fake {
     }
 }
 
-/// What the other side reads.
+/// Encodes and decodes a message, and returns what the other side would read.
 fn sent<M: Encodable + Decodable + Debug>(message: &M, version: i16) -> M {
     let mut bytes = bytes::BytesMut::new();
     message.encode(&mut bytes, version).unwrap_or_else(|error| panic!("{version}: {error}"));
@@ -121,7 +121,7 @@ fn sent<M: Encodable + Decodable + Debug>(message: &M, version: i16) -> M {
     read
 }
 
-/// In all versions: a client's request, the handler's answer, and what the client reads of it.
+/// For each version, encodes a request, runs the handler, and checks the decoded response.
 macro_rules! talk {
     ($versions:expr, $answer:expr, $handler:path, $request:expr, |$version:ident, $fake:ident, $read:ident| $check:block) => {
         for $version in $versions {
@@ -305,7 +305,7 @@ fn positions() -> GroupAnswer {
     ])
 }
 
-/// Topic, partition, error and offset of each position.
+/// The topic, partition, error code and offset of each committed offset.
 type Flat = Vec<(String, i32, i16, i64)>;
 
 fn flat(read: &kafka_protocol::messages::OffsetFetchResponse) -> Flat {
@@ -322,7 +322,7 @@ fn flat(read: &kafka_protocol::messages::OffsetFetchResponse) -> Flat {
     old.chain(new).collect()
 }
 
-/// Asks for these partitions, or for all that have a position.
+/// Builds a request for these partitions, or for all that have a committed offset.
 fn fetch_request(version: i16, named: Option<&[(&'static str, &[i32])]>) -> OffsetFetchRequest {
     let request = OffsetFetchRequest::default();
     if version >= 8 {

@@ -27,7 +27,7 @@ pub struct Field {
     last_version: i16,
 }
 
-/// How a value is encoded. Texts, blobs and arrays may be null.
+/// The encoding of a value. Strings, bytes and arrays may be null.
 #[derive(Debug, Clone, Copy)]
 enum Type {
     Bool,

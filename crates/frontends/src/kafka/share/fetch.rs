@@ -6,10 +6,10 @@
 //! └─────┴─ none ─▶ wait for a partition, for the object store, or for the coordinator
 //! ```
 //!
-//! A lock counts as a delivery, and the member must acknowledge before it expires. So a fetch does all its waiting
-//! before it locks, also for a quota, and takes back every lock whose record it does not send.
+//! A lock counts as a delivery, and the member must acknowledge before it expires. So a fetch does all its waiting,
+//! including for a quota, before it locks records, and it releases the lock of every record that it does not send.
 //!
-//! Any node takes acknowledgements, because the locks are not with the partition's leader.
+//! Any node accepts acknowledgements, because the locks are not kept by the partition's leader.
 
 use super::part::{Contents, Part, read_refusal};
 use super::read::{Found, Room};
@@ -42,13 +42,15 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// Largest answer, unless it has one batch (unit: bytes).
+/// The maximum size of a response in bytes, unless it has only one batch.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
-/// Exchanges of one fetch that may follow the end of its wait, for holes and for a group that begins by time.
+/// The maximum number of exchanges after a fetch's wait has elapsed. They are needed for holes, and for a group that
+/// starts at a time.
 const LATE_EXCHANGES_MAX: u32 = 4;
-/// Reading locked records may take one in so many parts of the lock's duration. After that they are taken back.
+/// Reading locked records may take the lock duration divided by this value. After that, the locks are released.
 const READ_SHARE_OF_LOCK: u32 = 3;
-/// The same for finding where a group begins by time, while records of other partitions are locked.
+/// Finding a group's time-based start may take the lock duration divided by this value, while records of other
+/// partitions are locked.
 const SEARCH_SHARE_OF_LOCK: u32 = 10;
 /// How long one fetch waits for the client's quota. Acknowledgements on the same connection wait behind it.
 const QUOTA_WAIT_MAX: Duration = Duration::from_millis(250);
@@ -60,12 +62,12 @@ struct Fetch<'r> {
     group: &'r str,
     visit: Visit,
     parts: Vec<Part>,
-    /// As the coordinator last told them.
+    /// The group's settings, as last reported by the coordinator.
     terms: Terms,
     is_client_gone: bool,
 }
 
-/// A partition that this node leads, as it was offered.
+/// A partition that this node leads, with the offer made to the coordinator.
 pub struct Led {
     pub part: usize,
     pub here: Partition,
@@ -73,7 +75,7 @@ pub struct Led {
     changes: watch::Receiver<Offset>,
     /// The first offset on this node's disk, if earlier records are in the object store.
     pub disk_start: Option<u64>,
-    /// An offset that could not be loaded from there, and the reason.
+    /// An offset that could not be loaded from the object store, and the reason.
     pub load_failure: Option<(u64, ReadError)>,
 }
 
@@ -81,7 +83,7 @@ fn refusal(code: Code) -> KafkaError {
     (code, code.to_string())
 }
 
-/// Answers either request.
+/// Handles a `ShareFetch` or `ShareAcknowledge` request.
 pub async fn answer(
     session: &mut Session,
     request: Request,
@@ -141,7 +143,7 @@ impl Session {
             self.shares.keep_unsent(asked.group.clone(), exchange);
         }
         if asked.epoch == CLOSES {
-            // If this fails, the locks end by their time.
+            // If this fails, the locks simply expire.
             let _ = self.relay(&asked.group, Relayed::Close(visit.by)).await;
         }
         let has_news =
@@ -158,7 +160,7 @@ impl Session {
         closed.collect::<FuturesUnordered<_>>().count().await;
     }
 
-    /// Takes back the unsent records of earlier requests that had lost contact with the coordinator.
+    /// Releases the unsent records of earlier requests that had lost contact with the coordinator.
     async fn take_back_unsent(&mut self) {
         while let Some((group, exchange)) = self.shares.unsent().front() {
             let relayed = self.app.groups.relay(group, Relayed::Exchange(exchange.clone()));
@@ -191,7 +193,7 @@ impl Session {
         self.shares.pause_for_quota(pause.min(self.app.limits.request_deadline));
     }
 
-    /// The partitions of the session, and those that the request acknowledges.
+    /// Returns the partitions of the session, plus those that the request acknowledges.
     fn share_parts(&mut self, asked: &mut ShareRequest, visit: &Visit) -> Vec<Part> {
         let mut acks = BTreeMap::new();
         for (place, own) in asked.partitions.drain(..) {
@@ -239,7 +241,7 @@ impl Session {
         Ok(PartitionExchange::new(name, TopicId(number), index.try_into().map_err(|_| unknown)?))
     }
 
-    /// Tells the coordinator what is pending. Returns the outcome for each part that had something.
+    /// Sends the pending state to the coordinator. Returns the outcome for each partition that had any.
     async fn exchange(
         &self,
         fetch: &mut Fetch<'_>,
@@ -278,7 +280,7 @@ impl Session {
         noted.collect()
     }
 
-    /// Asks, reads and waits until the answer can be sent.
+    /// Acquires records, reads them and waits, until the response can be sent.
     async fn collect_shared(&mut self, fetch: &mut Fetch<'_>, limits: Limits) {
         let until = Instant::now() + limits.wait.min(self.app.limits.request_deadline);
         let mut late = 0;
@@ -290,7 +292,8 @@ impl Session {
             let search_max = fetch.terms.lock / SEARCH_SHARE_OF_LOCK;
             let search = self.find_begins(fetch, &led, &outcomes);
             let has_begun = if has_locked {
-                // The search may wait for the object store. Its loads go on, so a later fetch completes it.
+                // The search may wait for the object store. Its loads continue after the timeout, so a later fetch
+                // completes it.
                 timeout(search_max, search).await.unwrap_or(false)
             } else {
                 search.await
@@ -304,7 +307,8 @@ impl Session {
             if fetch.parts.iter().any(is_ready) || late > LATE_EXCHANGES_MAX || led.is_empty() {
                 return;
             }
-            // A request does not lock again what it has taken back, but it waits so that its client does not spin.
+            // A request does not lock again the records that it has released, but it still waits so that its client
+            // does not spin.
             if !(has_begun || has_passed)
                 && (late > 0 || !self.wait_shared(fetch, led, &outcomes, until).await || has_locked)
             {
@@ -318,7 +322,7 @@ impl Session {
         }
     }
 
-    /// Notes for the next exchange what the partitions hold that this node leads.
+    /// Prepares an offer for the next exchange for each partition that this node leads.
     async fn offers(&mut self, fetch: &mut Fetch<'_>) -> Vec<Led> {
         let mut led = Vec::new();
         for (index, part) in fetch.parts.iter_mut().enumerate().filter(|(_, it)| it.is_fetched) {
@@ -349,7 +353,7 @@ impl Session {
         let number = self.app.topics.topic_id(of.name.as_str(), of.partition);
         let term =
             here.leads().filter(|_| number == of.topic.0).ok_or(Code::NotLeaderOrFollower)?.0;
-        // Before its ends are read: a change after that must wake the request.
+        // Subscribe before reading the offsets, so that any later change wakes the request.
         let mut changes = here.watch();
         changes.mark_unchanged();
         let start = here.known_start().map_err(|error| of_read(&error))?.0;
@@ -362,7 +366,7 @@ impl Session {
         Ok(Led { part, here, offer, changes, disk_start, load_failure: None })
     }
 
-    /// Looks up where a group that begins by time does so. Returns whether that was needed.
+    /// Looks up the start offsets of a group that starts at a time. Returns whether any lookup was needed.
     async fn find_begins(
         &self,
         fetch: &mut Fetch<'_>,
@@ -378,7 +382,8 @@ impl Session {
                 Ok(Offset(found)) => {
                     let part = &mut fetch.parts[one.part];
                     part.begin = Some(found);
-                    // The coordinator must learn it even if the request now ends with records of other partitions.
+                    // The coordinator must learn the start offset even if the request now completes with records of
+                    // other partitions.
                     if let Some(pending) = &mut part.pending {
                         pending.offer = Some(Offer { begin: part.begin, ..one.offer });
                     }
@@ -390,7 +395,8 @@ impl Session {
         is_needed
     }
 
-    /// Reads what was locked, and tells the coordinator what is not delivered. Returns whether a hole was passed.
+    /// Reads the locked records, and tells the coordinator which ones are not delivered. Returns whether a hole was
+    /// skipped.
     async fn read_locked(
         &self,
         fetch: &mut Fetch<'_>,
@@ -453,7 +459,7 @@ impl Session {
         has_holes
     }
 
-    /// Waits for a reason to ask again. Returns false if the answer is due.
+    /// Waits until another exchange is worthwhile. Returns `false` if the response must be sent now.
     async fn wait_shared(
         &mut self,
         fetch: &Fetch<'_>,
@@ -476,7 +482,7 @@ impl Session {
                 sleep(super::RETRY_PAUSE).await;
             }
         };
-        // At the limit of locks, new records change nothing.
+        // Do not watch a partition that has reached its lock limit, because its new records cannot be acquired.
         let mut watched: Vec<_> = led
             .iter()
             .filter(|one| outcomes.get(&one.part).is_none_or(|outcome| !outcome.is_full))

@@ -1,4 +1,4 @@
-//! Joining a share group, and looking at its members.
+//! Handles `ShareGroupHeartbeat` and `ShareGroupDescribe`.
 
 use super::{refusal, unexpected};
 use crate::kafka::errors::KafkaError;
@@ -18,12 +18,12 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-/// Lets a member join, stay or leave, and tells it what to read.
+/// Handles a heartbeat with which a member joins, stays or leaves, and returns its assignment.
 pub async fn heartbeat(
     from: &mut Session,
     asked: ShareGroupHeartbeatRequest,
 ) -> ShareGroupHeartbeatResponse {
-    // No topic has an invalid name; clients learn of their mistake from `Metadata`.
+    // Drop invalid names, which cannot match any topic. Clients learn of the error from `Metadata`.
     let valid =
         |names: Vec<Name>| names.iter().filter_map(|name| TopicName::new(name).ok()).collect();
     let request = ShareRequest::Heartbeat(ShareHeartbeat {
@@ -80,7 +80,7 @@ impl Session {
         }
     }
 
-    /// Whether answers may name this topic.
+    /// Returns whether responses to this client may mention the topic.
     pub(super) fn shows(&self, topic: &TopicName) -> Result<bool, KafkaError> {
         self.may_consume(Some(topic.as_str())).map_err(|code| (code, code.to_string()))
     }
@@ -107,7 +107,7 @@ impl Session {
             .with_members(members.collect::<Result<_, _>>()?))
     }
 
-    /// A member, without the topics that the client may not consume.
+    /// Describes a member, omitting the topics that the client may not consume.
     fn shown_share_member(
         &self,
         member: DescribedMember,

@@ -1,5 +1,5 @@
-//! Share groups. Members send heartbeats to the group's coordinator, and fetch and acknowledge at the leaders of the
-//! partitions, which ask the coordinator in turn.
+//! Share groups. Members send heartbeats to the group's coordinator. They fetch and acknowledge at the partition
+//! leaders, which in turn call the coordinator.
 //!
 //! ```text
 //! members.rs    ShareGroupHeartbeat, ShareGroupDescribe
@@ -38,7 +38,7 @@ use kafka_protocol::messages::ApiKey;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// The requests that `ApiVersions` lists only once all nodes know share groups.
+/// The requests that `ApiVersions` lists only once all nodes support share groups.
 pub const REQUESTS: [ApiKey; 7] = [
     ApiKey::ShareGroupHeartbeat,
     ApiKey::ShareGroupDescribe,
@@ -51,12 +51,12 @@ pub const REQUESTS: [ApiKey; 7] = [
 
 /// How long a request waits for a coordinator that is being elected.
 const ELECTION_MAX: Duration = Duration::from_secs(5);
-/// The pause before it is asked again.
+/// The pause before retrying a request to the coordinator.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 impl Session {
-    /// Asks a group's coordinator until it answers, or an election would be over. Also returns whether an earlier attempt
-    /// may have had its effect.
+    /// Sends a request to a group's coordinator, and retries for as long as an election may take. Also returns whether
+    /// an earlier attempt may have taken effect.
     pub async fn relay(
         &self,
         group: &str,
@@ -75,14 +75,14 @@ impl Session {
         }
     }
 
-    /// Checks the rules for a group.
+    /// Checks the ACLs for a group.
     pub fn check_group(&self, action: Action, group: &str) -> Result<(), KafkaError> {
         let checked = self.asker().map_or(Ok(()), |by| by.check_named(action, Named::Group, group));
         checked.map_err(|error| refusal(&error.into()))
     }
 }
 
-/// The code and the message for an error of a share group.
+/// Returns the error code and message for a share group error.
 pub fn refusal(error: &ShareError) -> KafkaError {
     let code = match error {
         ShareError::Group(error) => code(error),
@@ -94,7 +94,7 @@ pub fn refusal(error: &ShareError) -> KafkaError {
     (code, error.to_string())
 }
 
-/// For an answer of the wrong kind.
+/// Returns the error for a response of an unexpected kind.
 pub fn unexpected() -> KafkaError {
     (Code::UnknownServerError, "the coordinator gave another answer than was asked for".into())
 }

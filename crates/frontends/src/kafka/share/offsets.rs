@@ -1,4 +1,4 @@
-//! A share group's start offsets: those before which all records are settled.
+//! Describes, alters and deletes a share group's start offsets. All records before a start offset are settled.
 
 use super::{refusal, unexpected};
 use crate::kafka::errors::{Code, KafkaError, code_and_text};
@@ -18,17 +18,17 @@ use kafka_protocol::protocol::StrBytes;
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
-/// The first version that tells the lag.
+/// The first version that reports the lag.
 const LAG_SINCE: i16 = 1;
-/// Partitions in one answer.
+/// The maximum number of partitions in one response.
 const SHOWN_MAX: usize = 100_000;
 
-/// Topics with partitions.
+/// The requested topics, each with its partitions.
 type Asked = Vec<(StrBytes, Vec<i32>)>;
 /// The start offset and the lag of partitions, where they are known.
 type Starts = BTreeMap<(StrBytes, i32), (u64, Option<u64>)>;
 
-/// Reads the topics of one group; `None`: all.
+/// Reads the topics requested for one group. `None` means all topics.
 fn asked_topics(message: &mut Reader) -> Result<Option<Asked>, Unanswerable> {
     let is_null = message.rest().first() == Some(&0);
     let mut topics = Vec::new();
@@ -41,7 +41,8 @@ fn asked_topics(message: &mut Reader) -> Result<Option<Asked>, Unanswerable> {
     Ok((!is_null).then_some(topics))
 }
 
-/// `kafka-protocol` lacks the version with the lag, so this one is read and written by hand.
+/// Handles `DescribeShareGroupOffsets`. It is decoded and encoded by hand, because `kafka-protocol` lacks the version
+/// with the lag.
 pub async fn describe_offsets(
     session: &mut Session,
     request: Request,
@@ -81,7 +82,8 @@ fn all_of(starts: &Starts) -> Asked {
 }
 
 impl Session {
-    /// In the topics that the client may consume. As in Kafka, a group that does not exist has none.
+    /// Returns a group's start offsets in the topics that the client may consume. As in Kafka, a nonexistent group has
+    /// none.
     async fn starts(&self, group: &str, with_lag: bool) -> Result<Starts, KafkaError> {
         let ShareGroup { partitions, terms, .. } = match self.share_group(group).await {
             Err((Code::GroupIdNotFound, _)) => return Ok(Starts::new()),
@@ -131,14 +133,14 @@ impl Session {
         }
     }
 
-    /// The id of a topic; zeros if there is none, or if it is not to be shown.
+    /// Returns a topic's id, or the nil id if the topic does not exist or must stay hidden.
     fn uuid_of(&self, topic: &str, is_shown: bool) -> Uuid {
         let catalogue = self.app.control.catalogue();
         let known = catalogue.topics.get(topic).filter(|_| is_shown);
         known.map_or(Uuid::nil(), |topic| Uuid::from_bytes(self.app.id_of(topic.id.0)))
     }
 
-    /// A partition that exists, and that the client may consume.
+    /// Checks that a partition exists and that the client may consume it.
     fn share_partition(&self, topic: &str, partition: i32) -> Result<TopicPartition, KafkaError> {
         let found = self.check_consume(topic).and_then(|()| {
             let partition = u32::try_from(partition).map_err(|_| Code::UnknownTopicOrPartition)?;
@@ -149,7 +151,7 @@ impl Session {
         found.map_err(|code| (code, code.to_string()))
     }
 
-    /// Changes a group, and notes that in the audit log.
+    /// Changes a group, and records that in the audit log.
     async fn change_share_group(
         &self,
         group: &str,
@@ -163,7 +165,7 @@ impl Session {
     }
 }
 
-/// Lets a group without members go on at other offsets.
+/// Sets the start offsets of a group that has no members.
 pub async fn alter_offsets(
     session: &mut Session,
     asked: AlterShareGroupOffsetsRequest,
@@ -195,7 +197,7 @@ pub async fn alter_offsets(
     response.with_error_message(why).with_responses(if done.is_ok() { topics } else { Vec::new() })
 }
 
-/// Lets a group without members forget topics.
+/// Deletes the offsets for some topics from a group that has no members.
 pub async fn delete_offsets(
     session: &mut Session,
     asked: DeleteShareGroupOffsetsRequest,

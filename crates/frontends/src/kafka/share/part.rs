@@ -1,4 +1,5 @@
-//! One partition of a `ShareFetch` or `ShareAcknowledge`: what the coordinator is still to be told, and the response.
+//! The state of one partition in a `ShareFetch` or `ShareAcknowledge`: what remains to be sent to the coordinator, and
+//! the response.
 
 use super::read::Found;
 use super::request::Place;
@@ -13,23 +14,23 @@ use duramen_api::partition::ReadError;
 pub struct Part {
     pub place: Place,
     pub fetched: Result<(), KafkaError>,
-    /// `None`: it has no acknowledgements, or they are still to be sent.
+    /// The result of the acknowledgements, or `None` if there are none or they have not been sent yet.
     pub acked: Option<Result<(), KafkaError>>,
     pub batches: Vec<Bytes>,
     pub acquired: Vec<Acquired>,
-    /// Set if the client has asked the wrong node.
+    /// The current leader, set if the client sent the request to the wrong node.
     pub leader: Option<CurrentLeader>,
-    /// What the next exchange is to say of it; `None` if the client may not ask.
+    /// The data to send in the next exchange, or `None` if the client may not access the partition.
     pub pending: Option<PartitionExchange>,
     pub is_fetched: bool,
     pub begin: Option<u64>,
-    /// The offset at which the group continues in a tiered partition, as last heard.
+    /// The last known offset at which the group continues in a tiered partition.
     pub next_delivery: Option<u64>,
     /// An exchange got no response, so the request may hold locks on records that it does not send.
     pub may_hold_unsent: bool,
 }
 
-/// What an exchange has said about one partition.
+/// A summary of what an exchange sent for one partition.
 #[derive(Clone, Copy)]
 pub struct Contents {
     has_acks: bool,
@@ -58,7 +59,7 @@ impl Part {
             self.next_delivery = found.unsent_from.or(self.next_delivery);
         }
         match found.error.take() {
-            // Retention has just removed it: the next fetch begins later.
+            // Retention has just removed the offset, so the next fetch starts later.
             None | Some(ReadError::OutOfRange { .. }) => {}
             Some(error) if found.batches.is_empty() => self.fetched = Err(read_refusal(&error)),
             Some(_) => {}
@@ -80,7 +81,7 @@ impl Part {
         }
     }
 
-    /// Returns what takes back the locks that the request may hold beyond the records that it sends.
+    /// Returns the exchange that releases any locks the request may hold beyond the records that it sends.
     pub fn unsent(&self) -> Option<PartitionExchange> {
         if !self.may_hold_unsent {
             return None;
@@ -91,10 +92,10 @@ impl Part {
         Some(PartitionExchange { unsent_from: Some(sent_end), ..nothing })
     }
 
-    /// Notes that an exchange has failed.
+    /// Records a failed exchange.
     pub fn fail(&mut self, error: &RelayError, sent: Contents) {
         self.may_hold_unsent |= sent.changes_locks && *error == RelayError::Unavailable;
-        // Clients take codes that they do not expect here for bugs.
+        // Clients treat unexpected codes here as bugs.
         let (of_acks, of_fetch) = match error {
             RelayError::Unavailable => (Code::RequestTimedOut, Code::NotLeaderOrFollower),
             RelayError::UnknownGroup => {

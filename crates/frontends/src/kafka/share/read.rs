@@ -7,26 +7,26 @@ use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::Offset;
 use duramen_model::batch::{self, BatchHeader};
 
-/// The first read; later ones go by the size of the records so far.
+/// The size of the first read. Later reads are sized by the records seen so far.
 const READ_BYTES_MIN: usize = 32 << 10;
 const READ_BYTES_MAX: usize = 1 << 20;
-/// Reads that follow a hole beyond the locked offsets, to pass it in one step.
+/// The maximum number of reads that follow a hole beyond the locked offsets, in order to skip it in one step.
 const HOLE_READS_MAX: u32 = 64;
 
-/// The bytes in an answer.
+/// The used and maximum size of a response, in bytes.
 #[derive(Debug, Clone, Copy)]
 pub struct Room {
     pub used: usize,
     pub max: usize,
 }
 
-/// What was found for the locked offsets of one partition.
+/// The result of reading the locked offsets of one partition.
 #[derive(Debug, Default)]
 pub struct Found {
     /// Whole batches, each with its offsets.
     pub batches: Vec<(Offsets, Bytes)>,
     pub holes: Vec<Offsets>,
-    /// From here on, nothing was read or did fit.
+    /// The first offset that was not read or did not fit.
     pub unsent_from: Option<u64>,
     pub error: Option<ReadError>,
     /// The read has stopped at records that are being loaded from the object store.
@@ -64,7 +64,7 @@ impl Found {
                 Ok(Some(chunk)) if chunk.next.0 > from => {
                     if found.take(&chunk.batches, chunk.next.0, locked, room).is_none() {
                         hole_reads = HOLE_READS_MAX;
-                        // A read must not be repeated for ever.
+                        // Stop if the read made no progress, so that it is not repeated forever.
                         found.unsent_from =
                             found.unsent_from.or((found.next == from).then_some(from));
                     }
@@ -80,7 +80,7 @@ impl Found {
         found
     }
 
-    /// The first locked offsets that are not accounted for.
+    /// Returns the first range of locked offsets that is not accounted for yet.
     fn first_wanted(&self, locked: &[Acquired]) -> Option<Offsets> {
         let first = locked.get(locked.partition_point(|one| one.0.end <= self.next))?;
         Some(first.0.start.max(self.next)..first.0.end)
@@ -102,7 +102,7 @@ impl Found {
         self.next = end;
     }
 
-    /// Takes the batches of one read, which ends at `end`. `None` if it has stopped at a batch with records.
+    /// Adds the batches of one read, which ends at `end`. Returns `None` if it stopped at a batch with records.
     fn take(&mut self, read: &Bytes, end: u64, locked: &[Acquired], room: &mut Room) -> Option<()> {
         for batch in batch::batches(read) {
             let (header, bytes): (BatchHeader, _) = batch.ok()?;
@@ -113,7 +113,7 @@ impl Found {
             self.hole_until(offsets.start);
             let wanted = self.first_wanted(locked)?;
             if wanted.start < offsets.end {
-                // An answer without records gets a batch of any size.
+                // The first batch of a response may have any size.
                 if room.used > 0 && room.used + bytes.len() > room.max {
                     self.unsent_from = Some(wanted.start);
                     return None;
@@ -127,15 +127,15 @@ impl Found {
         Some(())
     }
 
-    /// The rest of the last batch, if the locked records began with a batch. If they did not, other members are taking
-    /// records too, and have the rest by now.
+    /// Returns the remaining offsets of the last batch, provided that the locked records began at a batch boundary. If
+    /// they did not, other members are acquiring records too, and have the rest by now.
     pub fn rest_of_batch(&self, locked: &[Acquired]) -> Option<Offsets> {
         let (Acquired(last, count), (batch, _)) = (locked.last()?, self.batches.last()?);
         let is_aligned = self.batches.iter().any(|(offsets, _)| offsets.start == last.start);
         (*count == 1 && is_aligned && batch.contains(&last.end)).then_some(last.end..batch.end)
     }
 
-    /// The part of the locked offsets that lies in the batches.
+    /// Returns the locked offsets that lie within the batches.
     pub fn within(&self, locked: &[Acquired]) -> Vec<Acquired> {
         let mut sent: Vec<Acquired> = Vec::new();
         for Acquired(offsets, count) in locked {

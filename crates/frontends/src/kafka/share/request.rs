@@ -1,4 +1,4 @@
-//! What a `ShareFetch` or `ShareAcknowledge` asks for. `kafka-protocol` lacks their version 2.
+//! Decodes `ShareFetch` and `ShareAcknowledge` by hand, because `kafka-protocol` lacks their version 2.
 
 use crate::kafka::fields::{Reader, Unanswerable};
 use crate::kafka::topics::TopicUuid;
@@ -8,17 +8,17 @@ use std::time::Duration;
 /// The first version with renewals, and with a choice of how records are counted.
 pub const RENEWS_SINCE: i16 = 2;
 const RECORD_LIMIT: i8 = 1;
-/// The kinds of acknowledgements, by their numbers.
+/// The acknowledgement types, indexed by their wire value.
 const KINDS: [AckKind; 5] =
     [AckKind::Gap, AckKind::Accept, AckKind::Release, AckKind::Reject, AckKind::Renew];
-/// Acknowledgements in one request, once equal neighbours are joined.
+/// The maximum number of acknowledgements in one request, after equal neighbours are merged.
 const ACKS_MAX: usize = 50_000;
-/// Records that one fetch may ask for: one request must be able to acknowledge each of them by itself.
+/// The maximum number of records per fetch. A single request must be able to acknowledge each of them individually.
 const RECORDS_MAX: u32 = 8_000;
 
-/// A partition as requests name it.
+/// A topic id and a partition index.
 pub type Place = (TopicUuid, i32);
-/// A partition's acknowledgements, or the rule that they break.
+/// A partition's acknowledgements, or the reason they are invalid.
 pub type Acks = Result<Vec<Ack>, &'static str>;
 
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ pub struct ShareRequest {
     pub forgotten: Vec<Place>,
 }
 
-/// How much a fetch wants.
+/// The limits of a fetch.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Limits {
     pub wait: Duration,
@@ -50,7 +50,7 @@ impl ShareRequest {
         let mut asked = Self { group, member, epoch: message.i32()?, ..Self::default() };
         if is_fetch {
             let mut number = || message.i32().map(|number| number.max(0).cast_unsigned());
-            // The least bytes, and the size of the ranges in the answer, are only hints.
+            // The minimum bytes and the batch size of the response's ranges are only hints, so they are ignored.
             let [wait, _, bytes_max, records_max, _] =
                 [number()?, number()?, number()?, number()?, number()?];
             let is_strict = version >= RENEWS_SINCE && message.i8()? == RECORD_LIMIT;
@@ -87,7 +87,7 @@ impl ShareRequest {
 fn read_acks(message: &mut Reader, renews: bool, room: &mut usize) -> Result<Acks, Unanswerable> {
     let mut acks = Ok(Vec::new());
     for _ in 0..message.list()? {
-        // A list of bytes is written as bytes are.
+        // An array of `int8` has the same encoding as a bytes field.
         let (first, last, kinds) = (message.i64()?, message.i64()?, message.blob()?);
         message.end()?;
         acks = acks.and_then(|mut all| {

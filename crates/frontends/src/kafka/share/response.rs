@@ -1,4 +1,4 @@
-//! The answers to `ShareFetch` and `ShareAcknowledge`.
+//! Encodes the responses to `ShareFetch` and `ShareAcknowledge`.
 
 use super::part::Part;
 use super::request::RENEWS_SINCE;
@@ -9,7 +9,7 @@ use crate::kafka::redirect::{CurrentLeader, Redirects};
 use duramen_api::groups::share::Acquired;
 use std::time::Duration;
 
-/// What an answer says beside its partitions.
+/// The top-level fields of a response.
 #[derive(Debug)]
 pub struct Head {
     pub is_fetch: bool,
@@ -48,13 +48,13 @@ pub fn write(request: &Request, head: &Head, mut parts: Vec<Part>) -> Answer {
     Answer::new(request, true, answer.finish()).with(outcome_of(code))
 }
 
-/// Returns its first error code.
+/// Writes one partition, and returns its first error code.
 fn write_partition(answer: &mut Writer, part: &Part, is_fetch: bool) -> i16 {
     answer.i32(part.place.1);
     let fetched = if is_fetch { write_outcome(answer, &part.fetched) } else { 0 };
     let acked = write_outcome(answer, part.acked.as_ref().unwrap_or(&Ok(())));
     let code = if fetched == 0 { acked } else { fetched };
-    // Clients look at the leader only if it is not this node. Otherwise Kafka writes zeros.
+    // Clients only read the leader if this node is not the leader. Otherwise Kafka writes zeros.
     match part.leader {
         Some(leader) => leader.write(answer),
         None if code == Code::NotLeaderOrFollower.code() => CurrentLeader::UNKNOWN.write(answer),

@@ -15,22 +15,23 @@ use tokio::time::Instant;
 /// The epochs with which a request opens and closes its session.
 pub const OPENS: i32 = 0;
 pub const CLOSES: i32 = -1;
-/// Sessions at one node …
+/// The maximum number of sessions on one node.
 const SESSIONS_MAX: usize = 10_000;
-/// … and the partitions in all of them.
+/// The maximum total number of partitions in those sessions.
 const PLACES_MAX: usize = 1_000_000;
-/// Requests of one connection whose unsent records are still to be taken back. The locks of later ones expire.
+/// The maximum number of requests per connection whose unsent records are waiting to be released. The locks of further
+/// requests are left to expire.
 const UNSENT_MAX: usize = 8;
-/// Longest name of a group or a member (unit: bytes).
+/// The maximum length of a group id or member id, in bytes.
 const NAME_BYTES_MAX: usize = 255;
-/// A stamp has milliseconds, a counter, and in its last bits the node.
+/// A stamp consists of a time in milliseconds, a counter and, in its lowest bits, the node id.
 const COUNTER_BITS: u32 = 10;
 const NODE_BITS: u32 = 10;
 
 /// The principal, the group and the member.
 type Key = (Option<Arc<str>>, String, String);
 
-/// Those of one node. Cheap to clone.
+/// The share sessions of one node. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct ShareSessions(Arc<Mutex<Table>>);
 
@@ -38,7 +39,7 @@ pub struct ShareSessions(Arc<Mutex<Table>>);
 struct Table {
     sessions: BTreeMap<Key, Kept>,
     places: usize,
-    /// The last stamp, without the node.
+    /// The last stamp, without the node id.
     ticks: u64,
 }
 
@@ -50,21 +51,21 @@ struct Kept {
     cursor: Cursor,
 }
 
-/// Where a session's next fetch continues.
+/// The position from which a session's next fetch continues.
 #[derive(Debug, Clone, Default)]
 pub struct Cursor {
-    /// The first partition that had records for the last fetch. The next fetch begins after it, so each partition with
-    /// records comes first in turn, whatever other requests or empty partitions lie between.
+    /// The first partition that returned records in the last fetch. The next fetch starts after it, so that each
+    /// partition with records comes first in turn, regardless of other requests or empty partitions in between.
     pub last_turn: Option<Place>,
     /// The offsets at which the group continues in tiered partitions.
     pub next_deliveries: BTreeMap<Place, u64>,
 }
 
-/// A request that its session has let pass.
+/// A request that has been validated against its session.
 #[derive(Debug)]
 pub struct Visit {
     pub by: Fetcher,
-    /// The partitions to fetch from, in the order of their turns.
+    /// The partitions to fetch from, in round-robin order.
     pub places: Vec<Place>,
     pub cursor: Cursor,
     key: Key,
@@ -78,7 +79,7 @@ pub struct OpenedSessions {
     is_gone: Arc<Notify>,
     /// The connection locks no records before this time, because its client is over a quota.
     paused_until: Option<Instant>,
-    /// Exchanges that take back unsent records, each with its group, oldest first.
+    /// The exchanges that release unsent records, each with its group, oldest first.
     unsent: VecDeque<(String, Exchange)>,
 }
 
@@ -91,7 +92,7 @@ impl Table {
         self.sessions.get(key).is_some_and(|kept| kept.id == id)
     }
 
-    /// Takes out the session that a request continues, or makes the one that it opens.
+    /// Removes and returns the session that a request continues, or creates the one that it opens.
     fn take(&mut self, key: &Key, asked: &ShareRequest, stamp: u64) -> Result<Kept, KafkaError> {
         let unknown = || (Code::ShareSessionNotFound, "there is no such share session".into());
         let wrong = |why: &str| Err((Code::InvalidShareSessionEpoch, why.into()));
@@ -131,7 +132,8 @@ impl OpenedSessions {
         }
     }
 
-    /// Tells a waiting fetch that the connection has ended. Otherwise it would keep the member's locks, and take more.
+    /// Returns the signal that tells a waiting fetch that the connection has closed. Without it, the fetch would keep
+    /// the member's locks and acquire more.
     pub fn is_gone(&self) -> &Arc<Notify> {
         &self.is_gone
     }
@@ -165,7 +167,7 @@ impl OpenedSessions {
             places.extend(&kept.places);
             let first = match kept.cursor.last_turn {
                 Some(last) => places.partition_point(|place| *place <= last),
-                // At random, because a worker may open a new session for each fetch.
+                // Start at a random partition, because a worker may open a new session for each fetch.
                 None => Chance::new(stamp).below(places.len() as u64) as usize,
             };
             places.rotate_left(first);
@@ -223,12 +225,12 @@ impl OpenedSessions {
         self.unsent.pop_front();
     }
 
-    /// Whether the session of a request has not ended meanwhile.
+    /// Returns whether a request's session is still open.
     pub(super) fn is_open(&self, visit: &Visit) -> bool {
         self.all.0.lock().is_open(&visit.key, visit.by.session)
     }
 
-    /// Ends them. Returns the group and the holder of locks for each.
+    /// Ends this connection's sessions. Returns the group and the lock holder of each.
     pub(super) fn end(&mut self) -> Vec<(String, Fetcher)> {
         let ended = std::mem::take(&mut self.own).into_iter().filter(|(key, id)| {
             let mut table = self.all.0.lock();

@@ -10,8 +10,8 @@ use duramen_api::partition::{Isolation, PartitionApi, ReadError};
 use duramen_model::Offset;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
-/// Partitions for which one fetch loads records, in the order of their turns. Loading for all partitions of a large
-/// session would evict records from the cache before they are delivered.
+/// The maximum number of partitions for which one fetch loads records, taken in round-robin order. Loading for all
+/// partitions of a large session would evict records from the cache before they are delivered.
 const LOADS_MAX: usize = 4;
 
 impl Led {
@@ -34,7 +34,7 @@ pub async fn offer_loaded(led: &mut [Led], parts: &[Part]) {
                 }
                 loads += 1;
             }
-            // Retention has removed it, and the coordinator will name a later offset.
+            // Retention has removed the offset, and the coordinator will return a later one.
             Err(ReadError::OutOfRange { .. }) => {}
             Err(error) => one.load_failure = Some((offset, error)),
         }

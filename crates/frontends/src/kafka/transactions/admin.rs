@@ -1,4 +1,4 @@
-//! What Kafka's tools ask about transactions, and the abort that they send.
+//! The requests with which Kafka's tools list, describe and abort transactions.
 
 use super::code;
 use crate::kafka::errors::{Code, OK};
@@ -21,7 +21,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-/// States that Kafka knows and no id has here.
+/// Kafka transaction states that never occur here.
 const UNUSED_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
 impl Session {
@@ -30,7 +30,8 @@ impl Session {
         transactions.list(filter, scope).await.map_err(|error| code(error, true))
     }
 
-    /// Whether the client may see an id: its own, one that a rule gives it, or any if it may describe the cluster.
+    /// Returns whether the client may see a transactional id. It may see its own ids, those that an ACL grants it, and
+    /// all ids if it may describe the cluster.
     fn sees_id(&self, described: &Described) -> Result<bool, Code> {
         let (auth, id) = (&self.auth, &described.id);
         let sees = || -> Result<bool, Denied> {
@@ -52,8 +53,8 @@ impl Session {
         if self.sees_id(&found)? { Ok(found) } else { Err(denied) }
     }
 
-    /// Aborts the whole transaction that is open in a partition, through its coordinator. A marker in one partition
-    /// alone would tear it.
+    /// Aborts the whole transaction that is open in a partition, through its coordinator. A marker in only one
+    /// partition would break atomicity.
     async fn abort(&self, marker: &WritableTxnMarker, topic: &str, index: i32) -> Result<(), Code> {
         self.may_administer().map_err(|(code, _)| code)?;
         if marker.transaction_result {
@@ -78,7 +79,7 @@ impl Session {
     }
 }
 
-/// The ids that this node coordinates.
+/// Lists the transactional ids that this node coordinates.
 pub async fn list_transactions(
     session: &mut Session,
     asked: ListTransactionsRequest,
@@ -120,7 +121,7 @@ pub async fn describe_transactions(
     let mut states = Vec::with_capacity(asked.transactional_ids.len());
     let mut is_loading = false;
     for id in asked.transactional_ids {
-        // A missing coordinator is waited for, but only once in a request.
+        // Wait for a missing coordinator only once per request.
         let loading = Code::CoordinatorLoadInProgress;
         let found = if is_loading { Err(loading) } else { session.described(&id).await };
         is_loading = found.as_ref().err() == Some(&loading);
@@ -140,7 +141,7 @@ pub async fn describe_transactions(
     DescribeTransactionsResponse::default().with_transaction_states(states)
 }
 
-/// The partitions among the participants, in the topics that the client may know of.
+/// Returns the participating partitions, limited to the topics that the client may see.
 fn topics(session: &Session, participants: &[Participant]) -> Vec<TopicData> {
     let partitions = participants.iter().filter_map(|one| match one {
         Participant::Partition(topic, partition) => Some((*topic, partition.cast_signed())),

@@ -1,5 +1,6 @@
-//! Enlists the partitions of a `Produce` request. A batch opens a transaction in its partition only with the number
-//! that the coordinator gives, so a late batch cannot open one that nothing ends.
+//! Enlists the partitions of a `Produce` request in its transaction. A batch can only open a transaction in its
+//! partition with the number issued by the coordinator, so a late batch cannot open a transaction that nothing will
+//! end.
 
 use super::code;
 use crate::kafka::errors::Code;
@@ -10,15 +11,15 @@ use duramen_api::transactions::{Enlist, Participant, Producer, TransactionError}
 use duramen_metadata::access::Action;
 use duramen_model::batch::BatchHeader;
 
-/// The producer of a batch, if the batch is part of a transaction.
+/// Returns a batch's producer, if the batch is transactional.
 pub fn transactional_producer(batch: &[u8]) -> Option<Producer> {
     let header = BatchHeader::parse(batch).ok().filter(BatchHeader::is_transactional)?;
     Some(Producer { id: header.producer_id, epoch: header.producer_epoch })
 }
 
 impl Session {
-    /// The participant to enlist before a batch is proposed. `None` if the batch joins the transaction that is open
-    /// there, or if the attempt to propose it will fail anyway.
+    /// Returns the participant to enlist before a batch is proposed. Returns `None` if the batch joins the partition's
+    /// open transaction, or if proposing it will fail anyway.
     pub(in crate::kafka) fn to_enlist(
         &self,
         topic: &str,
@@ -28,7 +29,7 @@ impl Session {
         let found = u32::try_from(index).ok().map(|index| self.app.topics.partition(topic, index));
         let may = self.auth.may(Action::Produce, topic);
         let Some(Ok(Found::Here(here))) = found.filter(|_| may) else { return Ok(None) };
-        // Anybody who reads the topic learns the producer id. Only the coordinator knows whose it is.
+        // Anybody who reads the topic can learn the producer id, and only the coordinator knows who owns it.
         let is_accepted = !self.auth.is_judged() || self.producers.0.contains_key(&producer.id);
         if is_accepted && here.has_open_transaction(producer.id, producer.epoch) {
             return Ok(None);
@@ -39,7 +40,8 @@ impl Session {
         self.participant(topic, index).map(Some).map_err(of_batch)
     }
 
-    /// Checks the rules for the id, and enlists the participants, if any. Returns the transaction's number.
+    /// Checks the ACLs for the transactional id, and enlists the participants, if any. Returns the transaction's
+    /// number.
     pub(in crate::kafka) async fn enlist(
         &mut self,
         id: &str,
@@ -60,7 +62,8 @@ impl Session {
     }
 }
 
-/// Producers do not expect a coordinator's retriable codes for a batch. After this one they send it again.
+/// Maps the coordinator's retriable codes, which producers do not expect for a batch, to a code that makes them resend
+/// it.
 fn of_batch(code: Code) -> Code {
     match code {
         Code::ConcurrentTransactions

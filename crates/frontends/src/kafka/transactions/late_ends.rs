@@ -1,5 +1,5 @@
-//! Keeps an older client's delayed `EndTxn` from ending the next transaction: the request counts only on a connection
-//! that was used in the open one. `docs/transactions.md` has the rule.
+//! Prevents an older client's delayed `EndTxn` from ending the next transaction. The request is only accepted on a
+//! connection that was used in the open transaction. `docs/transactions.md` describes the check.
 
 use duramen_model::{Clock, LogThrottle};
 use parking_lot::Mutex;
@@ -8,10 +8,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often the log says that the rule has rejected a request.
+/// The minimum interval between log entries about rejected requests.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What all connections share for the rule.
+/// The state that all connections share for this check.
 #[derive(Debug)]
 pub struct LateEnds {
     /// The clock of this node's coordinators.
@@ -35,10 +35,10 @@ impl LateEnds {
     }
 }
 
-/// When a connection's `ApiVersions` was answered (monotonic).
+/// The monotonic time of the response to a connection's `ApiVersions` request.
 ///
-/// A connection that is delayed as a whole brings its `ApiVersions` and its `EndTxn` together. So the time counts only
-/// once an answer leaves while no further request has arrived.
+/// A connection that is delayed as a whole delivers its `ApiVersions` and its `EndTxn` together. So the time is only
+/// confirmed once a response is sent while no further request has arrived.
 #[derive(Debug, Default)]
 pub struct Greeting {
     unconfirmed: Option<Duration>,
@@ -50,7 +50,7 @@ impl Greeting {
         self.unconfirmed = Some(now);
     }
 
-    /// Called before an answer is written.
+    /// Confirms the time unless further input has arrived. Called before a response is written.
     pub fn confirm_unless(&mut self, has_input: impl FnOnce() -> bool) {
         if self.unconfirmed.is_some() && !has_input() {
             self.confirmed = self.unconfirmed.take();

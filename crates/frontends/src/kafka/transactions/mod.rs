@@ -35,22 +35,24 @@ use std::collections::HashMap;
 use std::slice::from_ref;
 use std::time::Duration;
 
-/// Asks for the coordinator of a transactional id.
+/// The `FindCoordinator` key type of a transactional id.
 const KEY_OF_TRANSACTION: i8 = 1;
-/// From these versions on, clients know `PRODUCER_FENCED`: of `InitProducerId`, and of the other requests.
+/// The first versions in which clients know `PRODUCER_FENCED`, for `InitProducerId` and for the other requests
+/// respectively.
 const INIT_KNOWS_FENCED: i16 = 4;
 const KNOWS_FENCED: i16 = 2;
 /// From this version on, `EndTxn` raises the epoch.
 const END_RAISES_EPOCH: i16 = 5;
-/// Producers that a connection remembers. Beyond that it begins anew, which costs each of them one more request.
+/// The maximum number of producers tracked per connection. Beyond it the table is cleared, which costs each producer
+/// one extra request.
 const PRODUCERS_MAX: usize = 1024;
-/// How long `FindCoordinator` waits for the election of a group's coordinator, and how often it looks.
+/// How long `FindCoordinator` waits for the election of a group's coordinator.
 const ELECTION_MAX: Duration = Duration::from_secs(2);
 const ELECTION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const NO_PRODUCER: Producer = Producer { id: -1, epoch: -1 };
 
-/// The producers that a coordinator has accepted on one connection. For each, the number of the last transaction in
-/// which the connection carried a request to the coordinator; 0 if none.
+/// The producers that a coordinator has accepted on one connection. Each maps to the number of the last transaction in
+/// which the connection carried a request to the coordinator, or 0 if there was none.
 #[derive(Debug, Default)]
 pub struct KnownProducers(HashMap<i64, u32>);
 
@@ -63,7 +65,7 @@ impl KnownProducers {
     }
 }
 
-/// Kafka's code for an error. Clients know what to do from it alone.
+/// Maps a transaction error to Kafka's error code, which alone determines how clients react.
 fn code(error: TransactionError, knows_fenced: bool) -> Code {
     match error {
         TransactionError::InvalidId => Code::InvalidRequest,
@@ -93,7 +95,7 @@ impl Session {
         self.app.transactions.as_deref().ok_or(TransactionError::Mirror)
     }
 
-    /// `code` for a denial; a retriable one if the node only cannot decide yet.
+    /// Returns `code` for a denial, or a retriable code if the node merely cannot decide yet.
     fn denied_as(&self, denied: &Denied, code: Code) -> Code {
         if matches!(denied, Denied::NotKnownYet { .. }) { self.not_known_yet() } else { code }
     }
@@ -113,7 +115,7 @@ impl Session {
         Ok(Requester { subject: auth.name().into(), is_granted, ..Requester::default() })
     }
 
-    /// A partition that the client may add to a transaction.
+    /// Checks that the client may add a partition to a transaction, and returns it as a participant.
     fn participant(&self, topic: &str, index: i32) -> Result<Participant, Code> {
         let checked = self.auth.check(Action::Produce, topic);
         checked.map_err(|denied| self.denied_as(&denied, Code::TopicAuthorizationFailed))?;
@@ -134,7 +136,7 @@ impl Session {
         }
     }
 
-    /// A group that the client may add to a transaction.
+    /// Checks that the client may add a group to a transaction, and returns it as a participant.
     fn group_participant(&self, group: &str) -> Result<Participant, Code> {
         let checked = self.auth.check(Action::Consume, &self.auth.some_object(Action::Consume));
         let checked =
@@ -151,7 +153,7 @@ impl Session {
         }
     }
 
-    /// Asks the id's coordinator, if that is this node.
+    /// Sends a request to the id's coordinator. Fails if this node is not the coordinator.
     async fn ask_coordinator(
         &mut self,
         id: &str,
@@ -174,7 +176,7 @@ impl Session {
             Ok(Granted { number, .. }) if enlists => {
                 *self.producers.number_mut(producer.id) = number
             }
-            // A living client repeats the request, and an abandoned connection does not.
+            // A live client retries the request, whereas an abandoned connection does not.
             Err(TransactionError::Unconfirmed(number)) => {
                 self.app.late_ends.note_rejection(id, &self.client, self.peer);
                 *self.producers.number_mut(producer.id) = number;
@@ -206,7 +208,7 @@ impl Session {
     }
 }
 
-/// Names the node that coordinates a transactional id or a group.
+/// Returns the node that coordinates a transactional id or a group.
 pub async fn find_coordinator(
     session: &mut Session,
     asked: FindCoordinatorRequest,
@@ -223,7 +225,7 @@ pub async fn find_coordinator(
     let unavailable = Code::CoordinatorNotAvailable;
     let (mut found, mut has_waited) = (Vec::with_capacity(ids.len()), false);
     for id in ids {
-        // A missing coordinator is waited for, but only once in a request.
+        // Wait for a missing coordinator only once per request.
         let broker = match has_waited {
             true => Err((unavailable, unavailable.to_string())),
             false => session.coordinator_of(&id).await,
@@ -247,8 +249,8 @@ pub async fn find_coordinator(
     groups::coordinators_response(found, has_keys)
 }
 
-/// Waits for an election of these groups' coordinators. librdkafka's `send_offsets_to_transaction` can hang for ever
-/// once it was told that there is none (librdkafka#5511).
+/// Waits until these groups have coordinators. librdkafka's `send_offsets_to_transaction` can hang forever once it has
+/// been told that there is none (librdkafka#5511).
 async fn until_elected(session: &Session, groups: &[StrBytes]) {
     let App { topics, groups: api, limits, .. } = &*session.app;
     let mut missing = groups;
@@ -260,7 +262,7 @@ async fn until_elected(session: &Session, groups: &[StrBytes]) {
             tokio::time::sleep(ELECTION_POLL_INTERVAL).await;
         }
     };
-    // After that time the answer says that there is no coordinator.
+    // After the timeout, the response reports that there is no coordinator.
     let _ = tokio::time::timeout(ELECTION_MAX.min(limits.request_deadline), elected).await;
 }
 
@@ -318,7 +320,7 @@ pub async fn add_partitions(
     AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(topics.collect())
 }
 
-/// Adds a group.
+/// Adds a group to a transaction.
 pub async fn add_group(
     session: &mut Session,
     asked: AddOffsetsToTxnRequest,

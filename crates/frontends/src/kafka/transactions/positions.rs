@@ -1,4 +1,4 @@
-//! `TxnOffsetCommit`: positions of a group that count when their transaction commits.
+//! Handles `TxnOffsetCommit`, whose offsets take effect when their transaction commits.
 
 use crate::kafka::errors::{Code, OK};
 use crate::kafka::groups::{self, Connection};
@@ -14,7 +14,8 @@ use kafka_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 /// From this version on, the request adds its group to the transaction.
 const ADDS_GROUP: i16 = 5;
 
-/// A position gets an error if the client may not store it. The other positions are stored.
+/// Commits offsets in a transaction. Each offset that the client may not commit gets its own error, and the others are
+/// stored.
 pub async fn commit_positions(
     session: &mut Session,
     asked: TxnOffsetCommitRequest,

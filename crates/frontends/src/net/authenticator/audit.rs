@@ -1,11 +1,11 @@
-//! What a request leaves in the audit log.
+//! Writes audit log entries for requests.
 
 use super::AuthContext;
 use super::passwords::FailedSignIn;
 use duramen_metadata::access::{AuditNote, Denied};
 use duramen_model::Caller;
 
-/// Replaces [`Denied::nobody`] on ports with TLS, where its words are untrue.
+/// The message that replaces [`Denied::nobody`] on TLS ports, where its wording would be wrong.
 const NO_CREDENTIALS: &str = "the client has shown no certificate, password or token";
 
 impl AuthContext {
@@ -21,7 +21,8 @@ impl AuthContext {
         denied
     }
 
-    /// As [`AuthContext::refused`]. The line has no subject, because the name was not proved.
+    /// Like [`AuthContext::refused`], for a failed authentication. The entry has no subject, because the name was not
+    /// verified.
     pub(super) fn refused_sign_in(&self, FailedSignIn { denied, user }: FailedSignIn) -> Denied {
         match user {
             Some(user) => self.refused(denied, &format!("authenticate as {user}")),
@@ -29,7 +30,7 @@ impl AuthContext {
         }
     }
 
-    /// Audits a command that was denied when it should have been applied.
+    /// Audits a command that was denied at the time it was applied.
     pub fn was_denied(&self, what: String, outcome: String) {
         self.note("denied", what, outcome);
     }
@@ -39,7 +40,8 @@ impl AuthContext {
         self.note("act", what, outcome);
     }
 
-    /// Audits a change that producers or consumers may make. As for denials, a client's lines are limited.
+    /// Audits a change that producers or consumers may make. As with denials, the number of entries per client is
+    /// limited.
     pub fn changed(&self, what: String, outcome: String) {
         self.note("change", what, outcome);
     }

@@ -5,7 +5,7 @@ use super::AuthContext;
 use duramen_metadata::access::{ANYONE, Action, Denied};
 
 impl AuthContext {
-    /// A client with one of these permissions may know of the topic.
+    /// The permissions that each allow a client to see a topic.
     pub const TOPIC_USES: [Action; 3] = [Action::Produce, Action::Consume, Action::Describe];
 
     /// Whether the caller has one of these permissions. A missing one is neither counted nor audited.
@@ -27,7 +27,7 @@ impl AuthContext {
         forbidden.filter(|_| authenticator.gate.rejects_all().is_some()).map_or(Ok(false), Err)
     }
 
-    /// Whether the caller may know of a topic: it may use it in some way.
+    /// Returns whether the caller may see a topic, which it may if it can use the topic in any way.
     ///
     /// # Errors
     /// As [`AuthContext::permits`].
@@ -35,7 +35,7 @@ impl AuthContext {
         self.permits(&Self::TOPIC_USES, topic)
     }
 
-    /// The entries whose topic the caller has one of these permissions on.
+    /// Keeps the entries on whose topic the caller has one of these permissions.
     ///
     /// # Errors
     /// As [`AuthContext::permits`].
@@ -65,7 +65,7 @@ impl AuthContext {
         }
     }
 
-    /// An object on which the caller has this permission if it has it on any; otherwise `*`.
+    /// Returns an object on which the caller has this permission, or `*` if there is none.
     pub fn some_object(&self, action: Action) -> String {
         let gate = self.authenticator.as_ref().map(|authenticator| &authenticator.gate);
         gate.map_or_else(|| ANYONE.to_owned(), |gate| gate.some_object(&self.caller, action))

@@ -42,10 +42,10 @@ use tokio::sync::Semaphore;
 /// Stands for a protocol in requests that this process made itself. Nothing is counted for it.
 static INTERNAL: Protocol = Protocol { name: "internal", methods: &[] };
 
-/// What a method needs of its caller.
+/// The permission that a method requires of its caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Needed {
-    /// Nothing: for health checks.
+    /// No permission is required. This is for health checks.
     Nothing,
     /// An authenticated caller.
     Known,
@@ -62,7 +62,7 @@ pub enum Needed {
 pub struct Credentials<'r> {
     /// `Bearer TOKEN`.
     pub authorization: Option<&'r [u8]>,
-    /// What [`Authenticator::check_basic`] made of an authorization that [`is_basic`].
+    /// The result of [`Authenticator::check_basic`], for an authorization that [`is_basic`].
     pub password: Option<&'r PasswordVerdict>,
     /// The proof that nodes with the same `gossip.key` send each other.
     pub node_proof: Option<&'r [u8]>,
@@ -78,23 +78,23 @@ pub struct Authenticator {
     tokens: TokenShelf,
     passwords: Passwords,
     proof: PeerProof,
-    /// The ports have TLS: only a certificate proves a node, also where clients need none.
+    /// Whether the ports use TLS. Then only a certificate authenticates a node, even where clients need none.
     has_tls: bool,
     clock: Arc<dyn Clock>,
     audit: Option<Arc<dyn AuditSink>>,
     good: Mutex<TokenCache>,
     failures: Mutex<Sources>,
     denials: Denials,
-    /// Has no permits, and is closed when clients may go on.
+    /// A semaphore without permits, which is closed when clients may proceed.
     start: Semaphore,
-    /// Decides on `/metrics` while this one doubts that its policy is the newest.
+    /// The authenticator for `/metrics` while this one cannot confirm that its policy is current.
     last_known: ArcSwapOption<Self>,
     logger: Logger,
 }
 
 impl Authenticator {
-    /// Checks tokens with these keys, and permissions with this gate. `proof` is what nodes send each other.
-    /// Clients wait until [`Authenticator::release_clients`].
+    /// Creates an authenticator that verifies tokens with `tokens`, and permissions with `gate`. `proof` is the secret
+    /// that nodes send each other. Clients are held back until [`Authenticator::release_clients`].
     pub fn new(
         gate: Gate,
         tokens: TokenShelf,
@@ -123,7 +123,7 @@ impl Authenticator {
         })
     }
 
-    /// Accepts every request.
+    /// Creates an authenticator that accepts every request.
     pub fn open(clock: Arc<dyn Clock>) -> Arc<Self> {
         let (gate, tokens, proof) = (Gate::default(), TokenShelf::default(), PeerProof::default());
         let open = Self::new(gate, tokens, proof, false, clock, None, Logger::root(Discard, o!()));
@@ -131,7 +131,8 @@ impl Authenticator {
         open
     }
 
-    /// Sets the policies and users that this node knew before it began to doubt them; `None`: it does not doubt.
+    /// Sets the last known policies and users, for use while this node cannot confirm that they are current. Pass
+    /// `None` once it can.
     pub fn set_last_known(&self, known: Option<(Policies, Arc<Users>)>) {
         self.last_known.store(known.map(|(policies, users)| {
             let last = Self::new(
@@ -148,8 +149,8 @@ impl Authenticator {
         }));
     }
 
-    /// Who decides on `/metrics`. A node without a majority rejects all other requests, and its metrics must report
-    /// that.
+    /// Returns the authenticator for `/metrics`. A node without a majority rejects all other requests, but its metrics
+    /// must stay available to report that.
     pub fn for_metrics(self: Arc<Self>) -> Arc<Self> {
         self.last_known.load_full().unwrap_or(self)
     }
@@ -159,15 +160,16 @@ impl Authenticator {
         self.gate.is_open()
     }
 
-    /// The proof that this node sends to others.
+    /// Returns the proof that this node sends to other nodes.
     pub fn proof(&self) -> &PeerProof {
         &self.proof
     }
 
-    /// Authenticates a request by its token or password; without one, by its connection.
+    /// Authenticates a request by its token or password, or by its connection if it has neither.
     ///
     /// # Errors
-    /// When access control is on and the token or password is invalid, or too many from that address were.
+    /// Fails if access control is on and the token or password is invalid, or too many attempts from that address have
+    /// failed.
     pub fn ask(
         self: &Arc<Self>,
         credentials: Credentials<'_>,
@@ -181,7 +183,7 @@ impl Authenticator {
             token: None,
             user: None,
             is_node: match connection.proof {
-                // The nodes' shared key proves less than a certificate, and does not count beside one.
+                // The nodes' shared key is weaker than a certificate, so it is ignored if there is one.
                 Proof::Certificate => connection.peer.is_some(),
                 _ => !self.has_tls && self.proof.accepts(credentials.node_proof),
             },
@@ -220,7 +222,7 @@ impl Authenticator {
         Ok(auth)
     }
 
-    /// Rejects an attempt if too many from that address have failed, with this name or token.
+    /// Rejects an attempt if too many attempts from that address have failed with this name or token.
     fn may_fail(&self, source: IpAddr, name: Option<&str>) -> Result<(), Denied> {
         let now = self.clock.monotonic();
         match self.failures().wait(source, name, now) {
@@ -233,7 +235,7 @@ impl Authenticator {
         self.failures.lock()
     }
 
-    /// Counts of rejected requests.
+    /// Returns the counters of rejected requests.
     pub fn denials(&self) -> &Denials {
         &self.denials
     }
@@ -260,30 +262,30 @@ impl Authenticator {
     }
 }
 
-/// The caller of a request, and how its permissions are checked. Travels in the request's extensions.
+/// The caller of a request, with the means to check its permissions. It is stored in the request's extensions.
 #[derive(Debug, Clone)]
 pub struct AuthContext {
-    /// `None`: this process made the request itself.
+    /// The authenticator, or `None` if this process made the request itself.
     authenticator: Option<Arc<Authenticator>>,
     caller: Caller,
-    /// When the token expires, and which key verified it.
+    /// The token's expiry time, and the key that verified it.
     token: Option<(Timestamp, KeyFingerprint)>,
     /// The generation of the user whose password was verified.
     user: Option<u64>,
     /// The caller is another node. It may forward requests of its clients.
     is_node: bool,
-    /// The connection has a client certificate: only that decides whether the caller is a node.
+    /// Whether the connection has a client certificate, which then alone decides whether the caller is a node.
     is_secured: bool,
-    /// The caller may act as a client. False with a certificate that is only a node's, even if it sends a token.
+    /// Whether the caller may act as a client. This is false for a node-only certificate, even with a token.
     is_client: bool,
-    /// Another node asks on the caller's behalf.
+    /// Whether another node makes the request on the caller's behalf.
     is_relayed: bool,
     /// The caller's address, the port's protocol, and the method.
     from: Arc<(SocketAddr, &'static Protocol, Box<str>)>,
 }
 
 impl AuthContext {
-    /// The context of a call. A call that passed no authenticator was made by this process.
+    /// Returns the context of a call. A call that did not pass through an authenticator was made by this process.
     pub fn of(extensions: &Extensions) -> Self {
         extensions.get().cloned().unwrap_or_else(|| Self {
             authenticator: None,
@@ -303,7 +305,7 @@ impl AuthContext {
         &self.caller
     }
 
-    /// The same connection with a token: then the token says who the caller is.
+    /// Authenticates this connection with a token, which then determines the caller.
     ///
     /// # Errors
     /// As [`Authenticator::ask`].
@@ -321,8 +323,8 @@ impl AuthContext {
         authenticator.ask(credentials, &self.caller, *peer, (protocol, call))
     }
 
-    /// The context of the client `named`, if the caller is another node that asks on its behalf. From other callers
-    /// the name is ignored.
+    /// Returns the context of the client `named`, if the caller is another node that acts on its behalf. For other
+    /// callers, the name is ignored.
     #[must_use]
     pub fn relayed_for(self, named: &str) -> Self {
         if !self.is_node {
@@ -341,19 +343,19 @@ impl AuthContext {
         }
     }
 
-    /// Whether another node asks for this client.
+    /// Returns whether another node makes the request on this client's behalf.
     pub fn is_relayed(&self) -> bool {
         self.is_relayed
     }
 
-    /// How long the token is still valid; `None` without a token.
+    /// Returns the token's remaining lifetime, or `None` without a token.
     pub fn token_lifetime(&self) -> Option<Duration> {
         let (authenticator, (until, _)) = self.authenticator.as_ref().zip(self.token.as_ref())?;
         let left = until.0 - authenticator.clock.wall().0;
         Some(Duration::from_millis(left.max(0) as u64))
     }
 
-    /// The client whose quota the request counts for. `None`: another node or this process made it.
+    /// Returns the client whose quota to charge, or `None` if another node or this process made the request.
     pub(super) fn quota_client(&self) -> Option<(QuotaClient, &'static Protocol)> {
         if self.authenticator.is_none() || self.is_node {
             return None;
@@ -376,7 +378,7 @@ impl AuthContext {
         if self.is_client { Ok(()) } else { Err(self.refused(Denied::OnlyNode, "be a client")) }
     }
 
-    /// Checks what a method needs, except for permissions on a topic: its handler checks those.
+    /// Checks the permission that a method requires. Topic permissions are left to the method's handler.
     ///
     /// # Errors
     /// [`Denied`].
@@ -394,7 +396,7 @@ impl AuthContext {
                     let subject = self.caller.to_string();
                     return Err(self.refused(Denied::NotNode { subject }, "be a node"));
                 }
-                // No rule makes a node of a user, or of a client without a certificate on a TLS port.
+                // No ACL can make a node out of a user, or out of a client without a certificate on a TLS port.
                 if self.user.is_some() || self.has_tls() {
                     let denied = Denied::Forbidden {
                         subject: self.caller.to_string(),
@@ -411,8 +413,8 @@ impl AuthContext {
                 if !has_secret && self.caller.subject.is_none() {
                     return Ok(());
                 }
-                // Without access control every client may do all that clients can
-                // do. That does not include what nodes do among each other.
+                // Without access control, every client has all client permissions, but those do not include calls
+                // between nodes.
                 if has_secret && !self.is_judged() {
                     let reason = "only nodes may call this, and the caller does not show that it \
                                 has the gossip.key of this cluster: give it the same --gossip-key-file";
@@ -484,13 +486,13 @@ impl AuthContext {
         gate.map_or(Ok(()), |gate| gate.check(&caller, action, object))
     }
 
-    /// As [`Gate::ground`]; empty if there is none.
+    /// Like [`Gate::ground`], but returns an empty string if there is none.
     pub fn ground(&self, subject: &str, action: Action, object: &str) -> String {
         let gate = self.authenticator.as_ref().map(|authenticator| &authenticator.gate);
         gate.and_then(|gate| gate.ground(subject, action, object)).unwrap_or_default()
     }
 
-    /// As [`Gate::basis`]; empty if there is no gate.
+    /// Like [`Gate::basis`], but returns an empty string if there is no gate.
     pub fn basis(&self, on: bool, generation: u64) -> String {
         self.authenticator
             .as_ref()
@@ -500,18 +502,19 @@ impl AuthContext {
     /// Waits until this generation of the cluster's policy is in force on this node, at most for `time`.
     pub async fn until_in_force(&self, generation: u64, time: Duration) {
         if let Some(authenticator) = &self.authenticator {
-            // A timeout is no error: the change is already made.
+            // A timeout is not an error, because the change has already been made.
             let _ = tokio::time::timeout(time, authenticator.gate.until(generation)).await;
         }
     }
 
-    /// The caller's name, as it is sent to a node that the request is forwarded to.
+    /// Returns the caller's name, as it is sent with a forwarded request.
     pub fn name(&self) -> &str {
         self.caller.subject.as_deref().unwrap_or_default()
     }
 
-    /// The client on whose behalf a command is made: its permission is checked again when the command is
-    /// applied. `None` for commands of this process, and of administrators in this node's settings.
+    /// Returns the client on whose behalf a command is made, so that its permission can be checked again when the
+    /// command is applied. Returns `None` for commands of this process, and of administrators listed in this node's
+    /// settings.
     pub fn on_behalf(&self) -> Option<OnBehalf> {
         let gate = &self.authenticator.as_ref()?.gate;
         let subject = self.caller.subject.as_deref();

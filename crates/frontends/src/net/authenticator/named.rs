@@ -1,4 +1,4 @@
-//! Permissions on groups and transactional ids. A name that no rule matches is open to every client.
+//! Permissions on groups and transactional ids. A name that no ACL matches is open to every client.
 
 use super::AuthContext;
 use duramen_metadata::access::{Action, Denied, Named};
@@ -14,7 +14,8 @@ impl AuthContext {
         judged.map_err(|denied| self.refused(denied, &format!("{action} {}", named.object(name))))
     }
 
-    /// Whether it may. A missing permission is neither counted nor audited.
+    /// Returns whether the caller has a permission on a group or transactional id. A denial is neither counted nor
+    /// audited.
     ///
     /// # Errors
     /// The node cannot decide.
@@ -25,7 +26,7 @@ impl AuthContext {
         }
     }
 
-    /// Whether the caller may because rules say so, and not because none matches the name.
+    /// Returns whether ACLs explicitly grant the permission, as opposed to no ACL matching the name.
     pub fn is_granted(&self, action: Action, named: Named, name: &str) -> bool {
         let Some(authenticator) = &self.authenticator else { return false };
         authenticator.gate.reserves(named, name) && self.judge_named(action, named, name).is_ok()

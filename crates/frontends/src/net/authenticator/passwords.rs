@@ -1,8 +1,9 @@
-//! Verifies passwords that clients send as they are: by HTTP's Basic scheme, or by SASL PLAIN.
+//! Verifies plaintext passwords, sent with HTTP Basic authentication or SASL PLAIN.
 //!
-//! A node hashes one password at a time, on a thread that serves no connection, and remembers a keyed digest of each
-//! user's password once it was right. Unlike a token, a password can be guessed. So a name that failed too often at an
-//! address gets no answer from that memory either, except on a connection whose last password was the same right one.
+//! A node hashes one password at a time, on a thread that serves no connection, and caches a keyed digest of each
+//! user's password once it has been verified. Unlike a token, a password can be guessed. So a name that has failed too
+//! often from an address is not served from that cache either, except on a connection that repeats its last, correct
+//! password.
 
 use super::Authenticator;
 use arc_swap::ArcSwapOption;
@@ -23,28 +24,29 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// How many passwords may wait for their turn.
+/// The maximum number of passwords waiting to be hashed.
 const WAITING_MAX: usize = 256;
-/// When to try again beyond that.
+/// The retry delay when that queue is full.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
-/// How many connections are remembered with their last password.
+/// The maximum number of connections whose last password is remembered.
 const CONNECTIONS_MAX: usize = 16_384;
-/// How often the failures of one user are logged.
+/// The minimum interval between log entries about one user's failures.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 const BASIC: &[u8] = b"basic ";
 
-/// A user whose password was right.
+/// A user whose password has been verified.
 #[derive(Debug, Clone)]
 pub struct VerifiedUser {
     pub(super) name: Arc<str>,
     pub(super) generation: u64,
 }
 
-/// Why a password or token was not accepted.
+/// The reason a password or token was not accepted.
 #[derive(Debug, Clone)]
 pub struct FailedSignIn {
     pub(super) denied: Denied,
-    /// The name that was given, if there is such a user. Any other may be a password in the wrong field.
+    /// The given name, if such a user exists. Other names are omitted, because they may be a password typed into the
+    /// wrong field.
     pub(super) user: Option<Arc<str>>,
 }
 
@@ -54,21 +56,21 @@ impl From<Denied> for FailedSignIn {
     }
 }
 
-/// Whether a name and a password are right.
+/// The result of verifying a name and a password.
 pub type PasswordVerdict = Result<VerifiedUser, FailedSignIn>;
 
 type Digest = [u8; 32];
 
-/// The users, and what is remembered of their passwords.
+/// The users, and the cache of their verified passwords.
 pub(super) struct Passwords {
-    /// `None` while this node does not know the current ones.
+    /// The current users, or `None` while this node does not know them.
     pub users: ArcSwapOption<Users>,
     waiting: Semaphore,
     turn: Arc<Semaphore>,
     /// The key of the digests, which never leaves this process.
     key: OnceLock<hmac::Key>,
     right: Mutex<RightPasswords>,
-    /// By user: when a failure was last logged.
+    /// Throttles the logging of failures, per user.
     logged: Mutex<HashMap<Arc<str>, LogThrottle>>,
 }
 
@@ -97,12 +99,12 @@ impl fmt::Debug for Passwords {
     }
 }
 
-/// Whether an `authorization` header has a name and a password.
+/// Returns whether an `authorization` header uses the Basic scheme.
 pub fn is_basic(authorization: &[u8]) -> bool {
     authorization.get(..BASIC.len()).is_some_and(|scheme| scheme.eq_ignore_ascii_case(BASIC))
 }
 
-/// Bytes that nobody can guess.
+/// Returns cryptographically secure random bytes.
 pub(super) fn random<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     SystemRandom::new()
@@ -112,12 +114,12 @@ pub(super) fn random<const N: usize>() -> [u8; N] {
 }
 
 impl Passwords {
-    /// The current users.
+    /// Returns the current users.
     pub fn known(&self) -> Result<Arc<Users>, Denied> {
         self.users.load_full().ok_or_else(users_not_known)
     }
 
-    /// The name, if it is a user's.
+    /// Returns the name if such a user exists.
     pub fn existing(&self, name: Option<&str>) -> Option<Arc<str>> {
         let users = self.known().ok()?;
         name.filter(|name| users.by_name.contains_key(*name)).map(Arc::from)
@@ -132,7 +134,7 @@ impl Passwords {
         logged.entry(Arc::clone(user)).or_default().take(now, LOG_INTERVAL)
     }
 
-    /// Does work that hashes passwords when it is its turn. Work that has begun is finished, even if the future is
+    /// Runs password hashing work, one job at a time. Work that has begun runs to completion even if the future is
     /// dropped.
     pub async fn in_turn<T: Send + 'static>(
         &self,
@@ -173,7 +175,8 @@ impl RightPasswords {
             .cloned()
     }
 
-    /// The user, if the connection repeats its last password. Another one ends that privilege.
+    /// Returns the user if the connection repeats its last password. A different password clears the connection's
+    /// entry.
     fn repeated(
         &mut self,
         peer: SocketAddr,
@@ -200,7 +203,7 @@ impl RightPasswords {
 }
 
 impl Authenticator {
-    /// Sets the users; `None`: this node does not know the current ones. Open streams notice it at the gate's next
+    /// Sets the users, or `None` if this node does not know the current ones. Open streams notice at the gate's next
     /// change.
     pub fn set_users(&self, users: Option<Arc<Users>>) {
         self.passwords.users.store(users);
@@ -209,11 +212,12 @@ impl Authenticator {
     /// Verifies an `authorization` header that [`is_basic`].
     ///
     /// # Errors
-    /// The name or password is wrong, too many from that address were, or this node does not know the users.
+    /// Fails if the name or password is wrong, too many attempts from that address have failed, or this node does not
+    /// know the users.
     pub async fn check_basic(self: &Arc<Self>, header: &[u8], peer: SocketAddr) -> PasswordVerdict {
         let decoded = STANDARD.decode(header.get(BASIC.len()..).unwrap_or_default().trim_ascii());
         let text = decoded.ok().and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
-        // What cannot be read counts as a wrong password: no user has an empty name.
+        // A malformed header counts as a wrong password, since no user has an empty name.
         let (name, password) = text.split_once(':').unwrap_or_default();
         self.check_password(name, password, peer).await
     }
@@ -248,7 +252,8 @@ impl Authenticator {
         self.passwords.in_turn(Box::new(move || own.verify(name, &password, digest, peer))).await?
     }
 
-    /// Runs in turn, so that each failure is counted before the next guess is looked at. Blocks.
+    /// Verifies a password, and blocks while hashing it. Calls are serialized, so that each failure is counted before
+    /// the next guess is checked.
     fn verify(
         &self,
         name: Arc<str>,
@@ -271,7 +276,7 @@ impl Authenticator {
         Ok(user)
     }
 
-    /// Counts a failed attempt. Names that exist and names that do not count alike.
+    /// Counts a failed attempt. Existing and unknown names are counted alike.
     pub(super) fn failed(&self, peer: SocketAddr, name: Option<&str>, error: ScramError) -> Denied {
         let now = self.clock.monotonic();
         self.failures().failed(peer.ip(), name, now);

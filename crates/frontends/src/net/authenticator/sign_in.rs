@@ -1,4 +1,4 @@
-//! A connection's sign-in as a user: by SCRAM or by a plain password, and how long it lasts.
+//! Authenticates a connection as a user, with SCRAM or a plain password, and tracks how long that stays valid.
 
 use super::passwords::{FailedSignIn, VerifiedUser, random, users_not_known};
 use super::{AuthContext, Authenticator, Credentials};
@@ -11,7 +11,7 @@ use duramen_metadata::access::scram::{
 use duramen_metadata::cluster::{SEED_BYTES, UserChange};
 use duramen_model::released_texts::THE_PASSWORD;
 
-/// The random bytes of the server's nonce.
+/// The number of random bytes in the server's nonce.
 const NONCE_BYTES: usize = 24;
 
 /// A SCRAM exchange that waits for the client's proof.
@@ -20,7 +20,7 @@ pub struct PendingScram {
     exchange: Exchange,
     /// The name that the client has given.
     name: String,
-    /// `None`: there is no such user, which the client is not told.
+    /// The user's generation, or `None` if there is no such user. The client is not told the difference.
     generation: Option<u64>,
 }
 
@@ -30,7 +30,7 @@ impl AuthContext {
         self.authenticator.as_ref().ok_or_else(none)
     }
 
-    /// The same connection with a name and a password.
+    /// Authenticates this connection with a name and a password.
     ///
     /// # Errors
     /// As [`Authenticator::ask`].
@@ -39,7 +39,7 @@ impl AuthContext {
         self.with(Credentials { password: Some(&verdict), ..Credentials::default() })
     }
 
-    /// Answers the first message of SCRAM, alike for known and unknown names.
+    /// Responds to the first SCRAM message, in the same way for known and unknown names.
     ///
     /// # Errors
     /// The message cannot be read, or this node does not know the users.
@@ -56,11 +56,11 @@ impl AuthContext {
         Ok((PendingScram { exchange, name: first.name, generation }, answer))
     }
 
-    /// Verifies the last message of SCRAM. Returns the same connection as the user's, and the answer.
+    /// Verifies the final SCRAM message. Returns the user's context and the server's reply.
     ///
     /// # Errors
-    /// The proof is wrong, also while access control is off: no answer would convince the client. Or too many attempts
-    /// from that address failed; then the same message may be tried again.
+    /// Fails if the proof is wrong, even while access control is off, because the client would not accept any reply.
+    /// Also fails if too many attempts from that address have failed, in which case the same message may be retried.
     pub fn finish_scram(
         &self,
         pending: &PendingScram,
@@ -145,7 +145,7 @@ impl AuthContext {
         let _ = authenticator.gate.watch().wait_for(is_in_force).await;
     }
 
-    /// The keys of a new password for all mechanisms, each with a new salt.
+    /// Derives the keys of a new password for all mechanisms, each with a new salt.
     ///
     /// # Errors
     /// Too many passwords wait to be hashed.
@@ -159,7 +159,7 @@ impl AuthContext {
     }
 }
 
-/// The change that removes and sets these keys of a user.
+/// Builds the change that removes and sets these keys of a user.
 pub fn alter_user(name: String, remove: Vec<Scram>, set: Vec<SaltedKeys>) -> UserChange {
     UserChange::Alter { name, remove, set, seed: SecretBytes(random::<SEED_BYTES>().into()) }
 }

@@ -1,10 +1,11 @@
-//! Holds clients back while a node that starts learns whether access control was turned on in its absence. The gate
-//! rejects their requests meanwhile; ports wait here first, so that clients of an open cluster see no error.
+//! Holds clients back while a starting node learns whether access control was turned on during its absence. The gate
+//! rejects their requests in the meantime, so ports wait here first, and clients of a cluster without access control
+//! see no error.
 
 use super::Authenticator;
 use std::time::Duration;
 
-/// The longest that a member of an open cluster waits to hear from the others.
+/// The maximum time that a member of a cluster without access control waits to hear from the others.
 pub const START_HOLD_MAX: Duration = Duration::from_secs(3);
 
 impl Authenticator {
@@ -13,12 +14,12 @@ impl Authenticator {
         !self.start.is_closed()
     }
 
-    /// Lets clients go on, for good.
+    /// Releases clients permanently.
     pub fn release_clients(&self) {
         self.start.close();
     }
 
-    /// Waits until clients may go on. The time is limited also if the task that releases them has failed.
+    /// Waits until clients are released. The wait is bounded even if the task that releases them has failed.
     pub async fn until_released(&self) {
         if self.holds_clients() {
             let _ = tokio::time::timeout(2 * START_HOLD_MAX, self.start.acquire()).await;

@@ -7,17 +7,18 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// An [`AuthContext`] that remembers which permissions were granted lately.
+/// An [`AuthContext`] that caches recently granted permissions.
 #[derive(Debug)]
 pub struct StreamPass {
     auth: AuthContext,
     given: Option<(DecisionCache, watch::Receiver<u64>)>,
-    /// As the call claims, which any client can do.
+    /// Whether the call claims to be forwarded. Any client can make that claim.
     is_forwarded: bool,
 }
 
 impl AuthContext {
-    /// Checks the requests of a stream. `is_forwarded`: each names the client on whose behalf it is made.
+    /// Creates the permission cache for a stream. `is_forwarded` means that each request names the client on whose
+    /// behalf it is made.
     pub fn pass(&self, is_forwarded: bool) -> StreamPass {
         let given = self.authenticator.as_ref().map(|authenticator| {
             (DecisionCache::new(authenticator.gate.clone()), authenticator.gate.watch())
@@ -33,7 +34,7 @@ impl Clone for StreamPass {
 }
 
 impl StreamPass {
-    /// As [`AuthContext::check`]; costs next to nothing while the policy does not change.
+    /// Like [`AuthContext::check`], but nearly free while the policy does not change.
     ///
     /// # Errors
     /// [`Denied`].
@@ -44,18 +45,18 @@ impl StreamPass {
         judged.map_err(|denied| auth.refused(denied, &format!("{action} {}", nameable(object))))
     }
 
-    /// Differs after each change of the policy.
+    /// Returns a value that changes whenever the policy does.
     pub fn generation(&self) -> u64 {
         self.given.as_ref().map_or(0, |(pass, _)| pass.gate().generation())
     }
 
-    /// The context that the permissions are checked in.
+    /// Returns the context in which permissions are checked.
     pub fn auth(&self) -> &AuthContext {
         &self.auth
     }
 
-    /// The client whose quota the requests count for. `None`: another node forwards them, and has counted
-    /// them. Without TLS and `gossip.key` any caller can claim that.
+    /// Returns the client whose quota to charge, or `None` if another node forwards the requests and has already
+    /// charged them. Without TLS and `gossip.key`, any caller can claim that.
     pub fn client(&self) -> Option<&AuthContext> {
         let has_secret = |known: &Arc<Authenticator>| known.proof.is_set();
         let is_client = !self.is_forwarded
@@ -124,7 +125,7 @@ impl StreamPass {
             match left {
                 Some(left) if !left.is_zero() => tokio::time::sleep(left).await,
                 Some(_) if auth.is_proven().is_err() => {}
-                // It has expired, but access control is off: only a change of the policy matters.
+                // The token has expired, but access control is off, so only a policy change matters.
                 _ => std::future::pending().await,
             }
         };

@@ -44,7 +44,7 @@ impl Authenticator {
                 return Ok(proven.clone());
             }
         }
-        // A client that repeats an expired token is slowed down alone.
+        // Throttle per token, so that a client that repeats an expired token does not slow others down.
         self.may_fail(source, Some(token))?;
         match keys.verify(token, now) {
             Ok(proven) => {

@@ -1,6 +1,6 @@
-//! Quotas: how many requests for records, and how many bytes of records, each client may have in a second, by the
-//! node's settings and by the quota of its user. A client is the subject that it authenticated as, else its IP address.
-//! All ports of a node count together.
+//! Per-client quotas on record requests and record bytes per second, set by the node's settings and by the quota of the
+//! client's user. A client is identified by its authenticated subject, or else by its IP address. Usage is counted
+//! across all ports of a node.
 
 mod slowed;
 mod usage;
@@ -22,9 +22,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// The quotas of a node. Clones are the same quotas. While there is none, a request costs one branch.
+/// The quotas of a node. Clones share them. While no quota is configured, a request costs one branch.
 ///
-/// Other nodes and this process have no quota, nor has the client `None`.
+/// Other nodes and this process are exempt from quotas, as is a client passed as `None`.
 #[derive(Debug, Clone)]
 pub struct Quotas(Arc<Shared>);
 
@@ -45,7 +45,7 @@ struct Shared {
     floods: Floods,
 }
 
-/// A client that has a quota.
+/// A client that is subject to a quota.
 struct Limited {
     client: QuotaClient,
     rate: Option<UserRate>,
@@ -53,14 +53,14 @@ struct Limited {
 }
 
 impl Default for Quotas {
-    /// Without limits.
+    /// Returns quotas without any limits.
     fn default() -> Self {
         Self::new(QuotaLimits::default(), Arc::new(SystemClock::new()))
     }
 }
 
 impl Quotas {
-    /// Quotas with the limits of the settings, and none for users yet.
+    /// Creates quotas with the limits from the settings, and no user quotas yet.
     pub fn new(limits: QuotaLimits, clock: Arc<dyn Clock>) -> Self {
         let has_settings = limits != QuotaLimits::default();
         Self(Arc::new(Shared {
@@ -77,7 +77,7 @@ impl Quotas {
         }))
     }
 
-    /// Puts the quotas of users in force.
+    /// Applies the users' quotas.
     pub fn set_users(&self, quotas: &UserQuotas) {
         let shared = &*self.0;
         if **shared.users.load() == *quotas {
@@ -90,12 +90,12 @@ impl Quotas {
         shared.changes.send_replace(());
     }
 
-    /// The limits for single partitions, which come and go with alerts.
+    /// Returns the per-partition flood limits, which alerts add and remove.
     pub fn floods(&self) -> &Floods {
         &self.0.floods
     }
 
-    /// Admits and counts a request that writes so many bytes, as [`QuotaUsage::admit`].
+    /// Admits and counts a request that writes `bytes`, like [`QuotaUsage::admit`].
     ///
     /// # Errors
     /// [`OverQuota`].
@@ -115,7 +115,7 @@ impl Quotas {
         self.limited(client, Flow::Read).map_or(Ok(()), |limited| self.admit(limited, 0))
     }
 
-    /// Counts bytes that were read. If they were too many, the client's next request waits.
+    /// Counts bytes that were read. If they exceed the quota, the client's next request has to wait.
     pub fn count_read(&self, client: Option<&AuthContext>, bytes: impl FnOnce() -> usize) {
         if let Some(Limited { client, rate, .. }) = self.limited(client, Flow::Read) {
             let (bytes, now) = (bytes() as u64, self.0.clock.monotonic());
@@ -123,7 +123,7 @@ impl Quotas {
         }
     }
 
-    /// Counts requests and bytes, and never rejects them. Returns for how long the caller must delay the client.
+    /// Counts requests and bytes without ever rejecting them. Returns how long the caller must delay the client.
     pub fn throttle(
         &self,
         client: Option<&AuthContext>,
@@ -142,7 +142,7 @@ impl Quotas {
         })
     }
 
-    /// Waits until the client may read on. A change of its quota ends the wait early.
+    /// Waits until the client may continue reading. A change of its quota can end the wait early.
     pub async fn until_readable(&self, client: Option<&AuthContext>) {
         let mut changes = self.0.changes.subscribe();
         while let Some(Limited { client, rate, .. }) = self.limited(client, Flow::Read) {
@@ -154,7 +154,8 @@ impl Quotas {
         }
     }
 
-    /// Limits the size of an answer to what the client may read in a second, by its user's quota and by the settings.
+    /// Caps the size of a response at what the client may read per second, under both its user's quota and the
+    /// settings.
     pub fn answer_bytes_max(&self, client: &AuthContext, asked: usize) -> usize {
         let Some(limited) = self.limited(Some(client), Flow::Read) else { return asked };
         let rates =
@@ -163,7 +164,7 @@ impl Quotas {
         lowest.map_or(asked, |rate| asked.min(rate))
     }
 
-    /// The clients that are being slowed down.
+    /// Returns the clients that are currently throttled.
     pub fn slowed(&self) -> Vec<SlowedClient> {
         self.0.slowed.lock().list(self.0.clock.monotonic())
     }
@@ -175,7 +176,8 @@ impl Quotas {
         self.0.slowed.lock().read(snapshot, self.0.clock.monotonic());
     }
 
-    /// Takes no lock, so that clients without a quota never wait for those with one.
+    /// Returns the limits that apply to a client, if any. It takes no lock, so that clients without a quota never wait
+    /// for those with one.
     #[inline]
     fn limited(&self, client: Option<&AuthContext>, flow: Flow) -> Option<Limited> {
         if !self.0.is_on.load(Ordering::Acquire) {

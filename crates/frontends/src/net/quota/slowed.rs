@@ -1,4 +1,5 @@
-//! The clients that quotas have slowed down lately, for metrics and explanations. Pure: times are those of one clock.
+//! Tracks the clients that quotas have throttled recently, for metrics and `explain`. This module is pure: all times
+//! are passed in, and come from one clock.
 
 use super::usage::{OverQuota, Quota, QuotaClient};
 use duramen_metadata::cluster::UserQuotas;
@@ -7,23 +8,23 @@ use duramen_observe::metrics::catalogue as of;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Pairs of a client and a quota that are named.
+/// The maximum number of client and quota pairs that are tracked individually.
 const NAMED_MAX: usize = 100;
-/// The label under which the others are summed.
+/// The metric label under which all other clients are summed.
 const OTHERS: &str = "(other)";
-/// For how long after its last pause a client counts as slowed down …
+/// How long after its last pause a client still counts as throttled.
 const RECENT: Duration = Duration::from_secs(10);
-/// … and keeps its series.
+/// How long a client keeps its metric series after it has stopped counting as throttled.
 const KEPT: Duration = Duration::from_secs(600);
 
-/// A client that is being slowed down.
+/// A client that is being throttled.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SlowedClient {
     pub client: QuotaClient,
     pub quota: Quota,
     /// The quota's limit.
     pub per_second: u64,
-    /// For how long that has been so.
+    /// How long the client has been throttled.
     pub lasts: Duration,
 }
 
@@ -38,7 +39,7 @@ struct Slowed {
     requests: u64,
     per_second: u64,
     since: Duration,
-    /// It counts as slowed down until then.
+    /// The time until which the client counts as throttled.
     until: Duration,
 }
 
@@ -63,7 +64,7 @@ impl SlowedClients {
         slowed.requests += 1;
     }
 
-    /// Clients whose rate has changed are no longer slowed down by the old one.
+    /// Stops counting clients as throttled if the rate that throttled them has changed.
     pub fn keep_to(&mut self, quotas: &UserQuotas, now: Duration) {
         for ((client, quota), slowed) in &mut self.named {
             let Some(flow) = quota.flow() else { continue };
@@ -73,7 +74,7 @@ impl SlowedClients {
         }
     }
 
-    /// Those that have been slowed down longest come first.
+    /// Returns the throttled clients, longest throttled first.
     pub fn list(&self, now: Duration) -> Vec<SlowedClient> {
         let recent = self.named.iter().filter(|(_, slowed)| slowed.until > now);
         let mut all: Vec<_> = recent

@@ -1,4 +1,4 @@
-//! What each client has used of its quotas. Pure: times are those of one clock.
+//! Tracks each client's quota usage. This module is pure: all times are passed in, and come from one clock.
 
 use crate::net::sources::source;
 use duramen_guards::{SlidingWindow, TokenBucket, TokenBucketOptions};
@@ -9,23 +9,23 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Clients that are remembered. If there are more, those that were idle longest are forgotten.
+/// The maximum number of tracked clients. Beyond it, those that have been idle longest are forgotten.
 const CLIENTS_MAX: usize = 4096;
 const SECOND: Duration = Duration::from_secs(1);
-/// A client's debt of bytes is forgotten once it has been quiet for so long. Kafka's window of 11 s has the same effect.
-/// The requests that caused the debt were told its full length, and clients that wait for that keep their rate.
+/// A client's byte debt is forgiven once it has been quiet for this long. Kafka's window of 11 s has the same effect.
+/// The requests that caused the debt were given the full throttle time, so clients that honour it keep to their rate.
 const DEBT_KEPT: Duration = Duration::from_secs(15);
 
-/// What each client may have in a second by the node's settings; `None`: any number.
+/// The per-second limits for each client, from the node's settings. `None` means unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct QuotaLimits {
-    /// Requests that append or read records.
+    /// The number of requests that append or read records.
     pub requests: Option<u32>,
-    /// Bytes of records, appended and read.
+    /// The number of record bytes, appended and read combined.
     pub bytes: Option<u32>,
 }
 
-/// The bytes that a client may write, or read, in a second by the quota of its user.
+/// The bytes per second that a client may write, or read, under its user's quota.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UserRate {
     pub flow: Flow,
@@ -49,7 +49,7 @@ pub enum Quota {
 impl Quota {
     pub const ALL: [Self; 4] = [Self::Requests, Self::Bytes, Self::WriteBytes, Self::ReadBytes];
 
-    /// The name in metrics.
+    /// Returns the quota's metric label.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Requests => "requests",
@@ -59,7 +59,7 @@ impl Quota {
         }
     }
 
-    /// What a user's quota limits; `None` for those of the settings.
+    /// Returns the direction that a user quota limits, or `None` for the quotas in the settings.
     pub const fn flow(self) -> Option<Flow> {
         match self {
             Self::Requests | Self::Bytes => None,
@@ -68,7 +68,7 @@ impl Quota {
         }
     }
 
-    /// What follows the limit in texts for people: its unit, and where it is set.
+    /// Returns the text that follows the limit in human-readable messages: its unit, and where it is configured.
     pub const fn unit(self) -> &'static str {
         match self {
             Self::Requests => "requests per second (quota.requests_per_second)",
@@ -79,7 +79,8 @@ impl Quota {
     }
 }
 
-/// A client is over a quota. As an error: its request was rejected before anything was done.
+/// Describes a quota that a client has exceeded. As an error, it means that the request was rejected before anything
+/// was done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "this client is over its quota of {per_second} {}; nothing was done: try again in \
@@ -87,38 +88,38 @@ impl Quota {
     .quota.unit()
 )]
 pub struct OverQuota {
-    /// The quota.
+    /// The quota that was exceeded.
     pub quota: Quota,
-    /// Its limit.
+    /// The quota's limit.
     pub per_second: u64,
-    /// When the same request can succeed, in whole milliseconds.
+    /// The delay after which the same request can succeed, rounded up to whole milliseconds.
     pub retry_after: Duration,
 }
 
 impl OverQuota {
-    /// `None` if there is nothing to wait for.
+    /// Rounds `wait` up to whole milliseconds. Returns `None` if it is zero.
     fn of(quota: Quota, per_second: u64, wait: Duration) -> Option<Self> {
         let millis = u64::try_from(wait.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
         (millis > 0).then(|| Self { quota, per_second, retry_after: Duration::from_millis(millis) })
     }
 }
 
-/// How quotas identify a client.
+/// The identity under which a client's quota usage is counted.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum QuotaClient {
-    /// By the name that it has proved.
+    /// An authenticated client, identified by its name.
     Subject(Arc<str>),
-    /// By its address; see [`QuotaClient::at`].
+    /// An anonymous client, identified by its address. See [`QuotaClient::at`].
     Address(IpAddr),
 }
 
 impl QuotaClient {
-    /// An anonymous client: an address of IPv4, or a network of IPv6.
+    /// Identifies an anonymous client by its IPv4 address or its IPv6 network.
     pub fn at(address: IpAddr) -> Self {
         Self::Address(source(address))
     }
 
-    /// The rate that applies to this client.
+    /// Returns the user quota that applies to this client, if any.
     pub fn rate(&self, quotas: &UserQuotas, flow: Flow) -> Option<UserRate> {
         let user = match self {
             Self::Subject(name) => &**name,
@@ -137,7 +138,7 @@ impl fmt::Display for QuotaClient {
     }
 }
 
-/// What clients have used of their quotas.
+/// The quota usage of all clients.
 #[derive(Debug)]
 pub struct QuotaUsage {
     limits: QuotaLimits,
@@ -147,26 +148,26 @@ pub struct QuotaUsage {
 
 #[derive(Debug)]
 struct Used {
-    /// With its limit.
+    /// The window of recent requests, with its limit.
     requests: Option<(SlidingWindow, u64)>,
     bytes: Option<ByteBucket>,
     written: Option<ByteBucket>,
     read: Option<ByteBucket>,
-    /// From then on the client has its whole quota again.
+    /// The time at which the client has its whole quota again.
     until: Duration,
 }
 
-/// Holds the bytes of one second.
+/// A token bucket that holds one second's worth of bytes.
 #[derive(Debug)]
 struct ByteBucket {
     quota: Quota,
     per_second: u64,
-    /// More than 1 only for rates that do not fit a token bucket.
+    /// The number of bytes per token. It exceeds 1 only for rates that are too large for a token bucket.
     token_bytes: u64,
     tokens: TokenBucket,
-    /// Since then the client has used no more than one second's bytes.
+    /// The time since which the client has used no more than one second's worth of bytes.
     quiet_since: Duration,
-    /// The bytes that it has used in that time.
+    /// The bytes used since `quiet_since`.
     quiet_bytes: u64,
 }
 
@@ -228,7 +229,7 @@ impl Used {
         }
     }
 
-    /// Counts requests and bytes, also over the quota. Returns the quota that takes the longest pause to keep.
+    /// Counts requests and bytes, even beyond the quota. Returns the exceeded quota that requires the longest pause.
     fn add(
         &mut self,
         rate: Option<UserRate>,
@@ -249,7 +250,7 @@ impl Used {
         over
     }
 
-    /// The bucket of a user's rate. With another rate the client begins anew.
+    /// Returns the bucket for a user's rate. If the rate has changed, the client gets a new bucket.
     fn bucket(&mut self, rate: UserRate, now: Duration) -> &mut ByteBucket {
         let (bucket, quota) = match rate.flow {
             Flow::Write => (&mut self.written, Quota::WriteBytes),
@@ -261,13 +262,13 @@ impl Used {
 }
 
 impl QuotaUsage {
-    /// Nothing is used yet.
+    /// Creates a tracker with no usage.
     pub fn new(limits: QuotaLimits) -> Self {
         Self { limits, clients: HashMap::new(), swept_at: Duration::ZERO }
     }
 
-    /// Admits and counts a request of so many bytes, or rejects it. A request of more bytes than
-    /// the quota is admitted when nothing is used; the client then waits until it is paid off.
+    /// Admits and counts a request of `bytes`, or rejects it. A request larger than the quota is admitted if none of
+    /// the quota is in use, and the client then waits until the debt is paid off.
     ///
     /// # Errors
     /// [`OverQuota`].
@@ -303,7 +304,7 @@ impl QuotaUsage {
         self.used(client, now).add(rate, requests, bytes, now)
     }
 
-    /// Forgets what clients have used of rates that no longer apply to them.
+    /// Discards usage that was counted against rates that no longer apply.
     pub fn keep_to(&mut self, quotas: &UserQuotas) {
         for (client, used) in &mut self.clients {
             for (bucket, flow) in [(&mut used.written, Flow::Write), (&mut used.read, Flow::Read)] {
@@ -314,13 +315,13 @@ impl QuotaUsage {
     }
 
     fn used(&mut self, client: QuotaClient, now: Duration) -> &mut Used {
-        // Once a second, so that idle clients take no memory.
+        // Sweep once a second, so that idle clients take no memory.
         if now >= self.swept_at + SECOND {
             self.clients.retain(|_, used| used.until > now);
             self.swept_at = now;
         }
         if self.clients.len() >= CLIENTS_MAX && !self.clients.contains_key(&client) {
-            // A quarter at once, because each search looks at all of them.
+            // Evict a quarter at once, because each search scans all clients.
             let mut ends: Vec<Duration> = self.clients.values().map(|used| used.until).collect();
             let oldest = *ends.select_nth_unstable(CLIENTS_MAX / 4).1;
             self.clients.retain(|_, used| used.until > oldest);

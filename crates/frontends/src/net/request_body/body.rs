@@ -12,7 +12,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::time::Sleep;
 
-/// How long a gRPC message may be (unit: bytes).
+/// The maximum size of a gRPC message, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MessageMax {
     /// Limited by a setting.
@@ -45,12 +45,12 @@ pub struct RequestBody<B> {
     shape: Shape,
     message_max: MessageMax,
     framing: Framing,
-    /// The request's number in the budget, while it uses some of it.
+    /// The request's id in the budget, while it uses some of it.
     number: Option<u64>,
 }
 
 impl RequestBudget {
-    /// The body of a gRPC call. `is_stream`: it may hold many messages.
+    /// Wraps the body of a gRPC call. `is_stream` means that it may hold many messages.
     pub fn of_call<B>(
         &self,
         protocol: &'static Protocol,
@@ -63,7 +63,7 @@ impl RequestBudget {
         RequestBody::new((self, protocol), body, time, shape, message_max)
     }
 
-    /// The body of a request over HTTP/1.
+    /// Wraps the body of an HTTP/1 request.
     pub fn of_request<B>(
         &self,
         protocol: &'static Protocol,
@@ -115,7 +115,7 @@ impl<B> RequestBody<B> {
         if is_accepted { Ok(()) } else { Err(self.budget.exceeded(self.protocol)) }
     }
 
-    /// No data has arrived: checks the time limit and the budget.
+    /// Checks the time limit and the budget while no data is arriving.
     fn wait(&mut self, cx: &mut Context<'_>) -> Poll<BodyError> {
         if self.number.is_some_and(|number| !self.budget.wait(number, cx.waker())) {
             return Poll::Ready(self.budget.exceeded(self.protocol));

@@ -13,7 +13,7 @@ pub(super) struct Framing {
 }
 
 impl Framing {
-    /// Counts received bytes. True: they complete a message.
+    /// Counts received bytes. Returns whether they complete a message.
     pub fn pass(&mut self, mut bytes: &[u8]) -> bool {
         let mut is_complete = false;
         while !bytes.is_empty() {
@@ -34,7 +34,7 @@ impl Framing {
         is_complete
     }
 
-    /// How many bytes are missing: of the prefix, or of the message.
+    /// Returns the number of bytes missing from the prefix or, once that is complete, from the message.
     pub fn missing(&self) -> usize {
         if self.arrived < PREFIX_BYTES {
             PREFIX_BYTES - self.arrived

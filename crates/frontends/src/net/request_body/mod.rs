@@ -1,6 +1,6 @@
-//! The bodies of requests that are still arriving. All incomplete requests share one memory budget: when it is
-//! exceeded, the oldest is rejected. Each request has a time limit, and so has each message of a stream, but
-//! not the pause between two messages.
+//! Limits on request bodies that are still arriving. All incomplete requests share one memory budget, and the oldest is
+//! rejected when it is exceeded. Each request has a time limit, as does each message of a stream, but the pause between
+//! two messages does not.
 
 mod body;
 mod framing;
@@ -18,13 +18,13 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::time::Sleep;
 
-/// When a client should retry after its request was over the budget.
+/// The retry delay for a request that was rejected for exceeding the budget.
 pub const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// Why a request was rejected, in the metrics.
+/// The metric labels for the reasons a request is rejected.
 const OVER_BUDGET: &str = "bytes";
 const LATE: &str = "time";
 
-/// Why the rest of a request is not read.
+/// An error that stops the rest of a request from being read.
 #[derive(Debug, thiserror::Error)]
 pub enum BodyError {
     /// The budget is exceeded, and this was the oldest request.
@@ -42,11 +42,11 @@ pub enum BodyError {
         if *is_setting { " (rpc.message_bytes_max)" } else { " of this method" }
     )]
     TooLarge {
-        /// Its length.
+        /// The message's length.
         bytes: usize,
-        /// The limit …
+        /// The limit that was exceeded.
         bytes_max: usize,
-        /// … and whether it is a setting.
+        /// Whether the limit comes from a setting.
         is_setting: bool,
     },
     /// The time limit has passed.
@@ -55,7 +55,7 @@ pub enum BodyError {
     /// The request ended within a message.
     #[error("the call ended {missing} bytes before its message did; nothing of that was done")]
     CutOff {
-        /// How many bytes are missing; of the prefix, if that is incomplete.
+        /// The number of bytes missing from the message, or from its prefix if that is incomplete.
         missing: usize,
     },
     /// The connection or the stream broke.
@@ -63,7 +63,7 @@ pub enum BodyError {
     Broken(Box<dyn Error + Send + Sync>),
 }
 
-/// The memory that all incomplete requests share. Clones are the same budget.
+/// The memory budget shared by all incomplete requests. Clones share it.
 #[derive(Debug, Clone)]
 pub struct RequestBudget(Arc<Shared>);
 
@@ -77,12 +77,12 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Incomplete {
     bytes: usize,
-    /// Numbers only grow, so the first entry is the oldest request.
+    /// The next request id. Ids only grow, so the first entry of `by_age` is the oldest request.
     next: u64,
     by_age: BTreeMap<u64, Share>,
 }
 
-/// What one request uses.
+/// One request's share of the budget.
 #[derive(Debug)]
 struct Share {
     bytes: usize,
@@ -91,7 +91,7 @@ struct Share {
 }
 
 impl RequestBudget {
-    /// A budget of `bytes_max`, which must have room for the largest request.
+    /// Creates a budget of `bytes_max`, which must fit the largest request.
     pub fn new(bytes_max: usize) -> Self {
         let (incomplete, rejected) = (Mutex::default(), Tally::default());
         Self(Arc::new(Shared { bytes_max, incomplete, rejected }))
@@ -109,7 +109,8 @@ impl RequestBudget {
         self.0.incomplete.lock()
     }
 
-    /// Sets how many bytes a request uses; 0: it is complete. False: the request is rejected.
+    /// Sets the number of bytes that a request uses, with 0 meaning that it is complete. Returns `false` if the request
+    /// is rejected.
     fn set(&self, number: &mut Option<u64>, bytes: usize, reader: &Waker) -> bool {
         if number.is_none() && bytes == 0 {
             return true;
@@ -138,7 +139,7 @@ impl RequestBudget {
         incomplete.by_age.contains_key(&own)
     }
 
-    /// Registers the task that waits for the rest of a request. False: the request was rejected.
+    /// Registers the task that waits for the rest of a request. Returns `false` if the request was rejected.
     fn wait(&self, number: u64, reader: &Waker) -> bool {
         let mut incomplete = self.incomplete();
         let share = incomplete.by_age.get_mut(&number);
@@ -152,7 +153,7 @@ impl RequestBudget {
         }
     }
 
-    /// The requests of a connection without HTTP.
+    /// Creates the tracker for the requests of a connection that does not use HTTP.
     pub fn of_frames(&self, protocol: &'static Protocol, time: Duration) -> Arriving {
         Arriving { budget: self.clone(), protocol, time, until: None, number: None }
     }
@@ -163,7 +164,7 @@ impl RequestBudget {
     }
 }
 
-/// The requests that arrive on a connection without HTTP, one after another.
+/// Applies the budget and the time limit to the successive requests of a connection that does not use HTTP.
 #[derive(Debug)]
 pub struct Arriving {
     budget: RequestBudget,
@@ -175,7 +176,8 @@ pub struct Arriving {
 }
 
 impl Arriving {
-    /// More of the current request is waited for, of which `bytes` are there. Resolves when it is given up.
+    /// Polls the limits of the current request, of which `bytes` have arrived. Resolves with an error if the request
+    /// must be abandoned.
     pub fn poll(&mut self, bytes: usize, cx: &mut Context<'_>) -> Poll<BodyError> {
         if !self.budget.set(&mut self.number, bytes, cx.waker())
             || self.number.is_some_and(|number| !self.budget.wait(number, cx.waker()))
@@ -189,7 +191,7 @@ impl Arriving {
         Poll::Ready(BodyError::Late(time))
     }
 
-    /// The current request is complete.
+    /// Marks the current request as complete.
     pub fn complete(&mut self) {
         self.until = None;
         if let Some(number) = self.number.take() {
