@@ -1,8 +1,9 @@
 //! The addresses of the other nodes, from the catalogue, or from gossip if a node has moved since.
 //!
-//! A node that starts has no catalogue, or only the beginning of one, until it hears from a leader. To hear from a
-//! leader it needs addresses. So for nodes that are not in its catalogue it uses those that it got when it joined,
-//! or that it knew in its last run. They may be old, but never belong to another node: node numbers are not reused.
+//! A starting node has no catalogue, or an incomplete one, until it hears from a leader, and it needs addresses to
+//! reach that leader. For nodes that are missing from its catalogue, it therefore uses the addresses that it received
+//! when it joined or that it knew in its previous run. These addresses may be stale, but they never belong to another
+//! node, because node ids are not reused.
 
 use super::control::ControlApi;
 use super::presence::{Presence, PresenceBoard, Seen};
@@ -24,26 +25,26 @@ pub use NodeLocation as Whereabouts;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LocalIdentity {
     pub cluster_id: String,
-    /// The node's number.
+    /// The node's id.
     pub node: NodeId,
-    /// The identity of its data directory.
+    /// The UUID of the node's data directory.
     pub uuid: String,
 }
 
 /// The address and the identity of a node.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct NodeLocation {
-    /// The identity of its data directory.
+    /// The UUID of the node's data directory.
     pub uuid: String,
-    /// Its address.
+    /// The node's RPC address.
     pub rpc_addr: String,
-    /// Its name; empty if it is not known.
+    /// The node's name, or an empty string if it is unknown.
     #[serde(default)]
     pub name: String,
 }
 
 impl NodeLocation {
-    /// Whether both mean the same node at the same address.
+    /// Returns whether both locations refer to the same node at the same address.
     pub fn is_same_place(&self, other: &Self) -> bool {
         (&self.uuid, &self.rpc_addr) == (&other.uuid, &other.rpc_addr)
     }
@@ -52,18 +53,18 @@ impl NodeLocation {
 /// Whether a node is a member, as far as this node knows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MemberState {
-    /// It is a member, with this data directory.
+    /// The node is a member.
     Member {
-        /// The identity of its data directory.
+        /// The UUID of the node's data directory.
         uuid: String,
     },
-    /// It was removed.
+    /// The node was removed from the cluster.
     Removed,
-    /// Nothing is known of it yet.
+    /// Nothing is known about the node yet.
     Unknown,
 }
 
-/// Callable from any thread.
+/// Looks up the addresses of the cluster's members. Callable from any thread.
 pub struct Addresses {
     control: Arc<dyn ControlApi>,
     presence: PresenceBoard,
@@ -72,7 +73,7 @@ pub struct Addresses {
 }
 
 impl Addresses {
-    /// Reads addresses from these two.
+    /// Creates a lookup that reads addresses from the catalogue and from gossip.
     pub fn new(control: Arc<dyn ControlApi>, presence: PresenceBoard) -> Self {
         Self { control, presence, listed: Mutex::default() }
     }
@@ -113,7 +114,7 @@ impl Addresses {
         }
     }
 
-    /// All members with their addresses, including this node.
+    /// Returns all members with their addresses, including this node.
     pub fn members(&self) -> BTreeMap<NodeId, NodeLocation> {
         let mut members = self.listed.lock().clone();
         for (node, known) in &self.control.catalogue().nodes {
@@ -142,13 +143,13 @@ impl Addresses {
         self.members().remove(&node)
     }
 
-    /// The version of the protocol between the members; `None` before the first catalogue.
+    /// Returns the cluster's protocol version, or `None` until this node has a catalogue.
     pub fn protocol(&self) -> Option<u32> {
         let catalogue = self.control.catalogue();
         (!catalogue.cluster_id.is_empty()).then_some(catalogue.protocol)
     }
 
-    /// Follows changes of the catalogue and of gossip.
+    /// Subscribes to changes of the catalogue and of gossip.
     pub fn changes(&self) -> AddressChanges {
         AddressChanges { catalogue: self.control.watch(), presence: self.presence.watch() }
     }

@@ -1,7 +1,7 @@
 //! Appends inside a node: the request, and an error that has a variant for each case that callers handle.
 //!
-//! The released [`ProduceError`] cannot get further variants. An [`AppendError`] becomes one at the library's boundary,
-//! where its case is kept as the released beginning of the message.
+//! [`ProduceError`] is released and cannot gain variants. An [`AppendError`] is converted to it at the library's
+//! boundary, where a released message prefix identifies the original variant.
 
 use super::partition::ProduceError;
 use super::producers::TransactionFault;
@@ -16,7 +16,7 @@ pub enum AppendRequest {
     Records(Vec<Record>),
     /// Whole record batches.
     Batches(Bytes),
-    /// Whole record batches, at whose sequence an unknown idempotent producer may continue.
+    /// Whole record batches. An unknown idempotent producer may resume at their sequence number.
     Resumed(Bytes),
     /// One batch of a transaction.
     Transactional {
@@ -29,7 +29,7 @@ pub enum AppendRequest {
     },
 }
 
-/// Why an append was not acknowledged.
+/// The reason why an append was not acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
     /// A record's timestamp is outside the limits of its topic; nothing was stored.
@@ -38,12 +38,12 @@ pub enum AppendError {
         /// The timestamp and the limit.
         why: String,
     },
-    /// The batch does not fit its producer's transaction; nothing was stored.
+    /// The batch conflicts with its producer's transaction; nothing was stored.
     #[error("{}{why}", fault.prefix())]
     Transaction {
-        /// In which way it does not fit.
+        /// The kind of conflict.
         fault: TransactionFault,
-        /// The producer, and what it should do.
+        /// A message that names the producer and says what it should do.
         why: String,
     },
     /// A case for which the released error has a variant.
@@ -52,7 +52,7 @@ pub enum AppendError {
 }
 
 impl AppendError {
-    /// True when nothing of the request was or will be stored.
+    /// Returns `true` if no part of the request was or will be stored.
     pub fn is_definite(&self) -> bool {
         match self {
             Self::InvalidTimestamp { .. } | Self::Transaction { .. } => true,
@@ -71,7 +71,7 @@ impl From<AppendError> for ProduceError {
     }
 }
 
-/// Restores the case of an error that was forwarded from another node, or that a user of the library has made.
+/// Recovers the specific variant of an error that another node forwarded or that a library user created.
 impl From<ProduceError> for AppendError {
     fn from(error: ProduceError) -> Self {
         let text_after = |prefix: &str| error.to_string().replacen(prefix, "", 1);

@@ -1,9 +1,10 @@
-//! Tells a reader of many partitions which of them have changed, so that it need not look at the others.
+//! Tells a reader of many partitions which of them have changed, so that it need not poll the others.
 
 use parking_lot::Mutex;
 use std::task::{Context, Poll, Waker};
 
-/// The partitions that have changed, by the numbers that their reader gave them. Any thread marks, one task takes.
+/// The set of partitions that have changed, identified by the slot numbers that their reader assigned. Any thread may
+/// mark a slot, and a single task takes the marks.
 #[derive(Debug, Default)]
 pub struct ChangeSet(Mutex<Marked>);
 
@@ -14,7 +15,8 @@ struct Marked {
 }
 
 impl ChangeSet {
-    /// Each mark uses up one [`super::readers::Reader::mark_at_change`], which bounds their number.
+    /// Marks a slot as changed. Each mark consumes one [`super::readers::Reader::mark_at_change`] registration, which
+    /// bounds the number of marks.
     pub(super) fn mark(&self, slot: u32) {
         let waker = {
             let mut marked = self.0.lock();
@@ -26,12 +28,12 @@ impl ChangeSet {
         }
     }
 
-    /// Moves the marks to `slots`. A number may come twice.
+    /// Moves the marked slots into `slots`. A slot may appear twice.
     pub fn take(&self, slots: &mut Vec<u32>) {
         slots.append(&mut self.0.lock().slots);
     }
 
-    /// Ready while there are marks.
+    /// Returns `Ready` if any slot is marked, and otherwise registers the waker.
     pub fn poll_marked(&self, cx: &Context<'_>) -> Poll<()> {
         let mut marked = self.0.lock();
         if !marked.slots.is_empty() {

@@ -1,45 +1,45 @@
-//! The state of a replica's cold files, and of the passes that make them.
+//! The state of a replica's cold files, and of the compaction runs that write them.
 
 use duramen_model::{Offset, Timestamp};
 use std::time::Duration;
 
-/// What a replica's compaction does, or waits for.
+/// The current activity of a replica's compaction, or the reason why it is waiting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum CompactionState {
-    /// The topic has cold files from earlier, and is no longer compacted.
+    /// The topic is no longer compacted, but still has cold files.
     Off,
-    /// No record is newer than the last pass.
+    /// No record is newer than the last compaction run.
     #[default]
     Clean,
     /// The newer records are in the open segment.
     OpenSegment,
     /// The newer records are too few for `min.cleanable.dirty.ratio`.
     DirtyRatio,
-    /// They are younger than `min.compaction.lag.ms`.
+    /// The newer records are younger than `min.compaction.lag.ms`.
     MinLag,
-    /// They follow the first record of an open transaction.
+    /// The newer records follow the first record of an open transaction.
     Transaction,
-    /// A follower still needs them.
+    /// A follower still needs the newer records.
     Follower,
-    /// A pass is due, and waits for its turn.
+    /// A compaction run is due and is waiting in the queue.
     Queued,
-    /// A pass runs.
+    /// A compaction run is in progress.
     Running,
-    /// The replica copies its leader's cold files.
+    /// The replica is copying its leader's cold files.
     Copying,
-    /// The disk has no room for a pass or a copy.
+    /// The disk has no room for a compaction run or a copy.
     DiskFull,
     /// A file fails its checksum.
     Damaged,
-    /// The last pass or copy failed for another reason.
+    /// The last compaction run or copy failed for another reason.
     Failed,
     /// Tombstones are old enough to expire, but wait for another replica.
     Tombstones,
 }
 
 impl CompactionState {
-    /// The name used in answers.
+    /// Returns the name used in API responses.
     pub const fn code(self) -> &'static str {
         match self {
             Self::Off => "off",
@@ -65,33 +65,33 @@ impl CompactionState {
     }
 }
 
-/// The compaction of one replica.
+/// The compaction status of one replica.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CompactionStatus {
     pub state: CompactionState,
-    /// The same for people.
+    /// A human-readable explanation of the state.
     pub reason: String,
     /// The size of all cold files.
     pub cold_bytes: u64,
     pub cold_files: u32,
-    /// Records below this offset have been through a pass.
+    /// Records below this offset have been compacted at least once.
     pub cold_end: Offset,
-    /// Bytes in closed segments that no pass has read.
+    /// The number of bytes in closed segments that no compaction run has read.
     pub dirty_bytes: u64,
     /// Bytes in the open segment.
     pub open_bytes: u64,
-    /// Bytes that passes have removed.
+    /// The number of bytes that compaction has removed.
     pub reclaimed_bytes: u64,
-    /// Records that passes have removed.
+    /// The number of records that compaction has removed.
     pub reclaimed_records: u64,
-    /// Passes that were finished since the replica started.
+    /// The number of compaction runs completed since the replica started.
     pub passes: u64,
-    /// When the last pass ended.
+    /// The time at which the last compaction run completed.
     pub last_pass: Option<Timestamp>,
     pub last_pass_took: Duration,
-    /// How far the running pass or copy is.
+    /// The progress of the current compaction run or copy.
     pub done_bytes: u64,
     pub total_bytes: u64,
-    /// Whether a pass that a client asked for has not ended yet.
+    /// Whether a compaction run that a client requested has yet to complete.
     pub is_requested: bool,
 }

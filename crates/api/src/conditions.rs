@@ -13,18 +13,20 @@ use tokio::sync::watch;
 /// The name of Kafka's port in [`NodeCondition::ports_out_of_service`].
 const KAFKA_PORT: &str = "kafka";
 
-/// A node's report about itself. The default is a node that is well, or whose release sends no report.
+/// A node's report about its own health. The default value describes a healthy node, or a node whose release sends no
+/// report.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeCondition {
     /// A write or sync has been pending for `cluster.disk_stall_after`.
     pub is_disk_stalled: bool,
-    /// A write or sync has been pending for half of that time, now or a moment ago. The disk may be about to stall.
+    /// A write or sync has been pending for half of `cluster.disk_stall_after`, now or recently. The disk may be about
+    /// to stall.
     pub is_disk_delayed: bool,
     /// The alert `slow_disk` is active, and `alerts.hand_over_leadership` is on.
     pub is_disk_slow: bool,
     /// The disk has no room for records.
     pub is_disk_full: bool,
-    /// The node is well again, but not for long enough to get leaders back.
+    /// The node has recovered, but has not been healthy for long enough to regain leaderships.
     pub is_on_probation: bool,
     /// The client ports that are quarantined, by the names of their actors.
     pub ports_out_of_service: BTreeSet<String>,
@@ -32,18 +34,18 @@ pub struct NodeCondition {
     pub failed_replicas: BTreeSet<GroupId>,
 }
 
-/// What makes a node a worse leader than others, from the least to the most serious.
+/// A problem that makes a node a worse leader than others, ordered from least to most serious.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Handicap {
-    /// The node is well.
+    /// The node is healthy.
     None,
-    /// The node keeps the leaders that it has, but gets none back.
+    /// The node keeps its current leaderships, but does not regain any.
     Probation,
     /// See [`NodeCondition::is_disk_slow`].
     SlowDisk,
-    /// Kafka's clients cannot reach its leaders.
+    /// Kafka clients cannot reach the partitions that the node leads.
     KafkaPort,
-    /// Its leaders acknowledge nothing.
+    /// The disk has stalled, so the partitions that the node leads acknowledge nothing.
     StalledDisk,
 }
 
@@ -73,7 +75,7 @@ impl NodeCondition {
         !self.is_disk_stalled && !self.is_disk_full && !self.failed_replicas.contains(&group)
     }
 
-    /// Whether Kafka's clients may count on the node's replica of `group`.
+    /// Returns whether the node's replica of `group` counts as in sync for Kafka clients.
     pub fn is_in_sync(&self, group: GroupId) -> bool {
         self.can_store(group) && self.handicap() < Handicap::KafkaPort
     }
@@ -83,8 +85,8 @@ impl NodeCondition {
         self.why_not_successor_of(&Self::default(), group)
     }
 
-    /// Returns why the node should not take `group` over from a node in the condition `leader`. A handicap that the
-    /// leader shares is no reason.
+    /// Returns why the node should not take over `group` from a leader whose condition is `leader`. A handicap that the
+    /// leader shares does not count.
     pub fn why_not_successor_of(&self, leader: &Self, group: GroupId) -> Option<&'static str> {
         if self.failed_replicas.contains(&group) {
             return Some("its replica is out of service");
@@ -113,7 +115,7 @@ pub struct NodeConditions {
     is_own_disk_stalled: AtomicBool,
     /// Whether a node in `unwell` has a full disk. Leaders read it for each proposal.
     is_any_disk_full: AtomicBool,
-    /// The nodes that are not well, this one included.
+    /// The conditions of all unhealthy nodes, including this one.
     unwell: RwLock<BTreeMap<NodeId, Arc<NodeCondition>>>,
     well: Arc<NodeCondition>,
 }
@@ -124,12 +126,12 @@ impl NodeConditions {
         Arc::clone(&self.own.borrow())
     }
 
-    /// As [`NodeCondition::is_disk_stalled`] of this node, without a lock.
+    /// Returns this node's [`NodeCondition::is_disk_stalled`] without taking a lock.
     pub fn is_own_disk_stalled(&self) -> bool {
         self.is_own_disk_stalled.load(Ordering::Relaxed)
     }
 
-    /// Follows the condition of this node.
+    /// Subscribes to changes of this node's condition.
     pub fn watch_own(&self) -> watch::Receiver<Arc<NodeCondition>> {
         self.own.subscribe()
     }
@@ -145,7 +147,7 @@ impl NodeConditions {
         }
     }
 
-    /// Returns the last condition that a member has reported, also if it cannot be reached now.
+    /// Returns the last condition that a member reported, even if the member is now unreachable.
     pub fn of(&self, node: NodeId) -> Arc<NodeCondition> {
         Arc::clone(self.unwell.read().get(&node).unwrap_or(&self.well))
     }
@@ -167,7 +169,7 @@ impl NodeConditions {
         self.is_any_disk_full.load(Ordering::Relaxed)
     }
 
-    /// Returns the conditions of all nodes that have reported anything.
+    /// Returns the conditions of all nodes that currently report a problem.
     pub fn unwell(&self) -> BTreeMap<NodeId, Arc<NodeCondition>> {
         self.unwell.read().clone()
     }

@@ -1,5 +1,6 @@
-//! A leader that is cut off does not know at once that it was replaced. So before it gives an answer that stores
-//! nothing but claims an end, an absence, a position or an effect, a majority confirms that it still leads.
+//! Leadership confirmation. A leader that is cut off from the cluster does not learn immediately that it was replaced.
+//! Before it sends a response that stores nothing but asserts an end offset, an absence, a committed offset or an
+//! effect, a majority must therefore confirm that it is still the leader.
 
 use super::control::Answering;
 use super::partition::{PartitionApi, ReadError};
@@ -8,23 +9,23 @@ use duramen_model::{Offset, Term};
 use std::pin::pin;
 use std::time::Duration;
 
-/// How often a replica that waits for the majority looks whether it has stepped down.
+/// The interval at which a replica that is waiting for a majority checks whether it has stepped down.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long a request waits for this node to catch up with the catalogue.
 const CATALOGUE_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Why leadership is not confirmed.
+/// The reason why leadership could not be confirmed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unconfirmed {
     /// The replica does not lead in that term.
     NotLeader,
-    /// It has not stepped down, but no majority has answered yet.
+    /// The replica has not stepped down, but no majority has responded yet.
     NotYet,
 }
 
-/// Confirms that this replica led in `term` at a moment after the call. Returns the end of all that was committed
-/// by then.
+/// Confirms that this replica was the leader in `term` at some point after the call began. Returns the end offset of
+/// everything that was committed by then.
 ///
 /// # Errors
 /// [`Unconfirmed`].
@@ -44,11 +45,11 @@ pub async fn confirm_leadership<P: PartitionApi>(
     }
 }
 
-/// If `offset` is beyond the high watermark, waits until this replica has all that was committed before the call.
-/// "Out of range" makes readers start over, and the replica may only be behind.
+/// If `offset` is beyond the high watermark, waits until this replica has everything that was committed before the
+/// call. The replica may merely be lagging, and an "out of range" error would make readers reset their offset.
 ///
 /// # Errors
-/// Those of [`PartitionApi::read_index`].
+/// Returns the errors of [`PartitionApi::read_index`].
 pub async fn catch_up_to<P: PartitionApi>(partition: &P, offset: Offset) -> Result<(), ReadError> {
     if offset > partition.high_watermark() {
         partition.read_index().await?;
@@ -56,8 +57,8 @@ pub async fn catch_up_to<P: PartitionApi>(partition: &P, offset: Offset) -> Resu
     Ok(())
 }
 
-/// If this node does not know the partition, waits until it knows all that existed before the call. The topic may have
-/// been created through another node a moment ago, and clients give up after "not found".
+/// If this node does not know the partition, waits until its catalogue has everything that existed before the call. The
+/// topic may just have been created through another node, and clients do not retry after "not found".
 ///
 /// # Errors
 /// [`TopicError::NotKnownYet`].

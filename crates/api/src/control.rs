@@ -16,7 +16,7 @@ use tokio::sync::watch;
 #[doc(hidden)]
 pub use NodeJoinRequest as JoinAsked;
 
-/// A pending answer.
+/// A pending response from the controller.
 pub type Answering<T> = Pin<Box<dyn Future<Output = Result<T, ControlError>> + Send>>;
 
 /// Resolves once the catalogue is current and belongs to a founded cluster, so that it lists all topics and nodes.
@@ -35,45 +35,46 @@ pub async fn until_catalogue(control: &dyn ControlApi, condition: impl Fn(&Catal
     }
 }
 
-/// Everything that a node may do with the catalogue. Callable from any thread.
+/// The interface through which a node reads and changes the catalogue. Callable from any thread.
 pub trait ControlApi: Send + Sync + fmt::Debug {
     /// The catalogue as this node has applied it, without the topics that are being restored.
     fn catalogue(&self) -> Arc<Catalogue>;
 
-    /// Follows the catalogue as it changes. The receiver is also notified when the catalogue becomes current.
+    /// Subscribes to changes of the catalogue. The receiver is also notified when the catalogue becomes current.
     fn watch(&self) -> watch::Receiver<Arc<Catalogue>>;
 
-    /// The catalogue with those topics, for the parts that place and run replicas.
+    /// Returns the catalogue including the topics that are being restored, for the components that place and run
+    /// replicas.
     fn catalogue_with_restoring(&self) -> Arc<Catalogue> {
         self.catalogue()
     }
 
-    /// Follows that one.
+    /// Subscribes to changes of the catalogue that includes the topics being restored.
     fn watch_with_restoring(&self) -> watch::Receiver<Arc<Catalogue>> {
         self.watch()
     }
 
-    /// Whether the catalogue is at least as new as the start of this node. If so,
-    /// what is missing from it does not exist, or was created only just now.
+    /// Returns whether the catalogue is at least as recent as this node's start. If so, anything missing from it either
+    /// does not exist or was only just created.
     fn is_current(&self) -> bool {
         true
     }
 
-    /// Resolves once this node has applied all that was committed when this was called. Asks the controller's
-    /// leader, which confirms with a majority that it still leads. The caller limits the time.
+    /// Resolves once this node has applied everything that was committed before the call. Sends a request to the
+    /// controller's leader, which confirms its leadership with a majority. The caller must apply a timeout.
     fn confirm(&self) -> Answering<()> {
         Box::pin(std::future::ready(Ok(())))
     }
 
-    /// How the attempt to join a cluster is going; `None` if this node is not joining.
+    /// Returns the status of the attempt to join a cluster, or `None` if this node is not joining.
     fn joining(&self) -> Option<Joining> {
         None
     }
 
-    /// This node's number; `None` until it is a member.
+    /// Returns this node's id, or `None` until it is a member.
     fn node(&self) -> Option<NodeId>;
 
-    /// The node that leads the controller, as far as this one knows.
+    /// Returns the controller's leader, as far as this node knows.
     fn leader(&self) -> Option<NodeId>;
 
     /// The status of this node's replica of the controller's group; `None` until it has one.
@@ -87,7 +88,7 @@ pub trait ControlApi: Send + Sync + fmt::Debug {
         self.change_for(None, command)
     }
 
-    /// The same on behalf of a client, whose permission is checked again when the command is applied.
+    /// Like `change`, but on behalf of a client, whose permission is checked again when the command is applied.
     fn change_for(&self, by: Option<OnBehalf>, command: Command) -> Answering<Outcome>;
 
     /// The users as this node has applied them. [`ControlApi::watch`] also reports their changes.
@@ -101,7 +102,7 @@ pub trait ControlApi: Send + Sync + fmt::Debug {
         Box::pin(std::future::ready(Err(ControlError::Invalid { message })))
     }
 
-    /// Changes a quota in the same way. [`ControlApi::users`] has the result.
+    /// Changes a quota, as `change_for` changes the catalogue. The result is visible in [`ControlApi::users`].
     fn change_quota(&self, _by: Option<OnBehalf>, _change: QuotaChange) -> Answering<Outcome> {
         let message = "this node belongs to no cluster, and stores no quotas".into();
         Box::pin(std::future::ready(Err(ControlError::Invalid { message })))
@@ -114,52 +115,52 @@ pub trait ControlApi: Send + Sync + fmt::Debug {
     /// Lets a new node join the cluster, if this node leads the controller.
     fn join_here(&self, asked: NodeJoinRequest) -> Answering<Answered<Joined>>;
 
-    /// A member reports that this node was removed, and the catalogue shows it from now on. The record
-    /// of the removal may never arrive here, as a removed node is sent no more records. Removal is
-    /// final, so the word of one member is enough. Does nothing for a node that belongs to no group.
+    /// Marks this node as removed in its own catalogue, after a member reported the removal. The removal record itself
+    /// may never arrive, because a removed node receives no more records. Removal is final, so one member's report is
+    /// enough. Does nothing if the node belongs to no group.
     fn told_of_removal(&self) {}
 }
 
-/// An answer, or where to get it.
+/// A response, or a redirect to the controller's leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answered<T> {
-    /// The answer.
+    /// The response from this node.
     Here(T),
-    /// This node does not lead the controller: ask at this address.
+    /// This node does not lead the controller. The caller should retry at this address.
     AskAt(String),
 }
 
 /// The request of a node that wants to join.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeJoinRequest {
-    /// What the node says of itself.
+    /// The joining node's description of itself.
     pub node: NodeReport,
-    /// The cluster that its data directory belongs to; empty if none yet.
+    /// The cluster that the node's data directory belongs to, or an empty string if there is none yet.
     pub cluster_id: String,
 }
 
-/// The answer to a node that has become a member.
+/// The response to a successful join request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Joined {
     pub cluster_id: String,
-    /// The node's number from now on.
+    /// The id assigned to the node.
     pub node: NodeId,
-    /// The members: number, uuid, address.
+    /// The id, UUID and address of each member.
     pub members: Vec<(NodeId, String, String)>,
 }
 
 /// A node's attempt to join a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Joining {
-    /// The addresses that it asks; empty if it knows none.
+    /// The addresses to which the node sends join requests. Empty if it knows none.
     pub asks: Vec<String>,
-    /// When the attempt began (monotonic time).
+    /// The monotonic time at which the attempt began.
     pub since: Duration,
-    /// The last answer.
+    /// The most recent response.
     pub answer: String,
 }
 
-/// Why the controller did not carry out a request.
+/// The reason why the controller did not execute a request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ControlError {
     /// The catalogue rejected the command; nothing was changed.
@@ -168,27 +169,27 @@ pub enum ControlError {
     /// The controller accepts no commands now, for example without a leader; nothing was changed.
     #[error("{message}")]
     Unavailable {
-        /// What is missing, and what to look at.
+        /// A message that says what is missing and what to check.
         message: String,
-        /// When to try again.
+        /// The delay before the caller should retry.
         retry_after: Duration,
     },
     /// It is not known whether the change was made.
     #[error("{message}")]
     Unknown {
-        /// What happened.
+        /// A description of what happened.
         message: String,
     },
     /// The request is malformed.
     #[error("{message}")]
     Invalid {
-        /// What is wrong with it.
+        /// A description of what is wrong with the request.
         message: String,
     },
 }
 
 impl ControlError {
-    /// Who must act: always the caller.
+    /// Returns who must handle the error, which is always the caller.
     pub fn disposition(&self) -> Disposition {
         Disposition::TellCaller
     }

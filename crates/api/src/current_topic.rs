@@ -23,7 +23,7 @@ pub enum TopicToRead {
     Stale(KeyedTopic),
 }
 
-/// Why a name could not be resolved. The client can retry all but [`ResolveError::Topic`].
+/// The reason why a topic name could not be resolved. All errors except [`ResolveError::Topic`] are retriable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ResolveError {
     /// The name is invalid, or there is no such topic or partition.
@@ -48,7 +48,7 @@ pub enum ResolveError {
         /// The requested name.
         topic: String,
     },
-    /// The name belongs to another topic than the one that the request is for.
+    /// The name now belongs to a different topic than the one that the request is for.
     #[error(
         "{topic} was deleted and created again, and not all nodes have applied that: try again"
     )]
@@ -98,7 +98,7 @@ impl CurrentTopic {
 }
 
 impl TopicToRead {
-    /// Looks the name up in this node's catalogue, however old that is.
+    /// Looks the name up in this node's catalogue, which may be arbitrarily stale.
     ///
     /// # Errors
     /// The topic does not exist, or this node cannot tell.

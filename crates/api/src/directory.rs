@@ -1,4 +1,4 @@
-//! Services of users: each has a name and addresses, which are registered for a limited time.
+//! The service directory. Users register the addresses of their own services under a name, for a limited time.
 
 use super::partition::LeaderHint;
 use std::fmt;
@@ -8,10 +8,10 @@ use std::time::Duration;
 
 /// The internal topic that stores the registrations; clients need the permission to produce to it.
 pub const DIRECTORY_TOPIC: &str = "_services";
-/// Addresses that can be registered at once.
+/// The maximum number of addresses that can be registered at once.
 pub const ADDRESSES_MAX: usize = 10_000;
 
-/// What the node that takes registrations can be asked.
+/// A request to the node that accepts registrations.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DirectoryRequest {
     /// Registers an address of a service, or extends its registration.
@@ -19,19 +19,19 @@ pub enum DirectoryRequest {
         /// The name of the service.
         service: String,
         address: SocketAddr,
-        /// For how long.
+        /// The time until the registration expires.
         ttl: Duration,
     },
-    /// Ends registrations, and answers with them.
+    /// Removes registrations and returns them.
     Deregister {
         /// The name of the service.
         service: String,
-        /// Its address; `None`: all of them.
+        /// The address to remove, or `None` for all addresses of the service.
         address: Option<SocketAddr>,
     },
-    /// Answers with the registrations.
+    /// Returns the registrations.
     List {
-        /// The name of a service; `None`: all services.
+        /// The service to list, or `None` for all services.
         service: Option<String>,
     },
 }
@@ -43,11 +43,11 @@ pub struct Registration {
     pub service: String,
     /// The address.
     pub address: String,
-    /// The time until the registration ends.
+    /// The time until the registration expires.
     pub left: Duration,
 }
 
-/// The answer to a [`DirectoryRequest`].
+/// The response to a [`DirectoryRequest`].
 pub type DirectoryAnswer = Result<Vec<Registration>, DirectoryError>;
 
 /// Registers and finds services. Callable from any thread.
@@ -58,23 +58,23 @@ pub trait DirectoryApi: fmt::Debug + Send + Sync {
         request: DirectoryRequest,
     ) -> Pin<Box<dyn Future<Output = DirectoryAnswer> + Send>>;
 
-    /// The addresses of a service; `None`: this node has no copy of the registrations.
+    /// Returns the addresses of a service, or `None` if this node has no copy of the registrations.
     fn find(&self, service: &str) -> Option<Vec<SocketAddr>>;
 
     /// All registrations that this node knows.
     fn list(&self) -> Vec<Registration>;
 }
 
-/// Why a request was not carried out.
+/// The reason why a directory request failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DirectoryError {
-    /// Another node takes registrations; with its name for people.
+    /// Another node accepts registrations. The string is its human-readable name.
     #[error("{1} takes registrations: ask there")]
     Elsewhere(LeaderHint, String),
-    /// Nobody takes registrations just now.
+    /// No node accepts registrations at the moment.
     #[error("no node takes registrations now: ask again")]
     Busy,
-    /// It is not possible at present.
+    /// The request cannot be served at the moment, for the given reason.
     #[error("{0}")]
     NotNow(String),
     /// There are [`ADDRESSES_MAX`] addresses already.

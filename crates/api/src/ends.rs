@@ -1,45 +1,47 @@
-//! Where partitions end, wherever they are led: with that, a group's position says how much it has yet to read.
+//! Looks up the end offsets of partitions on any leader. Together with a group's committed offsets, they give the
+//! group's lag.
 
 use super::groups::TopicPartition;
 use duramen_model::{Offset, Timestamp, TopicId, TopicName};
 use std::fmt;
 use std::pin::Pin;
 
-/// Records that one request reads for their time.
+/// The maximum number of records that one request reads to get their timestamps.
 pub const TIMES_MAX: usize = 100;
 
 // The name in earlier releases.
 #[doc(hidden)]
 pub use PendingEnds as Ending;
 
-/// The pending ends of partitions, in the order in which they were asked for.
+/// A future for the end offsets of partitions, in request order.
 pub type PendingEnds = Pin<Box<dyn Future<Output = Vec<Option<Offset>>> + Send>>;
 
-/// The pending extents of partitions, in the order in which they were asked for; `None` where nothing is known.
+/// A future for the extents of partitions, in request order. An entry is `None` if its extent is unknown.
 pub type PendingExtents = Pin<Box<dyn Future<Output = Vec<Option<Extent>>> + Send>>;
 
 /// A partition, and the offset of a record whose timestamp is wanted.
 pub type Sought = (TopicPartition, Option<Offset>);
 
-/// Which records a partition holds.
+/// The range of offsets that a partition holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Extent {
-    /// The oldest offset that can be read. Nodes of older releases do not say.
+    /// The oldest readable offset. Nodes of older releases do not report it.
     pub start: Option<Offset>,
-    /// The stable offset. If a record was sought and only a hole lies from there to the end: the offset sought.
+    /// The stable offset. If a timestamp was requested and no record exists from the requested offset to the end, this
+    /// is the requested offset instead.
     pub end: Offset,
-    /// The timestamp of the record that was sought, if it was read.
+    /// The timestamp of the requested record, if it was read.
     pub time: Option<Timestamp>,
-    /// Whether the leader says so. If not, a follower does, and the end may be old.
+    /// Whether the leader reported this extent. If a follower did, the end offset may be stale.
     pub is_led: bool,
     /// The high watermark, while an open transaction keeps the stable offset below it.
     pub uncommitted_end: Option<Offset>,
-    /// Set while the object store fails: the records before this offset are only there.
+    /// Set while the object store is failing. The records before this offset exist only in the store.
     pub unreadable_before: Option<Offset>,
 }
 
 impl Extent {
-    /// From a leader that names only the end.
+    /// Creates the extent for a leader that reports only the end offset.
     pub fn to(end: Offset) -> Self {
         Self {
             start: None,
@@ -57,32 +59,32 @@ impl Extent {
     }
 }
 
-/// Finds out where partitions end. Callable from any thread.
+/// Looks up the end offsets of partitions. Callable from any thread.
 pub trait EndsApi: Send + Sync + fmt::Debug {
     /// One past the newest committed record of each partition that this node leads; `None` for the others.
     fn here(&self, partitions: &[TopicPartition]) -> Vec<Option<Offset>>;
 
-    /// The same for all partitions, from the nodes that lead them. `None` where the leader cannot be asked.
+    /// Returns the end offset of each partition from its leader, or `None` where the leader is unreachable.
     fn ends(&self, partitions: Vec<TopicPartition>) -> PendingEnds;
 
-    /// As [`EndsApi::here`], with the starts, and the times of at most [`TIMES_MAX`] records.
+    /// Like [`EndsApi::here`], but also returns the start offsets and the timestamps of at most [`TIMES_MAX`] records.
     fn extents_here(&self, sought: Vec<Sought>) -> PendingExtents {
         let partitions: Vec<_> = sought.into_iter().map(|(at, _)| at).collect();
         Box::pin(std::future::ready(only(self.here(&partitions))))
     }
 
-    /// The same for all partitions, as [`EndsApi::ends`].
+    /// Returns the extent of each partition from its leader, as [`EndsApi::ends`] does for end offsets.
     fn extents(&self, sought: Vec<Sought>) -> PendingExtents {
         let ends = self.ends(sought.into_iter().map(|(at, _)| at).collect());
         Box::pin(async move { only(ends.await) })
     }
 
-    /// How many partitions a topic has; 0 if it is not known.
+    /// Returns the number of partitions of a topic, or 0 if the topic is unknown.
     fn partitions(&self, _topic: &TopicName) -> u32 {
         0
     }
 
-    /// The number of a topic, if it is known. One that is created anew under the same name has another.
+    /// Returns the id of a topic, if it is known. A topic that is recreated under the same name gets a new id.
     fn topic_id(&self, _topic: &TopicName) -> Option<TopicId> {
         None
     }

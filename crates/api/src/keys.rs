@@ -1,39 +1,39 @@
-//! Reads and writes by key: what front ends ask of a partition, and the versions that clients see.
+//! Reads and writes by key: the requests that front ends send to a partition, and the versions that clients see.
 
 use super::append::AppendError;
 use super::partition::{Ack, ProduceError, ReadError};
 use duramen_model::{Offset, Record};
 use std::time::Duration;
 
-/// The most that the records in one answer hold, unless it has only one (unit: bytes).
+/// The maximum total size of the records in one response, in bytes. A response with a single record may exceed it.
 pub const ANSWER_BYTES_MAX: usize = 32 << 20;
 
-/// What a request by key needs to know of its topic.
+/// The properties of a topic that a request by key needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct KeyedTopic {
     /// A checksum of the cluster's id.
     cluster: u32,
-    /// The topic's number.
+    /// The topic's id.
     pub id: u32,
-    /// How many partitions it has.
+    /// The number of partitions.
     pub partitions: u32,
-    /// Whether each key has one partition, and an index finds it.
+    /// Whether the topic is a table, in which each key belongs to one partition and is found through an index.
     pub is_table: bool,
 }
 
 impl KeyedTopic {
-    /// A topic of the cluster with this id.
+    /// Describes a topic of the cluster `cluster_id`.
     pub fn new(cluster_id: &str, id: u32, partitions: u32, is_table: bool) -> Self {
         Self { cluster: crc32c::crc32c(cluster_id.as_bytes()), id, partitions, is_table }
     }
 
-    /// The version of a record. It means nothing after a restore, or in a later topic of the same name.
+    /// Returns the version of a record. The version is not valid after a restore, or in a later topic of the same name.
     pub fn version(&self, partition: u32, offset: Offset) -> String {
         format!("{:08x}-{}-{partition}-{offset}", self.cluster, self.id)
     }
 
-    /// The condition that a key of this partition has a version.
+    /// Returns the condition that a key in this partition currently has `version`.
     pub fn if_version(&self, partition: u32, version: &str) -> Condition {
         let offset = version.rsplit('-').next().and_then(|last| last.parse().ok()).map(Offset);
         offset
@@ -42,21 +42,21 @@ impl KeyedTopic {
     }
 }
 
-/// When a write is stored.
+/// The precondition of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Condition {
-    /// If there is no such key.
+    /// The key must not exist.
     Absent,
-    /// If there is one.
+    /// The key must exist.
     Present,
-    /// If the key's newest record has this offset.
+    /// The key's newest record must have this offset.
     At(Offset),
-    /// The client has named a version that is not of this partition.
+    /// The condition never holds, because the client named a version that does not belong to this partition.
     Never,
 }
 
 impl Condition {
-    /// Whether it holds for a key whose value is at this offset.
+    /// Returns whether the condition holds for a key whose value is at the offset `current`.
     pub fn holds(self, current: Option<Offset>) -> bool {
         match self {
             Self::Absent => current.is_none(),
@@ -67,27 +67,27 @@ impl Condition {
     }
 }
 
-/// One record with a key.
+/// A request to write one record with a key.
 #[derive(Debug, Clone)]
 pub struct KeyWrite {
-    /// Without a value it deletes the key.
+    /// The record to write. A record without a value deletes the key.
     pub record: Record,
-    /// `None`: it is stored in any case.
+    /// The precondition, or `None` for an unconditional write.
     pub condition: Option<Condition>,
-    /// The id of its producer and its sequence number, neither negative.
+    /// The producer id and the sequence number. Neither is negative.
     pub number: Option<(i64, i32)>,
 }
 
-/// What became of a [`KeyWrite`].
+/// The outcome of a [`KeyWrite`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Written {
-    /// It is stored, now or by an earlier request with its number.
+    /// The record was stored, by this request or by an earlier request with the same sequence number.
     Stored(Ack),
-    /// Its condition does not hold: the key's value is at this offset, or there is no such key.
+    /// The condition does not hold. Contains the offset of the key's value, or `None` if the key does not exist.
     Conflict(Option<Offset>),
 }
 
-/// Why a request by key failed.
+/// The reason why a request by key failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
     /// The partition cannot be read.
@@ -96,13 +96,13 @@ pub enum KeyError {
     /// The write was not acknowledged.
     #[error(transparent)]
     Produce(#[from] ProduceError),
-    /// A read has waited in vain for the transaction that has written its key. Every replica would wait for it.
+    /// A read timed out waiting for the transaction that wrote its key. Every other replica would have to wait as well.
     #[error("{IN_TRANSACTION}: ask again")]
     InTransaction {
-        /// When to try again.
+        /// The delay before the caller should retry.
         retry_after: Duration,
     },
-    /// Conditions cannot be judged until an operator acts; nothing was stored.
+    /// Conditions cannot be evaluated until an operator intervenes; nothing was stored.
     #[error("{0}")]
     NoConditions(String),
     /// See [`ANSWER_BYTES_MAX`].
@@ -110,7 +110,7 @@ pub enum KeyError {
     TooLarge,
 }
 
-/// Why a key is not read or written yet.
+/// The message for a key that cannot be read or written yet because of an open transaction.
 pub const IN_TRANSACTION: &str = "a transaction has written the key, and it or an older one is still open \
                                   (`duramen transaction list` shows them)";
 

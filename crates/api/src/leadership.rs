@@ -1,5 +1,5 @@
-//! The leader of each group, as far as this node knows. Its own replicas report their
-//! groups; for other groups it relies on the reports of the nodes that lead them.
+//! The leader of each Raft group, as far as this node knows. Local replicas report on their own groups. For other
+//! groups, the node relies on reports from the nodes that lead them.
 
 use super::conditions::NodeConditions;
 use super::names::Names;
@@ -17,32 +17,33 @@ pub use ElectionPermit as Standing;
 #[doc(hidden)]
 pub use KnownLeader as Known;
 
-/// How many replicas of this node may stand for election at a time. A thousand at
-/// once would slow each other down until every election times out and starts again.
+/// The maximum number of this node's replicas that may stand for election at once. A thousand concurrent elections
+/// would slow each other down until all of them time out and restart.
 const STANDING_MAX: usize = 32;
 
-/// For how long after the beginning of an election an answer waits for the winner, so that it can name it.
+/// The time after the start of an election during which a response waits for the winner, in order to name the new
+/// leader.
 pub const ELECTION_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Shared; callable from any thread.
+/// The table of known leaders. It is shared, and callable from any thread.
 #[derive(Debug)]
 pub struct Leadership {
     known: Mutex<BTreeMap<GroupId, KnownLeader>>,
-    /// Groups whose replicas hear no leader, and since when (monotonic time). Locked after `known`.
+    /// The groups whose replicas hear no leader, with the monotonic time at which that began. Locked after `known`.
     leaderless: Mutex<BTreeMap<GroupId, Duration>>,
-    /// Groups whose term has risen without a leader, and since when. Locked after `known`.
+    /// The groups whose term has increased without a leader, with the time of the increase. Locked after `known`.
     elections: Mutex<BTreeMap<GroupId, Duration>>,
     clock: Arc<dyn Clock>,
     /// Counts changes.
     changes: watch::Sender<u64>,
     standing: Arc<AtomicUsize>,
-    /// Until when the node counts as starved (monotonic time, in milliseconds).
+    /// The monotonic time until which the node counts as starved, in milliseconds.
     starved_until_ms: AtomicU64,
     names: Names,
     conditions: NodeConditions,
 }
 
-/// Permission to stand for election, until it is dropped.
+/// A permit to stand for election, which is released when dropped.
 #[derive(Debug)]
 pub struct ElectionPermit(Arc<AtomicUsize>);
 
@@ -52,12 +53,12 @@ impl Drop for ElectionPermit {
     }
 }
 
-/// What is known of one group.
+/// The known leadership state of one group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KnownLeader {
-    /// The newest term heard of.
+    /// The highest known term.
     pub term: Term,
-    /// Its leader; `None` if none is known.
+    /// The leader in that term, if known.
     pub leader: Option<ReplicaId>,
     /// Set if the leader is a replica of this node: the group's members as that replica has applied them.
     pub led_here: Option<Arc<Membership>>,
@@ -70,7 +71,7 @@ impl Default for Leadership {
 }
 
 impl Leadership {
-    /// For a node that knows no group yet.
+    /// Creates an empty table.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         let (known, leaderless, elections, standing, starved_until_ms, names) = Default::default();
         let changes = watch::channel(0).0;
@@ -100,7 +101,7 @@ impl Leadership {
         &self.names
     }
 
-    /// Remembers since when a group has no leader.
+    /// Records whether a group has a leader and, if not, the time since which it has had none.
     fn is_led(&self, group: GroupId, is_led: bool) {
         let mut leaderless = self.leaderless.lock();
         if is_led {
@@ -110,13 +111,14 @@ impl Leadership {
         }
     }
 
-    /// Since when a group has had no known leader (monotonic time); `None` if it has one, or is not known at all.
+    /// Returns the monotonic time since which a group has had no known leader, or `None` if it has a leader or is
+    /// unknown.
     pub fn leaderless_since(&self, group: GroupId) -> Option<Duration> {
         self.leaderless.lock().get(&group).copied()
     }
 
     /// Waits for the group's next leader, if its election began less than [`ELECTION_WAIT_MAX`] ago. A group without a
-    /// majority has none: only a pre-vote raises the term.
+    /// majority holds no election, because the term only increases after a successful pre-vote.
     pub async fn until_elected(&self, group: GroupId) {
         let Some(since) = self.elections.lock().get(&group).copied() else { return };
         let left = (since + ELECTION_WAIT_MAX).saturating_sub(self.clock.monotonic());
@@ -127,7 +129,8 @@ impl Leadership {
         }
     }
 
-    /// Records that a timer of this node was late: for `time`, it may also be late with other nodes' messages.
+    /// Records that a timer of this node fired late. For the duration `time`, the node may also be late in handling
+    /// other nodes' messages.
     pub fn note_starved(&self, time: Duration) {
         let until = self.clock.monotonic() + time;
         self.starved_until_ms.fetch_max(until.as_millis() as u64, Ordering::Relaxed);
@@ -142,8 +145,8 @@ impl Leadership {
         self.known.lock()
     }
 
-    /// Permission for a replica of this node to stand for election; `None` while too many do.
-    /// The controller's replica always gets it, because all other groups need the controller.
+    /// Returns a permit for a local replica to stand for election, or `None` while too many replicas hold one. The
+    /// controller's replica always gets a permit, because all other groups depend on the controller.
     pub fn stand(&self, group: GroupId) -> Option<ElectionPermit> {
         let before = self.standing.fetch_add(1, Ordering::AcqRel);
         let standing = ElectionPermit(Arc::clone(&self.standing));
@@ -154,7 +157,8 @@ impl Leadership {
     /// is a report without a leader, if the leader of that term is known.
     pub fn learn(&self, group: GroupId, term: Term, leader: Option<ReplicaId>) {
         self.put(group, KnownLeader { term, leader, led_here: None });
-        // Without contact to its leader a replica is leaderless, though requests are still sent to that leader.
+        // A replica that has lost contact with its leader counts as leaderless, although requests are still sent to
+        // that leader.
         if self.of(group).is_none_or(|known| known.term <= term) {
             self.is_led(group, leader.is_some());
         }
@@ -197,8 +201,9 @@ impl Leadership {
         self.changes.send_modify(|count| *count += 1);
     }
 
-    /// Records that the replica of this node starts from what its disk has. A later term without a leader is one that it
-    /// could not write: no other replica has heard of it, and it would hide their leader.
+    /// Records that the local replica is starting from the term on its disk. A higher term without a leader is a term
+    /// that the replica failed to persist. No other replica has heard of that term, and keeping it would hide their
+    /// leader.
     pub fn starts_at(&self, group: GroupId, term: Term) {
         if let Some(known) = self.known().get_mut(&group).filter(|known| known.leader.is_none()) {
             known.term = known.term.min(term);
@@ -212,7 +217,7 @@ impl Leadership {
         self.is_led(group, true);
     }
 
-    /// What is known of a group.
+    /// Returns the known leadership state of a group.
     pub fn of(&self, group: GroupId) -> Option<KnownLeader> {
         self.known().get(&group).cloned()
     }
@@ -224,7 +229,7 @@ impl Leadership {
         here.map(|(group, known)| (*group, known.clone())).collect()
     }
 
-    /// Signals each change, by a number that grows.
+    /// Subscribes to a counter that increases with each change.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }

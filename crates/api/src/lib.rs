@@ -1,8 +1,8 @@
-//! What a front end or a service may ask of a node: find, propose, read, describe,
-//! change, observe. Traits with their types, which the crate `duramen` implements, and the
-//! tables that these publish: which nodes there are, and which replicas lead.
+//! The interface through which front ends and services use a node: to look up topics, append and read records, change
+//! the catalogue, and observe the node. It consists of traits and their types, which the `duramen` crate implements,
+//! and of shared tables of the cluster's nodes and leaders. Start reading at the modules `topics` and `partition`.
 //!
-//! Internal to duramen: only the types that its released modules name are stable.
+//! This crate is internal to duramen. Only the types that duramen's released modules name are stable.
 
 pub mod addresses;
 #[doc(hidden)]

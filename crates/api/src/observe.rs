@@ -1,4 +1,4 @@
-//! The inside of a node for front ends: its supervision tree, taps, explanations, and what an operator may do.
+//! The view of a node's internals that front ends get: its supervision tree, taps, explanations and operator actions.
 
 pub use super::parts::{
     CurrentMessage, PartKind, PartReport, ShardReport, ShardsReport, TreeReport,
@@ -22,9 +22,9 @@ pub use PartKind as PlaceKind;
 #[doc(hidden)]
 pub use PartReport as PlaceReport;
 
-/// Everything a front end may see of the inside of a node, and do to it. Callable from any thread.
+/// The interface through which front ends inspect and control a node's internals. Callable from any thread.
 pub trait ObserveApi: fmt::Debug + Send + Sync + 'static {
-    /// The parts of the node that match a pattern, or all; parents before their children.
+    /// Reports on the components that match `pattern`, or on all components. Parents come before their children.
     ///
     /// # Errors
     /// When nothing matches the pattern.
@@ -47,10 +47,10 @@ pub trait ObserveApi: fmt::Debug + Send + Sync + 'static {
     /// When the subject does not exist.
     fn explain(&self, subject: Subject) -> Result<Explanation, ObserveError>;
 
-    /// The active alerts, then those that have ended, the newest first.
+    /// Returns the active alerts, followed by the resolved alerts, newest first.
     fn alerts(&self) -> Vec<Alert>;
 
-    /// The same for alerts about consumer groups and queues.
+    /// Like `alerts`, but returns the alerts about consumer groups and queues.
     fn service_alerts(&self) -> Vec<ServiceAlert> {
         Vec::new()
     }
@@ -63,11 +63,11 @@ pub trait ObserveApi: fmt::Debug + Send + Sync + 'static {
     /// The node's plugins.
     fn plugins(&self) -> &dyn PluginsApi;
 
-    /// Acts on a part of the node, given by its path or an unambiguous end
-    /// of it. `reason` is logged, and shown while the part is quarantined.
+    /// Applies an action to a component, identified by its path or by an unambiguous suffix of the path. `reason` is
+    /// logged, and is shown while the component is quarantined.
     fn act(&self, action: Action, place: String, reason: String) -> Acting;
 
-    /// The log levels in force.
+    /// Returns the current log levels.
     ///
     /// # Errors
     /// When the node does not control its logger.
@@ -85,9 +85,9 @@ pub trait ObserveApi: fmt::Debug + Send + Sync + 'static {
 pub struct Usage {
     /// `None` before the first measurement, and for a file system without a limit.
     pub disk: Option<DiskUsage>,
-    /// A growing count of the records that were appended to users' partitions while this node led them.
+    /// The cumulative number of records appended to user partitions while this node led them.
     pub appended_records: u64,
-    /// Their size as they are stored.
+    /// The stored size of those records.
     pub appended_bytes: u64,
 }
 
@@ -98,14 +98,14 @@ pub struct DiskUsage {
     pub total_bytes: u64,
 }
 
-/// What an operator may do to a part of the node.
+/// An action that an operator can apply to a component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
-    /// Stop it and start it again, with those that depend on it.
+    /// Restarts the component and the components that depend on it.
     Restart,
-    /// Take its fault domain out of service.
+    /// Takes the component's fault domain out of service.
     Quarantine,
-    /// Bring its fault domain back into service.
+    /// Brings the component's fault domain back into service.
     Release,
 }
 
@@ -123,32 +123,32 @@ impl Action {
 /// A pending action.
 pub type Acting = Pin<Box<dyn Future<Output = Result<Acted, ObserveError>> + Send>>;
 
-/// What an action did.
+/// The result of an action.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Acted {
-    /// The full path of the part.
+    /// The full path of the component.
     pub path: String,
-    /// The part, and others of its fault domain that are not running, each with its current state.
+    /// The component and the other members of its fault domain that are not running, each with its current state.
     pub affected: Vec<(String, &'static str)>,
-    /// What happens next.
+    /// A description of what happens next.
     pub next: String,
 }
 
 /// A tap that was opened.
 #[derive(Debug)]
 pub struct OpenTap {
-    /// Where the messages come out.
+    /// The tap that delivers the messages.
     pub tap: Tap,
-    /// Doubts about the request, for example unknown names of messages.
+    /// Warnings about the request, for example about unknown message names.
     pub warnings: Vec<String>,
 }
 
 /// The log levels of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogLevels {
-    /// The specification in force.
+    /// The current specification.
     pub spec: String,
-    /// The specification before the change; the same if nothing was changed.
+    /// The specification before the change. It equals `spec` if nothing was changed.
     pub before: String,
     /// Lines dropped since the node started.
     pub dropped: u64,
@@ -156,18 +156,18 @@ pub struct LogLevels {
 
 /// Controls which log lines are written.
 pub trait LogLevelControl: Send + Sync + 'static {
-    /// The specification in force.
+    /// Returns the current specification.
     fn spec(&self) -> String;
-    /// Puts another specification in force.
+    /// Replaces the current specification.
     ///
     /// # Errors
-    /// Why the specification is invalid.
+    /// Returns a message that says why the specification is invalid.
     fn set_spec(&self, spec: &str) -> Result<(), String>;
     /// Lines dropped since the node started.
     fn dropped(&self) -> u64;
 }
 
-/// Explains why parts of a node wait.
+/// Explains why a node's components are waiting.
 pub trait Explainer: Send + Sync + 'static {
     /// The explanation; `None` if the subject does not exist. An actor is given by its full path.
     fn explain(&self, subject: &Subject) -> Option<Explanation>;
@@ -182,13 +182,14 @@ pub trait Explainer: Send + Sync + 'static {
         Usage::default()
     }
 
-    /// What the part at this path looks after, for people, if that is worth knowing.
+    /// Returns a human-readable description of the resources that the component at this path manages, if there is
+    /// anything to report.
     fn content(&self, _path: &str) -> Option<String> {
         None
     }
 }
 
-/// Why a request about the inside of a node failed.
+/// The reason why a request to inspect or control a node failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ObserveError {
     /// Nothing in the tree has this path.
@@ -199,24 +200,24 @@ pub enum ObserveError {
         /// A similar path that exists.
         nearest: Option<String>,
     },
-    /// Several paths end in this one.
+    /// The requested path is a suffix of several paths.
     #[error("{path} is any of {}: give more of the path", candidates.join(", "))]
     AmbiguousPlace {
         /// The requested path.
         path: String,
-        /// Those paths.
+        /// The matching paths.
         candidates: Vec<String>,
     },
     /// The request is invalid.
     #[error("{message}")]
     Invalid {
-        /// What is wrong with it.
+        /// A description of what is wrong with the request.
         message: String,
     },
     /// The action is not possible at present.
     #[error("{message}")]
     NotNow {
-        /// Why not.
+        /// A description of why the action is not possible.
         message: String,
     },
     /// The limit of taps is reached.
@@ -235,13 +236,13 @@ fn mean(nearest: &Option<String>) -> String {
 }
 
 impl ObserveError {
-    /// Who must act: always the caller.
+    /// Returns who must handle the error, which is always the caller.
     pub fn disposition(&self) -> Disposition {
         Disposition::TellCaller
     }
 }
 
-/// What to explain.
+/// The subject of an explanation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Subject {
     /// The node as a whole.
@@ -255,18 +256,18 @@ pub enum Subject {
 /// The explanation of a subject.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explanation {
-    /// The path of what is explained.
+    /// The path of the subject.
     pub subject: String,
-    /// The reason, from the closed list.
+    /// The machine-readable reason.
     pub reason: Reason,
-    /// What it waits for, in one sentence.
+    /// One sentence that says what the subject is waiting for.
     pub sentence: String,
-    /// For how long this has been so.
+    /// The time for which the subject has been in this state.
     pub since: Option<Duration>,
-    /// What will happen next.
+    /// A description of what will happen next.
     pub next: String,
     /// A command or other advice; empty if there is nothing to do.
     pub advice: String,
-    /// Further findings, the worst first.
+    /// Further diagnoses, most serious first.
     pub also: Vec<Explanation>,
 }

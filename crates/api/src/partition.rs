@@ -1,4 +1,4 @@
-//! The interface between front ends and a partition: what a protocol may ask, and the answers.
+//! The interface between front ends and a partition: the requests that a protocol can make, and their responses.
 //!
 //! Front ends call [`PartitionApi`] on a [`Partition`], and know neither actors, mailboxes nor files.
 
@@ -20,40 +20,40 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::sync::{oneshot, watch};
 
-/// Everything a front end may do with a partition. Cheap to clone, callable from any thread.
+/// The interface through which front ends use a partition. Cheap to clone, and callable from any thread.
 ///
 /// The default methods suit only a test double without transactions, replicas or tiering. They exist because the trait
 /// is released with them. A real implementation denies `clippy::missing_trait_methods`, so that it cannot inherit one.
 pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
-    /// Checks, admits and queues records; never waits. The answer comes through [`PendingAck`].
+    /// Validates, admits and queues records without waiting. The result arrives through [`PendingAck`].
     ///
     /// # Errors
-    /// When the request is invalid, or the partition accepts none now. Nothing is stored then.
+    /// Fails if the request is invalid or the partition currently accepts no writes. Nothing is stored in that case.
     fn propose_records(&self, records: Vec<Record>) -> Result<PendingAck, ProduceError>;
 
-    /// As [`PartitionApi::propose_records`], for whole record batches in Kafka's layout (magic 2),
-    /// one after another. CRC, counts and limits are checked before anything is queued.
+    /// Like [`PartitionApi::propose_records`], but takes concatenated record batches in Kafka's format (magic 2). The
+    /// CRC, counts and limits are checked before anything is queued.
     ///
     /// # Errors
-    /// As above.
+    /// Returns the same errors as `propose_records`.
     fn propose_batches(&self, raw: Bytes) -> Result<PendingAck, ProduceError>;
 
-    /// As [`PartitionApi::propose_batches`], but an idempotent producer that the partition does not know goes on at
-    /// the sequence of this batch. The caller makes sure that no earlier batch of it is missing. If the producer was
-    /// forgotten, a batch that is sent again is stored twice.
+    /// Like [`PartitionApi::propose_batches`], but an idempotent producer that the partition does not know resumes at
+    /// the sequence number of this batch. The caller must ensure that none of the producer's earlier batches is
+    /// missing. If the partition has forgotten the producer, a retried batch is stored twice.
     ///
     /// # Errors
-    /// As above.
+    /// Returns the same errors as `propose_records`.
     fn propose_resumed(&self, raw: Bytes) -> Result<PendingAck, ProduceError> {
         self.propose_batches(raw)
     }
 
-    /// As [`PartitionApi::propose_batches`], for one batch with the transactional bit. `number` is that of the
-    /// transaction in which the coordinator has enlisted this partition; without it, the batch joins the open one.
-    /// `may_resume` is as for [`PartitionApi::propose_resumed`].
+    /// Like [`PartitionApi::propose_batches`], but takes one batch with the transactional bit set. `number` identifies
+    /// the transaction in which the coordinator has enlisted this partition. If it is `None`, the batch joins the open
+    /// transaction. `may_resume` enables the behaviour of [`PartitionApi::propose_resumed`].
     ///
     /// # Errors
-    /// As above. The answer may have a [`ProduceError::transaction_fault`].
+    /// Returns the same errors as `propose_records`. The result may also carry a [`ProduceError::transaction_fault`].
     fn propose_transactional(
         &self,
         _raw: Bytes,
@@ -63,10 +63,11 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
         Err(unsupported())
     }
 
-    /// Appends as the four methods above do, with an error that tells more cases apart. Front ends use this one.
+    /// Appends like the four methods above, but returns an error that distinguishes more cases. Front ends use this
+    /// method.
     ///
     /// # Errors
-    /// As above.
+    /// Fails in the same cases as `propose_records`.
     #[doc(hidden)]
     fn propose_append(&self, request: AppendRequest) -> Result<PendingAck, AppendError> {
         let proposed = match request {
@@ -80,21 +81,23 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
         proposed.map_err(AppendError::from)
     }
 
-    /// Ends a transaction. The answer comes once the marker is committed and synced. A marker whose number is not
-    /// above that of the producer's last one is acknowledged with no records, and not stored.
+    /// Proposes the marker that commits or aborts a transaction. The acknowledgement arrives once the marker is
+    /// committed and synced. A marker whose number is not greater than that of the producer's last marker is
+    /// acknowledged with zero records and is not stored.
     ///
     /// # Errors
-    /// As above. A marker may be proposed again after any error.
+    /// Returns the same errors as `propose_records`. It is safe to propose a marker again after any error.
     fn propose_marker(&self, _marker: Marker) -> Result<PendingAck, ProduceError> {
         Err(unsupported())
     }
 
-    /// Whether the producer has an open transaction here in this epoch. Cheap; knows only what is committed.
+    /// Returns whether the producer has an open transaction in this partition and epoch. The check is cheap, and
+    /// considers only committed data.
     fn has_open_transaction(&self, _producer_id: i64, _epoch: i16) -> bool {
         false
     }
 
-    /// The open transactions, oldest first. The first one holds readers back.
+    /// Returns the open transactions, oldest first. The first determines the stable offset.
     fn open_transactions(&self) -> Vec<OpenTransaction> {
         Vec::new()
     }
@@ -104,14 +107,14 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
         std::future::ready(Ok(Vec::new()))
     }
 
-    /// Whether the log can be read yet. Until then its bounds are
-    /// unknown, and the methods below return those of an empty log.
+    /// Checks that the log can be read. Until then its bounds are unknown, and the methods below return the bounds of
+    /// an empty log.
     ///
     /// # Errors
     /// [`ReadError::Unavailable`], with the reason and when to retry.
     fn readable(&self) -> Result<(), ReadError>;
 
-    /// The oldest offset that can be read; a lower one while [`PartitionApi::known_start`] fails.
+    /// Returns the oldest readable offset. While [`PartitionApi::known_start`] fails, the result is only a lower bound.
     fn start_offset(&self) -> Offset;
 
     /// The oldest offset that can be read, for a reader that wants to begin there.
@@ -135,14 +138,15 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     /// One past the newest committed record.
     fn high_watermark(&self) -> Offset;
 
-    /// Where the oldest open transaction begins; the high watermark if there is none. Readers of committed records
-    /// end here. It is published before the high watermark, so [`PartitionApi::watch`] also wakes for it.
+    /// Returns the first offset of the oldest open transaction, or the high watermark if there is none.
+    /// `read_committed` readers stop here. The stable offset is published before the high watermark, so
+    /// [`PartitionApi::watch`] also signals its changes.
     fn stable_offset(&self) -> Offset {
         self.high_watermark()
     }
 
-    /// One past the newest record that is written here. What lies between the high watermark and this may yet be
-    /// committed: a new leader does not know at once what an earlier one had acknowledged.
+    /// Returns the offset after the newest record written on this replica. Records between the high watermark and this
+    /// offset may still be committed, because a new leader does not know immediately what its predecessor acknowledged.
     fn written_end(&self) -> Offset {
         self.high_watermark()
     }
@@ -151,16 +155,17 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     /// partition's actors, and closes only when the partition is removed.
     fn watch(&self) -> watch::Receiver<Offset>;
 
-    /// Reads whole stored batches from the one that holds `from`: at most `max_bytes`, but at least one
-    /// batch, as [`Isolation::Committed`] sees them. Empty from the stable offset to the high watermark, and possibly
-    /// at a hole; see [`Chunk`]. Waits for the disk if the data is not in the page cache.
+    /// Reads whole stored batches with [`Isolation::Committed`], starting with the batch that contains `from`. Returns
+    /// at most `max_bytes`, but at least one batch. The result is empty between the stable offset and the high
+    /// watermark, and may be empty at an offset gap; see [`Chunk`]. Waits for the disk if the data is not in the page
+    /// cache.
     fn read_batches(
         &self,
         from: Offset,
         max_bytes: usize,
     ) -> impl Future<Output = Result<Chunk, ReadError>> + Send;
 
-    /// As [`PartitionApi::read_batches`], with a choice of what is seen of transactions.
+    /// Like [`PartitionApi::read_batches`], but with the given isolation level.
     fn read_isolated(
         &self,
         from: Offset,
@@ -170,8 +175,8 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
         self.read_batches(from, max_bytes)
     }
 
-    /// As [`PartitionApi::read_isolated`], but `None` while the records are loaded from an object store. The end of
-    /// the load is a change for [`Reader::mark_at_change`].
+    /// Like [`PartitionApi::read_isolated`], but returns `None` while the records are being loaded from an object
+    /// store. Completion of the load counts as a change for [`Reader::mark_at_change`].
     fn read_or_load(
         &self,
         from: Offset,
@@ -190,7 +195,8 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
         max_bytes: usize,
     ) -> impl Future<Output = Result<Vec<(Offset, Record)>, ReadError>> + Send;
 
-    /// As [`PartitionApi::read_records`], and says where to continue. May be empty at a hole, with records after it.
+    /// Like [`PartitionApi::read_records`], but also returns the offset at which to continue. At an offset gap, the
+    /// page may be empty even though records follow.
     fn read_page(
         &self,
         from: Offset,
@@ -198,7 +204,7 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
         max_bytes: usize,
     ) -> impl Future<Output = Result<Page, ReadError>> + Send {
         async move {
-            // Taken first: a record that is committed during the read must not be skipped.
+            // Read the stable offset first, so that a record committed during the read is not skipped.
             let end = self.stable_offset();
             let records = self.read_records(from, max_records, max_bytes).await?;
             let next = records.last().map_or(end.max(from), |(offset, _)| offset.plus(1));
@@ -206,8 +212,8 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
         }
     }
 
-    /// The newest committed record of each key; it may be a tombstone. It sees all that was acknowledged before this
-    /// call, unless the topic is [`TopicToRead::Stale`].
+    /// Returns the newest committed record of each key, which may be a tombstone. The read sees every write
+    /// acknowledged before this call, unless the topic is [`TopicToRead::Stale`].
     #[doc(hidden)]
     fn read_keys(
         &self,
@@ -230,11 +236,11 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     /// The first offset whose record is at or after `at`; the high watermark if there is none.
     fn find_time(&self, at: Timestamp) -> impl Future<Output = Result<Offset, ReadError>> + Send;
 
-    /// For linearizable reads: the offset up to which a reader sees all that
-    /// was acknowledged before this call. A follower asks its leader.
+    /// Returns the offset for a linearizable read: a reader that reads up to it sees everything acknowledged before
+    /// this call. A follower requests the offset from its leader.
     fn read_index(&self) -> impl Future<Output = Result<Offset, ReadError>> + Send;
 
-    /// The partition's state, for people and probes.
+    /// Returns the partition's status, for operators and health probes.
     fn describe(&self) -> PartitionStatus;
 
     /// Whether appends must go to another replica. Called before each request, so it must be cheap.
@@ -247,7 +253,7 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
         false
     }
 
-    /// The records at fault in batches that were rejected when they were proposed. It reads them once more.
+    /// Returns the invalid records in batches whose proposal was rejected. This parses the batches again.
     fn faults_in(&self, _raw: &Bytes) -> Vec<RecordFault> {
         Vec::new()
     }
@@ -259,30 +265,31 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     /// is read any more. Only for a log without retention of its own.
     fn release_before(&self, _offset: Offset) {}
 
-    /// Reports why the service on this partition could not read or store its state; `None`: it can again.
+    /// Reports why the service on this partition could not read or store its state. `None` reports that the service has
+    /// recovered.
     fn service_failed(&self, _reason: Option<&str>) {}
 
-    /// Lists a reader of the partition for as long as the returned value lives. `None` if readers are not listed:
-    /// no change then wakes a waiting fetch of Kafka's protocol.
+    /// Registers a reader of the partition until the returned value is dropped. Returns `None` if the implementation
+    /// does not track readers, in which case no change wakes a waiting Kafka fetch.
     fn reader(&self, _peer: Option<SocketAddr>, _next: Offset) -> Option<Reader> {
         None
     }
 }
 
-/// The answer to a producer, sent once its records are as safe as `durability` says.
+/// The acknowledgement for a producer, sent once its records have reached the level given by `durability`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ack {
     /// The offset of the request's first record; the others follow it without a gap.
     pub base_offset: Offset,
-    /// How many records the request held.
+    /// The number of records in the request.
     pub records: u32,
-    /// The largest timestamp among them, as stored.
+    /// The largest timestamp among the records, as stored.
     pub timestamp: Timestamp,
-    /// How safe the records are now.
+    /// The durability that the records have reached.
     pub durability: Durability,
 }
 
-/// An acknowledgement, or an error with the records that are at fault.
+/// An acknowledgement, or an error together with the records that caused it.
 pub type AckOrFaults = Result<Ack, (ProduceError, Vec<RecordFault>)>;
 
 /// As [`AckOrFaults`], with the error that a node uses internally.
@@ -294,12 +301,12 @@ pub type AppendOutcome = Result<Ack, (AppendError, Vec<RecordFault>)>;
 pub struct AckSender(oneshot::Sender<AppendOutcome>);
 
 impl AckSender {
-    /// Answers the producer. A producer that has gone is no error.
+    /// Sends the result to the producer. Does nothing if the producer is no longer waiting.
     pub fn send(self, outcome: Result<Ack, ProduceError>) {
         let _ = self.0.send(outcome.map_err(|error| (error.into(), Vec::new())));
     }
 
-    /// Answers that the request is rejected for these records.
+    /// Rejects the request because of the given records.
     pub fn reject(self, error: ProduceError, faults: Vec<RecordFault>) {
         self.fail(error.into(), faults);
     }
@@ -316,14 +323,14 @@ impl AckSender {
 pub struct PendingAck(oneshot::Receiver<AppendOutcome>);
 
 impl PendingAck {
-    /// A pending acknowledgement and the half that answers it.
+    /// Creates a pending acknowledgement and the sender that completes it.
     #[must_use]
     pub fn channel() -> (AckSender, Self) {
         let (sender, receiver) = oneshot::channel();
         (AckSender(sender), Self(receiver))
     }
 
-    /// Polls as the future does, and keeps the records that are at fault.
+    /// Polls like the `Future` implementation, but also returns the records that caused an error.
     pub fn poll_with_faults(&mut self, cx: &mut Context<'_>) -> Poll<AckOrFaults> {
         self.poll_outcome(cx).map_err(|(error, faults)| (error.into(), faults))
     }
@@ -357,27 +364,29 @@ impl Future for PendingAck {
 
 /// Stored batches, as they are on disk.
 ///
-/// Compaction and transactions leave holes: offsets without a record, before, between, inside and after the batches.
+/// Compaction and transactions leave gaps, which are offsets without a record. Gaps can occur before, between, inside
+/// and after the batches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chunk {
-    /// Whole record batches in Kafka's layout, one after another. May be empty at a hole.
+    /// Concatenated record batches in Kafka's format. May be empty at an offset gap.
     pub batches: Bytes,
     /// The offset of the first record in `batches`; may be lower or higher than the requested one.
     pub base: Offset,
-    /// Where the next read continues: above the requested offset, unless that is at the end of what the read sees.
+    /// The offset at which the next read continues. It is greater than the requested offset, unless the read has
+    /// reached the end of the visible records.
     pub next: Offset,
-    /// How many records `batches` holds.
+    /// The number of records in `batches`.
     pub records: u64,
 }
 
 /// The states of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PartitionState {
-    /// Takes writes and reads.
+    /// The partition accepts writes and reads.
     Serving,
-    /// Reads its files after a start.
+    /// The partition is reading its files after a start.
     Recovering,
-    /// Its actors are being replaced after a failure.
+    /// The partition's actors are restarting after a failure.
     Restarting,
     /// Accepts no writes until an operator releases it; committed data can be read.
     Quarantined,
@@ -386,7 +395,7 @@ pub enum PartitionState {
 }
 
 impl PartitionState {
-    /// The name used in answers.
+    /// Returns the name used in API responses.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -399,11 +408,11 @@ impl PartitionState {
     }
 }
 
-/// A partition's state, for people and probes.
+/// A partition's status, for operators and health probes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionStatus {
     pub state: PartitionState,
-    /// Why it does not serve, or not fully (for example a full disk); else empty.
+    /// The reason why the partition is not fully serving, for example a full disk. Empty otherwise.
     pub reason: String,
     /// The oldest offset that can be read.
     pub start: Offset,
@@ -415,7 +424,7 @@ pub struct PartitionStatus {
     pub segments: u32,
     /// The current Raft term.
     pub term: Term,
-    /// How safe a record is when it is acknowledged.
+    /// The durability that a record has when it is acknowledged.
     pub durability: Durability,
     /// Flushes to disk since the node started.
     pub flushes: u64,
@@ -434,7 +443,7 @@ pub struct PartitionStatus {
 }
 
 impl PartitionStatus {
-    /// How many records a mirrored partition is behind its source.
+    /// Returns the number of records by which a mirrored partition lags behind its source.
     pub fn lag(&self) -> Option<u64> {
         self.source_end.map(|end| end.0.saturating_sub(self.high_watermark.0))
     }
@@ -443,7 +452,7 @@ impl PartitionStatus {
 /// The role of a replica in its group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ReplicaRole {
-    /// None yet: it is being recovered.
+    /// The replica has no role yet, because it is recovering.
     #[default]
     Starting,
     /// Accepts appends.
@@ -457,7 +466,7 @@ pub enum ReplicaRole {
 }
 
 impl ReplicaRole {
-    /// The name used in answers.
+    /// Returns the name used in API responses.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -474,13 +483,13 @@ impl ReplicaRole {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplicaProgress {
     pub replica: ReplicaId,
-    /// Whether it does not vote.
+    /// Whether the replica is a non-voting learner.
     pub is_learner: bool,
-    /// The last entry that it is known to have.
+    /// The last entry that the replica is known to have.
     pub matched: RaftIndex,
-    /// How many entries it lacks.
+    /// The number of entries that the replica lacks.
     pub lag: u64,
-    /// Whether it answers.
+    /// Whether the replica responds to the leader.
     pub is_active: bool,
 }
 

@@ -1,94 +1,94 @@
-//! Why a partition did not append or read.
+//! The errors of appends and reads.
 
 use super::partition::LeaderHint;
 use duramen_model::released_texts::{INVALID_TIMESTAMP, has_released_text};
 use duramen_model::{DetailedReason, Disposition, Offset};
 use std::time::Duration;
 
-/// When to retry while a group may be electing its leader.
+/// The retry delay while a group may be electing its leader.
 const NOT_LEADER_RETRY_AFTER: Duration = Duration::from_millis(50);
 
-/// Why a request to append was not acknowledged.
+/// The reason why an append was not acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProduceError {
     /// The request is malformed; nothing was stored.
     #[error("{message}")]
     Invalid {
-        /// What is wrong with it.
+        /// A description of what is wrong with the request.
         message: String,
     },
     /// The request is over a limit; nothing was stored.
     #[error("{message}")]
     TooLarge {
-        /// Which limit.
+        /// A message that names the limit.
         message: String,
     },
     /// Too many requests or bytes are in progress; nothing was stored.
     #[error("{message}")]
     Overloaded {
-        /// Which queue is full.
+        /// A message that names the full queue.
         message: String,
-        /// When to try again.
+        /// The delay before the caller should retry.
         retry_after: Duration,
     },
     /// The partition is restarting; nothing was stored.
     #[error("{message}")]
     Restarting {
-        /// What happened.
+        /// A description of what happened.
         message: String,
-        /// When to try again.
+        /// The delay before the caller should retry.
         retry_after: Duration,
     },
     /// The partition is quarantined, and accepts no writes; nothing was stored.
     #[error("{message}")]
     Quarantined {
-        /// Why.
+        /// The reason for the quarantine.
         message: String,
     },
     /// The disk has no room; nothing was stored.
     #[error("{message}")]
     DiskFull {
-        /// What is needed.
+        /// A message that says what is needed.
         message: String,
     },
     /// Another replica leads, or none does at present; nothing was stored.
     #[error("{message}")]
     NotLeader {
-        /// Which node leads, if that is known.
+        /// A message that names the leader, if it is known.
         message: String,
-        /// The leader, for programs.
+        /// The leader in machine-readable form.
         leader: Option<LeaderHint>,
     },
     /// The partition is a read-only mirror; nothing was stored.
     #[error("{message}")]
     ReadOnly {
-        /// Where to append.
+        /// A message that says where to append instead.
         message: String,
     },
-    /// The caller may not append to it; nothing was stored.
+    /// The caller may not append to the partition; nothing was stored.
     #[error("{message}")]
     Denied {
-        /// Which caller lacks which permission.
+        /// A message that names the caller and the missing permission.
         message: String,
     },
     /// A batch of an idempotent producer is out of sequence; nothing was stored by this request.
     #[error("{message}")]
     Sequence {
-        /// What was expected, and what to do.
+        /// A message that says what was expected, and what to do.
         message: String,
-        /// The same, for programs.
+        /// The cause in machine-readable form.
         fault: SequenceFault,
     },
     /// The node is stopping; nothing was stored.
     #[error("{message}")]
     Stopped {
-        /// What is stopping.
+        /// A message that says what is stopping.
         message: String,
     },
     /// It is not known whether the records are or will be stored.
     #[error("{message}")]
     Unknown {
-        /// What happened.
+        /// A description of what happened.
         message: String,
     },
     /// The request's deadline passed; it is not known whether the records are or will be stored.
@@ -96,35 +96,35 @@ pub enum ProduceError {
     Deadline,
 }
 
-/// Why a batch of an idempotent producer is not its next one.
+/// The reason why an idempotent producer's batch is out of sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SequenceFault {
-    /// A batch before it is missing, or it is too old to be remembered.
+    /// An earlier batch is missing, or this batch is too old to be remembered.
     Gap,
     /// The producer has a later epoch.
     Fenced,
-    /// Nothing is known of the producer, or nothing any more.
+    /// The partition has never seen the producer, or has forgotten it.
     Forgotten,
 }
 
 impl ProduceError {
-    /// A record's timestamp is outside the limits of its topic.
+    /// Creates the error for a record whose timestamp is outside the limits of its topic.
     pub fn invalid_timestamp(why: &str) -> Self {
         Self::Invalid { message: format!("{INVALID_TIMESTAMP}{why}") }
     }
 
-    /// Whether this is such an error.
+    /// Returns whether this error was created by `invalid_timestamp`.
     pub fn is_invalid_timestamp(&self) -> bool {
         matches!(self, Self::Invalid { message } if has_released_text(message, DetailedReason::InvalidTimestamp))
     }
 
-    /// True when nothing of the request was or will be stored.
+    /// Returns `true` if no part of the request was or will be stored.
     #[must_use]
     pub fn is_definite(&self) -> bool {
         !matches!(self, Self::Unknown { .. } | Self::Deadline)
     }
 
-    /// When the same request may succeed, if that is known.
+    /// Returns the delay after which a retry may succeed, if it is known.
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
@@ -136,20 +136,21 @@ impl ProduceError {
         }
     }
 
-    /// Who must act: always the caller, as the partition has already handled its own failures.
+    /// Returns who must handle the error. This is always the caller, because the partition has already handled its own
+    /// failures.
     #[must_use]
     pub fn disposition(&self) -> Disposition {
         Disposition::TellCaller
     }
 }
 
-/// Why a read failed.
+/// The reason why a read failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// There is no such offset.
     #[error("offset {offset} is outside the log [{start}, {end})")]
     OutOfRange {
-        /// The offset asked for.
+        /// The requested offset.
         offset: Offset,
         /// The log's oldest offset.
         start: Offset,
@@ -159,21 +160,21 @@ pub enum ReadError {
     /// Stored bytes fail their checksum, or cannot be decoded.
     #[error("{message}")]
     Corrupt {
-        /// Which bytes.
+        /// A message that identifies the corrupt bytes.
         message: String,
     },
     /// The partition cannot be read now.
     #[error("{message}")]
     Unavailable {
-        /// Why.
+        /// The reason why the partition is unavailable.
         message: String,
-        /// When to try again.
+        /// The delay before the caller should retry.
         retry_after: Duration,
     },
     /// This node has no replica.
     #[error("{message}")]
     Elsewhere {
-        /// Which nodes have one.
+        /// A message that names the nodes that have a replica.
         message: String,
     },
     /// The disk could not be read.
@@ -185,7 +186,8 @@ pub enum ReadError {
 }
 
 impl ReadError {
-    /// Who must act: always the caller, as the partition has already handled its own failures.
+    /// Returns who must handle the error. This is always the caller, because the partition has already handled its own
+    /// failures.
     #[must_use]
     pub fn disposition(&self) -> Disposition {
         Disposition::TellCaller

@@ -1,6 +1,5 @@
-//! Reports on the parts of a node, which make up its supervision tree:
-//! supervisors, actors, and the workers of an actor. A report joins a part's status
-//! in the tree with the counters of its recorder. Workers have only a recorder.
+//! Reports on the components of a node's supervision tree: supervisors, actors, and the workers of an actor. A report
+//! combines a component's status in the tree with the counters of its recorder. Workers have only a recorder.
 
 use duramen_model::Timestamp;
 use std::collections::HashMap;
@@ -9,11 +8,11 @@ use std::time::Duration;
 /// The state of a whole node at one moment.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TreeReport {
-    /// When the report was made.
+    /// The time at which the report was made.
     pub time: Timestamp,
-    /// Parents before their children, children in the order of their start.
+    /// The components. Parents come before their children, and children are in start order.
     pub places: Vec<PartReport>,
-    /// Taps open now.
+    /// The number of open taps.
     pub taps: usize,
     /// Messages that were dropped because the queue of a tap was full, since the node started.
     pub tap_dropped: u64,
@@ -21,19 +20,19 @@ pub struct TreeReport {
     pub log_dropped: u64,
 }
 
-/// What kind of part a report is about.
+/// The kind of a component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PartKind {
-    /// Has children.
+    /// A component that supervises children.
     Supervisor,
-    /// Does the work.
+    /// A component that handles messages.
     Actor,
-    /// A thread of an actor; it starts and ends with the actor.
+    /// A thread of an actor, which starts and stops with the actor.
     Worker,
 }
 
 impl PartKind {
-    /// The name in answers.
+    /// Returns the name used in API responses.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Supervisor => "supervisor",
@@ -46,36 +45,36 @@ impl PartKind {
 /// A message that is being handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CurrentMessage {
-    /// Its name.
+    /// The message's name.
     pub message: &'static str,
-    /// Its number.
+    /// The message's id.
     pub id: u64,
-    /// How long its handler has been running.
+    /// The time for which the handler has been running.
     pub since: Duration,
 }
 
-/// The state of one part at one moment.
+/// A snapshot of one component.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PartReport {
-    /// Its path in the supervision tree.
+    /// The component's path in the supervision tree.
     pub path: String,
-    /// Its kind.
+    /// The kind of component.
     pub kind: PartKind,
-    /// Its state, in one word.
+    /// The component's state, in one word.
     pub state: &'static str,
-    /// Why it is quarantined, and since when.
+    /// The reason for the component's quarantine, and the time at which it began.
     pub quarantine: Option<(String, Timestamp)>,
-    /// If it is restarting: the shortest time until it starts again.
+    /// The minimum time until the component starts again, if it is restarting.
     pub again_in: Option<Duration>,
-    /// The number of its current run.
+    /// The number of the current incarnation.
     pub generation: u64,
-    /// How often it was restarted.
+    /// The number of restarts.
     pub restarts: u64,
-    /// How long the current run has lasted.
+    /// The uptime of the current incarnation.
     pub uptime: Option<Duration>,
-    /// Messages waiting in its mailbox.
+    /// The number of messages waiting in the mailbox.
     pub mailbox: u64,
-    /// Admitted requests that are not yet answered.
+    /// The number of admitted requests that have no response yet.
     pub in_flight: u64,
     /// Messages refused since the node started.
     pub refused: u64,
@@ -87,9 +86,9 @@ pub struct PartReport {
     pub slowest: Option<(&'static str, Duration)>,
     /// The message that is being handled.
     pub handling: Option<CurrentMessage>,
-    /// How its last run ended.
+    /// A description of how the previous incarnation exited.
     pub last_exit: Option<String>,
-    /// What it looks after, for people.
+    /// A human-readable description of the resources that the component manages.
     pub content: Option<String>,
 }
 
@@ -107,12 +106,13 @@ pub struct ShardsReport {
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 #[non_exhaustive]
 pub struct ShardReport {
-    /// The CPU time of its present thread; `None` if it has none, or the system does not tell.
+    /// The CPU time of the shard's current thread. `None` if it has no thread, or if the operating system does not
+    /// report the time.
     pub busy: Option<Duration>,
-    /// Its gRPC and Kafka connections.
+    /// The number of gRPC and Kafka connections on the shard.
     pub connections: usize,
-    /// Its replicas of partitions.
+    /// The number of partition replicas on the shard.
     pub partitions: usize,
-    /// How long it has not answered, if a new connection has found it so.
+    /// The time for which the shard has been unresponsive, if a new connection has detected that.
     pub silent_for: Option<Duration>,
 }

@@ -4,12 +4,12 @@ use duramen_model::released_texts::THE_PLUGIN;
 use futures_util::future::BoxFuture;
 use std::fmt;
 
-/// Callable from any thread.
+/// Lists and calls the plugins of a node. Callable from any thread.
 pub trait PluginsApi: fmt::Debug + Send + Sync + 'static {
-    /// All plugins of the node's settings, by name.
+    /// Returns all plugins declared in the node's settings, by name.
     fn list(&self) -> Vec<PluginStatus>;
 
-    /// The answer of a plugin.
+    /// Sends a request to a plugin and returns its response.
     fn ask(
         &self,
         name: String,
@@ -17,43 +17,43 @@ pub trait PluginsApi: fmt::Debug + Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<String, PluginError>>;
 }
 
-/// What an operator can ask of a plugin.
+/// An operator's request to a plugin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PluginRequest {
-    /// To do its work with these arguments.
+    /// Invokes the plugin with these arguments.
     Do(Vec<String>),
-    /// For its documentation.
+    /// Requests the plugin's documentation.
     Docs,
 }
 
-/// A plugin at one moment.
+/// A snapshot of a plugin's status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PluginStatus {
     pub name: String,
-    /// Where it listens; `None` while it does not run.
+    /// The address that the plugin listens on, or `None` while it is not running.
     pub address: Option<String>,
-    /// Its process, if the node has started it.
+    /// The plugin's process id, if the node started it.
     pub pid: Option<u32>,
-    /// Produce requests that it has accepted.
+    /// The number of produce requests that the plugin accepted.
     pub accepted: u64,
-    /// Those that it has rejected.
+    /// The number of produce requests that the plugin rejected.
     pub rejected: u64,
-    /// Those for which it was unavailable.
+    /// The number of produce requests for which the plugin was unavailable.
     pub unavailable: u64,
 }
 
-/// Why a plugin gave no answer.
+/// The reason why a request to a plugin failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PluginError {
-    /// The node's settings do not declare it.
+    /// The node's settings do not declare the plugin.
     #[error("this node has no plugin {0:?}: declare it in plugins.programs or plugins.servers")]
     Unknown(String),
-    /// It does not run, is too slow, or answered with an error.
+    /// The plugin is not running, is too slow, or returned an error.
     #[error("{THE_PLUGIN}{name} failed: {reason}")]
     Failed {
         /// The plugin.
         name: String,
-        /// What happened.
+        /// A description of what happened.
         reason: String,
     },
 }

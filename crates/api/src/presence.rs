@@ -1,5 +1,5 @@
-//! Which nodes are there: as gossip sees them, and by the connections to them.
-//! This is only a hint: the catalogue decides who is a member.
+//! Tracks which nodes are reachable, according to gossip and to this node's connections. This is only a hint, because
+//! the catalogue decides which nodes are members.
 
 use duramen_model::NodeId;
 use std::collections::BTreeMap;
@@ -9,25 +9,25 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How gossip sees a node.
+/// The liveness of a node according to gossip.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Seen {
-    /// It answers.
+    /// The node is reachable.
     Alive,
-    /// It has not answered recently.
+    /// The node has not responded recently.
     Suspect,
-    /// It was given up.
+    /// The node was declared dead.
     Dead,
-    /// It announced that it leaves.
+    /// The node announced that it is leaving.
     Left,
 }
 
 /// The version of a node's report about itself. A later start of the node wins, then a later change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct ReportVersion {
-    /// Grows at each start of the node.
+    /// A number that increases at each start of the node.
     pub generation: u64,
-    /// Grows at each change of the report, from 1.
+    /// A number that starts at 1 and increases at each change of the report.
     pub version: u64,
 }
 
@@ -41,35 +41,36 @@ impl ReportVersion {
 /// A node's report about itself, and how gossip sees the node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Present {
-    /// The identity of its data directory.
+    /// The UUID of the node's data directory.
     pub uuid: String,
-    /// Its number, if it is a member of a cluster.
+    /// The node's id, if it is a member of a cluster.
     pub node: Option<NodeId>,
-    /// Its cluster; empty if it is not a member of one yet.
+    /// The id of the node's cluster, or an empty string if it has not joined one yet.
     pub cluster_id: String,
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Where clients and nodes reach it.
+    /// The address at which clients and other nodes reach the node.
     pub rpc_addr: String,
-    /// Its gossip address.
+    /// The node's gossip address.
     pub gossip_addr: String,
-    /// The newest protocol that it speaks.
+    /// The highest protocol version that the node supports.
     pub protocol_max: u32,
-    /// Its labels, for example `rack`.
+    /// The node's labels, for example `rack`.
     pub labels: BTreeMap<String, String>,
     /// The version of this report.
     pub told: ReportVersion,
-    /// How gossip sees it.
+    /// The node's liveness according to gossip.
     pub seen: Seen,
-    /// Since when gossip has seen it so, on this node's monotonic clock.
+    /// The time at which `seen` last changed, on this node's monotonic clock.
     pub since: Duration,
 }
 
 /// All nodes that gossip knows, by uuid, including this node.
 pub type Presence = BTreeMap<String, Present>;
 
-/// A checksum of the nodes that are alive or suspect and of the versions of their reports. It
-/// is equal on two nodes that see the same. It protects against chance, not against malice.
+/// Returns a checksum of the nodes that are alive or suspect, and of the versions of their reports. Two nodes with the
+/// same view compute the same checksum. It detects accidental differences, but offers no protection against an
+/// attacker.
 pub fn view(presence: &Presence) -> u32 {
     let mut sum = 0;
     let there = presence.values().filter(|present| present.seen <= Seen::Suspect);
@@ -82,12 +83,12 @@ pub fn view(presence: &Presence) -> u32 {
     sum
 }
 
-/// The connections of this node to others. They show a lost node before gossip does.
+/// This node's connections to other nodes. They reveal a lost node sooner than gossip does.
 pub trait Connections: Send + Sync + fmt::Debug {
     /// Whether there is a connection to a node now. A node without one is treated as dead.
     fn reaches(&self, node: NodeId) -> bool;
 
-    /// Whether there should be a connection to a node, and is none: it was lost, or cannot be made.
+    /// Returns whether an expected connection to a node is missing, because it was lost or cannot be established.
     fn misses(&self, node: NodeId) -> bool;
 }
 
@@ -96,12 +97,12 @@ pub trait Connections: Send + Sync + fmt::Debug {
 pub struct Duplicate {
     /// The node's name.
     pub name: String,
-    /// Where the two processes gossip.
+    /// The gossip addresses of the two processes.
     pub gossip_addrs: [SocketAddr; 2],
 }
 
 impl Duplicate {
-    /// What an operator has to do.
+    /// The advice for the operator.
     pub const ADVICE: &str = "stop the one that runs on the copy; to add its machine to the \
         cluster, start it with an empty --data-dir, a name of its own and --join";
 }
@@ -139,7 +140,7 @@ impl PresenceBoard {
         });
     }
 
-    /// What is known now.
+    /// Returns the current presence.
     pub fn now(&self) -> Arc<Presence> {
         self.0.borrow().clone()
     }
@@ -159,7 +160,7 @@ impl PresenceBoard {
         self.1.borrow().clone()
     }
 
-    /// How gossip sees a member; `None` if gossip does not know it.
+    /// Returns gossip's view of a member, or `None` if gossip does not know it.
     pub fn of(&self, node: NodeId) -> Option<Present> {
         self.0.borrow().values().find(|present| present.node == Some(node)).cloned()
     }

@@ -1,4 +1,4 @@
-//! What a partition knows of its producers and their transactions.
+//! A partition's state for its producers and their transactions.
 
 use super::partition::ProduceError;
 pub use duramen_model::batch::{Marker, OpenTransaction};
@@ -9,9 +9,9 @@ use duramen_model::{DetailedReason, Offset, Timestamp, released_texts};
 pub struct ProducerState {
     pub producer_id: i64,
     pub epoch: i16,
-    /// Of its last record; -1 if there is none in this epoch.
+    /// The sequence number of the producer's last record, or -1 if there is none in this epoch.
     pub last_sequence: i32,
-    /// Of its last batch or marker.
+    /// The timestamp of the producer's last batch or marker.
     pub last_timestamp: Timestamp,
     /// The number of its last marker; 0 if there is none.
     pub last_marker: u32,
@@ -19,19 +19,20 @@ pub struct ProducerState {
     pub open_from: Option<Offset>,
 }
 
-/// Why a batch does not fit its producer's transaction. Nothing was stored.
+/// The reason why a batch conflicts with its producer's transaction. Nothing was stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TransactionFault {
-    /// It came without a number, and no transaction is open. It may be enlisted and proposed again.
+    /// The batch has no transaction number, and no transaction is open. The caller may enlist the partition and propose
+    /// the batch again.
     NotEnlisted,
-    /// It is late: the transaction with its number has ended.
+    /// The batch arrived after its transaction had ended.
     Ended,
     /// A transaction of another epoch is open, or the batch is outside the transactions of its producer.
     Conflict,
 }
 
 impl TransactionFault {
-    /// Returns the released beginning of the error's message.
+    /// Returns the released prefix of the error's message.
     pub(crate) const fn prefix(self) -> &'static str {
         match self {
             Self::NotEnlisted => released_texts::NOT_ENLISTED,
@@ -48,7 +49,7 @@ impl TransactionFault {
         }
     }
 
-    /// The error for the producer.
+    /// Creates the error that is returned to the producer.
     pub fn error(self, why: &str) -> ProduceError {
         ProduceError::Invalid { message: format!("{}{why}", self.prefix()) }
     }
@@ -65,7 +66,7 @@ impl ProduceError {
     }
 }
 
-/// The answer of a partition that has no transactions.
+/// Returns the error of a partition that does not support transactions.
 pub(super) fn unsupported() -> ProduceError {
     ProduceError::Invalid { message: "this partition does not support transactions".into() }
 }

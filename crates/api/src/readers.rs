@@ -1,5 +1,5 @@
-//! The current readers of a partition: the next offset of each, and
-//! what it waits for. The limit of open calls bounds their number.
+//! Tracks the current readers of a partition, with the next offset of each and what it is waiting for. The limit on
+//! open calls bounds the number of readers.
 
 use super::changes::ChangeSet;
 use duramen_model::{Clock, Offset};
@@ -11,18 +11,18 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// What a reader waits for.
+/// The event that a reader is waiting for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReaderWait {
-    /// For new records.
+    /// The reader is waiting for new records.
     Records,
-    /// For the node to read the records.
+    /// The reader is waiting for the node to read the records.
     Node,
-    /// For its client to take the last response.
+    /// The reader is waiting for its client to consume the last response.
     Client,
 }
 
-/// Why a reader must end: no more records will come.
+/// The reason why a reader must stop because no more records will arrive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Gone {
     /// The topic was deleted.
@@ -40,9 +40,9 @@ pub struct ReaderStatus {
     pub peer: Option<SocketAddr>,
     /// The offset that the reader gets next.
     pub next: Offset,
-    /// What it waits for.
+    /// The event that the reader is waiting for.
     pub wait: ReaderWait,
-    /// Since when (monotonic time).
+    /// The monotonic time at which the wait began.
     pub since: Duration,
 }
 
@@ -51,20 +51,20 @@ pub struct ReaderStatus {
 pub struct Readers {
     numbers: AtomicU64,
     open: Mutex<BTreeMap<u64, ReaderStatus>>,
-    /// By the reader's number: where the next change is marked.
+    /// The change set and slot to mark at the next change, by reader number.
     watching: Mutex<BTreeMap<u64, (Arc<ChangeSet>, u32)>>,
     gone: OnceLock<Gone>,
     is_left_behind: AtomicBool,
 }
 
 impl Readers {
-    /// Ends all readers, also those that come later. The first reason counts.
+    /// Terminates all current and future readers. Only the first reason is kept.
     pub fn end(&self, gone: Gone) {
         self.gone.get_or_init(|| gone);
         self.changed();
     }
 
-    /// Why the readers were ended, if they were.
+    /// Returns the reason why the readers were terminated, if they were.
     pub fn gone(&self) -> Option<Gone> {
         self.gone.get().copied()
     }
@@ -75,8 +75,8 @@ impl Readers {
         self.is_left_behind.swap(is_left_behind, Ordering::AcqRel)
     }
 
-    /// Call this after a change that a reader could see: of the partition's offsets, role or state, or the end of a
-    /// load. Wakes those that asked for it with [`Reader::mark_at_change`].
+    /// Wakes the readers that registered with [`Reader::mark_at_change`]. Must be called after every change that a
+    /// reader could see: a change of the partition's offsets, role or state, or the completion of a load.
     pub fn changed(&self) {
         let mut watching = self.watching.lock();
         // Unlike `clear`, this keeps the map's memory.
@@ -106,7 +106,7 @@ impl Readers {
         list
     }
 
-    /// How many readers there are.
+    /// Returns the number of readers.
     pub fn count(&self) -> usize {
         self.lock().len()
     }
@@ -124,7 +124,7 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Why this reader has to end; `None` while records may come.
+    /// Returns the reason why this reader must stop, or `None` while more records may arrive.
     pub fn gone(&self) -> Option<Gone> {
         self.readers.gone()
     }
@@ -135,8 +135,8 @@ impl Reader {
         self.readers.is_left_behind.load(Ordering::Acquire)
     }
 
-    /// Marks `slot` at the partition's next change, once: a reader that does not come back costs appends nothing.
-    /// Call it before the partition's state is read.
+    /// Arranges for `slot` to be marked at the partition's next change. The registration fires only once, so a reader
+    /// that never returns adds no cost to appends. Must be called before reading the partition's state.
     pub fn mark_at_change(&self, changes: &Arc<ChangeSet>, slot: u32) {
         self.readers.watching.lock().insert(self.number, (Arc::clone(changes), slot));
     }

@@ -1,13 +1,13 @@
-//! What a node reports about itself: its identity, and the condition of each of its subsystems.
+//! A node's report about itself: its identity, and the condition of each of its subsystems.
 
 /// The identity of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeInfo {
     /// The node's identity, kept in its data directory.
     pub node_id: String,
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Where clients reach its gRPC port, as `host:port`.
+    /// The address at which clients reach the node's gRPC port, as `host:port`.
     pub rpc_addr: String,
     /// The program's version.
     pub version: String,
@@ -16,16 +16,17 @@ pub struct NodeInfo {
 /// The condition of a subsystem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Condition {
-    /// Does its work.
+    /// The subsystem is fully working.
     Ready,
-    /// Does part of its work (a quarantined partition is read only); the node stays in service.
+    /// The subsystem is partly working, for example because a quarantined partition is read-only. The node stays in
+    /// service.
     Degraded,
-    /// Does not do its work: the node is not ready.
+    /// The subsystem is not working, so the node is not ready.
     NotReady,
 }
 
 impl Condition {
-    /// The name used in answers.
+    /// Returns the name used in API responses.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -39,21 +40,21 @@ impl Condition {
 /// One subsystem's condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SubsystemStatus {
-    /// Its name, as in the supervision tree.
+    /// The subsystem's name, as in the supervision tree.
     pub subsystem: String,
-    /// Its condition.
+    /// The subsystem's condition.
     pub condition: Condition,
-    /// Why it is degraded or not ready; else empty.
+    /// The reason why the subsystem is degraded or not ready. Empty otherwise.
     pub reason: String,
 }
 
-/// Reports the node's condition to front ends. Never blocks and
-/// asks no actor, so that it answers while a shard hangs.
+/// Reports the node's condition to front ends. Implementations never block and never call an actor, so that they still
+/// respond while a shard hangs.
 pub trait Readiness: Send + Sync + 'static {
     /// The condition of every subsystem.
     fn readiness(&self) -> Vec<SubsystemStatus>;
 
-    /// Whether the node serves at all. Asked many times a second.
+    /// Returns whether the node can serve requests at all. Called many times per second.
     fn is_ready(&self) -> bool {
         self.readiness().iter().all(|part| part.condition != Condition::NotReady)
     }

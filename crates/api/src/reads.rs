@@ -1,26 +1,27 @@
-//! Which records a read of a partition sees, and what it returns where offsets have no record.
+//! The isolation levels of partition reads, and the results of reads at offset gaps.
 
 use super::partition::PartitionApi;
 use duramen_model::{Offset, Record};
 use tokio::sync::watch;
 
-/// What a read sees of transactions.
+/// The isolation level of a read, which decides which transactional records are visible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Isolation {
     /// Up to the stable offset, without markers and aborted batches.
     Committed,
     /// Up to the stable offset, with markers and without aborted batches: Kafka's `read_committed`.
     CommittedWithMarkers,
-    /// All that is stored, up to the high watermark: Kafka's `read_uncommitted`.
+    /// Everything up to the high watermark, as with Kafka's `read_uncommitted`.
     Everything,
 }
 
 /// Decoded, committed records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page {
-    /// In the order of their offsets, which need not follow each other. May be empty at a hole.
+    /// The records in offset order. The offsets need not be consecutive, and the list may be empty at an offset gap.
     pub records: Vec<(Offset, Record)>,
-    /// Where the next read continues: above the requested offset, if that is below the stable offset.
+    /// The offset at which the next read continues. It is greater than the requested offset, provided that the
+    /// requested offset is below the stable offset.
     pub next: Offset,
 }
 
@@ -34,7 +35,7 @@ pub async fn until_stable<P: PartitionApi>(
     is_reached: impl Fn(Offset) -> bool,
 ) -> Result<(), watch::error::RecvError> {
     loop {
-        // Not `wait_for`: it would hold the channel's lock while the partition is asked.
+        // Avoid `wait_for`, which would hold the channel's lock while calling into the partition.
         moves.mark_unchanged();
         if is_reached(partition.stable_offset()) {
             return Ok(());

@@ -1,46 +1,46 @@
-//! The closed list of reasons that explanations give.
+//! The fixed set of reasons that explanations can give.
 
-/// Why a part of a node is in its present state. Ordered by severity, the worst first.
+/// The reason why a component is in its current state, ordered from most to least severe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Reason {
     /// A node runs twice, once on a copy of its data directory.
     DuplicateNode,
-    /// It is out of service until an operator releases it.
+    /// The component is out of service until an operator releases it.
     Quarantined,
-    /// It has been handling one message for too long.
+    /// The actor has been handling one message for too long.
     Hung,
-    /// Too few of its replicas can be reached.
+    /// Too few of the group's replicas are reachable.
     NoMajority,
-    /// It crashed or was stopped, and will start again.
+    /// The component crashed or was stopped, and will start again.
     Restarting,
-    /// It has ended.
+    /// The component has stopped.
     Stopped,
     Stopping,
     /// The node was removed from its cluster.
     Removed,
     /// The disk has no room for writes.
     DiskFull,
-    /// It has had no leader for longer than an election takes.
+    /// The group has had no leader for longer than an election takes.
     NoLeader,
-    /// Its replicas elect a leader.
+    /// The group's replicas are electing a leader.
     Electing,
     /// The disk is slow to store what was written.
     SlowFlush,
     /// The other replicas are slow to store what was written.
     SlowReplica,
-    /// A plugin of its topic does not answer.
+    /// A plugin of the partition's topic is not responding.
     PluginUnavailable,
-    /// The service on it, such as a queue, keeps failing to read or store its state.
+    /// The service on the partition, such as a queue, keeps failing to read or store its state.
     ServiceFailing,
-    /// It rejects requests until some of those in progress are answered.
+    /// Requests are rejected until some of the requests in progress complete.
     Overloaded,
-    /// A thread from before its restart still uses the disk.
+    /// A thread of the previous incarnation is still using the disk.
     Fenced,
-    /// It reads its files after a start.
+    /// The partition is reading its files after a start.
     Recovering,
-    /// It has not started yet.
+    /// The component has not started yet.
     Starting,
-    /// It waits to join a cluster.
+    /// The node is waiting to join a cluster.
     Joining,
     /// The node has not read all of its cluster's catalogue yet.
     CatalogueBehind,
@@ -48,29 +48,29 @@ pub enum Reason {
     PolicyUnknown,
     /// A port has reached its connection limit.
     ConnectionsFull,
-    /// The node hands over its replicas, to leave its cluster.
+    /// The node is handing over its replicas in order to leave its cluster.
     Leaving,
     /// A new replica is catching up.
     CatchingUp,
-    /// One of its replicas cannot be reached; the others go on.
+    /// One of the group's replicas is unreachable, but the others continue.
     ReplicaMissing,
     /// A consumer does not read the records that it requested.
     ConsumerStuck,
     /// A client sends invalid requests.
     BadClient,
-    /// It handles a message.
+    /// The actor is handling a message.
     Handling,
-    /// It waits for a flush that is under way.
+    /// The partition is waiting for a flush that is in progress.
     Flushing,
-    /// It waits a moment for requests of other producers, to flush them together.
+    /// The partition is waiting briefly for requests from other producers, in order to flush them together.
     Gathering,
-    /// It removes old segments, prepares blocks or writes a checkpoint.
+    /// The log is removing old segments, preparing blocks or writing a checkpoint.
     Housekeeping,
-    /// It has nothing to do, and accepts requests.
+    /// The component has nothing to do, and accepts requests.
     Idle,
-    /// This node has no replica of it; another node leads it.
+    /// This node has no replica of the partition, and another node leads it.
     Elsewhere,
-    /// It serves requests.
+    /// The component is serving requests.
     Serving,
 }
 
@@ -114,7 +114,7 @@ impl Reason {
         Self::Serving,
     ];
 
-    /// The code by which programs identify it.
+    /// Returns the machine-readable code of the reason.
     pub const fn code(self) -> &'static str {
         match self {
             Self::DuplicateNode => "duplicate_node",
@@ -155,7 +155,7 @@ impl Reason {
         }
     }
 
-    /// Whether all is well, so that nobody needs to act.
+    /// Returns whether the state is healthy and needs no operator action.
     pub const fn is_well(self) -> bool {
         matches!(
             self,

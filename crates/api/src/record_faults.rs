@@ -1,43 +1,43 @@
-//! Which records of a rejected request are at fault, so that their producer can send the others again.
+//! Identifies the invalid records of a rejected request, so that the producer can resend the others.
 
-/// The most faults that are listed for a request. No client puts more records into a batch by default.
+/// The maximum number of invalid records reported for a request. By default, no client puts more records into a batch.
 pub const RECORD_FAULTS_MAX: usize = 10_000;
 
-/// A record for which its request was rejected.
+/// A record that caused its request to be rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RecordFault {
-    /// Its place in the request, from 0.
+    /// The record's zero-based index in the request.
     pub index: u32,
-    /// The rule that it breaks.
+    /// The constraint that the record violates.
     pub kind: FaultKind,
 }
 
-/// What is wrong with a record.
+/// The way in which a record is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum FaultKind {
-    /// It is over the node's limit.
+    /// The record exceeds the node's size limit.
     TooLarge,
-    /// Its topic is compacted, and it has no key.
+    /// The record has no key, but its topic is compacted.
     NoKey,
-    /// Its topic has values of one length, and it has another length, a key or headers.
+    /// The topic has fixed-length values, but the record has a different length, a key or headers.
     NotFixedLength,
-    /// Its timestamp is outside the limits of its topic.
+    /// The record's timestamp is outside the limits of its topic.
     Timestamp,
-    /// Its topic is a table, and its key belongs to another partition.
+    /// The topic is a table, and the record's key belongs to another partition.
     Misplaced,
 }
 
 impl RecordFault {
-    /// The fault of the record at this place.
+    /// Creates the fault for the record at `index`.
     pub const fn new(index: u32, kind: FaultKind) -> Self {
         Self { index, kind }
     }
 }
 
 impl FaultKind {
-    /// The same for people. It is short, because an answer repeats it for each record.
+    /// Returns a human-readable description. It is short because a response repeats it for each record.
     pub const fn sentence(self) -> &'static str {
         match self {
             Self::TooLarge => "the record is over log.record_bytes_max",

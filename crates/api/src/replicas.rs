@@ -1,4 +1,4 @@
-//! The replicas on this node: messages of other nodes for them, and requests to them.
+//! The interfaces that deliver peer messages and control requests to the replicas on this node.
 
 use super::control::Answering;
 use duramen_metadata::cluster::Usage;
@@ -15,16 +15,17 @@ pub trait Inbox: Send + Sync + fmt::Debug {
     /// Delivers a message to the replica that it is addressed to. Never waits.
     ///
     /// # Errors
-    /// Why the message was not delivered. It is lost then, as any message between peers may be.
+    /// Returns the reason why the message was not delivered. The message is then lost, as any message between peers may
+    /// be.
     fn deliver(&self, message: PeerMessage) -> Result<(), Undelivered>;
 
-    /// The same for a notice. If it is lost, the next heartbeat has the news.
+    /// Delivers a commit notice. If it is lost, the next heartbeat carries the same information.
     fn deliver_commit(&self, notice: CommitNotice) {
         let _ = self.deliver(notice.to_heartbeat());
     }
 }
 
-/// Why a peer's message was not delivered.
+/// The reason why a peer's message was not delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Undelivered {
     /// There is no replica of the group on this node.
@@ -35,22 +36,22 @@ pub enum Undelivered {
     Refused,
 }
 
-/// Requests to the groups that have a replica on this node. None of
-/// them waits. If one is refused, the caller repeats it or reports it.
+/// Requests to the groups that have a replica on this node. None of the methods waits. If a request is refused, the
+/// caller retries it or reports the failure.
 pub trait ReplicaControl: Send + Sync + fmt::Debug {
     /// Sets the replicas that the group should have; the first is the preferred leader.
     ///
     /// # Errors
-    /// Why the request was refused.
+    /// Returns the reason why the request was refused.
     fn desire(&self, group: GroupId, replicas: Vec<ReplicaId>) -> Result<(), String>;
 
-    /// Hands leadership over to a replica; `None` for the active voter with the most entries.
+    /// Transfers leadership to the replica `to` or, for `None`, to the active voter with the most entries.
     ///
     /// # Errors
-    /// Why the request was refused.
+    /// Returns the reason why the request was refused.
     fn transfer(&self, group: GroupId, to: Option<ReplicaId>) -> Result<(), String>;
 
-    /// How large and how busy the partitions of the cluster are, as far as that can be found out.
+    /// Returns the size and load of the cluster's partitions, as far as they can be determined.
     fn usage(&self) -> Answering<BTreeMap<GroupId, Usage>> {
         Box::pin(std::future::ready(Ok(BTreeMap::new())))
     }

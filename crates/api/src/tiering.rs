@@ -2,13 +2,13 @@
 
 use duramen_model::Offset;
 
-/// What a replica knows of its partition's objects.
+/// The state of a replica's access to its partition's objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TieringState {
     /// Nothing is wrong.
     Working,
-    /// It has not listed the objects yet.
+    /// The replica has not listed the objects yet.
     Listing,
     /// This node has no `store.url`.
     NoStore,
@@ -19,7 +19,7 @@ pub enum TieringState {
 }
 
 impl TieringState {
-    /// The name used in answers.
+    /// Returns the name used in API responses.
     pub const fn code(self) -> &'static str {
         match self {
             Self::Working => "working",
@@ -36,26 +36,26 @@ impl TieringState {
     }
 }
 
-/// The tiering of one replica.
+/// The tiering status of one replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TieringStatus {
     pub state: TieringState,
-    /// The same for people.
+    /// A human-readable explanation of the state.
     pub reason: String,
-    /// If not, the partition's start is given as a lower bound.
+    /// Whether the partition's start offset is known. If not, the reported start is only a lower bound.
     pub is_start_known: bool,
     /// The first offset on this replica's disk.
     pub local_start: Offset,
-    /// How far the objects reach from the start without a gap, by the last listing.
+    /// The end offset of the contiguous objects from the partition's start, according to the last listing.
     pub stored_end: Offset,
     /// The size of the objects.
     pub stored_bytes: u64,
-    /// Bytes that this replica has and the last listing lacks, those of the open segment included.
+    /// The number of local bytes that the last listing does not cover, including the open segment.
     pub pending_bytes: u64,
-    /// Bytes that it has sent to the store since it started.
+    /// The number of bytes that the replica has uploaded since it started.
     pub uploaded_bytes: u64,
-    /// Bytes that it has fetched from there.
+    /// The number of bytes that the replica has downloaded from the store.
     pub downloaded_bytes: u64,
 }
 

@@ -10,7 +10,7 @@ use duramen_model::{NodeId, Term};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How many items of a list an error message names.
+/// The maximum number of list items that an error message names.
 const NAMED_MAX: usize = 5;
 
 /// The topics of a node, as front ends hold them. Cheap to clone.
@@ -40,7 +40,7 @@ impl std::fmt::Debug for Topics {
     }
 }
 
-/// Everything a front end may ask about topics. Callable from any thread.
+/// The interface through which front ends look up topics. Callable from any thread.
 ///
 /// A method has a default only if its result follows from other methods.
 pub trait TopicsApi: Send + Sync + 'static {
@@ -53,24 +53,25 @@ pub trait TopicsApi: Send + Sync + 'static {
     /// The partitions of a topic on this node, with their status. Includes those that could not be started.
     ///
     /// # Errors
-    /// As [`TopicsApi::partition`].
+    /// Returns the same errors as [`TopicsApi::partition`].
     fn here(&self, topic: &str) -> Result<Vec<(u32, PartitionStatus)>, TopicError>;
 
-    /// The compaction of a partition's replica on this node; `None` if it has no cold files and makes none.
+    /// Returns the compaction status of a partition's local replica, or `None` if the replica neither has nor creates
+    /// cold files.
     fn compaction(&self, topic: &str, partition: u32) -> Option<CompactionStatus>;
 
     /// The leader of a partition, as far as this node knows.
     fn leader(&self, topic: &str, partition: u32) -> Option<LeaderHint>;
 
-    /// Waits a moment if the partition is electing a leader, until that is known.
+    /// If the partition is electing a leader, waits briefly for the result.
     fn until_elected(
         &self,
         topic: &str,
         partition: u32,
     ) -> std::pin::Pin<Box<dyn Future<Output = ()> + Send + '_>>;
 
-    /// The number of the topic that a partition here belongs to; 0 where that is not known. A topic
-    /// that is deleted and created again under the same name has another number.
+    /// Returns the id of the topic that a local partition belongs to, or 0 if it is unknown. A topic that is deleted
+    /// and recreated under the same name gets a new id.
     fn topic_id(&self, topic: &str, partition: u32) -> u32;
 
     /// If this node leads the partition, hands leadership over to a replica that has caught up. Does not wait.
@@ -79,7 +80,7 @@ pub trait TopicsApi: Send + Sync + 'static {
     /// The address of a node for clients; empty if it is not known.
     fn address_of(&self, node: NodeId) -> String;
 
-    /// A node for people, with its address.
+    /// Returns a node's human-readable name, including its address.
     #[doc(hidden)]
     fn name_of(&self, node: NodeId) -> String {
         let known = self.nodes().into_iter().find(|known| known.id == node);
@@ -89,7 +90,7 @@ pub trait TopicsApi: Send + Sync + 'static {
     /// The nodes, topics and leaders, from which a client learns where to send its requests.
     fn cluster(&self) -> ClusterView;
 
-    /// The nodes of that view.
+    /// Returns the nodes of the cluster view.
     fn nodes(&self) -> Vec<NodeAt> {
         self.cluster().nodes
     }
@@ -97,13 +98,13 @@ pub trait TopicsApi: Send + Sync + 'static {
     /// Whether the partition exists and, as far as this node knows, has never had a leader.
     fn awaits_first_leader(&self, topic: &str, partition: u32) -> bool;
 
-    /// Whether this node reaches no majority of the nodes. The others may then serve without it.
+    /// Returns whether this node cannot reach a majority of the nodes. The other nodes may then be serving without it.
     fn is_cut_off(&self) -> bool {
         is_minority(&self.nodes())
     }
 
-    /// The nodes to name to clients: those that answer. A node that is cut off does not know which do, and names all,
-    /// because clients forget nodes that are not named.
+    /// Returns the nodes to advertise to clients, which are the reachable nodes. A node that is cut off cannot tell
+    /// which nodes are up and advertises all of them, because clients forget nodes that are not advertised.
     fn nodes_for_clients(&self) -> Vec<NodeAt> {
         let mut nodes = self.nodes();
         if !is_minority(&nodes) {
@@ -112,19 +113,19 @@ pub trait TopicsApi: Send + Sync + 'static {
         nodes
     }
 
-    /// For how long gossip has seen a node that does not answer as it does now; `None` if that is not known.
+    /// Returns how long gossip has seen an unreachable node in its current state, or `None` if that is unknown.
     fn absent_for(&self, node: NodeId) -> Option<Duration>;
 
     /// Returns the condition that a node has reported.
     #[doc(hidden)]
     fn condition_of(&self, node: NodeId) -> Arc<NodeCondition>;
 
-    /// One topic of that view.
+    /// Returns one topic of the cluster view.
     fn topic(&self, name: &str) -> Option<TopicView> {
         self.cluster().topics.into_iter().find(|topic| topic.name == name)
     }
 
-    /// What requests by key need to know of a topic.
+    /// Returns the properties of a topic that requests by key need.
     #[doc(hidden)]
     fn keyed(&self, name: &str) -> Option<KeyedTopic>;
 
@@ -138,15 +139,15 @@ pub trait TopicsApi: Send + Sync + 'static {
     fn confirm_catalogue(&self) -> super::control::Answering<()>;
 }
 
-/// Whether at most half of the nodes answer.
+/// Returns whether at most half of the nodes are reachable.
 fn is_minority(nodes: &[NodeAt]) -> bool {
     2 * nodes.iter().filter(|node| node.is_there).count() <= nodes.len()
 }
 
-/// Where a partition is.
+/// The result of a partition lookup.
 #[derive(Debug, Clone)]
 pub enum Found {
-    /// A replica is here.
+    /// This node has a replica.
     Here(Partition),
     /// Only other nodes have replicas.
     Elsewhere(Elsewhere),
@@ -155,7 +156,7 @@ pub enum Found {
 /// The location of a partition that this node has no replica of.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Elsewhere {
-    /// The topic and the partition's number.
+    /// The topic name and the partition index.
     pub place: (String, u32),
     /// The leader, if it is known.
     pub leader: Option<LeaderHint>,
@@ -183,17 +184,17 @@ impl Elsewhere {
 /// A node and its address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeAt {
-    /// Its number.
+    /// The node's id.
     pub id: NodeId,
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Its address for clients; empty if it is not known.
+    /// The node's address for clients, or an empty string if it is unknown.
     pub rpc_addr: String,
-    /// Whether it answers, as far as this node knows.
+    /// Whether the node is reachable, as far as this node knows.
     pub is_there: bool,
 }
 
-/// As in `n3 (node 2, 127.0.0.1:8400)`.
+/// Formats the node like `n3 (node 2, 127.0.0.1:8400)`.
 impl std::fmt::Display for NodeAt {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.id.named_at(&self.name, &self.rpc_addr))
@@ -203,11 +204,11 @@ impl std::fmt::Display for NodeAt {
 /// All topics and nodes, as this node knows them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ClusterView {
-    /// The cluster's identity; empty before there is one.
+    /// The cluster id, or an empty string before the cluster exists.
     pub cluster_id: String,
-    /// Its nodes, in order of their numbers.
+    /// The nodes, ordered by id.
     pub nodes: Vec<NodeAt>,
-    /// Its topics, in order of their names.
+    /// The topics, ordered by name.
     pub topics: Vec<TopicView>,
     /// The node that leads the controller.
     pub controller_leader: Option<NodeId>,
@@ -217,18 +218,18 @@ pub struct ClusterView {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicView {
     pub name: String,
-    /// Its number.
+    /// The topic's id.
     pub id: u32,
-    /// Its partitions, from 0.
+    /// The partitions, ordered by index from 0.
     pub partitions: Vec<PartitionView>,
 }
 
 /// A partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionView {
-    /// Its number.
+    /// The partition index.
     pub partition: u32,
-    /// The node that leads it.
+    /// The node that leads the partition.
     pub leader: Option<NodeId>,
     /// The leader's term; 0 if no leader is known.
     pub term: Term,
@@ -244,10 +245,10 @@ impl ClusterView {
     }
 }
 
-/// When to retry a request for a topic that a node does not know yet.
+/// The retry delay for a request that names a topic that the node does not know yet.
 pub const CATALOGUE_RETRY_AFTER: std::time::Duration = std::time::Duration::from_millis(100);
 
-/// Why a request's topic or partition is not served.
+/// The reason why a request's topic or partition cannot be served.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TopicError {
     /// The name is not valid for a topic.
@@ -256,7 +257,7 @@ pub enum TopicError {
     /// There is no such topic.
     #[error("{NO_TOPIC} {topic:?}{}", known_topics(known))]
     UnknownTopic {
-        /// The requested name; it has passed the allow-list.
+        /// The requested name, which has passed the allow-list.
         topic: String,
         /// Some of the existing topics; none while access control is on.
         known: Vec<String>,
@@ -266,7 +267,7 @@ pub enum TopicError {
         "this node does not know a topic {topic:?}, nor yet all topics of its cluster: ask again"
     )]
     NotKnownYet {
-        /// The requested name; it has passed the allow-list.
+        /// The requested name, which has passed the allow-list.
         topic: String,
     },
     /// The topic has no such partition.
@@ -276,7 +277,7 @@ pub enum TopicError {
         topic: String,
         /// The requested partition.
         partition: u32,
-        /// How many partitions it has, numbered from 0.
+        /// The number of partitions in the topic.
         partitions: u32,
     },
 }
@@ -301,12 +302,12 @@ fn known_partitions(partitions: u32) -> String {
 }
 
 impl TopicError {
-    /// Who must act: always the caller.
+    /// Returns who must handle the error, which is always the caller.
     pub fn disposition(&self) -> duramen_model::Disposition {
         duramen_model::Disposition::TellCaller
     }
 
-    /// The error for an unknown topic. `known`: the existing topics.
+    /// Creates the error for an unknown topic. `known` yields the existing topics.
     pub fn unknown_topic<'n>(topic: &str, known: impl Iterator<Item = &'n str>) -> Self {
         let known = known.take(NAMED_MAX + 1).map(str::to_owned).collect();
         Self::UnknownTopic { topic: topic.to_owned(), known }
@@ -315,7 +316,7 @@ impl TopicError {
 
 /// The replicas of this node. Callable from any thread.
 pub trait LocalReplicas: Send + Sync + std::fmt::Debug {
-    /// Those that are out of service until an operator acts, as `TOPIC/NUMBER`.
+    /// Returns the replicas that are out of service until an operator intervenes, as `TOPIC/NUMBER`.
     fn quarantined(&self) -> Vec<String>;
 }
 

@@ -1,5 +1,6 @@
-//! The interface to the coordinators of transactions. One node coordinates each transactional id: it gives the id a
-//! producer, lists the participants of its transaction, and decides the outcome. Markers carry that to the participants.
+//! The interface to the transaction coordinators. One node coordinates each transactional id. It assigns a producer to
+//! the id, tracks the participants of the id's transaction, and decides the outcome. Markers carry the outcome to the
+//! participants.
 
 use super::groups::{CommitPositions, GROUP_ID_BYTES_MAX, GroupError, TopicPartition};
 use duramen_model::batch::Marker;
@@ -8,53 +9,55 @@ use std::fmt;
 use std::pin::Pin;
 use std::time::Duration;
 
-/// Longest transactional id (unit: bytes).
+/// The maximum length of a transactional id, in bytes.
 pub const ID_BYTES_MAX: usize = 1024;
-/// Transactional ids that one partition of the internal topic holds.
+/// The maximum number of transactional ids in one partition of the internal topic.
 pub const IDS_MAX: usize = 200_000;
-/// Partitions of one transaction.
+/// The maximum number of partitions in one transaction.
 pub const PARTITIONS_MAX: usize = 10_000;
-/// Groups of one transaction.
+/// The maximum number of groups in one transaction.
 pub const GROUPS_MAX: usize = 100;
-/// Longest timeout of a transaction. Flink's default is an hour.
+/// The maximum transaction timeout. For comparison, Flink's default is one hour.
 pub const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
-/// How long an id without a transaction is kept.
+/// The retention time of a transactional id that has no transaction.
 pub const IDLE_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
-/// A pending answer.
+/// A pending response from a coordinator.
 pub type Answering<T> = Pin<Box<dyn Future<Output = Result<T, TransactionError>> + Send>>;
 
-/// For each participant, why it does not have its marker; `None` if it has.
+/// A future for the result of writing markers. For each participant it yields `None` on success, or the reason for the
+/// failure.
 pub type Marking = Pin<Box<dyn Future<Output = Vec<Option<String>>> + Send>>;
 
-/// Everything that a front end may do with transactions. Callable from any thread.
+/// The interface through which front ends use transactions. Callable from any thread.
 pub trait TransactionsApi: Send + Sync + fmt::Debug {
     /// The node that coordinates an id, whether the id exists or not.
     fn coordinator(&self, id: &str) -> Answering<NodeId>;
 
-    /// Asks the coordinator of an id, if that is this node. If the request ends a transaction, the answer comes when
-    /// all its markers are committed.
+    /// Sends a request to the coordinator of an id, which must be this node. If the request ends a transaction, the
+    /// response arrives once all its markers are committed.
     fn ask(&self, id: &str, request: TransactionRequest, by: Requester) -> Answering<Granted>;
 
-    /// Has the coordinator enlist participants, on whichever node it is. Returns the transaction's number.
+    /// Enlists participants at the coordinator, on whichever node it runs. Returns the transaction's number.
     fn enlist(&self, id: &str, enlist: Enlist, by: Requester) -> Answering<u32>;
 
     /// Stores a marker in participants that this node leads.
     fn mark_here(&self, marker: Marker, participants: Vec<Participant>) -> Marking;
 
-    /// The ids that match, in order.
+    /// Lists the transactional ids that match `filter`, in order.
     fn list(&self, filter: Filter, scope: Scope) -> Answering<Vec<Described>>;
 
-    /// Aborts the open transaction of an id for an operator; with `number`, only that transaction.
+    /// Aborts the open transaction of an id on behalf of an operator. If `number` is given, only that transaction is
+    /// aborted.
     fn abort(&self, id: &str, number: Option<u32>, scope: Scope) -> Answering<()>;
 }
 
-/// Which coordinators a request goes to.
+/// The set of coordinators that a request goes to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
-    /// Those on this node.
+    /// The coordinators on this node.
     Here,
-    /// Those on any node.
+    /// The coordinators on all nodes.
     Cluster,
 }
 
@@ -65,40 +68,40 @@ pub struct Producer {
     pub epoch: i16,
 }
 
-/// What takes part in a transaction, and gets its marker.
+/// A participant of a transaction, which receives the transaction's marker.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Participant {
-    /// A partition, by the number of its topic.
+    /// A partition, given as a topic id and a partition index.
     Partition(TopicId, u32),
-    /// A consumer group, whose positions the transaction sets.
+    /// A consumer group for which the transaction commits offsets.
     Group(String),
 }
 
 /// The client that makes a request.
 #[derive(Debug, Clone, Default)]
 pub struct Requester {
-    /// The name that it has proved; empty while access control is off.
+    /// The client's authenticated name. Empty while access control is off.
     pub subject: String,
-    /// A rule gives it the id, so the id may have had another owner.
+    /// Whether an ACL grants the id to the client, in which case the id may have had another owner.
     pub is_granted: bool,
-    /// How it calls itself, and its address. Only [`TransactionRequest::Init`] stores them.
+    /// The client id. Only [`TransactionRequest::Init`] stores it and `host`.
     pub client: String,
     pub host: String,
 }
 
-/// What the coordinator of an id may be asked.
+/// A request to the coordinator of a transactional id.
 #[derive(Debug, Clone)]
 pub enum TransactionRequest {
-    /// Gives the id to a new producer. Aborts the open transaction, and fences earlier producers.
+    /// Assigns the id to a new producer. Aborts the open transaction, and fences earlier producers.
     Init {
-        /// After this time a transaction is aborted.
+        /// The time after which a transaction is aborted.
         timeout: Duration,
-        /// The producer that the client is, if it only wants a new epoch.
+        /// The client's current producer, if the client only wants a new epoch.
         current: Option<Producer>,
     },
     Enlist(Enlist),
     End(End),
-    /// Aborts the open transaction, as its timeout would; with a number, only that one.
+    /// Aborts the open transaction, as its timeout would. If a number is given, only that transaction is aborted.
     Abort(Option<u32>),
 }
 
@@ -107,7 +110,8 @@ pub enum TransactionRequest {
 pub struct Enlist {
     pub producer: Producer,
     pub participants: Vec<Participant>,
-    /// Whether to add them, and open a transaction if none is open. Otherwise they must have been added.
+    /// Whether to add the participants, opening a transaction if none is open. If `false`, they must already have been
+    /// added.
     pub adds: bool,
 }
 
@@ -119,21 +123,22 @@ pub struct End {
     pub guard: EndGuard,
 }
 
-/// How a late request is kept from ending a later transaction.
+/// The mechanism that prevents a delayed request from ending a later transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EndGuard {
-    /// The producer gets a new epoch with each end.
+    /// The producer gets a new epoch each time a transaction ends.
     NewEpoch,
-    /// The request ends only the transaction with this number: the last one that its connection was used in.
+    /// The request ends only the transaction with this number, which is the last transaction that its connection was
+    /// used in.
     Number(u32),
-    /// As [`EndGuard::Number`], and also a transaction that was open at this time, when the connection's client showed
-    /// that it was there (the node's monotonic clock).
+    /// Like [`EndGuard::Number`], but the request may also end a transaction that was open at this time on the node's
+    /// monotonic clock, when the connection's client was seen to be alive.
     NumberOrTime(u32, Duration),
-    /// It is not: the request ends whichever transaction is open.
+    /// There is no protection. The request ends whichever transaction is open.
     Off,
 }
 
-/// The answer to a [`TransactionRequest`].
+/// The response to a [`TransactionRequest`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Granted {
     /// The id's producer from now on.
@@ -142,13 +147,13 @@ pub struct Granted {
     pub number: u32,
 }
 
-/// What a transactional id is doing.
+/// The state of a transactional id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
-    /// Its producer has had no transaction yet.
+    /// The id's producer has not begun a transaction yet.
     Empty,
     Open,
-    /// The commit is decided, and markers are on their way.
+    /// The commit is decided, and its markers are being written.
     Committing,
     Aborting,
     Committed,
@@ -156,13 +161,13 @@ pub enum Phase {
 }
 
 impl Phase {
-    /// All of them, in the order of their stored numbers.
+    /// All phases, in the order of their stored numbers.
     pub const ALL: [Self; 6] =
         [Self::Empty, Self::Open, Self::Committing, Self::Aborting, Self::Committed, Self::Aborted];
-    /// Those in which a transaction can hold readers back.
+    /// The phases in which a transaction can block `read_committed` readers.
     pub const UNFINISHED: [Self; 3] = [Self::Open, Self::Committing, Self::Aborting];
 
-    /// The name in duramen's own answers.
+    /// Returns the name used in duramen's own API responses.
     pub const fn name(self) -> &'static str {
         ["empty", "open", "committing", "aborting", "committed", "aborted"][self as usize]
     }
@@ -173,7 +178,7 @@ impl Phase {
             [self as usize]
     }
 
-    /// Whether markers are on their way.
+    /// Returns whether the transaction's markers are being written.
     pub const fn is_ending(self) -> bool {
         matches!(self, Self::Committing | Self::Aborting)
     }
@@ -184,9 +189,9 @@ impl Phase {
 pub struct Filter {
     pub id: Option<String>,
     pub phases: Vec<Phase>,
-    /// Producer ids: the current one, or that of the last transaction.
+    /// Producer ids to match against the current producer, or against the producer of the last transaction.
     pub producers: Vec<i64>,
-    /// At most so many are listed.
+    /// The maximum number of ids to list.
     pub limit: Option<usize>,
     /// Only the ids on this partition of the internal topic.
     pub coordinator: Option<u32>,
@@ -198,24 +203,24 @@ pub struct Described {
     pub id: String,
     pub phase: Phase,
     pub producer: Producer,
-    /// Counts the transactions of the producer id; 0 before the first.
+    /// The number of transactions that the producer id has begun, which is 0 before the first.
     pub number: u32,
     pub timeout: Duration,
-    /// When the transaction began, and how long ago; `None` unless it is unfinished.
+    /// The transaction's start time and age. `None` unless the transaction is unfinished.
     pub began: Option<(Timestamp, Duration)>,
-    /// Those of an unfinished transaction.
+    /// The participants of an unfinished transaction.
     pub participants: Vec<Participant>,
     /// The subject that the id belongs to; empty if none.
     pub owner: String,
-    /// How its producer calls itself, and its address.
+    /// The client id of the producer.
     pub client: String,
     pub host: String,
 }
 
-/// What a transaction asks of a consumer group.
+/// A transaction's request to a consumer group.
 #[derive(Debug, Clone)]
 pub enum PositionsRequest {
-    /// Stores positions that count when the transaction commits.
+    /// Stores offsets that take effect when the transaction commits.
     Commit {
         producer_id: i64,
         /// The transaction that the group is enlisted in.
@@ -224,19 +229,19 @@ pub enum PositionsRequest {
     },
     /// Ends a transaction.
     Mark(Marker),
-    /// Asks for the partitions in which an unfinished transaction sets a position.
+    /// Lists the partitions that have a pending offset from an unfinished transaction.
     Pending,
 }
 
 impl PositionsRequest {
-    /// The answer of groups that take part in no transactions.
+    /// Returns the response of groups that do not support transactions.
     pub(super) fn without_transactions(&self) -> Result<Vec<TopicPartition>, GroupError> {
         let why = "these groups take part in no transactions";
         matches!(self, Self::Pending).then(Vec::new).ok_or(GroupError::NoGroups { why })
     }
 }
 
-/// Why a coordinator did not do what it was asked.
+/// The reason why a request to a transaction coordinator failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TransactionError {
     #[error("a transactional id has 1 to {ID_BYTES_MAX} bytes")]
@@ -258,7 +263,7 @@ pub enum TransactionError {
     NotOpen,
     #[error("the markers of the id's last transaction are not all stored yet: ask again")]
     Ending,
-    /// The request may be a late one for an earlier transaction. The open one has this number.
+    /// The request may be a delayed request for an earlier transaction. Contains the number of the open transaction.
     #[error("this connection was not used in the open transaction: ask again")]
     Unconfirmed(u32),
     #[error("a transaction has at most {PARTITIONS_MAX} partitions and {GROUPS_MAX} groups")]

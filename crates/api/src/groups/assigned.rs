@@ -1,5 +1,5 @@
 //! Groups whose coordinator assigns the partitions (KIP-848, `group.protocol=consumer`). Their members only send
-//! heartbeats. Positions are those of classic groups; the member's epoch takes the place of the generation.
+//! heartbeats. Committed offsets work as in classic groups, with the member epoch in place of the generation.
 
 use super::{
     Answering, DescribedGroup, GroupAnswer, GroupError, GroupState, ListedGroup, MEMBERS_MAX,
@@ -15,29 +15,30 @@ use std::time::Duration;
 pub const JOINS: i32 = 0;
 /// The epoch with which a member leaves.
 pub const LEAVES: i32 = -1;
-/// The epoch with which a member that has an instance id stops, and keeps its partitions until its session ends.
+/// The epoch with which a static member leaves temporarily. It keeps its partitions until its session expires.
 pub const PAUSES: i32 = -2;
-/// Longest pattern (unit: bytes).
+/// The maximum length of a subscription pattern, in bytes.
 pub const PATTERN_BYTES_MAX: usize = 4096;
-/// Largest subscription: its names, its pattern, and four bytes for each topic that they find (unit: bytes).
+/// The maximum size of a subscription, in bytes. This counts its topic names, its pattern, and four bytes for each
+/// matching topic.
 pub const SUBSCRIPTION_BYTES_MAX: usize = 512 << 10;
-/// The subscriptions of a group's members together (unit: bytes).
+/// The maximum total size of the subscriptions of a group's members, in bytes.
 pub const SUBSCRIPTIONS_BYTES_MAX: usize = 32 << 20;
 
-/// A pending answer.
+/// A pending response to a `ConsumerRequest`.
 pub type ConsumerAnswering =
     Pin<Box<dyn Future<Output = Result<ConsumerAnswer, ConsumerError>> + Send>>;
 
-/// Partitions, each as the number of its topic and its own.
+/// A set of partitions, each given as a topic id and a partition index.
 pub type Partitions = BTreeSet<(TopicId, u32)>;
 
-/// The protocol by which the members of a group take part.
+/// The protocol that the members of a group use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum GroupType {
     /// One member assigns the partitions. Also the type of a group that never had members.
     Classic,
-    /// The coordinator assigns them.
+    /// The coordinator assigns the partitions.
     Consumer,
     /// All members read all partitions; see [`super::share`].
     Share,
@@ -54,7 +55,7 @@ impl GroupType {
         }
     }
 
-    /// The name that Kafka's tools show for a state of such a group.
+    /// Returns the name that Kafka's tools show for `state` in a group of this type.
     #[must_use]
     pub const fn state_name(self, state: GroupState) -> &'static str {
         match (self, state) {
@@ -65,79 +66,81 @@ impl GroupType {
     }
 }
 
-/// What a group may be asked besides a [`super::GroupRequest`].
+/// The requests that a group accepts in addition to [`super::GroupRequest`].
 #[derive(Debug, Clone)]
 pub enum ConsumerRequest {
-    /// Joins, stays in or leaves the group. Answered with [`ConsumerAnswer::Assigned`].
+    /// Joins, stays in or leaves the group. Returns [`ConsumerAnswer::Assigned`].
     Heartbeat(Box<Heartbeat>),
-    /// Checks that a member may commit with this epoch. A classic group always agrees. Answered with
+    /// Checks that a member may commit with this epoch. The check always succeeds in a classic group. Returns
     /// [`ConsumerAnswer::Checked`].
     CheckEpoch(Membership),
-    /// Describes a group of either type. Answered with [`ConsumerAnswer::Described`].
+    /// Describes a group of either type. Returns [`ConsumerAnswer::Described`].
     Describe,
 }
 
 /// A member's heartbeat. `None` means unchanged, except for the instance id.
 #[derive(Debug, Clone, Default)]
 pub struct Heartbeat {
-    /// The id that the client chose; if it is empty at joining, the coordinator chooses one.
+    /// The member id that the client chose. If it is empty when the member joins, the coordinator generates an id.
     pub member: String,
-    /// The epoch of the last answer, or [`JOINS`], [`LEAVES`] or [`PAUSES`].
+    /// The epoch from the last response, or [`JOINS`], [`LEAVES`] or [`PAUSES`].
     pub epoch: i32,
     /// See [`Membership::instance`].
     pub instance: Option<String>,
     pub rack: Option<String>,
-    /// How the client calls itself.
+    /// The client id.
     pub client: String,
-    /// The address that it connects from.
+    /// The address that the client connects from.
     pub host: String,
-    /// How long it may take to release partitions.
+    /// The maximum time that the member may take to revoke partitions.
     pub rebalance_timeout: Option<Duration>,
-    /// The topics that it subscribes to by name.
+    /// The topics that the member subscribes to by name.
     pub names: Option<Vec<TopicName>>,
-    /// It also subscribes to the topics whose whole name matches this; empty: to none.
+    /// A pattern that subscribes the member to every topic whose whole name matches. An empty pattern matches no topic.
     pub pattern: Option<String>,
-    /// The name of the assignor that it prefers.
+    /// The name of the member's preferred assignor.
     pub assignor: Option<String>,
-    /// The partitions that it reads, without those of topics that the front end does not know.
+    /// The partitions that the member owns, excluding those of topics that the front end does not know.
     pub owned: Option<Partitions>,
-    /// The number of the newest topic that the front end knew when it translated `owned`.
+    /// The id of the newest topic that the front end knew when it translated `owned`.
     pub newest_topic: u32,
 }
 
-/// The answer to a [`ConsumerRequest`].
+/// The response to a [`ConsumerRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ConsumerAnswer {
     Assigned(Assigned),
     Checked,
-    /// The group and, unless it is classic, what only its type has.
+    /// The group's description and, unless the group is classic, the details specific to its type.
     Described(Box<(DescribedGroup, Option<ConsumerGroup>)>),
 }
 
-/// The answer to a heartbeat.
+/// The response to a heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Assigned {
     /// The member's id.
     pub member: String,
-    /// The epoch for its next requests.
+    /// The epoch for the member's next requests.
     pub epoch: i32,
-    /// When to send the next heartbeat.
+    /// The time until the member should send its next heartbeat.
     pub interval: Duration,
-    /// All that it may read; `None`: as before. It releases other partitions, and reports that as `owned`.
+    /// The member's full assignment, or `None` if it is unchanged. The member revokes all other partitions, and reports
+    /// the result as `owned`.
     pub partitions: Option<Partitions>,
 }
 
-/// What only groups of [`GroupType::Consumer`] have.
+/// The details specific to a group of type [`GroupType::Consumer`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsumerGroup {
-    /// What it is doing. Its [`DescribedGroup::state`] is stable even while partitions move: members go on reading.
+    /// The group's state. In contrast, its [`DescribedGroup::state`] is stable even while partitions move, because
+    /// members keep consuming.
     pub state: GroupState,
-    /// In the order of [`DescribedGroup::members`].
+    /// The members, in the order of [`DescribedGroup::members`].
     pub members: Vec<ConsumerMember>,
 }
 
-/// What only their members have.
+/// The details specific to a member of a `ConsumerGroup`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsumerMember {
     pub epoch: i32,
@@ -146,20 +149,20 @@ pub struct ConsumerMember {
     pub names: Vec<TopicName>,
     /// See [`Heartbeat::pattern`].
     pub pattern: String,
-    /// What it may read now.
+    /// The partitions that the member may read now.
     pub assigned: Vec<TopicPartitions>,
-    /// What it will read once the group is stable.
+    /// The partitions that the member will read once the group is stable.
     pub target: Vec<TopicPartitions>,
 }
 
-/// Partitions of one topic: its number, its name, and their numbers.
+/// A topic's id and name, and the indexes of some of its partitions.
 pub type TopicPartitions = (TopicId, TopicName, Vec<u32>);
 
-/// Why a group did not do what a [`ConsumerRequest`] asked.
+/// The reason why a [`ConsumerRequest`] failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConsumerError {
-    /// As in classic groups.
+    /// An error that also occurs in classic groups.
     #[error(transparent)]
     Group(#[from] GroupError),
     #[error("the member's epoch is not the current one: release all partitions, and join again")]
@@ -197,7 +200,7 @@ pub enum ConsumerError {
     NotUpgraded,
 }
 
-/// The list of an implementation that has only classic groups.
+/// Marks every listed group as classic, for implementations that have only classic groups.
 pub(super) fn all_classic(
     listed: Answering<Vec<ListedGroup>>,
 ) -> Answering<Vec<(ListedGroup, GroupType)>> {
@@ -205,7 +208,7 @@ pub(super) fn all_classic(
     Box::pin(async move { Ok(listed.await?.into_iter().map(typed).collect()) })
 }
 
-/// The answer of such an implementation.
+/// Handles a request for implementations that have only classic groups.
 pub(super) fn of_classic(
     request: &ConsumerRequest,
     describe: impl FnOnce() -> Answering<GroupAnswer>,

@@ -1,17 +1,17 @@
-//! How Kafka's consumers write subscriptions and assignments (`ConsumerProtocol`).
+//! The encoding of subscriptions and assignments that Kafka consumers use (`ConsumerProtocol`).
 
 use super::TopicPartition;
 use bytes::{Buf, BufMut, Bytes};
 use duramen_model::{Payload, TopicName};
 
-/// What kind of group Kafka's consumers form.
+/// The protocol type of groups of Kafka consumers.
 pub const PROTOCOL_TYPE: &str = "consumer";
-/// The version that is written. Later ones add what only other assignors need; all begin alike.
+/// The version that this module writes. Later versions only append fields that other assignors need.
 const VERSION: i16 = 0;
-/// Instead of user data.
+/// The length that encodes absent user data.
 const NONE: i32 = -1;
 
-/// What a member tells the leader: the topics that it reads.
+/// Encodes a member's subscription to `topics`, which is sent to the group leader.
 pub fn subscription(topics: &[TopicName]) -> Payload {
     let mut bytes = Vec::new();
     bytes.put_i16(VERSION);
@@ -21,14 +21,14 @@ pub fn subscription(topics: &[TopicName]) -> Payload {
     Payload(bytes.into())
 }
 
-/// The topics of a subscription, as far as it can be read.
+/// Decodes the topics of a subscription, up to the first malformed byte.
 pub fn topics(subscription: &Payload) -> Vec<TopicName> {
     let mut topics = Vec::new();
     read_topics(subscription, &mut topics);
     topics
 }
 
-/// Adds the topics of a subscription to `topics`. Returns whether it could be read to their end.
+/// Appends the topics of a subscription to `topics`. Returns whether the whole list could be decoded.
 pub fn read_topics(subscription: &Payload, topics: &mut Vec<TopicName>) -> bool {
     let mut rest = subscription.0.clone();
     let Ok(count) = rest.try_get_i16().and_then(|_| rest.try_get_i32()) else { return false };
@@ -39,7 +39,7 @@ pub fn read_topics(subscription: &Payload, topics: &mut Vec<TopicName>) -> bool 
     count >= 0
 }
 
-/// What the leader tells a member: the partitions that it reads, by topic.
+/// Encodes a member's assignment: the partitions that it reads, grouped by topic.
 pub fn assignment(topics: &[(TopicName, Vec<u32>)]) -> Payload {
     let mut bytes = Vec::new();
     bytes.put_i16(VERSION);
@@ -53,7 +53,7 @@ pub fn assignment(topics: &[(TopicName, Vec<u32>)]) -> Payload {
     Payload(bytes.into())
 }
 
-/// The partitions of an assignment, as far as it can be read.
+/// Decodes as many partitions of an assignment as possible.
 pub fn partitions(assignment: &Payload) -> Vec<TopicPartition> {
     let mut rest = assignment.0.clone();
     let mut found = Vec::new();

@@ -1,12 +1,13 @@
-//! Tells the denial of a client's own topics from that of a group. [`GroupError`] is released and gets no further
-//! variant, so the message says which it is.
+//! Distinguishes denied access to a client's subscribed topics from denied access to the group. [`GroupError`] is
+//! released and cannot gain variants, so the message carries the distinction.
 
 use super::GroupError;
 use duramen_model::DetailedReason;
 use duramen_model::released_texts::{SUBSCRIPTION_DENIED, has_released_text};
 
 impl GroupError {
-    /// The same; a denial now says that the client may consume no topic that it subscribes to.
+    /// Marks a denial as meaning that the client may consume none of its subscribed topics. Other errors are returned
+    /// unchanged.
     #[must_use]
     pub fn for_subscription(self) -> Self {
         match self {
@@ -15,7 +16,7 @@ impl GroupError {
         }
     }
 
-    /// Whether it is such a denial.
+    /// Returns whether this is a denial that `for_subscription` has marked.
     pub fn is_for_subscription(&self) -> bool {
         matches!(self, Self::Denied(why) if has_released_text(why, DetailedReason::SubscriptionDenied))
     }

@@ -1,5 +1,5 @@
-//! The interface to consumer groups. The members of a group share the partitions of their topics, and commit
-//! positions: how far each partition has been read.
+//! The interface to consumer groups. The members of a group share the partitions of their topics, and commit offsets
+//! that record how far each partition has been read. Start reading at `GroupsApi` and `GroupRequest`.
 //!
 //! One node coordinates a group. In each generation one member, the leader, assigns the partitions;
 //! the coordinator only passes its assignments on. [`assigned`] has the groups whose coordinator assigns them.
@@ -25,37 +25,38 @@ use std::time::Duration;
 #[doc(hidden)]
 pub use CallerPermissions as Asker;
 
-/// Longest name of a group (unit: bytes).
+/// The maximum length of a group id, in bytes.
 pub const GROUP_ID_BYTES_MAX: usize = 255;
-/// Longest id, host or protocol name of a member (unit: bytes).
+/// The maximum length of a member's id, host or protocol name, in bytes.
 pub const MEMBER_TEXT_BYTES_MAX: usize = 1024;
-/// Protocols that a member may offer.
+/// The maximum number of protocols that a member may offer.
 pub const PROTOCOLS_MAX: usize = 32;
-/// Members of a group.
+/// The maximum number of members in a group.
 pub const MEMBERS_MAX: usize = 1_000;
-/// What all members of a group may send as metadata; as much again may be assigned to them (unit: bytes).
+/// The maximum total size of the metadata of a group's members, in bytes. The same limit applies separately to their
+/// assignments.
 pub const GROUP_BYTES_MAX: usize = 2 << 20;
-/// Groups that one partition of the internal topic holds.
+/// The maximum number of groups in one partition of the internal topic.
 pub const GROUPS_MAX: usize = 100_000;
-/// Positions that a group may have.
+/// The maximum number of committed offsets in a group.
 pub const POSITIONS_MAX: usize = 10_000;
-/// Longest text that a client may store with a position (unit: bytes).
+/// The maximum length of the metadata stored with a committed offset, in bytes.
 pub const POSITION_TEXT_BYTES_MAX: usize = 4096;
-/// Largest commit (unit: bytes).
+/// The maximum size of an offset commit, in bytes.
 pub const COMMIT_BYTES_MAX: usize = 4 << 20;
-/// Shortest time without a heartbeat after which a member may be removed.
+/// The minimum session timeout that a member may request.
 pub const SESSION_TIMEOUT_MIN: Duration = Duration::from_secs(1);
-/// Longest time without a heartbeat after which a member is removed.
+/// The maximum session timeout that a member may request.
 pub const SESSION_TIMEOUT_MAX: Duration = Duration::from_secs(30 * 60);
-/// How long a position is kept that no member reads.
+/// The retention time of a committed offset whose partition no member reads.
 pub const POSITIONS_RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
-/// A pending answer.
+/// A pending response from a group.
 pub type Answering<T> = Pin<Box<dyn Future<Output = Result<T, GroupError>> + Send>>;
 
-/// Everything that a front end may do with consumer groups. Callable from any thread.
+/// The interface through which front ends use consumer groups. Callable from any thread.
 pub trait GroupsApi: Send + Sync + fmt::Debug {
-    /// Asks a group that this node coordinates. Joining can take as long as a rebalance.
+    /// Sends a request to a group that this node coordinates. A join can take as long as a rebalance.
     fn ask(
         &self,
         group: &str,
@@ -63,15 +64,16 @@ pub trait GroupsApi: Send + Sync + fmt::Debug {
         by: CallerPermissions,
     ) -> Answering<GroupAnswer>;
 
-    /// The groups that this node coordinates. [`GroupError::Loading`] while some of them may be missing.
+    /// Lists the groups that this node coordinates. Fails with [`GroupError::Loading`] while the list may be
+    /// incomplete.
     fn list(&self) -> Answering<Vec<ListedGroup>>;
 
-    /// The same with their types.
+    /// Like `list`, but also returns the type of each group.
     fn list_with_types(&self) -> Answering<Vec<(ListedGroup, GroupType)>> {
         assigned::all_classic(self.list())
     }
 
-    /// As [`GroupsApi::ask`]. By default all groups are classic.
+    /// Like [`GroupsApi::ask`], for a `ConsumerRequest`. The default implementation treats all groups as classic.
     fn ask_consumer(
         &self,
         group: &str,
@@ -81,23 +83,25 @@ pub trait GroupsApi: Send + Sync + fmt::Debug {
         assigned::of_classic(&request, || self.ask(group, GroupRequest::Describe, by))
     }
 
-    /// As [`GroupsApi::list`], without those whose coordinator is still loading or being elected.
-    /// For metrics: a coordinator that was just deposed may still answer.
+    /// Like [`GroupsApi::list`], but omits groups whose coordinator is still loading or being elected. Intended for
+    /// metrics, because a coordinator that has just lost leadership may still respond.
     fn list_loaded(&self) -> Answering<Vec<ListedGroup>> {
         self.list()
     }
 
-    /// All positions of a group. For metrics, as [`GroupsApi::list_loaded`].
+    /// Returns all committed offsets of a group. Like [`GroupsApi::list_loaded`], it may be stale and is intended for
+    /// metrics.
     fn positions_hint(&self, group: &str) -> Answering<GroupAnswer> {
         self.ask(group, GroupRequest::Fetch(None), None)
     }
 
-    /// A group and its members. For metrics, as [`GroupsApi::list_loaded`].
+    /// Describes a group and its members. Like [`GroupsApi::list_loaded`], it may be stale and is intended for metrics.
     fn describe_hint(&self, group: &str) -> Answering<GroupAnswer> {
         self.ask(group, GroupRequest::Describe, None)
     }
 
-    /// Asks a group about positions inside transactions. Only [`PositionsRequest::Pending`] returns partitions.
+    /// Sends a request about transactional offset commits to a group. Only [`PositionsRequest::Pending`] returns
+    /// partitions.
     fn ask_transactional(
         &self,
         _group: &str,
@@ -107,23 +111,23 @@ pub trait GroupsApi: Send + Sync + fmt::Debug {
         Box::pin(std::future::ready(request.without_transactions()))
     }
 
-    /// Asks a share group that this node coordinates. By default there are none.
+    /// Sends a request to a share group that this node coordinates. The default implementation has no share groups.
     fn ask_share(&self, _group: &str, _: ShareRequest, _by: CallerPermissions) -> ShareAnswering {
         Box::pin(std::future::ready(Err(GroupError::UnknownGroup.into())))
     }
 
-    /// Asks a share group once, whichever node coordinates it.
+    /// Sends a request to a share group, whichever node coordinates it. Does not retry.
     fn relay(&self, group: &str, request: Relayed) -> Relaying {
         self.relay_here(group, request)
     }
 
-    /// The same for another node, whose request is not passed on.
+    /// Handles a request that another node has relayed, without forwarding it again.
     fn relay_here(&self, _group: &str, _: Relayed) -> Relaying {
         Box::pin(std::future::ready(Err(RelayError::UnknownGroup)))
     }
 
-    /// Gives a group that this node coordinates its positions in a topic that is being restored, also while it has
-    /// members. Positions that it has there already stay.
+    /// Restores the committed offsets of a group that this node coordinates, for a topic that is being restored. This
+    /// works even while the group has members. Offsets that the group has already committed in that topic are kept.
     fn restore(&self, _group: &str, _: RestoredPositions) -> Answering<()> {
         Box::pin(std::future::ready(Err(GroupError::UnknownGroup)))
     }
@@ -132,15 +136,17 @@ pub trait GroupsApi: Send + Sync + fmt::Debug {
     fn coordinator(&self, group: &str) -> Option<NodeId>;
 }
 
-/// The permissions of the client that asks a group; `None` for the node itself, and while access control is off.
+/// The permissions of the client that sent a group request. `None` for the node's own requests, and while access
+/// control is off.
 pub type CallerPermissions = Option<Arc<dyn Permissions>>;
 
-/// What a client may do. The coordinator checks it for every request that changes a group, whichever port it came by.
+/// A client's permissions. The coordinator checks them for every request that changes a group, whichever port it
+/// arrived on.
 pub trait Permissions: Send + Sync + fmt::Debug {
-    /// The name that it has proved.
+    /// Returns the client's authenticated name.
     fn name(&self) -> &str;
 
-    /// Whether it may consume this topic. A "no" is not audited.
+    /// Returns whether the client may consume this topic. A denial is not audited.
     ///
     /// # Errors
     /// The node cannot decide.
@@ -152,7 +158,7 @@ pub trait Permissions: Send + Sync + fmt::Debug {
     /// [`GroupError::Denied`] or [`GroupError::PolicyUnknown`].
     fn check_consume(&self, topic: Option<&TopicName>) -> Result<(), GroupError>;
 
-    /// Checks the rules for a group or a transactional id.
+    /// Checks the ACLs of a group or a transactional id.
     ///
     /// # Errors
     /// As [`Permissions::check_consume`].
@@ -165,7 +171,7 @@ pub trait Permissions: Send + Sync + fmt::Debug {
         false
     }
 
-    /// Whether lists may show this group to the client.
+    /// Returns whether group listings may show this group to the client.
     ///
     /// # Errors
     /// The node cannot decide.
@@ -174,26 +180,27 @@ pub trait Permissions: Send + Sync + fmt::Debug {
     }
 }
 
-/// What a group may be asked.
+/// A request to a consumer group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GroupRequest {
-    /// Takes part in the next generation. Answered with [`GroupAnswer::Joined`] when that begins.
+    /// Joins the next generation. Returns [`GroupAnswer::Joined`] when that generation begins.
     Join(Box<JoinGroup>),
-    /// Asks for the member's assignment; the leader brings all of them. Answered with [`GroupAnswer::Synced`].
+    /// Requests the member's assignment. The leader's request carries all assignments. Returns [`GroupAnswer::Synced`].
     Sync(SyncGroup),
-    /// Keeps a member's session alive. Answered with [`GroupAnswer::Done`].
+    /// Keeps a member's session alive. Returns [`GroupAnswer::Done`].
     Heartbeat(Membership),
-    /// Removes members. Answered with [`GroupAnswer::Left`].
+    /// Removes members. Returns [`GroupAnswer::Left`].
     Leave(Vec<LeavingMember>),
-    /// Stores positions. Answered with [`GroupAnswer::Done`].
+    /// Commits offsets. Returns [`GroupAnswer::Done`].
     Commit(CommitPositions),
-    /// Reads the positions of these partitions, or all that the group has. Answered with [`GroupAnswer::Positions`].
+    /// Reads the committed offsets of these partitions, or all of the group's offsets for `None`. Returns
+    /// [`GroupAnswer::Positions`].
     Fetch(Option<Vec<TopicPartition>>),
-    /// Describes the group and its members. Answered with [`GroupAnswer::Described`].
+    /// Describes the group and its members. Returns [`GroupAnswer::Described`].
     Describe,
-    /// Removes a group that has no members, with its positions. Answered with [`GroupAnswer::Done`].
+    /// Deletes a group that has no members, along with its committed offsets. Returns [`GroupAnswer::Done`].
     Delete,
-    /// Removes positions, except in topics that members read. Answered with [`GroupAnswer::Kept`].
+    /// Deletes committed offsets, except in topics that members read. Returns [`GroupAnswer::Kept`].
     DeletePositions(Vec<TopicPartition>),
 }
 
@@ -202,9 +209,9 @@ pub enum GroupRequest {
 pub struct Membership {
     /// The generation that the member last joined.
     pub generation: i32,
-    /// Its id, which the coordinator gave it.
+    /// The member id that the coordinator assigned.
     pub member: String,
-    /// The id that the client was configured with, if any: with it a member keeps its place over a restart.
+    /// The client's configured `group.instance.id`, if any. It lets a member keep its place across a restart.
     pub instance: Option<String>,
 }
 
@@ -215,33 +222,33 @@ pub struct JoinGroup {
     pub member: String,
     /// See [`Membership::instance`].
     pub instance: Option<String>,
-    /// How the client calls itself.
+    /// The client id.
     pub client: String,
-    /// The address that it connects from.
+    /// The address that the client connects from.
     pub host: String,
-    /// The member is removed after so long without a heartbeat.
+    /// The time without a heartbeat after which the member is removed.
     pub session_timeout: Duration,
     /// How long the member may take to join again when the group rebalances.
     pub rebalance_timeout: Duration,
-    /// What kind of group it is, such as `consumer`. All members have the same.
+    /// The group's protocol type, such as `consumer`. It must be the same for all members.
     pub protocol_type: String,
-    /// The ways of assigning partitions that the member knows; the ones that it likes best come first.
+    /// The assignment protocols that the member supports, in order of preference.
     pub protocols: Vec<Protocol>,
-    /// A new member only gets an id at first, and joins by asking again with it. So a client that
-    /// gives up waiting leaves no member behind.
+    /// Whether a new member first only receives an id, and must repeat the request with that id to join. This prevents
+    /// a client that stops waiting from leaving a member behind.
     pub needs_id_first: bool,
     /// The client understands [`Joined::skips_assignment`].
     pub may_skip_assignment: bool,
-    /// Why the client joins, in its own words.
+    /// The reason for joining, as given by the client.
     pub reason: Option<String>,
 }
 
-/// A way of assigning partitions to members.
+/// A protocol for assigning partitions to members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Protocol {
-    /// Its name, such as `range`.
+    /// The protocol's name, such as `range`.
     pub name: String,
-    /// What the leader has to know of the member. Only clients read it.
+    /// The member's metadata for the group leader. Only clients read it.
     pub metadata: Payload,
 }
 
@@ -250,45 +257,46 @@ pub struct Protocol {
 pub struct SyncGroup {
     /// The member.
     pub by: Membership,
-    /// The kind of group that the client takes it for, if it says so.
+    /// The protocol type that the client expects, if it sent one.
     pub protocol_type: Option<String>,
-    /// The protocol that it assigned with, if it says so.
+    /// The assignment protocol that the client used, if it sent one.
     pub protocol: Option<String>,
-    /// From the leader: each member's id and assignment. Otherwise empty.
+    /// Each member's id and assignment. Empty unless the request comes from the leader.
     pub assignments: Vec<(String, Payload)>,
 }
 
-/// A member that is to leave.
+/// A member to remove from its group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeavingMember {
-    /// Its id; may be empty if the instance is named.
+    /// The member id. It may be empty if `instance` is set.
     pub member: String,
     /// See [`Membership::instance`].
     pub instance: Option<String>,
-    /// Why it leaves, in the client's own words.
+    /// The reason for leaving, as given by the client.
     pub reason: Option<String>,
 }
 
-/// Positions to store.
+/// A request to commit offsets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommitPositions {
-    /// The member that has read the partitions. `None` is for clients that use no membership and for
-    /// operators, while the group has no members.
+    /// The committing member. Standalone consumers and operators pass `None`, which is allowed while the group has no
+    /// members.
     pub by: Option<Membership>,
-    /// The new positions.
+    /// The offsets to commit.
     pub positions: Vec<(TopicPartition, Position)>,
 }
 
-/// The positions of a group in one topic, from a backup.
+/// The committed offsets of a group in one topic, from a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoredPositions {
-    /// The topic's new name and number.
+    /// The topic's new name and id.
     pub topic: (TopicName, TopicId),
-    /// They are a share group's, each at its first record that was not settled.
+    /// Whether the offsets belong to a share group. If so, each is the offset of the first record that was not settled.
     pub is_share: bool,
-    /// Each with its partition.
+    /// The partition indexes with their committed offsets.
     pub positions: Vec<(u32, Position)>,
-    /// Those of a share group, which must be valid. They count only if nothing is known of the group.
+    /// The settings of a share group, which must be valid. They are applied only if nothing is known about the group
+    /// yet.
     pub settings: share::ShareSettings,
 }
 
@@ -296,90 +304,91 @@ pub struct RestoredPositions {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicPartition {
     pub topic: TopicName,
-    /// The number of the partition.
+    /// The partition index.
     pub partition: u32,
 }
 
-/// How far a group has read a partition.
+/// A group's committed offset in a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Position {
     /// The next record to read. Kept as the client gave it: some clients store -1 or -2 for “the end” or “the start”.
     pub offset: i64,
-    /// The leader epoch of the last record that was read; -1 if the client did not say.
+    /// The leader epoch of the last record that was read, or -1 if the client did not send it.
     pub leader_epoch: i32,
-    /// Any text of the client's.
+    /// Arbitrary metadata from the client.
     pub text: String,
 }
 
-/// The answer to a [`GroupRequest`].
+/// The response to a [`GroupRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GroupAnswer {
     /// A generation has begun, with this member in it.
     Joined(Joined),
     /// The member's assignment.
     Synced(Synced),
-    /// For each member that was to leave, in the order of the request, whether it did.
+    /// The result for each leaving member, in request order.
     Left(Vec<Result<(), GroupError>>),
-    /// The position of each partition; `None` where the group has none.
+    /// The committed offset of each partition, or `None` where the group has none.
     Positions(Vec<(TopicPartition, Option<Position>)>),
     /// The group and its members.
     Described(DescribedGroup),
-    /// The positions are removed, except in these topics, which members read.
+    /// The committed offsets were deleted, except in these topics, which members read.
     Kept(BTreeSet<TopicName>),
     Done,
 }
 
-/// A member's place in a new generation.
+/// The response to a successful join.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Joined {
     /// The member's id.
     pub member: String,
     /// The generation.
     pub generation: i32,
-    /// What kind of group it is.
+    /// The group's protocol type.
     pub protocol_type: String,
     /// The protocol that the leader assigns with.
     pub protocol: String,
     /// The id of the leader.
     pub leader: String,
-    /// For the leader: all members. Otherwise empty.
+    /// All members of the group. Empty unless this member is the leader.
     pub members: Vec<JoinedMember>,
-    /// The leader came back to an unchanged group, whose assignments hold: it makes no new ones.
+    /// Whether the leader should skip the assignment, because it rejoined an unchanged group whose assignments are
+    /// still valid.
     pub skips_assignment: bool,
 }
 
-/// What the leader learns of a member.
+/// A member as it is reported to the group leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinedMember {
-    /// Its id.
+    /// The member's id.
     pub member: String,
     /// See [`Membership::instance`].
     pub instance: Option<String>,
-    /// What it sent for the chosen protocol.
+    /// The member's metadata for the chosen protocol.
     pub metadata: Payload,
 }
 
 /// A member's assignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Synced {
-    /// What kind of group it is.
+    /// The group's protocol type.
     pub protocol_type: String,
     /// The protocol that the leader assigned with.
     pub protocol: String,
-    /// What the leader assigned. Only clients read it.
+    /// The assignment from the leader. Only clients read it.
     pub assignment: Payload,
 }
 
-/// What a group is doing.
+/// The state of a consumer group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GroupState {
-    /// It has no members.
+    /// The group has no members.
     Empty,
-    /// Its members are joining again.
+    /// The members are rejoining.
     PreparingRebalance,
-    /// Its leader is assigning partitions.
+    /// The leader is assigning partitions.
     CompletingRebalance,
-    /// Its members have their assignments.
+    /// The members have their assignments.
     Stable,
 }
 
@@ -399,42 +408,42 @@ impl GroupState {
 /// A group in a list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedGroup {
-    /// Its name.
+    /// The group id.
     pub group: String,
-    /// What kind of group it is; empty if it never had members.
+    /// The group's protocol type. Empty if the group never had members.
     pub protocol_type: String,
-    /// What it is doing.
+    /// The group's state.
     pub state: GroupState,
-    /// How many members it has.
+    /// The number of members.
     pub members: usize,
-    /// When its newest offset was committed. `None` if it has none, and for share groups.
+    /// The time of the latest offset commit. `None` if the group has no committed offsets, and for share groups.
     pub last_commit: Option<Timestamp>,
 }
 
-/// How a member's time in its group ended.
+/// The way in which a member left its group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemberExit {
-    /// It asked to leave. Kafka's clients do so when they are closed, and also when their application has not polled
-    /// for `poll_interval`.
+    /// The member sent a leave request. Kafka clients do so when they are closed, and also when their application has
+    /// not polled for `poll_interval`.
     Left { poll_interval: Duration },
-    /// It missed a deadline of the coordinator, or said that it has missed its own.
+    /// The member missed a deadline of the coordinator, or reported that it had missed its own.
     TimedOut,
 }
 
 /// A group and its members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DescribedGroup {
-    /// What it is doing.
+    /// The group's state.
     pub state: GroupState,
-    /// What kind of group it is; empty if it never had members.
+    /// The group's protocol type. Empty if the group never had members.
     pub protocol_type: String,
-    /// The protocol that its partitions are assigned with.
+    /// The group's assignment protocol.
     pub protocol: String,
     /// The generation.
     pub generation: i32,
-    /// Why it last rebalanced, as far as this coordinator knows.
+    /// The reason for the last rebalance, as far as this coordinator knows.
     pub rebalanced_because: String,
-    /// How long it has been rebalancing; `None` if it is not.
+    /// The duration of the current rebalance, or `None` if the group is not rebalancing.
     pub rebalances_for: Option<Duration>,
     /// The latest exit of a member that this coordinator has seen.
     pub last_exit: Option<MemberExit>,
@@ -444,25 +453,25 @@ pub struct DescribedGroup {
 /// A member of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DescribedMember {
-    /// Its id.
+    /// The member's id.
     pub member: String,
     /// See [`Membership::instance`].
     pub instance: Option<String>,
-    /// How the client calls itself.
+    /// The client id.
     pub client: String,
-    /// The address that it connects from.
+    /// The address that the client connects from.
     pub host: String,
-    /// What it sent for the chosen protocol.
+    /// The member's metadata for the chosen protocol.
     pub metadata: Payload,
-    /// What the leader assigned to it.
+    /// The assignment from the leader.
     pub assignment: Payload,
-    /// How long ago it was last heard of.
+    /// The time since the coordinator last heard from the member.
     pub silent_for: Duration,
-    /// The group waits for it: to join the next generation, or to ask for its assignment.
+    /// Whether the group is waiting for this member to join the next generation or to request its assignment.
     pub is_awaited: bool,
 }
 
-/// Why a group did not do what it was asked.
+/// The reason why a group request failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum GroupError {
     /// No member has this id.
@@ -480,14 +489,14 @@ pub enum GroupError {
          each client its own"
     )]
     FencedInstance,
-    /// The member cannot take part.
+    /// The member's protocols or protocol type are incompatible with the group's.
     #[error(
         "the member and the rest of the group have no protocol in common, or are of different \
          types: let all of them use the same group.protocol and assignment strategy, or take \
          another name if this is a share group's"
     )]
     InconsistentProtocol,
-    /// The member has an id now.
+    /// The member has been assigned an id, and must rejoin with it.
     #[error("join again with the member id {member}")]
     MemberIdRequired {
         /// The id.
@@ -508,7 +517,7 @@ pub enum GroupError {
     /// The group's name is empty or too long.
     #[error("a group's name has 1 to {GROUP_ID_BYTES_MAX} bytes")]
     InvalidGroupId,
-    /// A text of the member is too long.
+    /// One of the member's strings is too long, or it offers too many protocols.
     #[error(
         "ids, names and addresses of a member have at most {MEMBER_TEXT_BYTES_MAX} bytes, and a \
          member offers at most {PROTOCOLS_MAX} protocols"
@@ -542,16 +551,16 @@ pub enum GroupError {
     /// The client may not use the group, for this reason.
     #[error("{0}")]
     Denied(String),
-    /// This node does not know what the client may do, for this reason.
+    /// This node does not know the client's permissions, for the given reason.
     #[error("{0}")]
     PolicyUnknown(String),
     /// This node or its cluster has no groups.
     #[error("{why}")]
     NoGroups {
-        /// Why not, and what to do.
+        /// A message that explains why, and what to do.
         why: &'static str,
     },
-    /// A newer program stored something that this one cannot read.
+    /// A newer release stored data that this release cannot read.
     #[error("a newer version of duramen has stored this group: upgrade this node")]
     Newer,
 }

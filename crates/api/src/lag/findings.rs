@@ -1,4 +1,4 @@
-//! Judges a group by its present state and its history.
+//! Diagnoses a consumer group from its current state and its history.
 
 use super::history::{History, REBALANCE_USUAL, REBALANCES_KEPT, Trail};
 use super::pace::{Pace, trend};
@@ -9,32 +9,33 @@ use duramen_model::Timestamp;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A member that was not heard of for so long may be gone: Kafka's clients send a heartbeat every three seconds.
+/// The time without a heartbeat after which a member is reported as silent. Kafka clients send a heartbeat every three
+/// seconds.
 const SILENCE_MIN: Duration = Duration::from_secs(10);
-/// A group keeps rebalancing if so many of the remembered looks have found a new generation.
+/// The number of recent samples with a new generation at which a group is reported as rebalancing repeatedly.
 const REBALANCES_MIN: usize = 4;
-/// Findings of one kind for one group.
+/// The maximum number of diagnoses of one kind for one group.
 const SAME_KIND_MAX: usize = 10;
-/// Partitions that a finding lists.
+/// The maximum number of partitions that a diagnosis lists.
 const PARTITIONS_MAX: usize = 100;
 
-/// What a finding says. Among findings of one severity, the first here is shown first.
+/// The kind of a diagnosis. Diagnoses of equal severity are shown in the order of these variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Kind {
-    /// A member commits nothing although records wait.
+    /// A member commits nothing although records are waiting.
     Stuck,
-    /// No leader answers for a partition.
+    /// A partition has no reachable leader.
     NoLeader,
-    /// The group's next records are in the object store, which fails.
+    /// The group's next records are in the object store, which is failing.
     StoreFailing,
     KeepsRebalancing,
     NoMembers,
-    /// A record of a share group is delivered again and again.
+    /// A record of a share group is redelivered repeatedly.
     ComesBack,
-    /// A member of a share group keeps records locked for long.
+    /// A member of a share group holds record locks for a long time.
     HoldsLocks,
-    /// A share group has given records up at the limit of deliveries.
+    /// A share group has dropped records at the delivery limit.
     Dropped,
     /// A member sends no heartbeats.
     SilentMember,
@@ -46,15 +47,15 @@ pub enum Kind {
     /// A backlog neither grows nor shrinks.
     Behind,
     CatchingUp,
-    /// The history is too short for a verdict.
+    /// The history is too short for a diagnosis.
     Observing,
-    /// A partition has no position.
+    /// A partition has no committed offset.
     NoPosition,
     Fine,
 }
 
 impl Kind {
-    /// The name in answers.
+    /// Returns the name used in API responses.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Stuck => "stuck",
@@ -78,20 +79,20 @@ impl Kind {
     }
 }
 
-/// How serious a finding is, the worst first.
+/// The severity of a diagnosis, ordered from most to least serious.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
     /// Records are not being read.
     Error,
-    /// It needs a look.
+    /// The group needs attention.
     Warning,
-    /// There is no verdict yet, or it passes.
+    /// There is no diagnosis yet, or the condition is temporary.
     Info,
     Ok,
 }
 
 impl Severity {
-    /// The name in answers.
+    /// Returns the name used in API responses.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Error => "error",
@@ -102,20 +103,20 @@ impl Severity {
     }
 }
 
-/// Something that is true of a group.
+/// A diagnosis of a consumer group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
     pub kind: Kind,
     pub severity: Severity,
-    /// For people. It contains names that clients chose.
+    /// A human-readable description. It contains names that clients chose.
     pub sentence: String,
-    /// For at least how long, if that is known.
+    /// A lower bound on how long the condition has lasted, if known.
     pub since: Option<Duration>,
-    /// What to do; empty: nothing.
+    /// The recommended action, or an empty string if there is none.
     pub advice: String,
-    /// The id of the member that it is about; empty: none.
+    /// The id of the affected member, or an empty string if there is none.
     pub member: String,
-    /// The partitions that it is about, as `TOPIC/NUMBER`.
+    /// The affected partitions, as `TOPIC/NUMBER`.
     pub partitions: Vec<String>,
 }
 
@@ -146,7 +147,7 @@ impl Finding {
         Some(Self::new(Kind::StoreFailing, Severity::Warning, sentence, &waiting).advice(advice))
     }
 
-    /// The finding for a group without a backlog. `verb` says what its members do with records.
+    /// Returns the diagnosis for a group without a backlog. `verb` says what its members do with records.
     pub(super) fn caught_up<'p>(verb: &str, all: impl IntoIterator<Item = &'p Progress>) -> Self {
         let sentence = format!("its members have {verb} everything");
         let waiting: Vec<_> = all.into_iter().filter(|one| one.waits_for_transaction()).collect();
@@ -162,8 +163,8 @@ impl Finding {
     }
 }
 
-/// The findings on a group, the most serious first; at least one. They mention no partitions but these. The last look
-/// in `history` is the one at these partitions, at `now`.
+/// Returns the diagnoses of a group, most serious first. The list is never empty, and mentions only the given
+/// partitions. The last sample in `history` must be the one taken of these partitions at `now`.
 pub fn findings(
     group: &DescribedGroup,
     partitions: &[Progress],
@@ -185,7 +186,7 @@ pub fn findings(
     found
 }
 
-/// All that is known of a group.
+/// The inputs for diagnosing a group.
 struct Case<'a> {
     group: &'a DescribedGroup,
     partitions: &'a [Progress],
@@ -194,12 +195,12 @@ struct Case<'a> {
     wall: Timestamp,
 }
 
-/// The members that have the same trend.
+/// The combined figures of the members that have the same trend.
 #[derive(Default)]
 struct Trend<'a> {
     partitions: Vec<&'a Progress>,
     pace: Pace,
-    /// Until the last of them has caught up (unit: seconds).
+    /// The time until the last of these members has caught up, in seconds.
     needs: f64,
 }
 
@@ -212,7 +213,7 @@ impl<'a> Case<'a> {
         self.history.trails.get(&one.at)
     }
 
-    /// What is unread in these partitions, in words.
+    /// Describes the unread records of these partitions in a sentence.
     fn left(&self, of: &[&Progress]) -> String {
         let age = oldest(of.iter().copied(), self.wall).map(time);
         match (unread(of.iter().copied()), age) {
@@ -224,7 +225,7 @@ impl<'a> Case<'a> {
         }
     }
 
-    /// Whether clients that choose their partitions themselves commit under the group's name.
+    /// Returns whether consumers with manually assigned partitions commit offsets under the group's name.
     fn is_read_without_members(&self) -> bool {
         let mut trails = self.partitions.iter().filter_map(|one| self.trail(one));
         self.group.state == GroupState::Empty
@@ -322,7 +323,8 @@ impl<'a> Case<'a> {
         found
     }
 
-    /// Judges each member by all its partitions: clients often work through one while the others wait.
+    /// Diagnoses each member across all its partitions, because clients often work through one partition while the
+    /// others wait.
     fn of_reading(&self) -> Vec<Finding> {
         let (mut members, is_memberless) = (BTreeMap::new(), self.is_read_without_members());
         for one in self.partitions.iter().filter(|one| one.member.is_some() || is_memberless) {

@@ -1,69 +1,70 @@
-//! The last minutes of a group: its positions and the ends of its partitions at each look, and its rebalances.
+//! The recent history of a group: periodic samples of its committed offsets and end offsets, and its rebalances.
 
 use super::Progress;
 use crate::groups::{DescribedGroup, GroupState, TopicPartition};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// How often a node looks at its groups.
+/// The interval at which a node samples its groups.
 pub const LOOK_INTERVAL: Duration = Duration::from_secs(5);
-/// So many looks at a partition are kept: two minutes.
+/// The number of samples kept per partition, which covers two minutes.
 const LOOKS_MAX: usize = 25;
-/// A member may commit nothing for so long while records wait …
+/// The minimum time that records must wait without a commit before the commit counts as overdue.
 const PATIENCE_MIN: Duration = Duration::from_secs(30);
-/// … or for so many times as long as it has lately needed …
+/// A commit is overdue after this multiple of the member's recent commit delay.
 const PATIENCE_FACTOR: u32 = 3;
-/// … up to this.
+/// The maximum time that records can wait without a commit before the commit counts as overdue.
 const PATIENCE_MAX: Duration = Duration::from_secs(300);
-/// Records that have waited so long are a backlog, and not just on their way.
+/// The time after which waiting records count as a backlog rather than as in flight.
 const BACKLOG_AGE: Duration = Duration::from_secs(10);
-/// A rebalance that takes longer waits for somebody.
+/// The usual maximum duration of a rebalance. A longer rebalance is waiting for some member.
 pub(super) const REBALANCE_USUAL: Duration = Duration::from_secs(10);
-/// For so long rebalances are remembered.
+/// The time for which rebalances are remembered.
 pub(super) const REBALANCES_KEPT: Duration = Duration::from_secs(180);
 
-/// What was seen of a group.
+/// The recent observations of a group.
 #[derive(Debug, Clone, Default)]
 pub struct History {
     /// The node has no room for this group's history.
     pub(super) is_skipped: bool,
     generation: Option<i32>,
-    /// The looks that found a new generation, and how many generations had begun.
+    /// The time of each sample that found a new generation, and the number of generations since the previous sample.
     pub(super) rebalances: VecDeque<(Duration, u32)>,
     pub(super) trails: BTreeMap<TopicPartition, Trail>,
 }
 
-/// A partition at one moment.
+/// A sample of a group's offsets in one partition.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Look {
     pub at: Duration,
-    /// The position. Without one, the start of the log at the first look: retention is no progress.
+    /// The committed offset. If there is none, this is the log's start offset at the first sample, so that retention
+    /// does not count as progress.
     pub read: u64,
     pub end: u64,
 }
 
-/// What was seen of a group in one partition, without interruption.
+/// An uninterrupted series of samples of a group in one partition.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Trail {
-    /// The newest last.
+    /// The samples, oldest first.
     pub looks: VecDeque<Look>,
     member: Option<String>,
-    /// Since when records have waited for this member without a commit.
+    /// The time since which records have been waiting for this member without a commit.
     waits: Option<Duration>,
-    /// Since when those have waited that arrived during that wait.
+    /// Like `waits`, but only for the records that arrived during that wait.
     new_wait: Option<Duration>,
-    /// How long records have lately waited for a commit.
+    /// The typical time that records have recently waited for a commit.
     usual_wait: Duration,
 }
 
 impl History {
-    /// The history of a group that is not watched, because the node watches too many.
+    /// Returns the history of a group that is not sampled because the node has too many groups.
     pub fn skipped() -> Self {
         Self { is_skipped: true, ..Self::default() }
     }
 
-    /// Whether this member has never committed, and no record that was seen to arrive is overdue. A healthy member that
-    /// began at the end of a quiet topic looks so.
+    /// Returns whether this member has never committed, and no record that was seen to arrive is overdue. This is how a
+    /// healthy member appears if it started at the end of a quiet topic.
     pub fn may_wait_at_the_end(
         &self,
         member: &str,
@@ -76,7 +77,8 @@ impl History {
         })
     }
 
-    /// Adds a look. Forgets partitions that are not among these or have no leader: nobody can read them.
+    /// Adds a sample. Discards the history of partitions that are not in `partitions` or have no leader, since no
+    /// member can read them.
     pub fn observe(&mut self, group: &DescribedGroup, partitions: &[Progress], now: Duration) {
         let generation = group.generation;
         if let Some(before) = self.generation.replace(generation).filter(|old| *old < generation) {
@@ -95,7 +97,7 @@ impl History {
             let last = trail.looks.back().copied();
             let read = one.committed().or(last.map(|last| last.read)).unwrap_or(next);
             let look = Look { at: now, read, end: extent.end.0 };
-            // The position was reset, or the topic was created anew.
+            // The committed offset was reset, or the topic was recreated.
             if last.is_some_and(|last| look.read < last.read || look.end < last.end) {
                 trail = Trail::default();
             }
@@ -112,7 +114,7 @@ impl Trail {
             self.member.clone_from(&progress.member);
             self.waits = None;
         } else if has_moved {
-            // One long wait is forgotten after some short ones.
+            // Decay the estimate, so that one long wait is forgotten after several short ones.
             self.usual_wait = self.waited(look.at).max(self.usual_wait * 3 / 4);
             self.waits = None;
         }
@@ -125,7 +127,7 @@ impl Trail {
         self.looks.push_back(look);
     }
 
-    /// For how long records have waited without a commit.
+    /// Returns how long records have been waiting without a commit.
     pub fn waited(&self, now: Duration) -> Duration {
         self.waits.map_or(Duration::ZERO, |since| now.saturating_sub(since))
     }
@@ -139,18 +141,18 @@ impl Trail {
         self.waited(now) >= self.patience()
     }
 
-    /// The same for the records that were seen to arrive.
+    /// Like `is_overdue`, but only for the records that were seen to arrive.
     pub fn is_overdue_for_new(&self, now: Duration) -> bool {
         self.new_wait.is_some_and(|since| since + self.patience() <= now)
     }
 
-    /// The looks before and after each commit.
+    /// Returns the samples before and after each commit.
     fn commits(&self) -> impl Iterator<Item = (&Look, &Look)> {
         let pairs = self.looks.iter().zip(self.looks.iter().skip(1));
         pairs.filter(|(before, after)| before.read < after.read)
     }
 
-    /// Whether the position has moved lately.
+    /// Returns whether the committed offset has advanced recently.
     pub fn advances(&self, now: Duration) -> bool {
         self.commits().any(|(_, after)| after.at + self.patience() > now)
     }
@@ -159,13 +161,14 @@ impl Trail {
         self.looks.iter().any(|look| look.at + BACKLOG_AGE <= then.at && look.end > then.read)
     }
 
-    /// Whether the member has lately worked on a backlog here. Its other partitions may have to wait for that.
+    /// Returns whether the member has recently worked on a backlog in this partition, which may delay its other
+    /// partitions.
     pub fn is_busy(&self, now: Duration) -> bool {
         let mut recent = self.commits().filter(|(_, after)| after.at + self.patience() > now);
         recent.any(|(before, _)| self.has_backlog(before))
     }
 
-    /// Whether all that was there a short while ago is read, and the last commit has left no backlog.
+    /// Returns whether every record that existed a short while ago has been read, and the last commit left no backlog.
     pub fn keeps_up(&self, now: Duration) -> bool {
         let Some(last) = self.looks.back() else { return false };
         let while_ago = now.saturating_sub(self.patience() * 2 / 3);

@@ -1,11 +1,11 @@
-//! How far a consumer group is behind, and why.
+//! Measures how far a consumer group lags behind, and diagnoses why. Start reading at `Progress` in `progress.rs`.
 //!
 //! ```text
 //! group, positions ─▶ Progress of each partition ─▶ History (the last two minutes) ─▶ Finding
 //!                        ▲ measure: ends and times
 //! ```
 //!
-//! Only [`measure`] asks anybody. The rest is pure, and gets the time as an argument.
+//! Only [`measure`] sends requests. Everything else is pure, and takes the time as an argument.
 
 mod findings;
 mod history;
@@ -25,11 +25,11 @@ use duramen_model::Timestamp;
 use std::fmt;
 use std::time::Duration;
 
-/// What a node remembers of the groups that it coordinates. Callable from any thread.
+/// Access to the histories of the groups that a node coordinates. Callable from any thread.
 pub trait HistoryApi: Send + Sync + fmt::Debug {
     /// The history of a group, which is empty if the node has not seen it yet.
     fn history(&self, group: &str) -> History;
 
-    /// The time by which histories are kept, and the wall clock.
+    /// Returns the time of the clock that histories use, and the wall-clock time.
     fn now(&self) -> (Duration, Timestamp);
 }

@@ -4,12 +4,12 @@ use super::Kind;
 use super::history::{LOOK_INTERVAL, Look, Trail};
 use std::time::Duration;
 
-/// Rates are measured over at least so long …
+/// The minimum time span over which rates are measured.
 const SPAN_MIN: Duration = Duration::from_secs(15);
-/// … and over so long if the history allows.
+/// The preferred time span over which rates are measured, if the history is long enough.
 const SPAN_USUAL: Duration = Duration::from_secs(30);
 
-/// Records in a second.
+/// The rates at which records are read and arrive, in records per second.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Pace {
     pub read: f64,
@@ -18,7 +18,7 @@ pub(super) struct Pace {
 
 /// The trend in the partitions of one member; `None` if too few of its commits were seen.
 pub(super) fn trend(trails: &[&Trail]) -> Option<(Kind, Pace)> {
-    // From commit to commit: between two, the position says nothing about how much was read.
+    // Measure from commit to commit, because between commits the committed offset says nothing about how much was read.
     let sums = sums(trails);
     let commits = sums.windows(2).filter(|pair| pair[0].read > pair[1].read);
     let commits: Vec<Look> = commits.map(|pair| pair[0]).collect();
@@ -28,12 +28,12 @@ pub(super) fn trend(trails: &[&Trail]) -> Option<(Kind, Pace)> {
         return None;
     }
     let mut pace = Pace::default();
-    // The shortest span that shows a difference: it is the first to show that a trend has turned.
+    // Use the shortest span that shows a difference, because it is the first to reveal a change of trend.
     for from in commits.iter().filter(|from| from.at + whole.min(SPAN_USUAL) <= last.at) {
         let span = last.at.saturating_sub(from.at).as_secs_f64();
         let rate = |to: u64, from: u64| to.saturating_sub(from) as f64 / span;
         pace = Pace { read: rate(last.read, from.read), arriving: rate(last.end, from.end) };
-        // A commit is seen up to one look late.
+        // A commit is observed up to one sampling interval late.
         let error = pace.read * LOOK_INTERVAL.as_secs_f64() / span;
         if pace.arriving > pace.read + error {
             return Some((Kind::FallingBehind, pace));
@@ -45,7 +45,7 @@ pub(super) fn trend(trails: &[&Trail]) -> Option<(Kind, Pace)> {
     Some((Kind::Behind, pace))
 }
 
-/// The sums of positions and ends at each look that all trails have, the newest first.
+/// Sums the committed offsets and the end offsets of each sample that all trails have. Returns the newest sum first.
 fn sums(trails: &[&Trail]) -> Vec<Look> {
     let shared = trails.iter().map(|trail| trail.looks.len()).min().unwrap_or(0);
     let mut sums = vec![Look { at: Duration::ZERO, read: 0, end: 0 }; shared];

@@ -1,4 +1,4 @@
-//! Where a group stands in each partition at one moment.
+//! A snapshot of a group's progress in each partition.
 
 use crate::ends::{EndsApi, Extent, TIMES_MAX};
 use crate::groups::{DescribedGroup, Position, TopicPartition, consumer};
@@ -7,51 +7,53 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
-/// So many partitions with neither a position nor a member count for one group.
+/// The maximum number of partitions per group that are included despite having neither a committed offset nor a member.
 const UNTOUCHED_MAX: usize = 1_000;
-/// So many offsets after a position may well be markers of transactions, and no records.
+/// A lag of up to this many offsets may well consist only of transaction markers.
 const MARKERS_USUAL: u64 = 4;
-/// So many such positions are looked at in one measurement, beside those with the most unread records.
+/// The maximum number of partitions with such a small lag that one measurement checks, in addition to those with the
+/// most unread records.
 const NEAR_END_MAX: usize = 4 * TIMES_MAX;
 
-/// A group in one partition.
+/// A group's progress in one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Progress {
     pub at: TopicPartition,
-    /// As the client stored it.
+    /// The committed offset, exactly as the client stored it.
     pub position: Option<i64>,
-    /// The id of the member that reads it.
+    /// The id of the member that reads the partition.
     pub member: Option<String>,
-    /// What the partition holds, if that is known.
+    /// The offsets that the partition holds, if known.
     pub extent: Option<Extent>,
     /// The timestamp of the first unread record, if it was read.
     pub oldest: Option<Timestamp>,
 }
 
 impl Progress {
-    /// A partition of which nothing is known yet.
+    /// Creates the progress of a partition about which nothing is known yet.
     pub fn new(at: TopicPartition) -> Self {
         Self { at, position: None, member: None, extent: None, oldest: None }
     }
 
-    /// The position, unless it is one of the negative numbers by which clients mean "none".
+    /// Returns the committed offset, unless it is negative, which clients use to mean "none".
     pub fn committed(&self) -> Option<u64> {
         u64::try_from(self.position?).ok()
     }
 
-    /// The distance from the position to the end, as Kafka's tools show it.
+    /// Returns the distance from the committed offset to the end offset, as Kafka's tools show it.
     pub fn lag(&self) -> Option<u64> {
         Some(self.extent?.end.0.saturating_sub(self.committed()?))
     }
 
-    /// The first record that is still there and was not committed.
+    /// Returns the offset of the first retained record that the group has not committed.
     pub(super) fn next(&self) -> Option<u64> {
         let extent = self.extent?;
         let start = extent.start.map(|start| start.0).or((extent.end.0 == 0).then_some(0));
         self.committed().max(start)
     }
 
-    /// How many records are left to read; without a position, all. Holes before the last record count too.
+    /// Returns the number of records left to read, which is all of them if there is no committed offset. Offset gaps
+    /// before the last record are included in the count.
     pub fn unread(&self) -> Option<u64> {
         Some(self.extent?.end.0.saturating_sub(self.next()?))
     }
@@ -62,7 +64,7 @@ impl Progress {
         Some(Duration::from_millis(u64::try_from(now.0.saturating_sub(oldest.0)).unwrap_or(0)))
     }
 
-    /// Whether the group has neither a position nor a member here.
+    /// Returns whether the group has neither a committed offset nor a member in this partition.
     pub fn is_untouched(&self) -> bool {
         self.position.is_none() && self.member.is_none()
     }
@@ -88,14 +90,14 @@ impl Progress {
         uncommitted_end.is_some_and(|end| self.next().unwrap_or(0) < end.0)
     }
 
-    /// The first unread record, if there is one and its leader answers.
+    /// Returns the first unread record, if there is one and the partition's leader is reachable.
     fn first_unread(&self) -> Option<(TopicPartition, Offset)> {
         let next = self.next().filter(|_| self.has_unread() && self.is_led())?;
         Some((self.at.clone(), Offset(next)))
     }
 }
 
-/// The unread records of the partitions in which they are known; `None` if they are in none.
+/// Sums the unread records of the partitions whose count is known. Returns `None` if no count is known.
 pub fn unread<'p>(all: impl IntoIterator<Item = &'p Progress>) -> Option<u64> {
     all.into_iter().filter_map(Progress::unread).reduce(u64::saturating_add)
 }
@@ -105,7 +107,8 @@ pub fn oldest<'p>(all: impl IntoIterator<Item = &'p Progress>, now: Timestamp) -
     all.into_iter().filter_map(|one| one.age(now)).max()
 }
 
-/// All partitions of the topics in which a group has a position or which a member reads, in order and not measured yet.
+/// Returns all partitions of the topics in which a group has a committed offset or which a member reads. The result is
+/// sorted and not yet measured.
 pub fn progress_of(
     group: &DescribedGroup,
     positions: Vec<(TopicPartition, Option<Position>)>,
@@ -136,23 +139,26 @@ pub fn progress_of(
     all.into_values().collect()
 }
 
-/// What the last [`measure`] found at the positions. Those that have not moved are not read again, unless their topic
-/// was created anew.
+/// A cache of what the last [`measure`] found at each committed offset. An offset that has not moved is not read again,
+/// unless its topic was recreated.
 #[derive(Debug, Default)]
 pub struct Times(HashMap<(TopicPartition, Offset), (Ahead, Option<TopicId>)>);
 
-/// What follows a position.
+/// The content of a partition at a committed offset.
 #[derive(Debug, Clone, Copy)]
 enum Ahead {
     /// A record with this timestamp.
     Record(Timestamp),
-    /// Only markers and aborted records, up to this end.
+    /// Only transaction markers and aborted records, up to this end offset.
     Hole(Offset),
 }
 
-/// Finds out what the partitions of these groups hold, for all at once: a node that does not answer is waited for only
-/// once. Reads [`TIMES_MAX`] records for their time, where most is unread, and more where only markers may be left.
-/// A partition in which no record follows the position ends at the position.
+/// Fetches the extents of the partitions of these groups. All groups are measured together, so that an unreachable node
+/// causes only one wait.
+///
+/// Reads the timestamps of [`TIMES_MAX`] records in the partitions with the most unread records, and more in partitions
+/// where only markers may remain. If no record follows the committed offset, that offset is reported as the partition's
+/// end.
 pub async fn measure(api: &dyn EndsApi, groups: &mut [Vec<Progress>], times: &mut Times) {
     let asked: BTreeSet<_> = groups.iter().flatten().map(|one| one.at.clone()).collect();
     let sought: Vec<_> = asked.iter().map(|at| (at.clone(), None)).collect();

@@ -1,4 +1,5 @@
-//! How far a share group is behind, and why. Its coordinator knows the times of its locks, so it needs no history.
+//! Measures how far a share group lags behind, and diagnoses why. The coordinator knows the ages of the group's locks,
+//! so no history is needed.
 
 use super::Progress;
 use super::findings::{Finding, Kind, Severity};
@@ -8,18 +9,19 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-/// A group is stuck if records wait and nothing was settled for so long, and for longer than a lock lasts.
+/// A group is stuck if records are waiting and nothing was settled for longer than both this time and the lock
+/// duration.
 const STUCK_MIN: Duration = Duration::from_secs(30);
-/// From this delivery on, a record keeps coming back.
+/// The delivery count from which a record is reported as repeatedly redelivered.
 const COMES_BACK_FROM: u16 = 3;
-/// For so long, dropped records are a warning.
+/// The time for which dropped records are reported as a warning.
 const DROPPED_RECENT: Duration = Duration::from_secs(60 * 60);
-/// A member that has missed so many heartbeats may be gone.
+/// The number of missed heartbeats after which a member is reported as silent.
 const MISSED_MIN: u32 = 3;
-/// Findings of one kind for one group.
+/// The maximum number of diagnoses of one kind for one group.
 const SAME_KIND_MAX: usize = 10;
 
-/// A group's partitions for [`super::measure`], each at its start offset.
+/// Returns a group's partitions as input for [`super::measure`], each at its start offset.
 pub fn progress_of(group: &ShareGroup) -> Vec<Progress> {
     let progress = |one: &SharePartition| Progress {
         position: one.start().map(u64::cast_signed),
@@ -28,12 +30,13 @@ pub fn progress_of(group: &ShareGroup) -> Vec<Progress> {
     group.partitions.iter().map(progress).collect()
 }
 
-/// The records of a measured partition that are not settled; `None` before the first fetch, or if its end is not known.
+/// Returns the number of unsettled records in a measured partition, or `None` before the first fetch or if the end
+/// offset is unknown.
 pub fn unsettled(one: &SharePartition, measured: &Progress, terms: &Terms) -> Option<u64> {
     one.lag_in(measured.extent?, terms)
 }
 
-/// Offsets for people: `7`, or `7-9` with both ends.
+/// Formats a range of offsets as `7` or `7-9`, with both ends inclusive.
 pub fn offsets(offsets: &Range<u64>) -> String {
     match offsets.end - offsets.start {
         1 => offsets.start.to_string(),
@@ -45,7 +48,8 @@ fn records(count: u64) -> String {
     format!("{count} record{}", if count == 1 { "" } else { "s" })
 }
 
-/// The findings on a group, the most serious first; at least one. `measured` is in the order of its partitions.
+/// Returns the diagnoses of a group, most serious first. The list is never empty. `measured` must be in the order of
+/// the group's partitions.
 pub fn findings(group: &ShareGroup, measured: &[Progress]) -> Vec<Finding> {
     let case = Case { group, all: group.partitions.iter().zip(measured).collect() };
     let mut found = case.of_waiting();
@@ -74,7 +78,7 @@ struct Case<'a> {
 }
 
 impl<'a> Case<'a> {
-    /// Those of these partitions that have unsettled records, and the number of the records.
+    /// Returns the partitions that match `is` and have unsettled records, and the total number of those records.
     fn waiting(&self, is: impl Fn(&SharePartition) -> bool) -> (Vec<&'a Progress>, u64) {
         let counted = self.all.iter().filter(|(one, _)| is(one)).filter_map(|(one, measured)| {
             Some((
@@ -130,7 +134,7 @@ impl<'a> Case<'a> {
         found
     }
 
-    /// The partitions in which the group has yet to begin.
+    /// Reports the partitions from which no member has fetched yet.
     fn unfetched(&self) -> Option<Finding> {
         let all = self.all.iter().filter(|(one, measured)| {
             one.next.is_none() && measured.is_led() && !measured.waits_for_store()
@@ -143,7 +147,7 @@ impl<'a> Case<'a> {
         Some(finding.advice("let a member poll: the group begins at its first fetch"))
     }
 
-    /// For each partition, the records that were delivered most often.
+    /// Reports, for each partition, the records with the highest delivery count.
     fn coming_back(&self) -> impl Iterator<Item = Finding> {
         let limit = self.group.terms.deliveries_max;
         self.all.iter().filter_map(move |(one, measured)| {
@@ -218,7 +222,7 @@ impl<'a> Case<'a> {
     }
 }
 
-/// The command that shows a record.
+/// Returns the command line that prints a record.
 fn show(one: &SharePartition, offset: u64) -> String {
     let (topic, partition) = (quoted(one.at.topic.as_str()), one.at.partition);
     format!("duramen consume {topic} --partition {partition} -o {offset} -n 1")

@@ -1,4 +1,4 @@
-//! Made-up minutes of a group, second by second.
+//! Tests that simulate a few minutes of a group, second by second.
 
 use super::*;
 use crate::ends::Extent;
@@ -13,7 +13,7 @@ struct World {
 }
 
 impl World {
-    /// Member `m` reads partitions with these positions and ends.
+    /// Creates a group whose member `m` reads partitions with these committed offsets and end offsets.
     fn of(partitions: &[(Option<i64>, u64)]) -> Self {
         let member = DescribedMember {
             member: "m".into(),
@@ -48,8 +48,8 @@ impl World {
         self.partitions[partition].extent.as_mut().unwrap()
     }
 
-    /// In partition 0 so many records arrive and are read in a second, with a commit `every` so many seconds. Returns the
-    /// verdicts in the order in which they followed each other.
+    /// Simulates partition 0, in which `arriving` records arrive and `read` records are read per second, with a commit
+    /// every `every` seconds. Returns the sequence of diagnoses.
     fn run(&mut self, seconds: u64, arriving: u64, read: u64, every: u64) -> Vec<&'static str> {
         let mut verdicts = Vec::new();
         for _ in 0..seconds {

@@ -1,12 +1,12 @@
-//! The pieces from which findings build their sentences.
+//! Formatting helpers for the sentences of diagnoses.
 
 use super::Progress;
 use std::time::Duration;
 
-/// How many items of a list a sentence names.
+/// The maximum number of list items that a sentence names.
 const NAMED_MAX: usize = 5;
 
-/// A name that a client chose, as one word of a shell's command.
+/// Quotes a name that a client chose, so that a shell treats it as a single word.
 pub fn quoted(name: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-/".contains(c);
     if name.chars().all(is_plain) {
@@ -16,8 +16,8 @@ pub fn quoted(name: &str) -> String {
     }
 }
 
-/// The advice for a group without members. It names no command with `--group`: that would commit the backlog, and the
-/// group's real consumers would never get it.
+/// Returns the advice for a group without members. It deliberately suggests no command with `--group`, because that
+/// would commit the backlog, and the group's real consumers would never receive it.
 pub fn start_consumers(topic: &str) -> String {
     format!(
         "start its consumers; `duramen consume {topic}` shows the records, and moves no position"

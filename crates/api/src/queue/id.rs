@@ -3,27 +3,28 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// The id of a message, unique in the cluster: its shard, the time and a number. As text: the shard's number, a hyphen,
-/// and twenty letters and digits that sort by time (the form of <https://github.com/rs/xid>).
+/// The cluster-wide unique id of a message, made of its shard, a timestamp and a number. Its text form is the shard
+/// number, a hyphen, and twenty letters and digits that sort by time (the format of <https://github.com/rs/xid>).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct MessageId {
-    /// The namespace's number and, in the lowest byte, the number of the shard.
+    /// The namespace id in the upper bytes, and the shard index in the lowest byte.
     pub shard: u32,
-    /// The rest.
+    /// The part of the id that is unique within the shard.
     pub xid: Xid,
 }
 
-/// Shards of a namespace.
+/// The maximum number of shards in a namespace.
 pub const SHARDS_MAX: u32 = 256;
 
 impl MessageId {
-    /// The number that stands for a shard in ids; `None` if the namespace's number is too high.
+    /// Returns the number that represents a shard in message ids, or `None` if the namespace id or the shard index is
+    /// too large.
     pub fn shard(namespace: u32, partition: u32) -> Option<u32> {
         let high = namespace.checked_mul(SHARDS_MAX)?;
         (partition < SHARDS_MAX).then_some(high | partition)
     }
 
-    /// The number of the namespace.
+    /// Returns the namespace id.
     pub fn namespace(self) -> u32 {
         self.shard / SHARDS_MAX
     }
@@ -34,11 +35,11 @@ impl MessageId {
     }
 }
 
-/// Twelve bytes: seconds since 1970, five random ones, and a counter of three.
+/// A twelve-byte id: four bytes of Unix time in seconds, five random bytes, and a three-byte counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct Xid(pub [u8; 12]);
 
-/// From a record's key. Keys of another length give an id that no message has.
+/// Converts a record's key. A key of any other length yields an id that no message has.
 impl From<&[u8]> for Xid {
     fn from(key: &[u8]) -> Self {
         Self(key.try_into().unwrap_or_default())
@@ -52,7 +53,7 @@ impl fmt::Display for MessageId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut bytes = [0; 16];
         bytes[..12].copy_from_slice(&self.xid.0);
-        // 96 bits are nineteen digits and one bit: the text is filled up with zeros.
+        // 96 bits make nineteen base-32 digits and one bit, so the last digit is padded with zero bits.
         let bits = u128::from_be_bytes(bytes);
         let digits: [u8; XID_LENGTH] =
             std::array::from_fn(|place| DIGITS[(bits >> (123 - 5 * place)) as usize & 31]);

@@ -1,5 +1,5 @@
-//! The interface to the work queue. Producers enqueue messages, and workers lease them: a leased message is hidden
-//! from other workers until it is acknowledged or returned, or its lease ends.
+//! The interface to the work queue. Producers enqueue messages, and workers lease them. A leased message is hidden from
+//! other workers until it is acknowledged or returned, or its lease expires. Start reading at `QueueApi`.
 //!
 //! A *namespace* is an internal topic of the log, whose partitions are the namespace's *shards*. Within a namespace, each
 //! message belongs to a queue. Queues are only names, and cost nothing while they are empty.
@@ -20,41 +20,42 @@ use std::time::Duration;
 #[doc(hidden)]
 pub use OfferRequest as Look;
 
-/// Marks the internal topics of namespaces.
+/// The service name that marks the internal topics of namespaces.
 pub const SERVICE: &str = duramen_metadata::cluster::QUEUE_SERVICE;
-/// Longest name of a queue, longest unique key and fairness key (unit: bytes).
+/// The maximum length of a queue name, a unique key or a fairness key, in bytes.
 pub const NAME_BYTES_MAX: usize = 255;
-/// Messages in one request.
+/// The maximum number of messages in one request.
 pub const MESSAGES_MAX: usize = 10_000;
-/// Payload and metadata in one request (unit: bytes).
+/// The maximum total size of the payloads and metadata in one request, in bytes.
 pub const REQUEST_BYTES_MAX: usize = 4 << 20;
-/// The size of an answer with several messages: what gRPC clients accept by default (unit: bytes).
+/// The maximum size of a response with several messages, in bytes. It matches the default limit of gRPC clients.
 pub const ANSWER_BYTES_MAX: usize = 4 << 20;
-/// Results that may wait in a shard to be appended to their topics (unit: bytes of memory).
+/// The maximum memory per shard for results that are waiting to be appended to their topics, in bytes.
 pub const RESULT_BYTES_MAX: usize = 256 << 20;
-/// Messages that a namespace's shard may hold.
+/// The maximum number of messages in one shard of a namespace.
 pub const HELD_MAX: usize = 50_000_000;
-/// Longest lease, delay and time to live.
+/// The maximum lease duration, delay and time to live.
 pub const TIME_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
-/// How long a lease lasts if the worker does not say.
+/// The default lease duration.
 pub const LEASE_DEFAULT: Duration = Duration::from_secs(30);
-/// How often a message is delivered at most, if its producer does not say.
+/// The default maximum number of deliveries of a message.
 pub const ATTEMPTS_DEFAULT: u16 = 25;
-/// What the name of a queue ends with that holds the messages which were delivered too often.
+/// The name suffix of a dead-letter queue, which holds the messages that exceeded their delivery limit.
 pub const DEAD_SUFFIX: &str = ".dead";
 
-/// Longest error that is stored with a message (unit: bytes).
+/// The maximum length of the error text stored with a message, in bytes.
 pub const ERROR_BYTES_MAX: usize = 1_024;
-/// The error of a message whose lease has ended.
+/// The error text of a message whose lease has expired.
 pub const LEASE_ENDED: &str =
     "the lease ended: the worker stopped, or took too long and did not extend it";
 
-/// A pending answer.
+/// A pending response from the work queue.
 pub type Answering<T> = Pin<Box<dyn Future<Output = Result<T, QueueError>> + Send>>;
 
-/// Everything that a front end may do with the work queue. Callable from any thread.
+/// The interface through which front ends use the work queue. Callable from any thread.
 pub trait QueueApi: Send + Sync + fmt::Debug {
-    /// Creates a namespace on behalf of a client, or finds the one of this name. It can be used at once.
+    /// Creates a namespace on behalf of a client, or returns the existing namespace of this name. The namespace is
+    /// usable immediately.
     fn create_namespace(
         &self,
         name: TopicName,
@@ -73,45 +74,45 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
     /// Deletes a namespace with all its messages, on behalf of a client.
     fn delete_namespace(&self, name: TopicName, by: Option<OnBehalf>) -> Answering<()>;
 
-    /// Resolves once this node knows all namespaces, shards and topics that existed when this was called. Only then
-    /// does one that it does not find not exist.
+    /// Resolves once this node knows all namespaces, shards and topics that existed before the call. Only then does a
+    /// failed lookup prove that something does not exist.
     fn catch_up(&self) -> Answering<()>;
 
     /// All namespaces.
     ///
     /// # Errors
-    /// This node does not know all yet.
+    /// Fails if this node does not know all namespaces yet.
     fn namespaces(&self) -> Result<Vec<Namespace>, QueueError>;
 
-    /// Finds a namespace by its name or its number.
+    /// Finds a namespace by its name or its id.
     ///
     /// # Errors
-    /// There is none, or this node does not know all yet.
+    /// Fails if the namespace does not exist, or if this node does not know all namespaces yet.
     fn namespace(&self, asked: &str) -> Result<Namespace, QueueError>;
 
-    /// The namespace that messages with these ids belong to, if this node knows it and the shard.
+    /// Returns the namespace of the message with this id, if this node knows the namespace and the shard.
     fn namespace_of(&self, id: MessageId) -> Option<Namespace>;
 
-    /// The number of a topic that results can be appended to, and how many partitions it has.
+    /// Returns the id and the partition count of a topic to which results can be appended.
     fn target(&self, topic: &str) -> Option<(u32, u32)>;
 
-    /// Records for alerts that a shard was late with its offer, or is in time again. `now` is monotonic.
+    /// Records, for alerting, whether a shard was late with its offer. `now` is monotonic time.
     fn note_lateness(&self, namespace: &Namespace, shard: u32, is_late: bool, now: Duration);
 
-    /// The node that leads a shard, if that is another one.
+    /// Returns the leader of a shard, if it is another node.
     fn leader_elsewhere(&self, namespace: &Namespace, shard: u32) -> Option<LeaderHint>;
 
-    /// That node for people, with its address.
+    /// Returns the leader's human-readable name, including its address.
     #[doc(hidden)]
     fn name_of(&self, leader: &LeaderHint) -> String {
         leader.node.named_at("", &leader.rpc_addr)
     }
 
-    /// What a shard would deliver next; waits while there is nothing.
+    /// Returns an offer of the messages that a shard would deliver next. Waits while there are none.
     fn offer(&self, namespace: &Namespace, shard: u32, look: OfferRequest) -> Answering<Offer>;
 
-    /// Stores messages. Answers with one entry for each, in order. After [`QueueError::NotNow`] and
-    /// [`QueueError::Full`] nothing is stored, so another shard may be tried.
+    /// Stores messages, and returns one entry per message in the same order. After [`QueueError::NotNow`] or
+    /// [`QueueError::Full`], nothing was stored, so the caller may try another shard.
     fn enqueue(
         &self,
         namespace: &Namespace,
@@ -119,7 +120,7 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
         messages: Vec<NewMessage>,
     ) -> Answering<Vec<Enqueued>>;
 
-    /// Leases messages; waits while there is none, or until the namespace is resized.
+    /// Leases messages. If none is ready, waits for one, or until the namespace is resized.
     fn dequeue(
         &self,
         namespace: &Namespace,
@@ -127,7 +128,8 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
         dequeue: Dequeue,
     ) -> Answering<Vec<Delivery>>;
 
-    /// Finishes, returns or keeps leased messages. Answers for each whether it had any effect.
+    /// Acknowledges or returns leased messages, or extends their leases. Returns for each message whether the request
+    /// had an effect.
     fn settle(
         &self,
         namespace: &Namespace,
@@ -138,7 +140,7 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
     /// The queues of a shard that are not empty.
     fn queues(&self, namespace: &Namespace, shard: u32) -> Answering<Vec<QueueStatus>>;
 
-    /// The next messages of a queue, without a lease.
+    /// Returns the next messages of a queue without leasing them.
     fn peek(
         &self,
         namespace: &Namespace,
@@ -147,8 +149,8 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
         limit: usize,
     ) -> Answering<Vec<Delivery>>;
 
-    /// Removes waiting messages of a queue, or sends those of a dead-letter queue back to where they came from.
-    /// Answers with how many there were.
+    /// Removes the waiting messages of a queue, or moves the messages of a dead-letter queue back to their original
+    /// queue. Returns the number of affected messages.
     fn sweep(
         &self,
         namespace: &Namespace,
@@ -157,13 +159,13 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
         sweep: Sweep,
     ) -> Answering<usize>;
 
-    /// One message without a lease, and the queue that it is in now.
+    /// Returns one message and its current queue, without leasing the message.
     fn message(&self, message: MessageRef) -> Answering<(Delivery, String)>;
 
-    /// Removes one message, or sends one dead letter back.
+    /// Removes one message, or moves one dead letter back to its original queue.
     fn sweep_message(&self, message: MessageRef, sweep: Sweep) -> Answering<()>;
 
-    /// Delayed or leased messages, and where to continue if there may be more.
+    /// Lists delayed or leased messages. Also returns a cursor if there may be more.
     fn list(
         &self,
         namespace: &Namespace,
@@ -175,9 +177,9 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
 /// A namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Namespace {
-    /// Its number.
+    /// The namespace's id.
     pub id: u32,
-    /// Its name.
+    /// The namespace's name.
     pub name: TopicName,
     pub shards: Shards,
 }
@@ -188,65 +190,69 @@ pub struct NewMessage {
     pub queue: String,
     /// Lower numbers are delivered first.
     pub priority: i32,
-    /// For the worker.
+    /// The payload for the worker.
     pub payload: Payload,
-    /// For the worker, too.
+    /// Additional data for the worker.
     pub metadata: Payload,
-    /// It is not delivered before this time has passed.
+    /// The delay before the message can be delivered.
     pub delay: Duration,
-    /// It is not delivered after this time; `None`: it never expires.
+    /// The time after which the message is no longer delivered, or `None` if it never expires.
     pub lifetime: Option<Duration>,
-    /// How often it may be delivered before it goes to the dead-letter queue; 0: [`ATTEMPTS_DEFAULT`].
+    /// The maximum number of deliveries before the message moves to the dead-letter queue. Zero means
+    /// [`ATTEMPTS_DEFAULT`].
     pub attempts_max: u16,
-    /// While a message with this key is in the queue, another one is not added. Empty: no such key.
+    /// A deduplication key, or an empty string for none. While a message with this key is in the queue, no other
+    /// message with the same key is added.
     pub unique_key: String,
-    /// Messages of different keys take turns, however many there are of each.
+    /// The key for fair scheduling. Messages with different keys are delivered in turn, regardless of how many messages
+    /// each key has.
     pub fairness_key: String,
     /// The W3C `traceparent` of the producer, or empty.
     pub trace: String,
 }
 
-/// What became of a [`NewMessage`].
+/// The outcome of enqueueing a [`NewMessage`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Enqueued {
-    /// Its id, or that of the message that already has its unique key.
+    /// The message's id, or the id of the existing message with the same unique key.
     pub id: MessageId,
-    /// Whether it was added.
+    /// Whether the message was added.
     pub is_new: bool,
 }
 
-/// A request for messages.
+/// A request to lease messages.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dequeue {
-    /// From this queue.
+    /// The queue to lease from.
     pub queue: String,
-    /// At most so many.
+    /// The maximum number of messages.
     pub limit: usize,
-    /// How long to wait while there is none.
+    /// The maximum time to wait while no message is ready.
     pub wait: Duration,
-    /// How long they are hidden from other workers.
+    /// The time for which the messages are hidden from other workers.
     pub lease: Duration,
 }
 
 /// A request for an [`Offer`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OfferRequest {
-    /// At this queue.
+    /// The queue to inspect.
     pub queue: String,
-    /// At most at so many messages.
+    /// The maximum number of messages to offer.
     pub limit: usize,
-    /// How long to wait while there is none.
+    /// The maximum time to wait while no message is ready.
     pub wait: Duration,
-    /// How many workers wait behind this request.
+    /// The number of workers that are waiting behind this request.
     pub workers: usize,
 }
 
 /// The messages that a shard would deliver next from a queue. They are not leased.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Offer {
-    /// One for each message; lower numbers are delivered first.
+    /// The rank of each message. Lower ranks are delivered first.
     pub ranks: Vec<i64>,
-    /// The key of all ready messages. `None`: several keys take turns, and the ranks mean nothing.
+    /// The fairness key that all ready messages share. If this is `None`, several keys take turns and the ranks are
+    /// meaningless.
     pub fairness_key: Option<String>,
 }
 
@@ -254,30 +260,30 @@ pub struct Offer {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Delivery {
     pub id: MessageId,
-    /// How often it has been delivered, this time included.
+    /// The number of deliveries, including this one.
     pub attempt: u16,
-    /// When it was enqueued.
+    /// The time at which the message was enqueued.
     pub enqueued: Timestamp,
     /// The message; its delay, lifetime and limit of attempts are not filled in.
     pub message: NewMessage,
     pub status: MessageStatus,
 }
 
-/// What has happened to a message since it was enqueued.
+/// The delivery state of a message.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct MessageStatus {
     pub lease_ends: Option<Timestamp>,
     pub delay_ends: Option<Timestamp>,
-    /// Boxed, as most messages have none.
+    /// The last failure. It is boxed because most messages have none.
     pub failure: Option<Box<Failure>>,
 }
 
-/// The last delivery of a message that failed.
+/// The last failed delivery of a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
-    /// How often the message had been delivered by then.
+    /// The number of deliveries up to that failure.
     pub attempts: u32,
-    /// What the worker said, or [`LEASE_ENDED`]. May be empty for a dead letter.
+    /// The error that the worker reported, or [`LEASE_ENDED`]. May be empty for a dead letter.
     pub error: String,
     pub time: Timestamp,
     /// The message is in a dead-letter queue.
@@ -288,7 +294,7 @@ pub struct Failure {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MessageRef {
     pub id: MessageId,
-    /// The queue that it must be in. Empty: any.
+    /// The queue that the message must be in, or an empty string for any queue.
     pub queue: String,
 }
 
@@ -296,41 +302,42 @@ pub struct MessageRef {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListRequest {
     pub queue: String,
-    /// The leased ones rather than the delayed ones.
+    /// Whether to list leased messages instead of delayed messages.
     pub leased: bool,
     pub limit: usize,
     pub from: ListCursor,
 }
 
-/// Where a list continues within a shard. The default is the beginning.
+/// The position at which a listing continues within a shard. The default is the beginning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ListCursor {
-    /// Each leader has the messages in other places.
+    /// Identifies the leader that issued the cursor, because each leader keeps the messages at different positions.
     pub leader: u64,
     pub due: i64,
     pub place: u32,
 }
 
-/// What a worker does with a message.
+/// A worker's request to settle a leased message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settle {
     /// The message.
     pub id: MessageId,
-    /// The attempt that the worker was given. If the message was delivered again since, only
-    /// [`Verdict::Done`] counts. `None`: whatever the attempt is.
+    /// The attempt number that the worker received, or `None` to match any attempt. If the message has been redelivered
+    /// since, only [`Verdict::Done`] takes effect.
     pub attempt: Option<u16>,
-    /// What to do.
+    /// The action to apply to the message.
     pub verdict: Verdict,
-    /// With [`Verdict::Done`]: a record that is appended to a topic, once and only if this finishes the message.
+    /// A record to append to a topic, for use with [`Verdict::Done`]. It is appended exactly once, and only if this
+    /// request completes the message.
     pub produce: Option<ToProduce>,
-    /// With [`Verdict::Return`]: why the work failed. May be empty.
+    /// The reason why the work failed, for use with [`Verdict::Return`]. May be empty.
     pub error: String,
 }
 
-/// The result of a message, for a topic of the log.
+/// A record with the result of a message, to be appended to a topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ToProduce {
-    /// The topic's number.
+    /// The topic's id.
     pub topic: u32,
     /// The partition.
     pub partition: u32,
@@ -338,52 +345,52 @@ pub struct ToProduce {
     pub key: Option<Payload>,
     /// The record's value.
     pub value: Option<Payload>,
-    /// The client that has finished the message; empty if it did not authenticate.
+    /// The client that completed the message, or an empty string if it did not authenticate.
     pub on_behalf_of: String,
 }
 
 /// See [`Settle`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// It is done: the message is removed.
+    /// The work is done, and the message is removed.
     Done,
-    /// It failed: the message may be delivered again after this time.
+    /// The work failed. The message may be redelivered after this delay.
     Return(Duration),
-    /// The worker needs more time, from now on.
+    /// The worker needs this much more time, counted from now.
     Extend(Duration),
-    /// Work on it has not begun: it is ready again, and this delivery does not count.
+    /// The work has not begun. The message becomes ready again, and this delivery does not count.
     Release,
 }
 
 /// See [`QueueApi::sweep`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sweep {
-    /// Remove them.
+    /// Removes the messages.
     Purge,
-    /// Send them back from the dead-letter queue.
+    /// Moves the messages from the dead-letter queue back to their original queue.
     Redrive,
 }
 
 /// A queue that is not empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueueStatus {
-    /// Its name.
+    /// The queue's name.
     pub queue: String,
     /// Messages that can be delivered now.
     pub ready: usize,
-    /// Messages that wait for their time.
+    /// The number of messages whose delay has not expired yet.
     pub delayed: usize,
     /// Messages that workers have leased.
     pub leased: usize,
     /// Requests that wait for a message.
     pub waiting_workers: usize,
-    /// How long the next message to be delivered has been ready.
+    /// The time for which the next message to be delivered has been ready.
     pub ready_for: Option<Duration>,
-    /// When the next message becomes ready by itself: its delay or its lease ends.
+    /// The time until the next message becomes ready because its delay or lease expires.
     pub next_in: Option<Duration>,
 }
 
-/// Why the queue did not do what it was asked.
+/// The reason why a request to the work queue failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum QueueError {
     /// There is no such namespace.
@@ -395,15 +402,15 @@ pub enum QueueError {
     /// The message is not in the queue that the request names.
     #[error("{MESSAGE}{id} is in the queue {queue:?}, not in the one that was named")]
     InOtherQueue { id: MessageId, queue: String },
-    /// A topic has the name.
+    /// A topic already has this name.
     #[error("{NAME_TAKEN}, and a namespace needs one of its own")]
     NameTaken,
-    /// The shard holds as many messages as it may.
+    /// The shard has reached its message limit.
     #[error(
         "the namespace's shard holds {HELD_MAX} messages, which is the most: let workers catch up"
     )]
     Full,
-    /// As many results as the shard may hold wait for their topics.
+    /// The shard has reached its limit for results that are waiting to be appended to their topics.
     #[error(
         "{} MiB of results wait to be appended to their topics, which is the most: nothing was settled in this shard. \
          Ask again in a moment; if it lasts, `duramen explain node` on the shard's leader shows why",
@@ -425,10 +432,10 @@ pub enum QueueError {
     /// The shard's leader is starting, has changed, or has too much to do.
     #[error("the shard's leader is busy, or another node is about to lead: ask again in a moment")]
     Busy,
-    /// The shard's leader stepped down while it had an enqueue.
+    /// The shard's leader stepped down while an enqueue was in progress.
     #[error("the shard's leader has changed, and the messages may have been stored all the same")]
     Interrupted,
-    /// The cluster does not allow it now.
+    /// The cluster does not allow the request at the moment.
     #[error("{0}")]
     NotNow(String),
 }

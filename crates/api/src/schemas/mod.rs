@@ -1,5 +1,6 @@
-//! The schema registry. A front end reads a snapshot, decides on a thread of its own, and has its edits stored if
-//! nothing has changed meanwhile. So the replicated state never depends on a parser.
+//! The interface to the schema registry. A front end reads a snapshot, computes its edits on a thread of its own, and
+//! submits them to be stored if the registry has not changed in the meantime. The replicated state therefore never
+//! depends on a parser. Start reading at `SchemasApi`.
 
 mod registry;
 mod restore;
@@ -12,28 +13,29 @@ use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 
-/// Marks the internal topic.
+/// The service name that marks the registry's internal topic.
 pub const SERVICE: &str = "schemas";
 
-/// An answer that is yet to come.
+/// A pending response from the registry.
 pub type Answering<T> = Pin<Box<dyn Future<Output = Result<T, SchemasError>> + Send>>;
 
-/// Callable from any thread. The caller limits the time.
+/// Reads and writes the schema registry. Callable from any thread. The caller must apply a timeout.
 pub trait SchemasApi: fmt::Debug + Send + Sync {
-    /// The registry with all that was stored before the call, and nothing that is not committed.
+    /// Returns a snapshot that includes everything stored before the call, and nothing uncommitted.
     fn read(&self) -> Answering<Arc<Registry>>;
 
-    /// Stores all edits, unless the registry is no longer `seen`. Returns whether it has.
+    /// Stores all edits, unless the registry has changed since the snapshot `seen`. Returns whether the edits were
+    /// stored.
     fn write(&self, seen: Arc<Registry>, edits: Vec<Edit>) -> Answering<bool>;
 
-    /// How often this cluster and those that it comes from were restored or recovered.
+    /// Returns the number of times that this cluster and the clusters it descends from were restored or recovered.
     fn restores(&self) -> u64;
 }
 
-/// Why the registry was not read or written.
+/// The reason why the registry could not be read or written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SchemasError {
-    /// Another node leads it.
+    /// Another node leads the registry.
     Elsewhere(LeaderHint),
     /// No leader is confirmed. Nothing was stored.
     NoLeader,

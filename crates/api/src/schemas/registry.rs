@@ -1,52 +1,52 @@
-//! The content of the schema registry, with its indexes. `docs/formats/schemas.md` has its records.
+//! The content of the schema registry, with its indexes. `docs/formats/schemas.md` describes its records.
 
 use duramen_model::schema::{Definition, Level};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// In place of a subject: the configuration of all.
+/// The subject name under which the global configuration is stored.
 pub const GLOBAL: &str = "";
 
 /// A schema that has an id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stored {
-    /// As it was registered.
+    /// The schema as it was registered.
     #[serde(flatten)]
     pub definition: Definition,
-    /// Equal for schemas that count as the same.
+    /// A digest that is equal for equivalent schemas.
     pub digest: Arc<str>,
 }
 
 /// A version of a subject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Version {
-    /// Its schema.
+    /// The id of the version's schema.
     pub id: u32,
-    /// It is soft-deleted: its schema is still found by id.
+    /// Whether the version is soft-deleted. Its schema can then still be found by id.
     pub deleted: bool,
 }
 
-/// Which changes are accepted.
+/// The mode of a subject or of the registry, which decides which changes are accepted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum Mode {
-    /// All.
+    /// All changes are accepted.
     #[default]
     ReadWrite,
-    /// None.
+    /// No changes are accepted.
     ReadOnly,
-    /// None, whatever the subject's own mode is.
+    /// No changes are accepted, regardless of the subject's own mode.
     #[serde(rename = "READONLY_OVERRIDE")]
     ReadOnlyOverride,
-    /// Schemas that bring their id.
+    /// Schemas are accepted with explicit ids.
     Import,
 }
 
-/// What is set for a subject, or for all.
+/// The configuration of a subject, or the global configuration.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Config {
-    /// The level of compatibility.
+    /// The compatibility level.
     pub level: Option<Level>,
     /// The mode.
     pub mode: Option<Mode>,
@@ -55,25 +55,25 @@ pub struct Config {
     pub normalize: Option<bool>,
 }
 
-/// Gives out ids.
+/// The state of the schema id allocator.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counter {
     /// The highest id so far.
     pub last_id: u32,
-    /// [`super::SchemasApi::restores`] when the registry last chose an id.
+    /// The value of [`super::SchemasApi::restores`] when the registry last allocated an id.
     pub restores: u64,
 }
 
-/// The new state of one part of the registry. `None` removes it.
+/// The new state of one entry of the registry. `None` removes the entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Edit {
-    /// Of an id.
+    /// Sets the schema of an id.
     Schema(u32, Option<Arc<Stored>>),
-    /// Of a subject's version.
+    /// Sets a version of a subject.
     Version(Arc<str>, i32, Option<Version>),
-    /// Of a subject, or of [`GLOBAL`].
+    /// Sets the configuration of a subject, or of [`GLOBAL`].
     Config(Arc<str>, Option<Config>),
-    /// Of the counter.
+    /// Sets the id counter.
     Counter(Counter),
 }
 
@@ -93,7 +93,7 @@ pub struct Registry {
 }
 
 impl Stored {
-    /// What it counts towards the registry's size.
+    /// Returns the number of bytes that this schema contributes to the registry's size.
     pub fn bytes(&self) -> usize {
         let references = self.definition.references.iter();
         self.definition.text.len()
@@ -102,7 +102,7 @@ impl Stored {
 }
 
 impl Registry {
-    /// Makes an edit. Edits of different parts may come in any order.
+    /// Applies an edit. Edits of different entries may be applied in any order.
     pub fn apply(&mut self, edit: Edit) {
         match edit {
             Edit::Schema(id, stored) => self.set_schema(id, stored),
@@ -155,12 +155,12 @@ impl Registry {
         self.schemas.keys().copied()
     }
 
-    /// One version, also a deleted one.
+    /// Returns a version of a subject, even if it is soft-deleted.
     pub fn version(&self, subject: &str, number: i32) -> Option<Version> {
         self.versions.get(&(subject.into(), number)).copied()
     }
 
-    /// The versions of a subject in order, also deleted ones.
+    /// Returns the versions of a subject in order, including soft-deleted versions.
     pub fn versions(
         &self,
         subject: &str,
@@ -169,7 +169,7 @@ impl Registry {
         self.versions.range(range).map(|((_, number), version)| (*number, *version))
     }
 
-    /// The subjects that begin like this, in order; also deleted ones.
+    /// Returns the subjects that start with `prefix` in order, including soft-deleted subjects.
     pub fn subjects<'r>(&'r self, prefix: &'r str) -> impl Iterator<Item = &'r Arc<str>> {
         let from = |key| self.versions.range(key..).map(|((subject, _), _)| subject);
         let first = from((prefix.into(), i32::MIN)).next();
@@ -177,7 +177,7 @@ impl Registry {
         std::iter::successors(first, next).take_while(move |subject| subject.starts_with(prefix))
     }
 
-    /// The ids of the schemas with this digest. Only an import makes several.
+    /// Returns the ids of the schemas with this digest. Only an import can create more than one.
     pub fn ids(&self, digest: &Arc<str>) -> impl Iterator<Item = u32> + use<'_> {
         self.by_digest
             .range((Arc::clone(digest), 0)..=(Arc::clone(digest), u32::MAX))
@@ -197,7 +197,7 @@ impl Registry {
             .map(|it| it.2)
     }
 
-    /// What is set for a subject itself, or for [`GLOBAL`].
+    /// Returns the configuration set directly on a subject, or on [`GLOBAL`].
     pub fn config(&self, subject: &str) -> Config {
         self.configs.get(subject).copied().unwrap_or_default()
     }
@@ -207,7 +207,7 @@ impl Registry {
         self.configs.keys().map(|name| &**name)
     }
 
-    /// The level in force for a subject.
+    /// Returns the effective compatibility level of a subject.
     pub fn level(&self, subject: &str) -> Level {
         self.config(subject).level.or(self.config(GLOBAL).level).unwrap_or_default()
     }
@@ -217,7 +217,7 @@ impl Registry {
         self.config(subject).normalize.or(self.config(GLOBAL).normalize)
     }
 
-    /// The mode in force for a subject.
+    /// Returns the effective mode of a subject.
     pub fn mode(&self, subject: &str) -> Mode {
         let global = self.config(GLOBAL).mode.unwrap_or_default();
         self.config(subject).mode.filter(|_| global != Mode::ReadOnlyOverride).unwrap_or(global)
@@ -228,7 +228,7 @@ impl Registry {
         self.counter
     }
 
-    /// How many versions and configurations it has, and how many bytes of schemas.
+    /// Returns the total number of versions and configurations, and the total size of the schemas in bytes.
     pub fn size(&self) -> (usize, usize) {
         (self.versions.len() + self.configs.len(), self.bytes)
     }

@@ -13,48 +13,48 @@ pub const RESTORE_PATH: &str = "/v1/schemas/restore";
 /// every release keeps such a record, so reservations need no new cluster protocol.
 const RESERVATION_PREFIX: &str = ":.reserved:";
 
-/// Adds versions of a backup to the registry, with their ids. It can be repeated.
+/// A request to add the versions of a backup to the registry, keeping their ids. It is safe to retry.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct RestoreRequest {
     /// The cluster of the backup.
     pub cluster_id: String,
-    /// Whether that is the cluster that gets the request.
+    /// Whether the backup was taken from the cluster that receives the request.
     pub is_same_cluster: bool,
-    /// The highest id that the backup's registry had given out.
+    /// The highest id that the backup's registry had allocated.
     pub last_id: u32,
     /// Reports what would happen, and stores nothing.
     pub is_dry_run: bool,
-    /// Each version comes after those that it refers to.
+    /// The versions, ordered so that each comes after the versions that it references.
     pub versions: Vec<BackupVersion>,
 }
 
 /// A version of a subject in a backup.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct BackupVersion {
-    /// Its subject in the backup, which references name.
+    /// The subject in the backup, which is the name that references use.
     pub subject: String,
-    /// Its subject in the cluster.
+    /// The subject in the target cluster.
     pub new_subject: String,
-    /// Its number in the backup.
+    /// The version number in the backup.
     pub number: i32,
-    /// The id of its schema.
+    /// The id of the version's schema.
     pub id: u32,
-    /// Whether it is soft-deleted in the backup.
+    /// Whether the version is soft-deleted in the backup.
     pub is_deleted: bool,
-    /// Whether restored records have its id. If such a version has a conflict, nothing is stored.
+    /// Whether restored records use this schema id. If a required version has a conflict, nothing is stored.
     pub is_required: bool,
-    /// The subject's own level of compatibility.
+    /// The subject's own compatibility level.
     pub level: Option<Level>,
-    /// Its schema.
+    /// The version's schema.
     pub schema: Stored,
 }
 
 /// The result of a [`RestoreRequest`]. It leaves out the ids that already have the backup's schema.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreResponse {
-    /// The ids that the registry lacked, and can take.
+    /// The ids that the registry did not have and can accept.
     pub new_ids: BTreeSet<u32>,
-    /// The ids that it cannot take, each with the reason.
+    /// The ids that the registry cannot accept, each with the reason.
     pub conflicts: BTreeMap<u32, String>,
 }
 

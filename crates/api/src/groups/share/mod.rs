@@ -1,5 +1,6 @@
-//! Share groups (KIP-932). Their members read the same partitions; each record is locked for one member at a time, which
-//! accepts, releases or rejects it. The group's coordinator holds the locks, and partitions' leaders ask it for them.
+//! Share groups (KIP-932). Their members read the same partitions. Each record is locked for one member at a time,
+//! which accepts, releases or rejects it. The group's coordinator holds the locks, and partition leaders request locks
+//! from it.
 
 mod relayed;
 mod settings;
@@ -18,28 +19,29 @@ use std::ops::Range;
 use std::pin::Pin;
 use std::time::Duration;
 
-/// The protocol type that lists show.
+/// The protocol type that group listings show for share groups.
 pub const PROTOCOL_TYPE: &str = "share";
-/// Partitions that a share group may have read.
+/// The maximum number of partitions for which a share group keeps state.
 pub const PARTITIONS_MAX: usize = 10_000;
-/// Topics that a member may subscribe to.
+/// The maximum number of topics that a member may subscribe to.
 pub const TOPICS_MAX: usize = 1_000;
 
-/// A pending answer.
+/// A pending response to a `ShareRequest`.
 pub type ShareAnswering = Pin<Box<dyn Future<Output = Result<ShareAnswer, ShareError>> + Send>>;
 
-/// What clients ask the coordinator itself.
+/// A request that clients send directly to a share group's coordinator.
 #[derive(Debug, Clone)]
 pub enum ShareRequest {
-    /// Joins, stays in or leaves the group. Answered with [`ShareAnswer::Assigned`].
+    /// Joins, stays in or leaves the group. Returns [`ShareAnswer::Assigned`].
     Heartbeat(ShareHeartbeat),
-    /// Answered with [`ShareAnswer::Described`].
+    /// Describes the group. Returns [`ShareAnswer::Described`].
     Describe,
-    /// The same for metrics: a coordinator that was just deposed may still answer.
+    /// Like `Describe`, but intended for metrics, because a coordinator that has just lost leadership may still
+    /// respond.
     DescribeHint,
-    /// Lets a group without members go on at these offsets, and creates it if there is none.
+    /// Sets the start offsets of a group that has no members. Creates the group if it does not exist.
     SetStarts(Vec<(TopicPartition, u64)>),
-    /// Lets a group without members forget these topics. Answered with [`ShareAnswer::Forgotten`].
+    /// Deletes the state for these topics from a group that has no members. Returns [`ShareAnswer::Forgotten`].
     Forget(Vec<TopicName>),
 }
 
@@ -54,7 +56,7 @@ pub struct ShareHeartbeat {
     pub names: Option<Vec<TopicName>>,
 }
 
-/// The answer to a [`ShareRequest`].
+/// The response to a [`ShareRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ShareAnswer {
@@ -65,19 +67,20 @@ pub enum ShareAnswer {
     Done,
 }
 
-/// A share group at one moment.
+/// A snapshot of a share group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShareGroup {
-    /// What all kinds of groups have. Members have no metadata, and no assignment in this form.
+    /// The description common to all group types. Its members have no metadata and no assignment.
     pub group: DescribedGroup,
-    /// In the order of [`DescribedGroup::members`].
+    /// The members, in the order of [`DescribedGroup::members`].
     pub members: Vec<ShareMember>,
-    /// Those that it has read or that members subscribe to, ordered by topic name and number.
+    /// The partitions that the group has read or that its members subscribe to, ordered by topic name and partition
+    /// index.
     pub partitions: Vec<SharePartition>,
     pub terms: Terms,
 }
 
-/// What only members of share groups have.
+/// The details specific to a member of a share group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShareMember {
     pub epoch: i32,
@@ -86,7 +89,7 @@ pub struct ShareMember {
     pub assigned: Vec<TopicPartitions>,
 }
 
-/// A share group in one partition.
+/// A share group's state in one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SharePartition {
     pub at: TopicPartition,
@@ -97,15 +100,15 @@ pub struct SharePartition {
     pub next: Option<u64>,
     /// The records before `next` that are not settled, in order.
     pub unsettled: Vec<Unsettled>,
-    /// Deliveries that were not a record's first.
+    /// The number of redeliveries.
     pub redelivered: u64,
-    /// Records that were given up at the limit of deliveries.
+    /// The number of records dropped at the delivery limit.
     pub dropped: u64,
-    /// The last of these, oldest first.
+    /// The offsets of the most recently dropped records, oldest first.
     pub last_dropped: Vec<Range<u64>>,
-    /// How long ago this coordinator last dropped one.
+    /// The time since this coordinator last dropped a record.
     pub dropped_ago: Option<Duration>,
-    /// How long ago a member last settled or renewed a record, or found nothing to do.
+    /// The time since a member last settled or renewed a record, or found nothing to fetch.
     pub idle_for: Duration,
 }
 
@@ -115,7 +118,7 @@ impl SharePartition {
         self.unsettled.first().map(|first| first.offsets.start).or(self.next)
     }
 
-    /// How many records are locked.
+    /// Returns the number of locked records.
     pub fn in_flight(&self) -> u64 {
         self.unsettled.iter().filter(|one| one.lock.is_some()).map(Unsettled::count).sum()
     }
@@ -125,7 +128,8 @@ impl SharePartition {
         self.lag(extent.start.map_or(0, |start| start.0)..extent.end_for(terms.reads_committed).0)
     }
 
-    /// How many records are not settled, in a partition that holds these offsets. Holes after `next` count too.
+    /// Returns the number of unsettled records, given that the partition holds the offsets `held`. Offset gaps after
+    /// `next` are included in the count.
     pub fn lag(&self, held: Range<u64>) -> Option<u64> {
         let kept =
             |one: &Unsettled| one.offsets.end.saturating_sub(one.offsets.start.max(held.start));
@@ -138,9 +142,10 @@ impl SharePartition {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unsettled {
     pub offsets: Range<u64>,
-    /// How often each was delivered.
+    /// The delivery count of each record.
     pub deliveries: u16,
-    /// The member that has them, and for how long; `None`: they wait for their next delivery.
+    /// The member that holds the lock, and how long it has held it. `None` if the records are waiting for their next
+    /// delivery.
     pub lock: Option<(String, Duration)>,
 }
 
@@ -150,11 +155,11 @@ impl Unsettled {
     }
 }
 
-/// Why a group did not do what a [`ShareRequest`] asked.
+/// The reason why a [`ShareRequest`] failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ShareError {
-    /// As in other groups.
+    /// An error that also occurs in other group types.
     #[error(transparent)]
     Group(#[from] GroupError),
     #[error("this is a consumer group, not a share group: choose another name, or delete it")]

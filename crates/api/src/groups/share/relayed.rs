@@ -1,5 +1,6 @@
-//! What any node asks a share group's coordinator for a client, whose permissions it has checked. Between nodes these
-//! types travel as JSON in `Peer.Share`, so the names of their fields are part of the cluster's protocol.
+//! Requests that any node sends to a share group's coordinator on behalf of a client, after checking the client's
+//! permissions. Between nodes these types travel as JSON in `Peer.Share`, so their field names are part of the cluster
+//! protocol.
 
 use super::{ShareSettings, Terms};
 use crate::groups::GroupError;
@@ -9,74 +10,75 @@ use std::ops::Range;
 use std::pin::Pin;
 use std::time::Duration;
 
-/// A pending answer.
+/// A pending response to a `Relayed` request.
 pub type Relaying = Pin<Box<dyn Future<Output = Result<RelayedAnswer, RelayError>> + Send>>;
 pub type Offsets = Range<u64>;
 
-/// A request that is passed on to the coordinator. Each can be repeated without harm.
+/// A request that is relayed to the coordinator. All of these requests are safe to retry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Relayed {
-    /// Answered with [`RelayedAnswer::Exchanged`].
+    /// Acknowledges and acquires records. Returns [`RelayedAnswer::Exchanged`].
     Exchange(Exchange),
-    /// Answered with [`RelayedAnswer::Woken`].
+    /// Waits for records to deliver. Returns [`RelayedAnswer::Woken`].
     Wait(Wait),
     /// Releases the locks of a session that has ended.
     Close(Fetcher),
-    /// Answered with [`RelayedAnswer::Settings`].
+    /// Reads the group's settings. Returns [`RelayedAnswer::Settings`].
     Settings,
-    /// Sets settings, or returns them to their defaults; with `is_whole` also all others.
+    /// Sets the given settings, or resets them to their defaults. With `is_whole`, all other settings are reset too.
     Configure { edits: Vec<(String, Option<String>)>, is_whole: bool, is_trial: bool },
-    /// Not to one group: the groups with settings on this partition of the internal topic or, with `None`, on all.
-    /// Answered with [`RelayedAnswer::Names`].
+    /// Lists the groups that have settings on this partition of the internal topic, or on all partitions for `None`.
+    /// This request is not addressed to a single group. Returns [`RelayedAnswer::Names`].
     Configured(Option<u32>),
 }
 
-/// One request of a member.
+/// Identifies one request of a member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fetcher {
     pub member: String,
-    /// The stamp of the request that opened its session on the asking node.
+    /// The stamp of the request that opened the member's session on the relaying node.
     pub session: u64,
-    /// Differs for all requests of the cluster, and rises on each node. An acknowledgement settles only what an earlier
-    /// request has locked, so one that arrives late or twice cannot settle a later delivery.
+    /// A number that is unique among all requests in the cluster and increases on each node. An acknowledgement settles
+    /// only records that an earlier request locked, so a late or duplicate acknowledgement cannot settle a later
+    /// delivery.
     pub stamp: u64,
 }
 
-/// Settles records, and then locks others.
+/// A request that settles records and then locks further records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exchange {
     pub by: Fetcher,
-    /// How many records may be locked, in all partitions together.
+    /// The maximum number of records to lock, across all partitions.
     pub records_max: u32,
-    /// Records are taken from the first ones first.
+    /// The partitions, in the order in which records are taken from them.
     pub partitions: Vec<PartitionExchange>,
 }
 
-/// One partition of an [`Exchange`]. Its fields apply in their order.
+/// One partition of an [`Exchange`]. Its fields are applied in declaration order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionExchange {
     pub name: TopicName,
     pub topic: TopicId,
     pub partition: u32,
-    /// In the order of their offsets. All of them apply, or none.
+    /// The acknowledgements, in offset order. They are applied atomically.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub acks: Vec<Ack>,
     /// Offsets at which the partition has no record that could be delivered.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub holes: Vec<Offsets>,
-    /// What this request has locked from this offset on was not sent, and does not count as delivered.
+    /// Records that this request locked at or after this offset were not sent, and do not count as delivered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unsent_from: Option<u64>,
-    /// The rest of a batch: it is locked too, as far as it was never delivered.
+    /// The remainder of a batch. Those of its records that were never delivered are locked too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rest_of_batch: Option<Offsets>,
-    /// Without it, no other record is locked.
+    /// The offsets that the partition holds. If this is `None`, no further records are locked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offer: Option<Offer>,
 }
 
 impl PartitionExchange {
-    /// One that changes nothing.
+    /// Creates an exchange that changes nothing.
     pub fn new(name: TopicName, topic: TopicId, partition: u32) -> Self {
         let (acks, holes) = (Vec::new(), Vec::new());
         let (unsent_from, rest_of_batch, offer) = (None, None, None);
@@ -84,13 +86,13 @@ impl PartitionExchange {
     }
 }
 
-/// What a partition holds, by the node that leads it.
+/// The offsets that a partition holds, as reported by its leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offer {
     /// The leader's term.
     pub term: u64,
     pub start: u64,
-    /// Where readers of committed records end.
+    /// The stable offset, at which `read_committed` readers stop.
     pub stable: u64,
     pub end: u64,
     /// The offset for [`super::Begin::Ago`], once the coordinator has asked for it.
@@ -103,13 +105,13 @@ pub struct Offer {
 }
 
 impl Offer {
-    /// Where a group with these terms ends.
+    /// Returns the end offset for a group with the isolation level in `terms`.
     pub const fn end_for(&self, terms: &Terms) -> u64 {
         if terms.reads_committed { self.stable } else { self.end }
     }
 }
 
-/// What a member says of consecutive records.
+/// A member's acknowledgement of a range of records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ack(pub Offsets, pub AckKind);
 
@@ -118,11 +120,11 @@ pub enum AckKind {
     /// There are no records at these offsets.
     Gap,
     Accept,
-    /// They are to be delivered again.
+    /// The records are to be delivered again.
     Release,
-    /// They cannot be processed, and are not delivered again.
+    /// The records cannot be processed, and are not delivered again.
     Reject,
-    /// Their locks begin anew.
+    /// The locks on the records are renewed.
     Renew,
 }
 
@@ -130,17 +132,17 @@ pub enum AckKind {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Wait {
     pub by: Fetcher,
-    /// Each with its end.
+    /// The topic id, index and end offset of each partition.
     pub partitions: Vec<(TopicId, u32, u64)>,
     pub at_most: Duration,
 }
 
-/// The answer to a [`Relayed`] request.
+/// The response to a [`Relayed`] request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RelayedAnswer {
     Exchanged(Exchanged),
     Woken,
-    /// With the topics that the group reads.
+    /// The group's settings and the topics that it reads.
     Settings(ShareSettings, Vec<TopicName>),
     Names(Vec<String>),
     Done,
@@ -149,22 +151,22 @@ pub enum RelayedAnswer {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exchanged {
     pub terms: Terms,
-    /// In the order of the request.
+    /// The outcome for each partition, in request order.
     pub partitions: Vec<PartitionOutcome>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionOutcome {
-    /// Whether the acknowledgements were applied; `None`: there were none.
+    /// Whether the acknowledgements were applied, or `None` if there were none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub acked: Option<Result<(), AckError>>,
-    /// All that this request has locked so far.
+    /// All records that this request has locked so far.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub acquired: Vec<Acquired>,
-    /// The group begins by time here, and needs [`Offer::begin`].
+    /// Whether the group starts at a timestamp in this partition, and therefore needs [`Offer::begin`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_begin: bool,
-    /// As many records are unsettled as may be.
+    /// Whether the partition has reached its limit of unsettled records.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_full: bool,
     /// The first offset that is left to deliver. Only reported for an offer with [`Offer::readable_from`].
@@ -172,11 +174,11 @@ pub struct PartitionOutcome {
     pub next_delivery: Option<u64>,
 }
 
-/// Consecutive records, and the number of this delivery of each.
+/// A range of acquired records, and their delivery count.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Acquired(pub Offsets, pub u16);
 
-/// Why acknowledgements were not applied.
+/// The reason why acknowledgements were not applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum AckError {
     #[error(
@@ -192,17 +194,17 @@ pub enum AckError {
     TooMany,
 }
 
-/// Why a [`Relayed`] request failed.
+/// The reason why a [`Relayed`] request failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum RelayError {
-    /// The request may have had its effect.
+    /// The coordinator is unreachable. The request may have taken effect.
     #[error("the group's coordinator does not answer: ask again")]
     Unavailable,
     #[error("there is no such share group")]
     UnknownGroup,
     #[error("{0}")]
     InvalidSetting(String),
-    /// Asking again does not help.
+    /// A permanent failure. Retrying does not help.
     #[error("{0}")]
     Impossible(String),
 }
@@ -217,7 +219,7 @@ impl From<GroupError> for RelayError {
 }
 
 impl RelayError {
-    /// For a cluster whose upgrade is not finished.
+    /// Returns the error for a cluster whose upgrade is not finished.
     pub fn not_upgraded() -> Self {
         Self::Impossible(super::NOT_UPGRADED.into())
     }

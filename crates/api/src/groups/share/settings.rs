@@ -1,16 +1,17 @@
-//! The settings of a share group. Names, defaults and meanings are Kafka's; its brokers' bounds are narrower.
+//! The settings of a share group. Their names, defaults and meanings are the same as in Kafka, but Kafka's brokers
+//! enforce narrower bounds.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// A setting that groups have.
+/// The declaration of a share group setting.
 #[derive(Debug)]
 pub struct ShareSetting {
     pub name: &'static str,
     pub default: &'static str,
-    /// The values of a setting that is a number.
+    /// The valid range, if the setting is numeric.
     pub bounds: Option<RangeInclusive<u32>>,
 }
 
@@ -32,34 +33,34 @@ const LOCK: ShareSetting =
 const RENEW: ShareSetting = setting("share.renew.acknowledge.enable", "true", None);
 const SESSION: ShareSetting = setting("share.session.timeout.ms", "45000", Some(1_000..=60_000));
 
-/// All of them, by name.
+/// All share group settings, sorted by name.
 pub static SHARE_SETTINGS: [ShareSetting; 8] =
     [BEGIN, DELIVERIES, HEARTBEAT, ISOLATION, LOCKS, LOCK, RENEW, SESSION];
 
-/// Longest value (unit: bytes).
+/// The maximum length of a value, in bytes.
 const VALUE_BYTES_MAX: usize = 64;
 
-/// What was set for a group, by name.
+/// The settings that were explicitly set for a group, by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShareSettings(pub BTreeMap<String, String>);
 
-/// Where a group begins in a partition that it has not read yet.
+/// The point at which a group starts in a partition that it has not read yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Begin {
     Latest,
     Earliest,
-    /// At the first record that is younger.
+    /// The group starts at the first record that is younger than this duration.
     Ago(Duration),
 }
 
-/// What a group's settings mean.
+/// The parsed settings of a share group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Terms {
     pub begin: Begin,
     pub deliveries_max: u16,
     pub heartbeat: Duration,
     pub reads_committed: bool,
-    /// Records of one partition that may be unsettled.
+    /// The maximum number of unsettled records per partition.
     pub locks_max: u32,
     pub lock: Duration,
     pub may_renew: bool,
@@ -82,10 +83,10 @@ impl Default for Terms {
 }
 
 impl ShareSettings {
-    /// Reads the settings.
+    /// Parses and validates the settings.
     ///
     /// # Errors
-    /// Which one is wrong, and what it may be.
+    /// Returns a message that names the invalid setting and its valid values.
     pub fn terms(&self) -> Result<Terms, String> {
         let is_known = |name: &&String| SHARE_SETTINGS.iter().any(|known| known.name == **name);
         if let Some(name) = self.0.keys().find(|name| !is_known(name)) {
@@ -111,7 +112,7 @@ impl ShareSettings {
         Ok(terms)
     }
 
-    /// The value in effect; empty if it is too long to be valid.
+    /// Returns the effective value, or an empty string if the value is too long to be valid.
     fn text(&self, of: &ShareSetting) -> &str {
         let text = self.0.get(of.name).map_or(of.default, String::as_str);
         if text.len() <= VALUE_BYTES_MAX { text.trim() } else { "" }
@@ -141,7 +142,7 @@ fn begin(text: &str) -> Option<Begin> {
     }
 }
 
-/// Reads `PnDTnHnMn.nS`, of which any parts may be missing.
+/// Parses an ISO 8601 duration of the form `PnDTnHnMn.nS`, in which each component is optional.
 fn iso_duration(text: &str) -> Option<Duration> {
     let text = text.to_ascii_uppercase();
     let text = text.strip_prefix('P').filter(|rest| !rest.is_empty() && !rest.ends_with('T'))?;
