@@ -1,6 +1,6 @@
-//! Negative controls: rules that the simulation switches off in its nodes, to see that its checks notice.
-//! Only tests enable the feature `injected-bugs`. Without it the compiler removes the queries.
-//! Each bug needs a row in `tests/sim/bugs.rs`, which names the test that finds it.
+//! Deliberate bugs that the simulation injects into its nodes, to verify that its checks detect them. Only tests enable
+//! the feature `injected-bugs`. Without that feature, the compiler removes the conditions. Each bug needs a row in
+//! `tests/sim/bugs.rs`, which names the test that finds it.
 
 macro_rules! declare {
     ($($(#[$doc:meta])* $variant:ident = $name:literal,)*) => {
@@ -14,7 +14,7 @@ macro_rules! declare {
             /// Every bug.
             pub const ALL: &[Self] = &[$(Self::$variant),*];
 
-            /// Its name on a command line.
+            /// Returns the bug's name on the command line.
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$variant => $name,)*
@@ -47,33 +47,33 @@ declare! {
     VoteNotSynced = "vote-not-synced",
     /// The renames that replace the small files of a data directory are not synced.
     DirectoryNotSynced = "directory-not-synced",
-    /// A learner that has never answered becomes a voter.
+    /// A learner that has never responded becomes a voter.
     PromoteSilentLearners = "promote-silent-learners",
     /// A new member writes `CLUSTER` before `controller/` exists.
     ClusterBeforeController = "cluster-before-controller",
     /// A new member writes `CLUSTER` before `members.json`.
     ClusterBeforeMembers = "cluster-before-members",
-    /// A leader answers from memory, without asking a majority.
+    /// A leader responds from memory, without confirming its leadership with a majority.
     LeaderNotConfirmed = "leader-not-confirmed",
     /// An idle leader stops its timer although it has lost its majority, and so never steps down.
     QuietWithoutMajority = "quiet-without-majority",
     /// A new coordinator does not finish the transactions of its predecessor.
     ForgetTransactions = "forget-transactions",
-    /// A position applies to a later topic of the same name.
+    /// A committed offset applies to a later topic of the same name.
     PositionsByName = "positions-by-name",
     /// A node confirms the acknowledgement of a job whose shard it does not know yet.
     SettleUnknownShards = "settle-unknown-shards",
-    /// A restored registry goes on with the next id of its backup.
+    /// A restored registry continues with the next schema id after those in its backup.
     ReuseSchemaIds = "reuse-schema-ids",
     /// A registry stores changes although it has changed since they were checked.
     IgnoreSchemaConflicts = "ignore-schema-conflicts",
-    /// A share group's coordinator answers an acknowledgement that it stores only with its next change.
+    /// A share group's coordinator confirms an acknowledgement immediately, but stores it only with its next change.
     AckBeforeCommit = "ack-before-commit",
     /// A share fetch locks records first, and then waits for the object store to send them.
     LockBeforeLoad = "lock-before-load",
-    /// A backup shares the files of an earlier one although a pass has removed tombstones since.
+    /// A backup shares the files of an earlier backup although compaction has removed tombstones since.
     ShareCompactedFiles = "share-compacted-files",
-    /// A table's leader judges conditions although entries are not committed yet.
+    /// A table's leader evaluates conditions while entries are still uncommitted.
     IgnoreProposalsInFlight = "ignore-proposals-in-flight",
     /// A node serves requests by key from its catalogue without confirming that it is current.
     CatalogueNotConfirmed = "catalogue-not-confirmed",
@@ -87,10 +87,10 @@ pub const IS_OWN_TEST_BUILD: bool = cfg!(feature = "injected-bugs");
 #[cfg(feature = "injected-bugs")]
 static INJECTED: std::sync::OnceLock<InjectedBug> = std::sync::OnceLock::new();
 
-/// Gives all nodes of this process the bug, for good.
+/// Permanently injects the bug into all nodes of this process.
 ///
 /// # Panics
-/// If the process has one already.
+/// Panics if the process already has an injected bug.
 #[cfg(feature = "injected-bugs")]
 pub fn inject(bug: InjectedBug) {
     assert!(INJECTED.set(bug).is_ok(), "a process has one injected bug");
@@ -102,13 +102,14 @@ pub fn is_injected(bug: InjectedBug) -> bool {
     INJECTED.get() == Some(&bug)
 }
 
-/// Whether this process has the bug: never, in this build.
+/// Always returns `false`, because this build cannot inject bugs.
 #[cfg(not(feature = "injected-bugs"))]
 pub const fn is_injected(_: InjectedBug) -> bool {
     false
 }
 
-/// Panics at the first of the rules that does not hold: in debug builds, and in all builds of the simulation.
+/// Panics at the first invariant that does not hold. The check runs in debug builds, and in all builds of the
+/// simulation.
 #[inline]
 #[track_caller]
 pub fn check_invariants<const N: usize>(rules: impl FnOnce() -> [(bool, &'static str); N]) {

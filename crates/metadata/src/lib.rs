@@ -1,11 +1,12 @@
-//! What the nodes of a cluster agree on about the cluster itself, as state machines without a disk or a network:
+//! The cluster metadata that all nodes agree on, implemented as state machines without disk or network access. Start
+//! reading at `Catalogue` in the `cluster` module.
 //!
 //! - [`cluster`]: the catalogue of nodes and topics, and the placement of replicas.
 //! - [`access`]: policies, tokens, the hash chain of the audit log.
 //!
 //! [`injected`] is here because this is the lowest crate that tests inject bugs into.
 //!
-//! Internal to duramen: only the types that its released modules name are stable.
+//! This crate is internal to duramen. Only the types that duramen's released modules name are stable.
 
 pub mod access;
 pub mod cluster;

@@ -1,21 +1,21 @@
-//! Rules in Kafka's terms: an operation on a topic, a group, a transactional id or the cluster. They are stored as the
-//! client said them, and their effect is derived here.
+//! Kafka ACLs, each of which names an operation on a topic, a group, a transactional id or the cluster. They are stored
+//! as the client sent them, and this module derives their effect.
 //!
-//! In a policy's text such a rule is `p, alice, group:shop-*, Read, allow`. It is stored as a [`Rule`] for all actions
-//! with the object `Read group:shop-*`, because that type is released and can get no fields.
+//! In a policy's text, a Kafka ACL is written as `p, alice, group:shop-*, Read, allow`. It is stored as a [`Rule`] for
+//! all actions with the object `Read group:shop-*`, because that type is released and cannot gain fields.
 
 use super::action::{Action, Actions};
 use super::audit::AUDIT_TOPIC;
 use super::policy::{ANYONE, Effect, Policy, PolicyError, Rule, is_field, is_object, shown};
 
-/// The object of a rule for every topic. Unlike `*` it does not cover the cluster.
+/// The object of an ACL for every topic. Unlike `*`, it does not cover the cluster.
 pub(super) const ALL_TOPICS: &str = "topic:*";
-/// The object of a rule for the cluster, and for no topic.
+/// The object of an ACL that covers the cluster but no topic.
 pub(super) const CLUSTER: &str = "cluster:*";
-/// The longest name of a group or a transactional id in a rule.
+/// The maximum length of a group name or a transactional id in an ACL.
 const NAME_BYTES_MAX: usize = 255;
 
-/// A kind of object that is open to every client until a rule matches its name.
+/// A kind of resource that is open to every client until an ACL matches its name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Named {
     /// A consumer group.
@@ -25,7 +25,7 @@ pub enum Named {
 }
 
 impl Named {
-    /// The kind and the name in an object such as `group:shop`.
+    /// Splits an object such as `group:shop` into its kind and its name.
     pub fn split(object: &str) -> Option<(Self, &str)> {
         match Resource::split(object)? {
             (Resource::Named(named), name) => Some((named, name)),
@@ -33,14 +33,14 @@ impl Named {
         }
     }
 
-    /// An object of this kind, for errors and the audit log.
+    /// Formats an object of this kind for errors and the audit log.
     pub fn object(self, name: &str) -> String {
         let name = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];
         format!("{}:{}", Resource::Named(self).name(), name.escape_debug())
     }
 }
 
-/// What a rule in Kafka's terms is about.
+/// The resource type of a Kafka ACL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resource {
     Topic,
@@ -49,7 +49,7 @@ pub enum Resource {
 }
 
 impl Resource {
-    /// All of them.
+    /// All resource types.
     pub const ALL: [Self; 4] =
         [Self::Topic, Self::Named(Named::Group), Self::Cluster, Self::Named(Named::Transaction)];
 
@@ -68,7 +68,7 @@ impl Resource {
     }
 }
 
-/// An operation of Kafka, with its number in the protocol.
+/// A Kafka ACL operation. The discriminant is its code in the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
     All = 2,
@@ -84,7 +84,7 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// All of them, with their names.
+    /// All operations, with their names.
     pub const ALL: [(Self, &'static str); 10] = [
         (Self::All, "All"),
         (Self::Read, "Read"),
@@ -102,7 +102,7 @@ impl Operation {
         Self::ALL.iter().find(|(operation, _)| *operation == self).map_or("", |(_, name)| name)
     }
 
-    /// Reads Kafka's name in any case, or that of the action with the same meaning.
+    /// Parses Kafka's name for an operation, ignoring case, or the name of the equivalent action.
     fn read(text: &str) -> Option<Self> {
         let text = match text {
             ANYONE => "All",
@@ -115,7 +115,7 @@ impl Operation {
     }
 }
 
-/// The object and the operation of a rule in Kafka's terms.
+/// The resource and the operation of a Kafka ACL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Acl<'r> {
     pub resource: Resource,
@@ -125,7 +125,7 @@ pub struct Acl<'r> {
 }
 
 impl<'r> Acl<'r> {
-    /// What a rule says; `None` if it is not in Kafka's terms.
+    /// Returns the Kafka ACL that `rule` stores, or `None` if it stores none.
     pub fn of(rule: &'r Rule) -> Option<Self> {
         let (operation, object) = rule.object.split_once(' ')?;
         let (operation, _) = Operation::ALL.into_iter().find(|(_, name)| *name == operation)?;
@@ -133,19 +133,19 @@ impl<'r> Acl<'r> {
         (rule.action == Actions::All).then_some(Self { resource, pattern, operation })
     }
 
-    /// The rule that stores it, not checked yet.
+    /// Returns the `Rule` that stores this ACL, without validating it.
     pub fn rule(&self, subject: &str, effect: Effect) -> Rule {
         let (object, operation) = self.fields();
         let object = format!("{operation} {object}");
         Rule { subject: subject.to_owned(), object, action: Actions::All, effect }
     }
 
-    /// The object and the action in a policy's text.
+    /// Returns the object and action fields of this ACL in a policy's text.
     pub(super) fn fields(&self) -> (String, &'static str) {
         (format!("{}:{}", self.resource.name(), self.pattern), self.operation.name())
     }
 
-    /// The actions of the operation itself; `None` if the resource has no such operation.
+    /// Returns the actions that the operation directly grants, or `None` if the resource has no such operation.
     fn own_actions(&self) -> Option<&'static [Action]> {
         use Action::{Admin, Alter, Consume, Create, Delete, Describe, Produce};
         use Named::{Group, Transaction};
@@ -163,14 +163,15 @@ impl<'r> Acl<'r> {
             (Cluster, Op::Alter) => &[Admin],
             (Resource::Named(Group), Op::All) => &[Consume, Delete, Describe],
             (Resource::Named(Transaction), Op::All) => &[Produce, Describe],
-            // Every client may be an idempotent producer, and none can change these settings.
+            // Every client may be an idempotent producer, and no client can change these settings.
             (Cluster, Op::AlterConfigs | Op::IdempotentWrite)
             | (Resource::Named(Group), Op::DescribeConfigs | Op::AlterConfigs) => &[],
             _ => return None,
         })
     }
 
-    /// The actions that it allows or denies. As in Kafka, a client that may use an object may also describe it.
+    /// Returns the actions that this ACL allows or denies. As in Kafka, a client that may use a resource may also
+    /// describe it.
     pub(super) fn actions(&self, effect: Effect) -> impl Iterator<Item = Action> + use<> {
         let implies_describe = effect == Effect::Allow
             && !matches!(self.operation, Operation::Create | Operation::IdempotentWrite);
@@ -178,7 +179,8 @@ impl<'r> Acl<'r> {
         own.chain(implies_describe.then_some(Action::Describe))
     }
 
-    /// The topics, or the cluster, on which it decides one of its actions. `None` for groups and transactional ids.
+    /// Returns the topic pattern or the cluster object to which this ACL applies for `action`. Returns `None` for
+    /// groups and transactional ids.
     pub(super) fn object(&self, action: Action) -> Option<&'r str> {
         match self.resource {
             Resource::Topic if self.pattern == ANYONE => Some(ALL_TOPICS),
@@ -189,7 +191,7 @@ impl<'r> Acl<'r> {
         }
     }
 
-    /// Checks that it can be written in a policy's text, and enforced.
+    /// Checks that this ACL can be written in a policy's text and can be enforced.
     pub(super) fn check(&self, effect: Effect) -> Result<(), PolicyError> {
         let (pattern, kind, operation) = (self.pattern, self.resource.name(), self.operation);
         let name = pattern.strip_suffix(ANYONE).unwrap_or(pattern);
@@ -225,7 +227,7 @@ pub(super) fn matches(pattern: &str, name: &str) -> bool {
 }
 
 impl Rule {
-    /// The rule with these fields of a policy's text.
+    /// Parses a rule from the fields of a line in a policy's text.
     ///
     /// # Errors
     /// [`PolicyError`]: there is no such action, or the rule is invalid.
@@ -245,7 +247,7 @@ impl Rule {
             Acl { resource, pattern, operation }.rule(subject, effect)
         } else {
             let action = action.parse().map_err(|()| unknown(&Action::ALL.map(Action::name)))?;
-            // The stored form of a rule in Kafka's terms is no object of a text.
+            // Reject the stored form of a Kafka ACL, which is not a valid object in a policy's text.
             super::policy::check_object(object)?;
             Self { subject: subject.to_owned(), object: object.to_owned(), action, effect }
         };
@@ -254,12 +256,12 @@ impl Rule {
 }
 
 impl Policy {
-    /// Whether a rule is in Kafka's terms.
+    /// Returns whether the policy contains a Kafka ACL.
     pub fn has_acls(&self) -> bool {
         self.rules.iter().any(|rule| Acl::of(rule).is_some())
     }
 
-    /// The rules that match a group or a transactional id, for whichever subject.
+    /// Returns the ACLs that match a group or a transactional id, for any subject.
     pub fn naming(&self, named: Named, name: &str) -> Vec<&Rule> {
         let names =
             |acl: Acl<'_>| acl.resource == Resource::Named(named) && matches(acl.pattern, name);

@@ -1,10 +1,10 @@
-//! The actions that rules permit or deny, and that the methods of all ports map to.
+//! The actions that ACLs allow or deny. The methods of all ports map to these actions.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// What a request does.
+/// The kind of operation that a request performs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Action {
@@ -12,24 +12,24 @@ pub enum Action {
     Produce,
     /// Read records of a topic.
     Consume,
-    /// Make a topic.
+    /// Create a topic.
     Create,
     /// Change a topic.
     Alter,
     /// Delete a topic.
     Delete,
-    /// See a topic, or what the cluster consists of.
+    /// See a topic, or the composition of the cluster.
     Describe,
-    /// Look inside a node: parts, messages, metrics.
+    /// Inspect a node's components, messages and metrics.
     Observe,
-    /// Administer the cluster: nodes, leaders, parts of a node, the policy itself.
+    /// Administer the cluster: its nodes, its leaders, the components of a node, and the policy itself.
     Admin,
     /// Act as a node of the cluster.
     Peer,
 }
 
 impl Action {
-    /// All of them.
+    /// All actions.
     pub const ALL: [Self; 9] = [
         Self::Produce,
         Self::Consume,
@@ -42,7 +42,8 @@ impl Action {
         Self::Peer,
     ];
 
-    /// Whether the action concerns topics. Others concern the node or the cluster; in rules their object is `*`.
+    /// Returns whether the action applies to topics. The other actions apply to the node or the cluster, and their
+    /// object in an ACL is `*`.
     pub(crate) fn is_of_topics(self) -> bool {
         !matches!(self, Self::Observe | Self::Admin | Self::Peer)
     }
@@ -81,9 +82,10 @@ impl FromStr for Action {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub enum Actions {
-    /// `*`: all but [`Action::Peer`]. That one must be named, so that nobody becomes a node by accident.
+    /// `*`, which covers every action except [`Action::Peer`]. That action must be granted explicitly, so that no
+    /// client becomes a node by accident.
     All,
-    /// One.
+    /// A single action.
     One(Action),
 }
 

@@ -6,9 +6,10 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-/// The topic of all nodes' audit logs. Only nodes write it. With access control on, nobody can delete it.
+/// The topic that holds the audit logs of all nodes. Only nodes write to it, and it cannot be deleted while access
+/// control is on.
 pub const AUDIT_TOPIC: &str = "_audit";
-/// The previous hash in the first line.
+/// The value that the first line has in place of a previous hash.
 const BEGINNING: &str = "";
 
 /// An event for the audit log.
@@ -23,16 +24,17 @@ pub struct AuditNote {
     pub outcome: String,
 }
 
-/// How many events were stored or lost.
+/// The numbers of stored and lost events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct AuditCounts {
-    /// Lines that are stored.
+    /// The number of stored lines.
     pub written: u64,
     /// Events that did not fit the queue or could not be stored.
     pub lost: u64,
 }
 
-/// Records events. Never waits. Events for which it has no room are counted, and the log itself reports the count.
+/// Records audit events without ever waiting. Events that do not fit are counted, and the audit log itself reports that
+/// count.
 pub trait AuditSink: Send + Sync + std::fmt::Debug {
     /// Records an event.
     fn note(&self, note: AuditNote);
@@ -45,23 +47,23 @@ pub trait AuditSink: Send + Sync + std::fmt::Debug {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AuditEntry {
-    /// Counted from 1, without gaps.
+    /// The line number, counted from 1 without gaps.
     pub number: u64,
     /// Milliseconds since 1970 UTC.
     pub at_ms: i64,
-    /// `denied`, `act`, `change`, `lost`, `start`.
+    /// The kind of event: `denied`, `act`, `change`, `lost` or `start`.
     pub kind: String,
-    /// The caller's name, as far as it was proved.
+    /// The caller's name, if it is authenticated.
     pub subject: Option<String>,
     /// The caller's address.
     pub peer: String,
     /// The called method.
     pub call: String,
-    /// What it was about: an action and its object, or the change.
+    /// The action and its object, or a description of the change.
     pub what: String,
-    /// How it ended.
+    /// The outcome of the event.
     pub outcome: String,
-    /// How often the event happened. Repeats within a short time share one line.
+    /// The number of occurrences. Repeats within a short time share one line.
     pub times: u64,
     /// The hash of the line before it.
     pub previous: String,
@@ -74,7 +76,7 @@ struct HashedEntry {
     hash: String,
 }
 
-/// Why a line does not continue the chain.
+/// The reason why a line does not continue the chain.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AuditFault {
     /// The text is not a line of an audit log, or is incomplete.
@@ -83,7 +85,7 @@ pub enum AuditFault {
     /// The hash does not match the content.
     #[error("it was changed: its hash is not that of its content")]
     Changed,
-    /// The log begins with this line, but it is not the first one.
+    /// The log begins with this line, but its number shows that earlier lines are missing.
     #[error("lines are missing before it: it is number {number}, and the log begins with it")]
     Headless {
         /// The line's number.
@@ -97,9 +99,9 @@ pub enum AuditFault {
 /// The end of a chain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chain {
-    /// The number of the last line; 0: there is none.
+    /// The number of the last line, or 0 if there is none.
     pub number: u64,
-    /// Its hash.
+    /// The hash of the last line.
     pub hash: String,
 }
 
@@ -115,7 +117,8 @@ fn hash_of(entry: &AuditEntry) -> String {
 }
 
 impl Chain {
-    /// Makes the next line, without a line break. Fills in the number and the previous hash.
+    /// Appends `entry` to the chain, filling in its number and the previous hash. Returns the line without a line
+    /// break.
     pub fn append(&mut self, mut entry: AuditEntry) -> String {
         entry.number = self.number + 1;
         entry.previous.clone_from(&self.hash);
@@ -125,8 +128,8 @@ impl Chain {
     }
 }
 
-/// Checks a line, and that it continues `chain`, which then ends with this
-/// line. Without a chain, one begins here: earlier lines are not known.
+/// Verifies a line's hash and that the line continues `chain`, and then advances `chain` to this line. If `chain` is
+/// `None`, earlier lines are unknown and a new chain starts here.
 ///
 /// # Errors
 /// [`AuditFault`].

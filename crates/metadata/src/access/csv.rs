@@ -1,19 +1,20 @@
-//! Reads the text of a policy: casbin's CSV, but strictly. casbin's own reader skips
-//! what it does not understand. Here one invalid line invalidates the whole text.
+//! A strict parser for the text of a policy, which is in casbin's CSV format. casbin's own parser skips lines that it
+//! does not understand, whereas here one invalid line invalidates the whole text.
 
 use super::policy::{Effect, Membership, Policy, PolicyError, Rule};
 use duramen_model::lines_of;
 use std::str::FromStr;
 
-/// The longest text of a policy that is read.
+/// The maximum size of a policy's text.
 const TEXT_BYTES_MAX: usize = 1 << 20;
-/// Lines in one text, without empty lines and comments.
+/// The maximum number of lines in a text, excluding empty lines and comments.
 const LINES_MAX: usize = 10_000;
-/// Spreadsheets write semicolons where numbers have a decimal comma, and tabs when cells are copied.
+/// The accepted field separators. Spreadsheets write semicolons in locales with a decimal comma, and tabs when cells
+/// are copied.
 const SEPARATORS: [char; 3] = [',', ';', '\t'];
 
-/// The fields of each line, with its number. Empty lines and comments are left out, and so are the empty cells with
-/// which a spreadsheet pads its lines.
+/// Returns the line number and the fields of each line. Skips empty lines, comments, and the empty cells with which a
+/// spreadsheet pads its lines.
 ///
 /// # Errors
 /// [`PolicyError`]: the text is too long, or a line cannot be parsed.
@@ -51,8 +52,9 @@ pub(super) fn lines(text: &str) -> Result<Vec<(usize, Vec<String>)>, PolicyError
     Ok(found)
 }
 
-/// The fields of a line, without quotes and surrounding blanks. `None`: the line cannot be parsed.
-/// The crate `csv` accepts quotes only directly after a comma, but casbin's files have a blank there.
+/// Splits a line into fields, removing quotes and surrounding whitespace. Returns `None` if the line is malformed. The
+/// `csv` crate is unsuitable because it accepts a quote only directly after a comma, whereas casbin's files have a
+/// space there.
 fn fields(line: &str) -> Option<Vec<String>> {
     // The first field is `p` or `g`, so the separator is what follows it.
     let separator = match line.find(SEPARATORS).map(|at| &line[at..]) {
@@ -74,7 +76,7 @@ fn fields(line: &str) -> Option<Vec<String>> {
         if field.contains(char::is_control) || !text.starts_with('"') && field.contains('"') {
             return None;
         }
-        // Blanks at the ends come from spreadsheets and are not part of a name.
+        // Leading and trailing whitespace comes from spreadsheets, and is not part of a name.
         fields.push(field.trim().to_owned());
         let behind = behind.trim_start_matches(is_blank);
         rest = if behind.is_empty() { None } else { Some(behind.strip_prefix(separator)?) };
@@ -82,7 +84,7 @@ fn fields(line: &str) -> Option<Vec<String>> {
     Some(fields)
 }
 
-/// A field up to its closing quote, and the text after it. A quote inside a field is doubled.
+/// Returns a quoted field up to its closing quote, and the remaining text. A quote inside the field is doubled.
 fn quoted(mut text: &str) -> Option<(String, &str)> {
     let mut field = String::new();
     loop {

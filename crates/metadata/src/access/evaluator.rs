@@ -1,6 +1,7 @@
-//! Decides requests by one policy. The cluster's own rules are indexed, so that a decision takes microseconds. A
-//! cache would not do, because a client with a rule for a prefix can ask for any number of names. An operator's
-//! own model and policy files, such as the book's, are decided by casbin. A property test checks that both agree.
+//! Evaluates requests against one policy. The cluster's own rules are indexed, so that a decision takes microseconds. A
+//! cache would not be enough, because a client with a prefix ACL can request any number of names. An operator's own
+//! model and policy files, such as proglog's, are evaluated by casbin. A property test checks that the two evaluators
+//! agree.
 //!
 //! casbin permits some invalid requests, and panics on others: an empty policy matches an empty
 //! request, an unknown effect panics, and a line with too few fields is an error only when it is
@@ -24,19 +25,19 @@ const EFFECTS: [&str; 3] = [
     "priority(p_eft) || deny",
 ];
 const MODEL_BYTES_MAX: usize = 64 << 10;
-/// Decisions of casbin that are remembered. When there are more, all are forgotten.
+/// The maximum number of cached casbin decisions. The cache is cleared when it is full.
 const REMEMBERED_MAX: usize = 4 << 10;
-/// Words and symbols in a matcher; the book's has 28.
+/// The maximum number of words and symbols in a matcher. The matcher of proglog has 28.
 const MATCHER_PARTS_MAX: usize = 200;
-/// Nested brackets in a matcher.
+/// The maximum nesting depth of brackets in a matcher.
 const MATCHER_DEPTH_MAX: usize = 16;
 
-/// Why a policy cannot be used: everything is denied.
+/// The reason why a policy cannot be used. All requests are then denied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct BrokenPolicy(pub String);
 
-/// Decides by one policy.
+/// Evaluates requests against one policy.
 #[derive(Debug)]
 pub enum Evaluator {
     /// The cluster's own policy.
@@ -63,11 +64,11 @@ struct NamedRule {
     effect: Effect,
 }
 
-/// casbin with an operator's files.
+/// A casbin enforcer for an operator's model and policy files.
 pub struct Files {
     enforcer: Box<Enforcer>,
     is_empty: bool,
-    /// Decisions by subject and action. As in the book, the object of every request is `*`.
+    /// Cached decisions by subject and action. As in proglog, the object of every request is `*`.
     remembered: Mutex<HashMap<(Box<str>, Action), bool>>,
 }
 
@@ -81,7 +82,8 @@ fn broken(what: &str, error: impl fmt::Display) -> BrokenPolicy {
     BrokenPolicy(format!("{what}: {error}"))
 }
 
-/// Runs work of casbin that never waits, since model and policy are in memory.
+/// Runs a casbin future to completion with a single poll. It never waits, because the model and the policy are in
+/// memory.
 fn at_once<T>(
     what: &str,
     work: impl Future<Output = casbin::Result<T>>,
@@ -96,7 +98,7 @@ fn at_once<T>(
 }
 
 impl Evaluator {
-    /// Decides by the cluster's own policy.
+    /// Creates an evaluator for the cluster's own policy.
     ///
     /// # Errors
     /// [`BrokenPolicy`]: the policy is invalid.
@@ -126,10 +128,10 @@ impl Evaluator {
         Ok(Self::Own(Index { rules, roles, named }))
     }
 
-    /// Decides by a model and a policy in casbin's own formats. The object of every request is `*`.
+    /// Creates an evaluator for a model and a policy in casbin's own formats. The object of every request is `*`.
     ///
     /// # Errors
-    /// [`BrokenPolicy`]: one of them is not understood completely.
+    /// Returns [`BrokenPolicy`] if the model or the policy is not fully understood.
     pub fn of_files(model: &str, policy: &str) -> Result<Self, BrokenPolicy> {
         if model.len() > MODEL_BYTES_MAX {
             return Err(BrokenPolicy("the model is too long".into()));
@@ -178,7 +180,7 @@ impl Evaluator {
         Ok(Self::Files(Files { enforcer, is_empty, remembered: Mutex::default() }))
     }
 
-    /// Whether the policy permits this. What cannot be decided is denied.
+    /// Returns whether the policy permits the request. A request that cannot be evaluated is denied.
     pub fn permits(&self, subject: &str, action: Action, object: &str) -> bool {
         match self {
             _ if object.is_empty() => false,
@@ -187,7 +189,8 @@ impl Evaluator {
         }
     }
 
-    /// Whether the policy permits this use of a group or a transactional id. An operator's files know neither.
+    /// Returns whether the policy permits this use of a group or a transactional id. An operator's files restrict
+    /// neither.
     pub fn permits_named(&self, subject: &str, action: Action, named: Named, name: &str) -> bool {
         let Self::Own(index) = self else { return true };
         let roles = index.roles.get(subject).map(Vec::as_slice).unwrap_or_default();
@@ -205,25 +208,25 @@ impl Evaluator {
                 Effect::Allow => (is_reserved, is_given) = (true, is_given || applies),
             }
         }
-        // An administrator could give itself the rule.
+        // Administrators are allowed, because they could grant themselves the ACL anyway.
         !is_reserved || is_given || self.permits(subject, Action::Admin, ANYONE)
     }
 
-    /// Whether a rule that allows matches this name. Then only clients with such a rule may use it.
+    /// Returns whether an allow ACL matches this name. If so, only clients with such an ACL may use the name.
     pub fn reserves(&self, named: Named, name: &str) -> bool {
         let Self::Own(index) = self else { return false };
         let mut allowing = index.named.iter().filter(|rule| rule.effect == Effect::Allow);
         allowing.any(|rule| rule.kind == named && matches(&rule.pattern, name))
     }
 
-    /// The object of one of the subject's rules by which it has this permission, if it has any.
+    /// Returns the object of one of the subject's rules for which the subject has this permission, if there is any.
     pub fn some_object(&self, subject: &str, action: Action) -> Option<&str> {
         let Self::Own(index) = self else { return None };
         let mut objects = index.rules_of(subject).map(|(object, ..)| object.as_str());
         objects.find(|object| self.permits(subject, action, object))
     }
 
-    /// The object by which this policy decides: `*` for casbin's files.
+    /// Returns the object that this policy actually evaluates, which is `*` for casbin's files.
     pub(crate) fn object_of<'o>(&self, object: &'o str) -> &'o str {
         if matches!(self, Self::Files(_)) { ANYONE } else { object }
     }
@@ -241,7 +244,7 @@ impl Index {
         own.into_iter().flatten().chain(of_roles).flatten()
     }
 
-    /// Whether at least one rule allows it and none denies it.
+    /// Returns whether at least one rule allows the request and none denies it.
     fn permits(&self, subject: &str, action: Action, object: &str) -> bool {
         let mut is_given = false;
         for (rule, actions, effect) in self.rules_of(subject) {

@@ -1,5 +1,5 @@
-//! Decides every request by the policies in force on this node. A change replaces all of them
-//! at once. Remembered decisions are valid as long as [`Gate::generation`] stays the same.
+//! Authorizes every request against the policies in force on this node. A change replaces all policies atomically.
+//! Cached decisions stay valid until [`Gate::generation`] changes.
 
 use super::acl::Named;
 use super::action::Action;
@@ -14,22 +14,23 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::watch;
 
-/// Decisions remembered by one stream.
+/// The maximum number of decisions that one stream caches.
 const DECISIONS_MAX: usize = 8;
 
-/// What [`Gate::basis`] says while access control is off. `duramen acl on` compares it, also that of older nodes.
+/// The text that [`Gate::basis`] returns while access control is off. `duramen acl on` compares responses with this
+/// text, including those of older nodes.
 pub const OPEN_TO_ALL: &str = "everybody may do everything";
 
 /// The state of one policy.
 #[derive(Debug, Default)]
 pub enum PolicyState {
-    /// Not in force: it denies nothing.
+    /// The policy is not in force, and denies nothing.
     #[default]
     Off,
     InForce(Evaluator),
-    /// It cannot be used, for this reason: everything is denied.
+    /// The policy is unusable for the given reason, so everything is denied.
     Broken(String),
-    /// This node does not know the current one, for this reason: everything is denied until it does.
+    /// This node does not know the current policy, for the given reason. Everything is denied until it does.
     Unknown(String),
 }
 
@@ -46,10 +47,10 @@ pub struct Policies {
     pub admins: BTreeSet<String>,
 }
 
-/// Why a request is denied.
+/// The reason why a request is denied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
-    /// The caller has not proved a name.
+    /// The caller is not authenticated.
     #[error("{0}")]
     Unauthenticated(String),
     /// The caller is known, but lacks the permission.
@@ -64,10 +65,10 @@ pub enum Denied {
         action: Action,
         /// A topic, or `*`.
         object: String,
-        /// What is wrong with the policy, if that is the reason.
+        /// The problem with the policy, if that caused the denial.
         reason: Option<String>,
     },
-    /// The certificate is only a node's, and the request is for clients.
+    /// The request is for clients, but the certificate identifies only a node.
     #[error(
         "the certificate is a node's, and says nothing of a client; use a client's (duramen tls \
          client NAME), or one that is both (duramen tls node NAME --client)"
@@ -85,7 +86,7 @@ pub enum Denied {
     /// Too many invalid tokens or wrong passwords came from the caller's address.
     #[error("too many attempts to authenticate failed; try again later")]
     TooOften {
-        /// When to try again.
+        /// The delay before the caller may retry.
         retry_after: std::time::Duration,
     },
     /// This node cannot decide yet.
@@ -93,18 +94,18 @@ pub enum Denied {
     NotKnownYet {
         /// The caller, escaped for display.
         subject: String,
-        /// What the node waits for.
+        /// A description of what the node is waiting for.
         reason: String,
     },
 }
 
 impl Denied {
-    /// The denial for callers without a name, worded as in the book *Distributed Services with Go*.
+    /// Returns the denial for anonymous callers, worded as in proglog, the server from *Distributed Services with Go*.
     pub fn nobody() -> Self {
         Self::Unauthenticated("no transport security being used".into())
     }
 
-    /// The same denial as the book words it: its server has only one log, so the object is `*`.
+    /// Rewords the denial as proglog would. That server has only one log, so the object is `*`.
     #[must_use]
     pub fn of_the_book(mut self) -> Self {
         if let Self::Forbidden { object, .. } = &mut self {
@@ -139,8 +140,8 @@ impl Policies {
     }
 }
 
-/// The part of an object that can be a topic's name. Longer objects
-/// name no topic; their rest is neither stored nor repeated in errors.
+/// Truncates an object to the maximum length of a topic name. A longer object cannot name a topic, and the excess is
+/// neither stored nor echoed in errors.
 pub fn nameable(object: &str) -> &str {
     &object[..object.floor_char_boundary(TOPIC_BYTES_MAX)]
 }
@@ -165,7 +166,7 @@ fn denied_to_all(caller: &Caller, action: Action) -> Denied {
     }
 }
 
-/// Clones share it.
+/// Authorizes requests against the policies in force on this node. Clones share their state.
 #[derive(Debug, Clone)]
 pub struct Gate(Arc<Shared>);
 
@@ -195,12 +196,13 @@ impl Gate {
         let generation = self.generation() + 1;
         let is_open = policies.are_off();
         self.0.state.store(Arc::new(State { policies, is_open }));
-        // Stored after the state: a thread that sees the number also sees the policies.
+        // Store the generation after the state, so that a thread that sees the new generation also sees the new
+        // policies.
         self.0.generation.store(generation, Ordering::Release);
         self.0.changes.send_replace(generation);
     }
 
-    /// Grows with every change of the policies.
+    /// Returns a counter that increases with every change of the policies.
     pub fn generation(&self) -> u64 {
         self.0.generation.load(Ordering::Acquire)
     }
@@ -223,7 +225,7 @@ impl Gate {
             policies.generation >= generation
                 && !matches!(policies.cluster, PolicyState::Unknown(_))
         };
-        // The sender lives in `self`.
+        // This cannot fail, because `self` owns the sender.
         let _ = changes.wait_for(is_in_force).await;
     }
 
@@ -237,7 +239,8 @@ impl Gate {
         self.0.state.load().policies.has_admin(subject)
     }
 
-    /// Describes what decides on this node. `on` and `generation` are those of the cluster's newest policy.
+    /// Describes the basis on which this node authorizes requests. `on` and `generation` are taken from the cluster's
+    /// newest policy.
     pub fn basis(&self, on: bool, generation: u64) -> String {
         let state = self.0.state.load();
         let policies = &state.policies;
@@ -249,7 +252,7 @@ impl Gate {
             (None, Some(reason)) => format!("everything is denied: {reason}"),
             (None, None) => match (&policies.cluster, &policies.files) {
                 (PolicyState::Off, _) => "the policy in its own files decides".into(),
-                // With another generation, the newest policy is just not applied here yet.
+                // If the generations differ, this node has simply not applied the newest policy yet.
                 (_, PolicyState::Off) if !on && policies.generation == generation => {
                     "the policy decides all the same (access.enabled)".into()
                 }
@@ -289,12 +292,12 @@ impl Gate {
         }
     }
 
-    /// Whether requests are judged by the cluster's policy.
+    /// Returns whether requests are evaluated against the cluster's policy.
     pub fn goes_by_policy(&self) -> bool {
         matches!(self.0.state.load().policies.cluster, PolicyState::InForce(_))
     }
 
-    /// Checks whether the caller may do this.
+    /// Checks that the caller may perform `action` on `object`.
     ///
     /// # Errors
     /// [`Denied`].
@@ -302,8 +305,8 @@ impl Gate {
         let state = self.0.state.load();
         let judged = required_permission(action, object);
         if state.is_open {
-            // Another node, to which this request may be forwarded, can have access control
-            // on. Without a subject it would take the request for an audit entry of this node.
+            // This request may be forwarded to a node that has access control on. Without a subject, that node would
+            // mistake the request for one of this node's audit entries.
             let is_note = judged.is_none() && action == Action::Produce;
             return if is_note { Err(denied_to_all(caller, action)) } else { Ok(()) };
         }
@@ -344,13 +347,13 @@ impl Gate {
         Err(state.denied(caller, action, &named.object(name)))
     }
 
-    /// As [`Evaluator::reserves`], if the cluster's policy is in force.
+    /// Like [`Evaluator::reserves`], but returns `false` unless the cluster's policy is in force.
     pub fn reserves(&self, named: Named, name: &str) -> bool {
         let cluster = &self.0.state.load().policies.cluster;
         matches!(cluster, PolicyState::InForce(rules) if rules.reserves(named, name))
     }
 
-    /// An object on which the caller has this permission if it has it on any; otherwise `*`.
+    /// Returns any object on which the caller has this permission, or `*` if there is none.
     pub fn some_object(&self, caller: &Caller, action: Action) -> String {
         let state = self.0.state.load();
         let found = match (&state.policies.cluster, &caller.subject) {
@@ -362,7 +365,7 @@ impl Gate {
         found.unwrap_or(ANYONE).to_owned()
     }
 
-    /// Checks that the caller has proved a name, if access control requires one.
+    /// Checks that the caller is authenticated, if access control requires that.
     ///
     /// # Errors
     /// [`Denied::Unauthenticated`], or [`Denied::NotKnownYet`].
@@ -372,12 +375,13 @@ impl Gate {
         if may_pass { Ok(()) } else { Err(state.denied_to_anonymous()) }
     }
 
-    /// What this node waits for before it can decide; `None` if it can.
+    /// Returns what this node is waiting for before it can authorize requests, or `None` if it is ready.
     pub fn waits_for(&self) -> Option<String> {
         self.0.state.load().unknown()
     }
 
-    /// Why this node denies everything that its policies would decide; `None` if they can decide.
+    /// Returns the reason why this node denies every request that depends on its policies, or `None` if the policies
+    /// are usable.
     pub fn rejects_all(&self) -> Option<String> {
         let state = self.0.state.load();
         state.unknown().or_else(|| state.broken())
@@ -401,8 +405,8 @@ impl State {
         })
     }
 
-    /// The denial for callers without a name. If this node does not know yet whether a name
-    /// is required, it says that instead: the request may be permitted a moment later.
+    /// Returns the denial for anonymous callers. If this node does not yet know whether authentication is required, the
+    /// error says so instead, because the request may be permitted a moment later.
     fn denied_to_anonymous(&self) -> Denied {
         self.unknown().map_or_else(Denied::nobody, |reason| Denied::NotKnownYet {
             subject: Caller::nobody().to_string(),
@@ -425,8 +429,8 @@ impl State {
     }
 }
 
-/// The latest permissions granted to one stream. While the policies stay the same,
-/// checking a request again costs the comparison of a number and a few names.
+/// A cache of the permissions most recently granted to one stream. While the policies are unchanged, repeating a check
+/// only compares a number and a few names.
 #[derive(Debug)]
 pub struct DecisionCache {
     gate: Gate,
@@ -445,12 +449,12 @@ impl DecisionCache {
         Self { generation: gate.generation(), gate, granted: Vec::new() }
     }
 
-    /// The gate that decides.
+    /// Returns the underlying gate.
     pub fn gate(&self) -> &Gate {
         &self.gate
     }
 
-    /// As [`Gate::check`].
+    /// Like [`Gate::check`], but uses the cache.
     ///
     /// # Errors
     /// [`Denied`].

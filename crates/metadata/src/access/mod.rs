@@ -1,8 +1,8 @@
-//! Access control: policies, decisions on requests, tokens, and the hash chain
-//! of the audit log. Everything here is pure: texts and times are arguments.
+//! Access control: policies, authorization of requests, tokens, and the hash chain of the audit log. Everything here is
+//! pure, and takes texts and times as arguments. Start reading at `Gate` in `gate.rs`.
 //!
-//! In doubt a request is denied: without a policy, with one that is
-//! broken or not known to this node yet, and for subjects without a name.
+//! Requests are denied by default: when there is no policy, when the policy is broken or not yet known to this node,
+//! and when the caller is anonymous.
 
 mod acl;
 mod action;

@@ -1,5 +1,5 @@
-//! A policy: rules for topics, and the roles of subjects. Its content is validated here, because
-//! every node stores it for good, and because commas and line breaks have a meaning in its text.
+//! A policy consists of ACL rules for topics and of the roles of subjects. Its content is validated here, because every
+//! node stores it permanently, and because commas and line breaks are significant in its text form.
 
 use super::acl::{ALL_TOPICS, Acl, CLUSTER};
 use super::action::{Action, Actions};
@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// Rules and memberships in one policy.
+/// The maximum total number of rules and memberships in one policy.
 pub const RULES_MAX: usize = 1_000;
 /// The prefix of all role names. No subject may begin with it, so that no certificate can carry a role's name.
 pub const ROLE_PREFIX: &str = "role:";
-/// As a subject: every authenticated name. As an object: every object.
+/// The wildcard. As a subject it matches every authenticated name, and as an object it matches every object.
 pub const ANYONE: &str = "*";
 pub(super) const SUBJECT_BYTES_MAX: usize = 255;
 pub(super) const TOPIC_BYTES_MAX: usize = 249;
@@ -37,22 +37,22 @@ impl Effect {
     }
 }
 
-/// One rule.
+/// An ACL rule, which allows or denies actions on an object to a subject.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Rule {
-    /// A name, `role:NAME`, or `*` for everybody who has proved a name.
+    /// A name, `role:NAME`, or `*` for every authenticated client.
     pub subject: String,
-    /// A topic, a prefix of topics (`orders-*`), or `*` for everything, also requests that are not about a topic.
-    /// A rule in Kafka's terms has its operation here too; see [`Acl`].
+    /// A topic, a topic prefix (`orders-*`), or `*` for everything, including requests that do not concern a topic. A
+    /// Kafka ACL also stores its operation here; see [`Acl`].
     pub object: String,
-    /// The actions that it covers.
+    /// The actions that the rule covers.
     pub action: Actions,
-    /// Allows or denies.
+    /// Whether the rule allows or denies the actions.
     pub effect: Effect,
 }
 
-/// A subject has a role.
+/// The assignment of a role to a subject.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Membership {
@@ -66,7 +66,7 @@ pub struct Membership {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Policy {
-    /// In no order: a rule that denies wins wherever it is.
+    /// The rules. Their order is irrelevant, because a deny rule always wins.
     #[serde(default)]
     pub rules: BTreeSet<Rule>,
     /// The roles of subjects.
@@ -74,13 +74,13 @@ pub struct Policy {
     pub members: BTreeSet<Membership>,
 }
 
-/// Why a policy, or a part of it, is invalid.
+/// The reason why a policy, or a part of it, is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct PolicyError(pub(super) String);
 
 impl PolicyError {
-    /// Who must act on it: the author of the policy.
+    /// Returns who must handle the error, which is the author of the policy.
     pub fn disposition(&self) -> Disposition {
         Disposition::TellCaller
     }
@@ -91,7 +91,7 @@ pub fn is_subject(name: &str) -> bool {
     is_name(name) && is_field(name)
 }
 
-/// As [`is_subject`], for casbin's files. Their fields can be quoted, so that `Doe, Jane` is a name there.
+/// Like [`is_subject`], but for casbin's files. Their fields can be quoted, so `Doe, Jane` is a valid name there.
 pub(super) fn is_name(name: &str) -> bool {
     (1..=SUBJECT_BYTES_MAX).contains(&name.len())
         && name != ANYONE
@@ -100,7 +100,7 @@ pub(super) fn is_name(name: &str) -> bool {
         && !name.contains(char::is_control)
 }
 
-/// Whether a field of a policy's text can hold this and is read back unchanged.
+/// Returns whether `text` can be written as a field of a policy's text and read back unchanged.
 pub(super) fn is_field(text: &str) -> bool {
     let is_odd = |c: char| c.is_control() || matches!(c, ',' | '"' | '#' | '\u{2028}' | '\u{2029}');
     text.trim() == text && !text.contains(is_odd)
@@ -139,7 +139,7 @@ pub(super) fn covers(rule: &str, asked: &str) -> bool {
 }
 
 impl Rule {
-    /// Whether the rule is valid.
+    /// Checks that the rule is valid.
     ///
     /// # Errors
     /// [`PolicyError`], for its author.
@@ -150,7 +150,7 @@ impl Rule {
         Acl::of(self).map_or_else(|| check_object(&self.object), |acl| acl.check(self.effect))
     }
 
-    /// Whether the rule decides this action on a topic or the cluster.
+    /// Returns whether the rule applies to this action on a topic or the cluster.
     fn decides(&self, action: Action, object: &str) -> bool {
         let Some(acl) = Acl::of(self) else {
             return self.action.cover(action) && covers(&self.object, object);
@@ -159,7 +159,8 @@ impl Rule {
             && acl.object(action).is_some_and(|own| covers(own, object))
     }
 
-    /// Whether the rule can ever apply to a request. Checked only for new rules: stored ones do no harm.
+    /// Checks that the rule can ever apply to a request. Only new rules are checked, because stored rules that never
+    /// apply are harmless.
     ///
     /// # Errors
     /// [`PolicyError`], for its author.
@@ -183,7 +184,7 @@ impl Rule {
 }
 
 impl Membership {
-    /// Whether the membership is valid.
+    /// Checks that the membership is valid.
     ///
     /// # Errors
     /// [`PolicyError`], for its author.
@@ -208,7 +209,7 @@ impl Membership {
     }
 }
 
-/// The part of an unchecked name that errors may quote.
+/// Sanitizes and truncates an unvalidated name so that errors can quote it.
 pub(super) fn shown(text: &str) -> String {
     text.chars().filter(|c| !c.is_control()).take(60).collect()
 }
@@ -222,12 +223,12 @@ fn odd_subject(subject: &str) -> PolicyError {
 }
 
 impl Policy {
-    /// Whether nothing is in it.
+    /// Returns whether the policy has neither rules nor memberships.
     pub fn is_empty(&self) -> bool {
         self.rules.is_empty() && self.members.is_empty()
     }
 
-    /// Whether the policy is valid.
+    /// Checks that the policy is valid.
     ///
     /// # Errors
     /// [`PolicyError`]: an invalid rule or membership, or too many of them.
@@ -243,7 +244,7 @@ impl Policy {
         self.members.iter().try_for_each(Membership::check)
     }
 
-    /// As [`Rule::check_applies`], for all rules.
+    /// Runs [`Rule::check_applies`] on all rules.
     ///
     /// # Errors
     /// [`PolicyError`]: the first rule that never applies.
@@ -262,7 +263,7 @@ impl Policy {
             || rule.subject.starts_with(ROLE_PREFIX) && plays(&rule.subject)
     }
 
-    /// The rules that apply to a request. Without any it is denied.
+    /// Returns the rules that apply to a request. If there are none, the request is denied.
     pub fn speaking(&self, subject: &str, action: Action, object: &str) -> Vec<&Rule> {
         let speaks = |rule: &&Rule| rule.decides(action, object) && self.is_about(rule, subject);
         if !is_subject(subject) {
@@ -271,13 +272,13 @@ impl Policy {
         self.rules.iter().filter(speaks).collect()
     }
 
-    /// Whether the rules permit it, with the same result as casbin.
+    /// Returns whether the rules permit the request. The result is the same as casbin's.
     pub fn permits(&self, subject: &str, action: Action, object: &str) -> bool {
         let speaking = self.speaking(subject, action, object);
         !speaking.is_empty() && speaking.iter().all(|rule| rule.effect == Effect::Allow)
     }
 
-    /// Whether any subject may still change the policy, named in it or not.
+    /// Returns whether any subject can still change the policy, whether or not the policy names that subject.
     pub fn has_admin(&self) -> bool {
         let decides = |rule: &&Rule| rule.decides(Action::Admin, ANYONE);
         let deciding: Vec<&Rule> = self.rules.iter().filter(decides).collect();
@@ -298,7 +299,7 @@ impl Policy {
     }
 }
 
-/// As a line of a policy's text.
+/// Formats the rule as a line of a policy's text.
 impl fmt::Display for Rule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { subject, object, action, effect } = self;
@@ -309,14 +310,14 @@ impl fmt::Display for Rule {
     }
 }
 
-/// As a line of a policy's text.
+/// Formats the membership as a line of a policy's text.
 impl fmt::Display for Membership {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "g, {}, {}", self.subject, self.role)
     }
 }
 
-/// As a policy's text: the CSV of casbin.
+/// Formats the policy as text in casbin's CSV format.
 impl fmt::Display for Policy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.rules.iter().try_for_each(|rule| writeln!(f, "{rule}"))?;

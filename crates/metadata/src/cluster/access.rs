@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 /// Access control of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Access {
-    /// Grows with every change.
+    /// A counter that increases with every change.
     pub generation: u64,
-    /// Whether the policy is in force: everything that it does not permit is denied then.
+    /// Whether the policy is in force. If so, everything that it does not permit is denied.
     pub is_on: bool,
     /// The rules and roles.
     pub policy: Policy,
@@ -28,13 +28,13 @@ pub enum AccessChange {
     Load(Policy),
     /// Turns the policy on or off.
     Switch {
-        /// Whether it should be in force.
+        /// Whether the policy should be in force.
         on: bool,
     },
 }
 
 impl AccessChange {
-    /// What turns access control on in a new cluster, in which this client may do everything.
+    /// Returns the changes that enable access control in a new cluster and give `admin` all permissions.
     pub fn first_for(admin: &str) -> Vec<Self> {
         let (subject, object) = (admin.into(), ANYONE.into());
         let rule = Rule { subject, object, action: Actions::All, effect: Effect::Allow };
@@ -45,15 +45,16 @@ impl AccessChange {
     }
 }
 
-/// The client that asked for a command. The node that received the request has checked it by the policy that
-/// it knew. When the command is applied it is checked again, by the policy at that place in the log. Commands
-/// that nodes issue by themselves, or that a node's own settings permit, are recorded without a client.
+/// The client that requested a command. The node that received the request has authorized it against the policy that it
+/// knew. When the command is applied, it is authorized again against the policy at that position in the log. Commands
+/// that nodes issue themselves, or that a node's own settings permit, are recorded without a client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OnBehalf {
     /// The authenticated name, if any.
     pub subject: Option<String>,
-    /// The policy applies even while it is not in force: the node that received the request enforces it.
+    /// Whether the policy applies even while it is not in force, because the node that received the request enforces
+    /// it.
     #[serde(default)]
     pub always: bool,
 }
@@ -65,12 +66,13 @@ impl From<PolicyError> for Rejection {
 }
 
 impl Access {
-    /// Whether the client may use this command. Every node decides the same, because only the rules count.
+    /// Checks that the client may issue this command. Every node reaches the same decision, because it depends only on
+    /// the replicated policy.
     pub(super) fn judge(&self, by: &OnBehalf, command: &Command) -> Result<(), Rejection> {
         command.needs().map_or(Ok(()), |(action, object)| self.check(by, action, object))
     }
 
-    /// Whether the client has this permission, if it needs any.
+    /// Checks that the client has this permission, if access control applies to it.
     pub(super) fn check(
         &self,
         by: &OnBehalf,

@@ -1,5 +1,5 @@
-//! Evens out the numbers of leaders and replicas of the nodes: when that is worth the disturbance ([`Balancer`]), and
-//! which partition moves. Time is an argument.
+//! Balances the numbers of leaders and replicas across the nodes. [`Balancer`] decides when balancing is worth the
+//! disruption, and the rest of the module chooses which partition moves. Time is passed in as an argument.
 
 use super::catalogue::{Catalogue, Placement, ReplicaState, SLOW_DISK_LABEL, Topic};
 use super::command::Command;
@@ -10,41 +10,41 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// How long a difference beyond the margin must last before it is evened out.
+/// The time for which an imbalance beyond the margin must persist before it is corrected.
 pub const BALANCE_AFTER: Duration = Duration::from_secs(5 * 60);
-/// Two nodes may differ by this many leaders or replicas …
+/// The minimum margin: two nodes may always differ by this many leaders or replicas.
 const MARGIN_MIN: usize = 2;
-/// … or by this share of the larger number.
+/// The margin as a percentage of the larger count, which applies if it exceeds `MARGIN_MIN`.
 const MARGIN_PERCENT: usize = 10;
 /// The services whose leaders are the coordinators of clients.
 const COORDINATORS: [&str; 2] = ["groups", "transactions"];
 
-/// What is evened out now.
+/// The extent to which the cluster is currently being balanced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum Scope {
     /// Only repairs are planned.
     #[default]
     Nothing,
-    /// Leaders, which copies no records.
+    /// Leaders are balanced, which copies no records.
     Leaders,
-    /// Leaders and replicas.
+    /// Leaders and replicas are balanced.
     All,
 }
 
-/// What a move of a partition would disturb.
+/// The size and activity of a partition, which determine the cost of moving it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Usage {
-    /// About the size of a replica.
+    /// The approximate size of a replica.
     pub bytes: u64,
     /// Whether no record was appended lately.
     pub is_idle: bool,
 }
 
-/// How a plan balances.
+/// The balancing parameters of a plan.
 #[derive(Debug, Clone, Default)]
 pub struct Balance {
     pub scope: Scope,
-    /// A partition that is missing here counts as busy.
+    /// The usage of each partition. A partition that is missing here counts as busy.
     pub usage: BTreeMap<GroupId, Usage>,
 }
 
@@ -54,33 +54,35 @@ impl From<Scope> for Balance {
     }
 }
 
-/// Decides when to balance. A node that joins gets its share at once, and one that can lead again its leaders.
-/// Other differences, as from topics that come and go, must exceed a margin for [`BALANCE_AFTER`].
-/// Once begun, balancing goes on until the numbers are even. Each leader of the controller has a new one.
+/// Decides when to balance. A joining node gets its share immediately, and a node that can lead again gets its leaders
+/// back immediately. Other imbalances, such as those from creating and deleting topics, must exceed a margin for
+/// [`BALANCE_AFTER`]. Once started, balancing continues until the counts are even. Each new leader of the controller
+/// starts with a fresh balancer.
 #[derive(Debug, Default)]
 pub struct Balancer {
     scope: Scope,
     /// `None` before the first update.
     nodes: Option<Nodes>,
-    /// Since when each scope has had a difference beyond the margin.
+    /// The time since which each scope has had an imbalance beyond the margin.
     uneven_since: BTreeMap<Scope, Duration>,
 }
 
 #[derive(Debug)]
 struct Nodes {
-    /// Those that were alive at some time, and so were offered their share.
+    /// The nodes that have been alive at some point, and have therefore been offered their share.
     known: BTreeSet<NodeId>,
-    /// Those that could lead at the last update.
+    /// The nodes that were able to lead at the last update.
     fit: BTreeSet<NodeId>,
 }
 
 impl Balancer {
-    /// Whether time alone would make [`Balancer::update`] begin to balance.
+    /// Returns whether enough time has passed for [`Balancer::update`] to start balancing.
     pub fn is_due(&self, now: Duration) -> bool {
         self.due(now) > self.scope
     }
 
-    /// What to even out now. Call it after each change of the arguments, and when it [is due](Self::is_due).
+    /// Returns the scope to balance now. Call this after each change of the arguments, and whenever it [is
+    /// due](Self::is_due).
     pub fn update(&mut self, catalogue: &Catalogue, liveness: &Liveness, now: Duration) -> Scope {
         let plan = Plan::new(catalogue, liveness);
         let blind = Balance::default();
@@ -111,7 +113,7 @@ impl Balancer {
         due.map(|(scope, _)| *scope).max().unwrap_or_default()
     }
 
-    /// What the changes of the nodes since the last update call for.
+    /// Records the current nodes, and returns the scope that their changes since the last update require.
     fn note_nodes(&mut self, plan: &Plan<'_>, liveness: &Liveness) -> Scope {
         let fit = plan.catalogue.active_nodes().filter(|(id, node)| {
             (plan.is_alive(*id) || liveness.doubtful.contains(id))
@@ -135,7 +137,7 @@ impl Balancer {
     }
 }
 
-/// By how much other nodes may be below one with this number.
+/// Returns how far other nodes may fall below a node with the given count.
 type Tolerance = fn(usize) -> usize;
 
 fn margin(most: usize) -> usize {
@@ -152,7 +154,8 @@ enum Class {
     Idle,
     Busy,
     Coordinator,
-    /// A busy partition, to a node that leads no fewer busy ones. Else a returning node would get all the load.
+    /// A busy partition that would move to a node that leads at least as many busy partitions. Such moves come last,
+    /// because a returning node would otherwise get all the load.
     Crowding,
 }
 
@@ -169,7 +172,7 @@ impl Balance {
     }
 }
 
-/// For each two nodes, the cheapest transfer of a leadership from the first to the second.
+/// The cheapest leadership transfer for each pair of source node and target node.
 type Ways = BTreeMap<NodeId, BTreeMap<NodeId, ((Class, u64), Command)>>;
 
 impl Plan<'_> {
@@ -182,7 +185,7 @@ impl Plan<'_> {
         }
     }
 
-    /// Whether no replica joins or leaves.
+    /// Returns whether no replica is joining or leaving.
     fn is_quiet(&self) -> bool {
         let mut replicas = self.catalogue.partitions().flat_map(|(.., it)| &it.replicas);
         replicas.all(|replica| replica.state == ReplicaState::Member)
@@ -234,8 +237,8 @@ impl Plan<'_> {
         ways
     }
 
-    /// The last step of the shortest chain of transfers from `start` to a node that
-    /// leads too few partitions. The rest of the chain does not become longer.
+    /// Returns the last step of the shortest chain of transfers from `start` to a node that leads too few partitions.
+    /// Taking that step does not lengthen the rest of the chain.
     fn hand_over(&self, start: NodeId, ways: &Ways, tolerance: Tolerance) -> Option<Command> {
         let most = self.loads.leaders(start);
         let (mut seen, mut queue) = (BTreeSet::from([start]), VecDeque::from([start]));
@@ -252,8 +255,8 @@ impl Plan<'_> {
         None
     }
 
-    /// Starts to move one replica from a node to one that has too few; a repair then
-    /// removes the surplus one. One at a time, because this copies data without making it safer.
+    /// Starts moving one replica to a node that has too few. A later repair step removes the surplus replica. Only one
+    /// replica moves at a time, because a move copies data without making it safer.
     fn balance_replicas(&self, balance: &Balance, tolerance: Tolerance) -> Option<Command> {
         if !self.is_quiet() {
             return None;
@@ -270,7 +273,8 @@ impl Plan<'_> {
         moves.min_by_key(|(class, _)| *class).map(|(_, step)| step)
     }
 
-    /// The first step of the cheapest move that puts no more replicas of a partition into one rack.
+    /// Returns the first step of the cheapest move that does not increase the number of a partition's replicas in one
+    /// rack.
     fn move_replica(
         &self,
         balance: &Balance,

@@ -12,17 +12,17 @@ use std::collections::BTreeMap;
 /// The state of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Catalogue {
-    /// The cluster's identity, drawn when it was founded; empty before.
+    /// The cluster id, generated when the cluster was founded. Empty before that.
     pub cluster_id: String,
-    /// The protocol that its nodes speak with each other.
+    /// The version of the protocol that the nodes use with each other.
     pub protocol: u32,
-    /// Its nodes, including removed ones: their numbers are not used again.
+    /// The nodes, including removed nodes, whose ids are never reused.
     pub nodes: BTreeMap<NodeId, Node>,
-    /// Its topics.
+    /// The topics, by name.
     pub topics: BTreeMap<TopicName, Topic>,
-    /// The number of the newest topic.
+    /// The id of the newest topic.
     pub last_topic: u32,
-    /// The newest incarnation, over all nodes.
+    /// The highest replica incarnation assigned on any node.
     pub last_incarnation: u32,
     /// The members of the controller's own group, as its leader last reported them.
     #[serde(default)]
@@ -46,21 +46,21 @@ pub struct GroupMembers {
 /// A node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
-    /// The identity of its data directory.
+    /// The UUID of the node's data directory.
     pub uuid: String,
-    /// Its name, as people use it.
+    /// The node's human-readable name.
     pub name: String,
-    /// Where clients and other nodes reach it.
+    /// The address at which clients and other nodes reach the node.
     pub rpc_addr: String,
-    /// Its address for gossip.
+    /// The node's gossip address.
     pub gossip_addr: String,
-    /// The version of its program.
+    /// The version of duramen that the node runs.
     pub version: String,
-    /// The newest protocol that it speaks.
+    /// The highest protocol version that the node supports.
     pub protocol_max: u32,
-    /// Labels, as `rack`.
+    /// The node's labels, such as `rack`.
     pub labels: BTreeMap<String, String>,
-    /// Whether it accepts replicas.
+    /// Whether the node accepts replicas.
     pub state: NodeState,
 }
 
@@ -70,24 +70,24 @@ pub const SLOW_DISK_LABEL: &str = "duramen.slow-disk";
 /// Whether a node accepts replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeState {
-    /// It accepts replicas.
+    /// The node accepts replicas.
     Active,
-    /// It hands over its replicas, and is then removed.
+    /// The node is handing over its replicas, and will then be removed.
     Leaving,
-    /// It is no longer a member.
+    /// The node is no longer a member.
     Removed,
 }
 
 /// A topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Topic {
-    /// Its number.
+    /// The topic's id.
     pub id: TopicId,
-    /// How many replicas each partition is to have, as far as there are nodes.
+    /// The desired number of replicas of each partition. The number of nodes limits the actual number.
     pub replication_factor: u32,
-    /// Settings that differ from the nodes' own.
+    /// The settings that override the nodes' own settings.
     pub settings: TopicSettings,
-    /// Its partitions, from 0.
+    /// The partitions, by index.
     pub partitions: Vec<Placement>,
     /// Set once a namespace of the work queue was resized; see [`Topic::shards`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -97,28 +97,29 @@ pub struct Topic {
 /// The setting that marks a topic as internal. Its value names the service that keeps its state there. Users may own
 /// any name, so the name of a topic never says that it is internal.
 pub const INTERNAL: &str = "internal";
-/// The first protocol that accepts it.
+/// The first protocol that accepts the `internal` setting.
 pub const INTERNAL_SINCE: u32 = 5;
 
 impl Topic {
-    /// The service that keeps its state in this topic; `None` for a topic of users.
+    /// Returns the service that keeps its state in this topic, or `None` for a user topic.
     pub fn internal(&self) -> Option<&str> {
         self.settings.0.get(INTERNAL).map(String::as_str)
     }
 }
 
-/// Settings of a topic by key, as in section `log` of a node's configuration, and those that only topics have.
+/// The settings of a topic by key. These are keys of the `log` section of a node's configuration, and keys that only
+/// topics have.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct TopicSettings(pub BTreeMap<String, String>);
 
-/// Where the replicas of a partition should be. The first one is the preferred leader.
+/// The desired replicas of a partition. The first replica is the preferred leader.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Placement {
-    /// In order of preference.
+    /// The replicas, in order of leader preference.
     pub replicas: Vec<Replica>,
-    /// The first voters of the group. The list never changes, even if some are gone, because each
-    /// replica must start with the same. Empty if the first replica started alone, as before protocol 2.
+    /// The initial voters of the group. The list never changes, even after some of them are gone, because every replica
+    /// must start from the same configuration. Empty if the first replica started alone, as it did before protocol 2.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub founders: Vec<ReplicaId>,
     /// The term of the leader that last reported the group's members; older reports are ignored.
@@ -138,18 +139,18 @@ fn is_start(offset: &Offset) -> bool {
 pub struct Replica {
     /// The replica.
     pub id: ReplicaId,
-    /// Its state.
+    /// The replica's state.
     pub state: ReplicaState,
 }
 
 /// The state of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplicaState {
-    /// It is catching up, and does not vote yet.
+    /// The replica is catching up, and does not vote yet.
     Joining,
-    /// It votes.
+    /// The replica is a voter.
     Member,
-    /// It will be removed, and stays listed until its group has removed it.
+    /// The replica is being removed, and stays listed until its group has removed it.
     Leaving,
 }
 
@@ -160,16 +161,16 @@ pub struct Hosted<'c> {
     pub topic: &'c TopicName,
     /// The partition's group.
     pub group: GroupId,
-    /// The partition's number.
+    /// The partition index.
     pub partition: u32,
     /// The replica.
     pub replica: Replica,
-    /// Settings that differ from the node's own.
+    /// The topic's settings, which override the node's own settings.
     pub settings: &'c TopicSettings,
 }
 
 impl Catalogue {
-    /// The name of the topic with this number, unless it was deleted.
+    /// Returns the name of the topic with this id, unless the topic was deleted.
     pub fn topic_name(&self, number: TopicId) -> Option<&TopicName> {
         self.topics.iter().find(|(_, topic)| topic.id == number).map(|(name, _)| name)
     }
@@ -191,7 +192,7 @@ impl Catalogue {
         })
     }
 
-    /// Where a group's replicas should be; `None` for an unknown group and for the controller's.
+    /// Returns the placement of a group, or `None` for an unknown group and for the controller's group.
     pub fn placement(&self, group: GroupId) -> Option<&Placement> {
         let (id, partition) = group.partition()?;
         let topic = self.topics.values().find(|topic| topic.id == id)?;
@@ -212,26 +213,27 @@ impl Catalogue {
         })
     }
 
-    /// The name of a partition for people: `orders/3`; `controller` for the controller's group.
+    /// Returns a partition's human-readable name, such as `orders/3`, or `controller` for the controller's group.
     pub fn name_of(&self, group: GroupId) -> String {
         let Some((id, partition)) = group.partition() else { return "controller".into() };
         let topic = self.topics.iter().find(|(_, topic)| topic.id == id);
         topic.map_or_else(|| group.to_string(), |(name, _)| format!("{name}/{partition}"))
     }
 
-    /// A node for people: `n3 (node 2)`.
+    /// Returns a node's human-readable name, such as `n3 (node 2)`.
     pub fn node_name(&self, node: NodeId) -> String {
         node.named(self.nodes.get(&node).map_or("", |known| &known.name))
     }
 
-    /// What people type for a node: its name, or its number if the name is unknown or has passed to another node.
+    /// Returns the command-line argument that identifies a node. This is its name, or its id if the name is unknown or
+    /// now belongs to another node.
     pub fn node_argument(&self, node: NodeId) -> String {
         let is_its = |name: &&String| self.find_node(name).is_ok_and(|(found, _)| found == node);
         let name = self.nodes.get(&node).map(|known| &known.name).filter(is_its);
         name.cloned().unwrap_or_else(|| node.to_string())
     }
 
-    /// Finds a node by a name that people use; see [`find_node`].
+    /// Finds a node by a name that a user has typed; see [`find_node`].
     ///
     /// # Errors
     /// [`NodeNotFound`].
@@ -246,7 +248,8 @@ impl Catalogue {
         self.nodes.get(&id).map(|node| (id, node)).ok_or(NodeNotFound::Unknown)
     }
 
-    /// The newest protocol that all members speak, if it is newer than the cluster's: all are upgraded then.
+    /// Returns the highest protocol that all members support, if it is newer than the cluster's protocol. In that case
+    /// all members have been upgraded.
     pub fn protocol_to_raise(&self) -> Option<u32> {
         let members = self.nodes.values().filter(|node| node.state != NodeState::Removed);
         let spoken = members.map(|node| node.protocol_max).min()?;

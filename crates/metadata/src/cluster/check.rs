@@ -1,5 +1,5 @@
-//! Checks the values in commands: names, addresses, settings, counts. Every node
-//! keeps the catalogue for ever, so all values in it are bounded and of a known form.
+//! Validates the values in commands: names, addresses, settings and counts. Every node keeps the catalogue forever, so
+//! all values in it are bounded and have a known form.
 
 use super::catalogue::{INTERNAL, INTERNAL_SINCE, TopicSettings};
 use super::command::{NodeReport, Rejection, RejectionKind};
@@ -11,15 +11,15 @@ use super::topic_settings::{CLEANUP, WITH_EFFECT, kind_of};
 use duramen_model::Durability;
 use std::time::Duration;
 
-/// Partitions in all topics together.
+/// The maximum total number of partitions across all topics.
 pub const PARTITIONS_MAX: u32 = 10_000;
-/// Replicas of one partition.
+/// The maximum replication factor.
 pub const REPLICATION_MAX: u32 = 7;
-/// Replicas of one partition while some join and others leave.
+/// The maximum number of replicas of one partition, including joining and leaving replicas.
 pub const REPLICAS_MAX: usize = 16;
-/// Nodes that a cluster ever had, including removed ones.
+/// The maximum number of nodes over a cluster's lifetime, including removed nodes.
 pub const NODES_MAX: usize = 10_000;
-/// Labels of one node.
+/// The maximum number of labels on one node.
 pub const LABELS_MAX: usize = 16;
 const TEXT_BYTES_MAX: usize = 255;
 const REPLICA_LIST_BYTES_MAX: usize = 4096;
@@ -48,8 +48,8 @@ pub(super) enum Kind {
 /// The settings of section `log` that a topic may have, each with the first protocol that accepts it. The others are
 /// in [`super::topic_settings`].
 ///
-/// Rejected commands stay in the controller's log and are checked again at every start. If a newer version
-/// accepted one of them, later topics would get other numbers. A new setting therefore needs the next protocol.
+/// Rejected commands stay in the controller's log and are validated again at every start. If a newer version accepted
+/// one of them, later topics would get different ids. A new setting therefore needs a new protocol version.
 const SETTINGS: [(&str, Kind, u32); 9] = [
     ("retention_bytes", Kind::Size, PROTOCOL_MIN),
     ("retention_age", Kind::Age, PROTOCOL_MIN),
@@ -62,7 +62,7 @@ const SETTINGS: [(&str, Kind, u32); 9] = [
     ("plugin_unavailable", Kind::OneOf(&["reject", "skip"]), 6),
 ];
 
-/// How a topic says that its retention has no limit: with the largest values that a node accepts.
+/// The values that express unlimited retention, which are the largest values that a node accepts.
 pub const UNLIMITED: [(&str, &str); 2] =
     [("retention_age", "36500d"), ("retention_bytes", "1048576TiB")];
 
@@ -77,7 +77,7 @@ const SIZE_UNITS: [(&str, u64); 9] = [
     ("GiB", 1 << 30),
     ("TiB", 1 << 40),
 ];
-/// In nanoseconds.
+/// The units of durations, in nanoseconds.
 const AGE_UNITS: [(&str, u64); 7] = [
     ("ns", 1),
     ("us", 1_000),
@@ -139,7 +139,7 @@ pub fn node(node: &NodeReport) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// Whether a node speaks the cluster's protocol.
+/// Checks that a node supports the cluster's protocol.
 pub fn protocol(node: &NodeReport, cluster: u32) -> Result<(), Rejection> {
     let NodeReport { name, protocol_min: min, protocol_max: max, version, .. } = node;
     if (*min..=*max).contains(&cluster) {
@@ -158,7 +158,7 @@ pub fn protocol(node: &NodeReport, cluster: u32) -> Result<(), Rejection> {
 /// Checks a replication factor.
 ///
 /// # Errors
-/// It is 0, or too large.
+/// Fails if the factor is 0 or too large.
 pub fn replication(factor: u32) -> Result<(), Rejection> {
     if (1..=REPLICATION_MAX).contains(&factor) {
         return Ok(());
@@ -194,7 +194,7 @@ impl TopicSettings {
 /// `protocol`. With `may_remove` an empty value removes a key.
 ///
 /// # Errors
-/// The first setting that is not known, not valid, or too new.
+/// Rejects the first setting that is unknown, invalid, or too new for `protocol`.
 pub fn settings(
     settings: &TopicSettings,
     may_remove: bool,
@@ -230,7 +230,7 @@ pub fn settings(
     Ok(())
 }
 
-/// What a value of this kind looks like, if `value` is none.
+/// Returns a description of the expected values if `value` is not valid for `kind`.
 fn expected_instead(kind: Kind, value: &str) -> Option<String> {
     let integer = value.parse::<i64>().ok().filter(|_| is_text(value));
     let (is_sound, expected) = match kind {
@@ -267,8 +267,8 @@ fn expected_instead(kind: Kind, value: &str) -> Option<String> {
     (!is_sound).then(|| expected.into())
 }
 
-/// Reads a number, with or without a decimal point, and a unit. `None` also for
-/// fractions of the smallest unit, and for values that are too large.
+/// Parses a decimal number followed by a unit. Returns `None` for malformed text, for fractions of the smallest unit,
+/// and for values that are too large.
 fn quantity(text: &str, units: &[(&str, u64)]) -> Option<u64> {
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.')?);
     let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));

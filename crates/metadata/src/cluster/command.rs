@@ -18,34 +18,34 @@ const NAMED_NODES_SINCE: u32 = 12;
 /// A change of the catalogue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// The first command: a cluster of one node, number 1, with the topic `log`.
+    /// Founds a cluster with a single node, whose id is 1, and the topic `log`. This is the first command.
     Found {
-        /// The cluster's identity.
+        /// The cluster id.
         cluster_id: String,
         /// The first node.
         node: NodeReport,
     },
-    /// A node joins, or comes back with another address.
+    /// Registers a node that joins, or that comes back with another address.
     Register(NodeReport),
     /// Creates a topic.
     CreateTopic {
         name: TopicName,
-        /// How many partitions.
+        /// The number of partitions.
         partitions: u32,
-        /// How many replicas of each.
+        /// The number of replicas of each partition.
         replication_factor: u32,
-        /// Settings that differ from the nodes' own.
+        /// The settings that override the nodes' own settings.
         settings: TopicSettings,
     },
-    /// Changes a topic; fields that are `None` stay.
+    /// Changes a topic. Fields that are `None` are left unchanged.
     AlterTopic {
-        /// Its name.
+        /// The topic's name.
         name: TopicName,
-        /// Partitions can only be added.
+        /// The new number of partitions, which can only increase.
         partitions: Option<u32>,
-        /// How many replicas of each.
+        /// The new number of replicas of each partition.
         replication_factor: Option<u32>,
-        /// Set as given; an empty value removes a key.
+        /// The settings to change. An empty value removes a key.
         settings: TopicSettings,
     },
     /// Creates a topic on the nodes that a client has named.
@@ -53,34 +53,34 @@ pub enum Command {
         name: TopicName,
         /// The nodes of each partition, the preferred leader first.
         nodes: Vec<Vec<NodeId>>,
-        /// Settings that differ from the nodes' own.
+        /// The settings that override the nodes' own settings.
         settings: TopicSettings,
     },
     /// Adds partitions on the nodes that a client has named.
     AddPartitionsOn {
         name: TopicName,
-        /// How many the topic has afterwards.
+        /// The total number of partitions after the change.
         partitions: u32,
         /// The nodes of each new partition, the preferred leader first.
         nodes: Vec<Vec<NodeId>>,
     },
     /// Removes a topic with all its records.
     DeleteTopic {
-        /// Its name.
+        /// The topic's name.
         name: TopicName,
     },
     /// Deletes the first records of partitions.
     DeleteRecords {
         /// The topic's name.
         name: TopicName,
-        /// By partition: the first offset that stays.
+        /// The first offset to keep, by partition.
         before: BTreeMap<u32, Offset>,
     },
     /// Adds shards to a namespace of the work queue, or drains its last ones.
     ResizeNamespace {
-        /// The name of its topic.
+        /// The name of the namespace's topic.
         name: TopicName,
-        /// How many shards accept messages from now on.
+        /// The number of shards that accept messages from now on.
         shards: u32,
     },
     /// A leader's report that a draining shard is empty and sealed.
@@ -88,7 +88,7 @@ pub enum Command {
         /// The namespace's topic.
         topic: TopicId,
         shard: u32,
-        /// The generation of the namespace's shards in which it was sealed.
+        /// The generation of the namespace's shards in which this shard was sealed.
         generation: u64,
     },
     /// Adds a replica of a partition on a node.
@@ -120,12 +120,12 @@ pub enum Command {
         /// The replicas that follow without a vote.
         learners: Vec<ReplicaId>,
     },
-    /// Several reports at once, for the leaders of one node. If one is rejected, the others still count.
+    /// Reports on several groups that one node leads. If one report is rejected, the others still apply.
     GroupsAre {
         /// One report for each group.
         groups: Vec<GroupReport>,
     },
-    /// A node hands over its replicas, and is then removed.
+    /// Makes a node hand over its replicas, after which it is removed.
     Leave {
         /// The node.
         node: NodeId,
@@ -156,7 +156,7 @@ pub struct GroupReport {
     pub learners: Vec<ReplicaId>,
 }
 
-/// What a node reports about itself.
+/// A node's description of itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "each is the field of the same name of the catalogue's Node")]
 pub struct NodeReport {
@@ -174,19 +174,19 @@ pub struct NodeReport {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     Done,
-    /// The node's number.
+    /// The node's id.
     Node(NodeId),
     /// The replica that was added or is leaving.
     Replica(ReplicaId),
 }
 
-/// Why the catalogue rejects a command, which then changes nothing.
+/// The reason why the catalogue rejected a command. A rejected command changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct Rejection {
     /// The kind of rejection.
     pub kind: RejectionKind,
-    /// What is wrong, why, and what to do.
+    /// A message that says what is wrong, why, and what to do.
     pub message: String,
 }
 
@@ -199,23 +199,24 @@ pub enum RejectionKind {
     NotFound,
     /// A value is invalid.
     Invalid,
-    /// The state of the cluster does not allow it.
+    /// The cluster's current state does not allow the command.
     NotNow,
-    /// It belongs to another cluster, directory or protocol.
+    /// The node belongs to another cluster, data directory or protocol.
     Foreign,
     /// The client has no permission.
     Denied,
 }
 
 impl Rejection {
-    /// Who must act: always the caller.
+    /// Returns who must handle the error, which is always the caller.
     pub fn disposition(&self) -> Disposition {
         Disposition::TellCaller
     }
 }
 
 impl Command {
-    /// The permission that a client needs for this command, and on which object. `None`: only nodes issue it.
+    /// Returns the action and the object for which a client needs permission to issue this command. Returns `None` for
+    /// commands that only nodes issue.
     pub fn needs(&self) -> Option<(Action, &str)> {
         match self {
             Self::CreateTopic { name, .. } | Self::CreateTopicOn { name, .. } => {

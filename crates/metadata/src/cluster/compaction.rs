@@ -1,4 +1,4 @@
-//! The settings of a topic that make cold files: compaction by key, and records of one length.
+//! The topic settings that produce cold files: compaction by key, and fixed-length records.
 //!
 //! `cleanup=compact` could be stored before it had an effect, and an upgrade must delete nothing. So when the protocol
 //! reaches [`COLD_FILES_SINCE`], `compact` becomes `keep` in all topics. Only a later command turns compaction on.
@@ -11,13 +11,14 @@ use super::topic_settings::{CLEANUP, CLEANUP_KEEP, has_no_effect};
 use duramen_model::COLD_FILES_SINCE;
 use std::time::Duration;
 
-/// The length of every value of a topic.
+/// The setting that fixes the length of every value in a topic.
 pub const RECORD_BYTES: &str = "record_bytes";
 /// The largest value of [`RECORD_BYTES`].
 pub(super) const RECORD_BYTES_MAX: u32 = 1 << 20;
 /// The word for compaction in the value of `cleanup`.
 pub const CLEANUP_COMPACT: &str = "compact";
-/// Only in the settings of a replica, which starts before its node knows the cluster's protocol: it may compact.
+/// The setting that allows a replica to compact. It appears only in a replica's settings, because a replica starts
+/// before its node knows the cluster's protocol.
 pub const MAY_COMPACT: &str = "may_compact";
 
 const TOMBSTONE_RETENTION: &str = "delete.retention.ms";
@@ -28,27 +29,28 @@ const DIRTY_RATIO_MIN: &str = "min.cleanable.dirty.ratio";
 pub(super) const OF_COMPACTION: [&str; 4] =
     [TOMBSTONE_RETENTION, LAG_MIN, LAG_MAX, DIRTY_RATIO_MIN];
 
-/// How a topic is compacted. `None`: as Kafka does by default.
+/// The compaction settings of a topic. A field that is `None` has Kafka's default.
 #[derive(Debug, Clone, Copy)]
 pub struct CompactionSettings {
-    /// How long a tombstone stays after its first pass.
+    /// The time for which a tombstone is retained after its first compaction run.
     pub tombstone_retention: Option<Duration>,
-    /// How long a record is safe from compaction.
+    /// The minimum age at which a record may be compacted.
     pub lag_min: Option<Duration>,
-    /// After how long a record is due for a pass.
+    /// The age at which a record is due for compaction.
     pub lag_max: Option<Duration>,
-    /// The share of new bytes at which a pass is due.
+    /// The ratio of uncompacted bytes at which a compaction run is due.
     pub dirty_ratio_min: Option<f64>,
 }
 
 impl TopicSettings {
-    /// Whether the topic's `cleanup` asks for compaction.
+    /// Returns whether the topic's `cleanup` setting requests compaction.
     pub fn asks_compaction(&self) -> bool {
         self.0.get(CLEANUP).is_some_and(|cleanup| cleanup.contains(CLEANUP_COMPACT))
             && !self.0.contains_key(INTERNAL)
     }
 
-    /// The `cleanup` that turns compaction on for a topic that only reports it, and leaves its retention as it is.
+    /// Returns the `cleanup` value that enables compaction for a topic that only reports `compact`, without changing
+    /// its retention.
     pub fn compacting_cleanup(&self) -> &'static str {
         if self.0.contains_key(CLEANUP) && self.has_retention() {
             "compact,delete"
@@ -57,12 +59,12 @@ impl TopicSettings {
         }
     }
 
-    /// The length of every value, if the topic has one.
+    /// Returns the fixed length of the topic's values, if it has one.
     pub fn record_bytes(&self) -> Option<u32> {
         self.0.get(RECORD_BYTES)?.parse().ok()
     }
 
-    /// Whether this is one of Kafka's settings that is only stored for this topic.
+    /// Returns whether `name` is a Kafka setting that is stored but has no effect on this topic.
     pub fn is_without_effect(&self, name: &str) -> bool {
         let of_tiering = name == REMOTE_STORAGE || name.starts_with("local.retention.");
         has_no_effect(name)
@@ -81,7 +83,7 @@ impl TopicSettings {
         settings
     }
 
-    /// How a replica with these settings compacts; `None`: it does not.
+    /// Returns the compaction settings of a replica with these settings, or `None` if the replica does not compact.
     pub fn compaction(&self) -> Option<CompactionSettings> {
         let time = |name| {
             let ms = self.integer(name).filter(|ms| *ms < i64::MAX || name != LAG_MAX)?;
@@ -95,10 +97,10 @@ impl TopicSettings {
         })
     }
 
-    /// Checks that these settings can follow those of `before`, which is `None` for a new topic.
+    /// Checks that these settings are consistent, and may replace `before`, which is `None` for a new topic.
     ///
     /// # Errors
-    /// The first settings that do not go together.
+    /// Rejects the first incompatible combination of settings.
     pub fn check_together(&self, before: Option<&Self>, protocol: u32) -> Result<(), Rejection> {
         if before.is_some_and(|before| before.record_bytes() != self.record_bytes()) {
             return Err(Rejection::invalid(format!(
@@ -130,7 +132,8 @@ impl TopicSettings {
         }
     }
 
-    /// Keeps a `compact` without effect from getting one. Kafka's clients read the same as before.
+    /// Rewrites a `compact` that had no effect so far, so that it does not start to take effect. Kafka clients read the
+    /// same value as before.
     pub(super) fn keep_uncompacted(&mut self) {
         if let Some(cleanup) = self.0.get_mut(CLEANUP) {
             *cleanup = cleanup.replace(CLEANUP_COMPACT, CLEANUP_KEEP);

@@ -1,17 +1,18 @@
 //! The label by which a node names its damaged replicas, so that others lead their groups.
 //!
-//! Only the planner reads it. So it needs no protocol: an older leader of the controller ignores it.
+//! Only the planner reads the label. It needs no new protocol version, because an older controller leader simply
+//! ignores it.
 
 use super::catalogue::Catalogue;
 use duramen_model::{GroupId, ReplicaId};
 
-/// Its value lists incarnations, and `controller`.
+/// The label's key. Its value lists replica incarnations, and `controller` for the controller's replica.
 pub const DAMAGED_LABEL: &str = "duramen.damaged";
-/// So many fit into the value of a label. With more, the value is [`ALL`].
+/// The maximum number of replicas that fit into a label's value. If there are more, the value is [`ALL`].
 const LISTED_MAX: usize = 20;
 const ALL: &str = "*";
 
-/// The value for these groups and incarnations; `None` if there are none.
+/// Returns the label's value for these groups and incarnations, or `None` if there are none.
 pub fn damaged_label(replicas: &[(GroupId, u32)]) -> Option<String> {
     match replicas.len() {
         0 => None,
@@ -23,13 +24,14 @@ pub fn damaged_label(replicas: &[(GroupId, u32)]) -> Option<String> {
     }
 }
 
-/// Incarnations are unique over all partitions, but the controller's replicas all have the first.
+/// Returns the word that identifies a replica in the label. Incarnations are unique across all partitions, but all of
+/// the controller's replicas have the first incarnation.
 fn word(group: GroupId, incarnation: u32) -> String {
     if group == GroupId::CONTROLLER { "controller".into() } else { incarnation.to_string() }
 }
 
 impl Catalogue {
-    /// Whether the replica's node says that it is damaged.
+    /// Returns whether the replica's node reports the replica as damaged.
     pub fn is_damaged(&self, group: GroupId, replica: ReplicaId) -> bool {
         let label = self.nodes.get(&replica.node()).and_then(|node| node.labels.get(DAMAGED_LABEL));
         label.is_some_and(|label| {

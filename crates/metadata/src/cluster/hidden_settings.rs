@@ -1,6 +1,7 @@
-//! What the nodes keep among a topic's settings for themselves. Clients neither see nor set these keys.
+//! Hidden topic settings, which the nodes keep for their own use. Clients can neither see nor set these keys.
 //!
-//! They are no fields or commands of their own, because the library has released the catalogue's types.
+//! They are settings rather than new fields or commands, because the catalogue's types are part of the released
+//! library.
 
 use super::catalogue::{Catalogue, TopicSettings};
 use super::check::Kind;
@@ -13,14 +14,15 @@ pub const STORE_MARKER_SINCE: u32 = 12;
 /// The first protocol in which `retention_bytes` makes segments smaller.
 const EARLY_ROLL_SINCE: u32 = 12;
 
-/// The id of the store's marker. The first topic has it, because that one is never deleted.
+/// The key for the id of the store's marker. It is set on the first topic, because that topic is never deleted.
 pub(super) const STORE_MARKER: &str = "store_marker";
-/// The topic's `retention_bytes` was set from [`EARLY_ROLL_SINCE`] on. With smaller segments an older limit would
-/// remove records that it has kept so far, and an upgrade must delete nothing.
+/// The key that records that the topic's `retention_bytes` was set under protocol [`EARLY_ROLL_SINCE`] or later. With
+/// smaller segments, an older limit would remove records that it has kept so far, and an upgrade must not delete
+/// anything.
 const EARLY_ROLL: &str = "early_roll";
 const RETENTION_BYTES: &str = "retention_bytes";
 
-/// Whether this is one of the keys of this module.
+/// Returns whether `name` is a hidden setting.
 pub fn is_hidden_setting(name: &str) -> bool {
     kind_of(name).is_some()
 }
@@ -36,14 +38,14 @@ pub(super) fn kind_of(name: &str) -> Option<(Kind, u32)> {
 }
 
 impl TopicSettings {
-    /// Whether new segments are closed at a share of the topic's `retention_bytes`.
+    /// Returns whether new segments roll at a fraction of the topic's `retention_bytes`.
     pub fn rolls_early(&self) -> bool {
         self.0.contains_key(EARLY_ROLL)
     }
 
-    /// Sets the hidden keys of these settings, which `changes` have made from `before`.
+    /// Updates the hidden keys in these settings, which are the result of applying `changes` to `before`.
     pub(super) fn update_hidden(&mut self, before: &Self, changes: &Self, protocol: u32) {
-        // Several nodes may mark the store at once. The first marker counts.
+        // Several nodes may mark the store concurrently. The first marker wins.
         if let Some(id) = before.0.get(STORE_MARKER) {
             self.0.insert(STORE_MARKER.into(), id.clone());
         }
@@ -64,7 +66,7 @@ impl Catalogue {
         self.topics.get(FIRST_TOPIC)?.settings.0.get(STORE_MARKER).map(String::as_str)
     }
 
-    /// For the catalogue of a new cluster that is made from this one.
+    /// Removes the store's marker, for the catalogue of a new cluster that is derived from this one.
     pub fn forget_store_marker(&mut self) {
         if let Some(first) = self.topics.get_mut(FIRST_TOPIC) {
             first.settings.0.remove(STORE_MARKER);

@@ -1,8 +1,8 @@
-//! How many replicas the topics have that the nodes create for themselves.
+//! The replication factors of the topics that the nodes create for themselves.
 //!
-//! A topic with five replicas is of little use after the loss of two nodes if its consumers' groups have only three. So
-//! the controller's plan raises the topics that all applications share. None of this is part of [`Catalogue::apply`],
-//! whose results must never change.
+//! A topic with five replicas is of little use after the loss of two nodes if its consumer groups have only three
+//! replicas. The controller's plan therefore raises the replication factor of the topics that all applications share.
+//! None of this is part of [`Catalogue::apply`], whose results must never change.
 
 use super::catalogue::{Catalogue, Topic, TopicSettings};
 use super::command::{Command, Rejection};
@@ -40,7 +40,8 @@ impl Catalogue {
         of_users.map(|(_, topic)| topic.replication_factor).fold(INTERNAL_REPLICATION_MIN, u32::max)
     }
 
-    /// The step of the plan that raises a shared topic which has too few replicas. No step lowers one.
+    /// Returns the plan step that raises the replication factor of a shared topic with too few replicas. The plan never
+    /// lowers the factor.
     pub(super) fn raise_shared_topic(&self) -> Option<Command> {
         let needed = self.shared_replication_factor();
         let (name, _) = self
@@ -58,7 +59,7 @@ impl Catalogue {
     /// Checks that an operator may give an internal topic this replication factor.
     ///
     /// # Errors
-    /// The topic's replicas cannot be chosen, or the factor is too low.
+    /// Fails if the topic's replication factor cannot be changed, or if the factor is too low.
     pub fn check_internal_replication(
         &self,
         name: &TopicName,

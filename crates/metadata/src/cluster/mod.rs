@@ -1,5 +1,6 @@
-//! The state of a cluster: its nodes, its topics, and where their replicas are. A pure state
-//! machine over commands, and the policies that make commands (placement). No I/O, no clock.
+//! The state of a cluster: its nodes, its topics, and the placement of their replicas. The module contains a pure state
+//! machine over commands, and the placement policies that generate commands. It performs no I/O and reads no clock.
+//! Start reading at `catalogue.rs` and `command.rs`.
 
 mod access;
 mod apply;

@@ -10,9 +10,9 @@ use duramen_model::{GroupId, NodeId, ReplicaId};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Voters in the controller's group. More make it slower, not safer.
+/// The maximum number of voters in the controller's group. More voters would make the group slower, not safer.
 const CONTROLLER_VOTERS_MAX: usize = 7;
-/// Replicas that may join at the same time: each copies a partition over the network.
+/// The maximum number of replicas that may join at once. Each of them copies a partition over the network.
 const JOINING_MAX: usize = 64;
 /// The label that spreads replicas over racks.
 const RACK: &str = "rack";
@@ -22,23 +22,24 @@ const RACK: &str = "rack";
 pub struct Liveness {
     /// Nodes that are alive.
     pub alive: BTreeSet<NodeId>,
-    /// Nodes that fell silent only lately: they get no replicas, and stay preferred leaders.
+    /// Nodes that became unreachable only recently. They get no new replicas, but remain preferred leaders.
     pub doubtful: BTreeSet<NodeId>,
-    /// Nodes that were silent for so long that they should be removed.
+    /// Nodes that have been unreachable for so long that they should be removed.
     pub given_up: BTreeSet<NodeId>,
 }
 
-/// The next step towards an even placement; `None` if it is reached, or no step is possible now.
+/// Returns the next step towards a balanced placement, or `None` if the placement is balanced or no step is possible
+/// now.
 pub fn next_step(catalogue: &Catalogue, liveness: &Liveness) -> Option<Command> {
     Plan::new(catalogue, liveness).next_step(&Balance::from(Scope::All))
 }
 
-/// The steps towards an even placement that can be taken now, one after the other, at most `steps_max`.
+/// Returns up to `steps_max` consecutive steps towards a balanced placement that can be taken now.
 pub fn plan(catalogue: &Catalogue, liveness: &Liveness, steps_max: usize) -> Vec<Command> {
     plan_with(catalogue, liveness, &Balance::from(Scope::All), steps_max)
 }
 
-/// As [`plan`], with all repairs, but only as much balancing as `balance` allows.
+/// Like [`plan`], with all repairs but only as much balancing as `balance` allows.
 pub fn plan_with(
     catalogue: &Catalogue,
     liveness: &Liveness,
@@ -49,7 +50,7 @@ pub fn plan_with(
     let mut steps = Vec::new();
     while steps.len() < steps_max {
         let Some(step) = Plan::new(&ahead, liveness).next_step(balance) else { break };
-        // A step that the catalogue rejects is not proposed: it would be planned again for ever.
+        // Do not propose a step that the catalogue rejects, because it would be planned again forever.
         if ahead.to_mut().apply(&step).is_err() {
             break;
         }
@@ -58,7 +59,8 @@ pub fn plan_with(
     steps
 }
 
-/// The members that the controller's own group is to have; intact ones on nodes that stay come first.
+/// Returns the desired members of the controller's own group. Undamaged replicas on nodes that are not leaving come
+/// first.
 pub fn controller_group(catalogue: &Catalogue) -> Vec<ReplicaId> {
     let holds = |id: NodeId| catalogue.hosted_by(id).next().is_some();
     let leaving =
@@ -70,8 +72,8 @@ pub fn controller_group(catalogue: &Catalogue) -> Vec<ReplicaId> {
     members
 }
 
-/// The groups that could not go on if a node were removed now,
-/// because too few of their voters are alive on other nodes.
+/// Returns the groups that would lose their majority if `node` were removed now, because too few of their voters are
+/// alive on other nodes.
 pub fn lost_without(catalogue: &Catalogue, node: NodeId, alive: &BTreeSet<NodeId>) -> Vec<GroupId> {
     let is_lost = |voters: &[ReplicaId]| {
         let left =
@@ -79,7 +81,7 @@ pub fn lost_without(catalogue: &Catalogue, node: NodeId, alive: &BTreeSet<NodeId
         voters.iter().any(|voter| voter.node() == node) && left.count() < majority(voters.len())
     };
     let controller = is_lost(&catalogue.controller.voters).then_some(GroupId::CONTROLLER);
-    // One that is being restored is filled again.
+    // Partitions that are being restored do not count, because they can be filled again.
     let visible = catalogue.partitions().filter(|(_, _, it, _)| it.settings.restoring().is_none());
     let partitions = visible.filter(|(.., placement)| is_lost(&voters(placement)));
     controller.into_iter().chain(partitions.map(|(group, ..)| group)).collect()
@@ -89,13 +91,14 @@ pub(super) fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-/// The replicas that count for a majority now. Leaving ones vote until they are gone.
+/// Returns the replicas that currently count towards a majority. Leaving replicas vote until they are removed.
 pub(super) fn voters(placement: &Placement) -> Vec<ReplicaId> {
     let votes = placement.replicas.iter().filter(|r| r.state != ReplicaState::Joining);
     votes.map(|replica| replica.id).collect()
 }
 
-/// [`Catalogue::apply`] places new partitions with this at every start, so its answers must never change.
+/// The numbers of replicas and leaders on each node. [`Catalogue::apply`] uses this type to place new partitions during
+/// every replay, so its results must never change.
 pub(super) struct Loads {
     replicas: BTreeMap<NodeId, usize>,
     leaders: BTreeMap<NodeId, usize>,
@@ -130,7 +133,8 @@ impl Loads {
         self.leaders.get(&node).copied().unwrap_or_default()
     }
 
-    /// The best of `nodes` for one more replica: another rack first, then the least loaded node.
+    /// Chooses the best of `nodes` for an additional replica, preferring first a different rack and then the least
+    /// loaded node.
     pub fn choose(
         &self,
         catalogue: &Catalogue,
@@ -150,8 +154,8 @@ fn rack(node: Option<&Node>) -> Option<&String> {
     node.and_then(|node| node.labels.get(RACK))
 }
 
-/// How many staying replicas on other nodes, except `besides`, share the rack of
-/// `node`. A node without the label shares none, and leaving nodes do not count.
+/// Counts the staying replicas on other nodes, except `besides`, that share the rack of `node`. A node without a rack
+/// label shares no rack, and leaving nodes do not count.
 pub(super) fn rack_mates(
     catalogue: &Catalogue,
     placement: &Placement,
@@ -207,8 +211,8 @@ impl<'a> Plan<'a> {
         active.filter(|id| self.is_alive(*id)).collect()
     }
 
-    /// Removes a node that has handed over everything, or one that
-    /// was given up and that no group needs for its majority.
+    /// Removes a node that has handed over all its replicas, or a node that was declared lost and that no group needs
+    /// for its majority.
     fn take_out(&self) -> Option<Command> {
         let others = |id: NodeId| self.catalogue.active_nodes().any(|(other, _)| other != id);
         let goes = |(id, node): &(&NodeId, &Node)| {
@@ -232,7 +236,7 @@ impl<'a> Plan<'a> {
         })
     }
 
-    /// The next repair of one partition. Without a majority none is possible.
+    /// Returns the next repair step for one partition. No repair is possible without a majority.
     fn mend(
         &self,
         group: GroupId,
@@ -265,7 +269,7 @@ impl<'a> Plan<'a> {
         {
             return Some(Command::PreferLeader { group: raw, replica });
         }
-        // A spare replica goes first: if it is the only fast one, it must hand over to a slow one.
+        // Wait until any surplus replica is dropped. If that is the only fast replica, it must hand over to a slow one.
         let handicap = self.handicap(group, first.id);
         if handicap > 0
             && has <= factor
@@ -309,14 +313,16 @@ impl<'a> Plan<'a> {
         self.may_lead(replica) && self.is_alive(replica.id.node())
     }
 
-    /// How badly a replica would lead; 0 if nothing is wrong with it. Damage is worse than a slow disk.
+    /// Returns a score for how unsuitable a replica is as a leader, which is 0 for a healthy replica. Damage is worse
+    /// than a slow disk.
     pub fn handicap(&self, group: GroupId, replica: ReplicaId) -> u8 {
         let node = self.catalogue.nodes.get(&replica.node());
         let is_slow = node.is_some_and(|node| node.labels.contains_key(SLOW_DISK_LABEL));
         2 * u8::from(self.catalogue.is_damaged(group, replica)) + u8::from(is_slow)
     }
 
-    /// The best next leader: of the members with the least handicap, the one whose node leads least.
+    /// Returns the best next leader. Among the members with the lowest handicap, this is the one whose node leads the
+    /// fewest partitions.
     fn successor(
         &self,
         group: GroupId,

@@ -1,5 +1,5 @@
-//! How many bytes each user may write and read in a second at one node. The quotas are stored with the [`Users`],
-//! because the library has released the catalogue's types.
+//! Quotas on the bytes per second that each user may write and read at one node. They are stored with the [`Users`],
+//! because the catalogue's types are part of the released library.
 //!
 //! [`Users`]: super::Users
 
@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// How many users can have a quota: all are in one record of the controller's log.
+/// The maximum number of users with a quota. All quotas must fit into one record of the controller's log.
 pub const QUOTAS_MAX: usize = 10_000;
-/// As in Kafka, the user of clients that have proved no name.
+/// The user name of unauthenticated clients, as in Kafka.
 pub const ANONYMOUS_USER: &str = "ANONYMOUS";
 
 /// Whether a client writes or reads.
@@ -24,7 +24,8 @@ pub enum Flow {
     Read,
 }
 
-/// The quota of one user, in bytes per second. `None`: the default's rate applies, if it has one.
+/// The quota of one user, in bytes per second. Where a rate is `None`, the default quota's rate applies, if there is
+/// one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ByteRates {
@@ -53,9 +54,9 @@ impl ByteRates {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct UserQuotas {
-    /// For each client that has no rate of its own.
+    /// The default quota, for each client that has no rate of its own.
     pub default: ByteRates,
-    /// By the name that a client proves with a password, token or certificate. None is empty.
+    /// The quotas by authenticated name, whether from a password, a token or a certificate. No entry is empty.
     pub by_name: BTreeMap<String, ByteRates>,
 }
 
@@ -77,11 +78,11 @@ impl RateChange {
     }
 }
 
-/// A change of one quota. Without a user it is the default.
+/// A change to one quota. If `user` is `None`, it changes the default quota.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum QuotaChange {
-    /// Sets and removes rates. A quota exists while it has one.
+    /// Sets and removes rates. A quota exists as long as it has at least one rate.
     Alter { user: Option<String>, write: RateChange, read: RateChange },
     /// Removes a quota, which must exist.
     Delete { user: Option<String> },
@@ -93,7 +94,7 @@ impl QuotaChange {
         user.as_deref()
     }
 
-    /// Checks what does not depend on the present quotas.
+    /// Runs the validations that do not depend on the current quotas.
     ///
     /// # Errors
     /// [`Rejection`].
@@ -113,7 +114,7 @@ impl QuotaChange {
     }
 }
 
-/// For the audit log.
+/// Formats the change for the audit log.
 impl fmt::Display for QuotaChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.user() {
@@ -131,7 +132,7 @@ impl fmt::Display for QuotaChange {
 }
 
 impl Catalogue {
-    /// Whether all nodes can store quotas. Asked before a change is proposed, too.
+    /// Checks that all nodes can store quotas. This is also called before a change is proposed.
     ///
     /// # Errors
     /// The cluster speaks an older protocol.
@@ -145,7 +146,7 @@ impl UserQuotas {
         self.default.is_empty() && self.by_name.is_empty()
     }
 
-    /// What is stored for a user, or as the default.
+    /// Returns the quota stored for a user, or the default quota for `None`.
     pub fn stored(&self, user: Option<&str>) -> ByteRates {
         user.map_or(self.default, |user| self.by_name.get(user).copied().unwrap_or_default())
     }
@@ -155,10 +156,10 @@ impl UserQuotas {
         self.stored(Some(user)).of(flow).or(self.default.of(flow))
     }
 
-    /// Carries out a change. Returns whether anything differs now.
+    /// Applies a change, and returns whether the quotas changed.
     ///
     /// # Errors
-    /// [`Rejection`]: nothing is changed.
+    /// Returns a [`Rejection`] and leaves the quotas unchanged.
     pub fn apply(&mut self, change: &QuotaChange) -> Result<bool, Rejection> {
         change.check()?;
         let (user, before) = (change.user(), self.stored(change.user()));
@@ -194,7 +195,7 @@ impl UserQuotas {
         Ok(after != before)
     }
 
-    /// Whether changes can have led to these quotas.
+    /// Returns whether a sequence of valid changes could have produced these quotas.
     pub(super) fn are_possible(&self) -> bool {
         let is_possible = |(name, rates): (&String, &ByteRates)| {
             is_subject(name) && !rates.is_empty() && rates.are_positive()

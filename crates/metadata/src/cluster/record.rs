@@ -1,5 +1,5 @@
-//! The encoding of the controller's records, and of answers between nodes. Records are JSON with a
-//! version: a node that is too old for its cluster reports that, and neither guesses nor skips records.
+//! The encoding of the controller's records, and of responses between nodes. Records are versioned JSON. A node that is
+//! too old for its cluster reports that, and never guesses at or skips a record.
 
 use super::access::OnBehalf;
 use super::catalogue::Catalogue;
@@ -12,14 +12,14 @@ use serde::{Deserialize, Serialize};
 
 pub use duramen_model::{PROTOCOL, PROTOCOL_MIN};
 
-/// The first protocol in which commands name the client that asked for them.
+/// The first protocol in which commands name the client that requested them.
 const ON_BEHALF_SINCE: u32 = 3;
 
 /// The format version of the records that this program writes.
 const FORMAT: u32 = 1;
 /// Larger records are not parsed.
 const BYTES_MAX: usize = 32 << 20;
-/// Nodes that a command may name as absent.
+/// The maximum number of nodes that a command may list as absent.
 const ABSENT_MAX: usize = 1_000;
 
 /// A record of the controller's group.
@@ -27,21 +27,21 @@ const ABSENT_MAX: usize = 1_000;
 pub enum CatalogueRecord {
     Command {
         command: Command,
-        /// The nodes that the proposer took for absent: the command places nothing new on them.
+        /// The nodes that the proposer considered absent. The command avoids placing new replicas on them.
         absent: Vec<NodeId>,
-        /// The client that asked for it, unless a node issued it by itself.
+        /// The client that requested the command, or `None` if a node issued it.
         by: Option<OnBehalf>,
     },
     /// A change of a user.
     Users {
         change: UserChange,
-        /// The client that asked for it.
+        /// The client that requested the change.
         by: Option<OnBehalf>,
     },
     /// A change of a quota.
     Quota {
         change: QuotaChange,
-        /// The client that asked for it.
+        /// The client that requested the change.
         by: Option<OnBehalf>,
     },
     /// The whole catalogue, so that earlier records are not needed.
@@ -50,12 +50,13 @@ pub enum CatalogueRecord {
         catalogue: Catalogue,
         /// The users before this record.
         users: Users,
-        /// The offset that this record was made for. Elsewhere it has missed commands, and is ignored.
+        /// The offset that this snapshot was made for. If it lands at another offset, it has missed commands and is
+        /// ignored.
         at: Offset,
     },
 }
 
-/// A node's answer to another node whose command it has carried out.
+/// A node's response to another node whose command it has executed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Answer {
@@ -65,16 +66,16 @@ pub struct Answer {
     pub outcome: Result<Outcome, Rejection>,
 }
 
-/// Why a record cannot be read. No later record may be applied then.
+/// The reason why a record cannot be read. No later record may be applied after this error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
-    /// A newer program wrote it.
+    /// A newer release wrote the record.
     #[error(
         "this node reads form {FORMAT} of the catalogue, the cluster writes {theirs}: upgrade this \
          node (it applies nothing until then)"
     )]
     Newer {
-        /// Its version.
+        /// The record's format version.
         theirs: u32,
     },
     /// The version is known, but the content is not.
@@ -83,9 +84,9 @@ pub enum RecordError {
          this node (it applies nothing until then)"
     )]
     Unknown {
-        /// How long it is.
+        /// The size of the record.
         bytes: usize,
-        /// What does not fit, without quoting the content.
+        /// A description of the problem that does not quote the content.
         reason: String,
     },
 }
@@ -95,7 +96,7 @@ struct Version {
     v: u32,
 }
 
-/// Flat, because `serde(flatten)` cannot read maps whose keys are numbers.
+/// The serialized form of a record. It is flat because `serde(flatten)` cannot read maps with numeric keys.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Written<C, S> {
@@ -114,7 +115,7 @@ struct Written<C, S> {
     user_change: Option<UserChange>,
     #[serde(skip_serializing_if = "Option::is_none")]
     quota_change: Option<QuotaChange>,
-    /// Left out of a snapshot until there was a user: older nodes cannot read it.
+    /// Omitted from snapshots until there has been a user, because older nodes cannot read this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     users: Option<Users>,
 }
@@ -128,7 +129,7 @@ fn read<T: for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, RecordError> {
     if bytes.len() > BYTES_MAX {
         return Err(unknown(format!("over {BYTES_MAX} bytes")));
     }
-    // The position only: serde's message may quote the content.
+    // Report only the position, because serde's message may quote the content.
     let unreadable = |error: serde_json::Error| {
         unknown(format!("line {}, column {}", error.line(), error.column()))
     };
@@ -140,8 +141,8 @@ fn read<T: for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, RecordError> {
 }
 
 impl CatalogueRecord {
-    /// A command as the cluster's protocol allows. An older protocol does not name
-    /// the client: only the node that received the request has then checked it.
+    /// Creates a command record in the form that the cluster's protocol allows. Older protocols omit the client, so
+    /// only the node that received the request authorizes the command.
     pub fn command(
         command: Command,
         absent: Vec<NodeId>,
@@ -151,7 +152,7 @@ impl CatalogueRecord {
         Self::Command { command, absent, by: by.filter(|_| protocol >= ON_BEHALF_SINCE) }
     }
 
-    /// As bytes of a record.
+    /// Encodes the record.
     pub fn encode(&self) -> Bytes {
         let (command, absent, by, snapshot, at, user_change, quota_change, users) =
             Default::default();
@@ -188,7 +189,7 @@ impl CatalogueRecord {
     /// Reads what [`CatalogueRecord::encode`] wrote.
     ///
     /// # Errors
-    /// When the record is newer than this program, or not of the catalogue.
+    /// Fails if the record is newer than this release, or is not a catalogue record.
     pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
         let unknown =
             |reason: &str| RecordError::Unknown { bytes: bytes.len(), reason: reason.to_owned() };
@@ -220,7 +221,7 @@ impl CatalogueRecord {
 }
 
 impl Answer {
-    /// As bytes of an answer.
+    /// Encodes the response.
     pub fn encode(&self) -> Bytes {
         json(self)
     }

@@ -7,9 +7,9 @@ use super::users::Users;
 use crate::access::{ANYONE, Action};
 use duramen_model::{Disposition, Offset};
 
-/// Commands after which a new snapshot of the catalogue is written.
+/// The number of commands after which a new snapshot of the catalogue is written.
 const SNAPSHOT_COMMANDS: u64 = 1_000;
-/// Bytes of commands after which one is written.
+/// The total size of commands after which a new snapshot is written.
 const SNAPSHOT_BYTES: u64 = 1 << 20;
 
 /// Folds records into a catalogue, in the order of their offsets.
@@ -19,13 +19,13 @@ pub struct Replay {
     catalogue: Option<Catalogue>,
     users: Users,
     next: Offset,
-    /// The newest snapshot at the offset that it was made for.
+    /// The offset of the newest snapshot that landed at the offset it was made for.
     written_at: Option<Offset>,
     commands: u64,
     bytes: u64,
 }
 
-/// What a record did.
+/// The effect of applying a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Folded {
     /// A command, with the catalogue's result.
@@ -34,15 +34,15 @@ pub enum Folded {
     Passed,
 }
 
-/// Why no more records can be applied.
+/// The reason why no more records can be applied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReplayError {
     /// A record cannot be read.
     #[error("the catalogue stops at offset {offset} of the controller's log: {source}")]
     Record {
-        /// Its offset.
+        /// The record's offset.
         offset: Offset,
-        /// Why.
+        /// The underlying error.
         source: RecordError,
     },
     /// Two nodes have built different catalogues from the same commands.
@@ -51,7 +51,7 @@ pub enum ReplayError {
          wrote down: report it, and restart this node with a program of the cluster's version"
     )]
     Diverged {
-        /// The offset where this shows.
+        /// The offset at which the divergence was detected.
         offset: Offset,
     },
     /// Records are missing.
@@ -65,7 +65,7 @@ pub enum ReplayError {
 }
 
 impl ReplayError {
-    /// Who must act: a person; a restart reads the same records.
+    /// Returns who must handle the error. An operator must, because a restart would read the same records.
     pub fn disposition(&self) -> Disposition {
         Disposition::Quarantine
     }

@@ -22,23 +22,24 @@ use std::collections::BTreeSet;
 /// The setting that hides a topic. Its value says where the records come from. No other command can set it.
 pub const RESTORING: &str = "restoring";
 const ORIGIN_BYTES_MAX: usize = 1024;
-/// Terms are Kafka's leader epochs, and elections must go on after the first.
+/// The maximum initial term. Terms serve as Kafka's 32-bit leader epochs, so there must be room for later elections.
 const TERM_MAX: u64 = i32::MAX as u64 - TERM_STEP;
-/// When a partition is filled again, so that late reports of its old replicas count for nothing.
+/// The number of terms skipped when a partition is filled again, so that late reports from its old replicas are
+/// ignored.
 const TERMS_SKIPPED: u64 = 1000;
 
-/// A step of a restore. Each may be repeated.
+/// A step of a restore. Every step is safe to retry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum RestoreStep {
     /// Creates a hidden topic without replicas.
     Begin {
         name: TopicName,
-        /// The backup and its topic, for people. Only the same text continues the restore.
+        /// A human-readable name of the backup and its topic. Only a request with the same text continues the restore.
         origin: String,
         partitions: u32,
         replication_factor: u32,
-        /// As the backup has them.
+        /// The topic's settings from the backup.
         settings: TopicSettings,
         /// The first term of its partitions, above all leader epochs in their records.
         term: Term,
@@ -56,14 +57,14 @@ pub enum RestoreStep {
 }
 
 impl TopicSettings {
-    /// Where the topic is being restored from, if it is.
+    /// Returns the origin of the topic if it is being restored.
     pub fn restoring(&self) -> Option<&str> {
         self.0.get(RESTORING).map(String::as_str)
     }
 }
 
 impl Placement {
-    /// Whether a node has the records of this partition of a hidden topic. One that was removed does not count.
+    /// Returns whether a node has the records of this partition of a hidden topic. A removed node does not count.
     pub fn is_filled(&self) -> bool {
         self.staying().next().is_some()
     }
@@ -81,7 +82,7 @@ impl Catalogue {
         topics.filter_map(|(name, topic)| Some((name, topic, topic.settings.restoring()?)))
     }
 
-    /// The catalogue as clients and backups see it; `None` if that is this one.
+    /// Returns the catalogue as clients and backups see it, or `None` if no topic is hidden.
     pub fn without_restoring(&self) -> Option<Self> {
         self.restoring().next().filter(|_| !is_injected(InjectedBug::ShowRestoringTopics))?;
         let mut visible = self.clone();
@@ -116,7 +117,7 @@ impl Catalogue {
     /// Checks that no hidden topic has this name.
     ///
     /// # Errors
-    /// One has, and the rejection is of this kind.
+    /// Returns a rejection of the given `kind` if a hidden topic has this name.
     pub fn check_not_restoring(
         &self,
         name: &TopicName,
@@ -161,7 +162,7 @@ impl Catalogue {
         let mut settings = settings.clone();
         settings.0.retain(|key, _| key != STORE_MARKER && key != TABLE_PARTITIONS);
         let mut topic = self.new_topic(name, (partitions, replication_factor), &settings)?;
-        // Not as for a new topic: the settings keep the meaning that they had.
+        // Unlike for a new topic, take the settings unchanged, so that they keep their original meaning.
         topic.settings = settings.with_partitions(partitions);
         topic.settings.0.insert(RESTORING.into(), origin.into());
         topic.partitions = vec![Placement { term, ..Placement::default() }; partitions as usize];
@@ -188,7 +189,7 @@ impl Catalogue {
         let exhausted = || not_now("the cluster has given out all numbers that there are");
         self.last_incarnation = self.last_incarnation.checked_add(1).ok_or_else(exhausted)?;
         let id = ReplicaId::new(node, self.last_incarnation);
-        // Its own report makes it a member, which proves that it has started on the files.
+        // The replica becomes a member through its own report, which proves that it has started from the files.
         let replicas = vec![Replica { id, state: ReplicaState::Joining }];
         *placement = Placement { replicas, founders: vec![id], term: placement.term, start };
         Ok(())
@@ -225,7 +226,7 @@ impl Catalogue {
     }
 }
 
-/// Tells people of a hidden topic.
+/// Returns the message that tells a user that a topic is hidden while it is being restored.
 pub fn being_restored(name: &TopicName, origin: &str) -> String {
     format!(
         "the topic {name} is being restored ({origin}), and is hidden until it is whole: if that \

@@ -16,13 +16,14 @@ pub const SHARDS_SINCE: u32 = 6;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shards {
-    /// The shards that the namespace began with. A unique key chooses among these, so it always finds the same one.
+    /// The number of shards that the namespace started with. A unique key maps to one of these, so it always maps to
+    /// the same shard.
     pub keyed: u32,
-    /// The shards that accept messages.
+    /// The number of shards that accept messages.
     pub active: u32,
-    /// The shards that may hold messages.
+    /// The number of shards that may hold messages.
     pub used: u32,
-    /// How often the namespace was resized.
+    /// The number of times that the namespace was resized.
     pub generation: u64,
 }
 
@@ -56,7 +57,8 @@ impl Catalogue {
         Ok(Outcome::Done)
     }
 
-    /// A report from an earlier generation is ignored: the shard may have accepted messages since.
+    /// Retires a drained shard. A report from an earlier generation is ignored, because the shard may have accepted
+    /// messages since.
     pub(super) fn retire_shard(&mut self, id: TopicId, shard: u32, generation: u64) -> Outcome {
         let topic = self.topics.values_mut().find(|topic| topic.id == id);
         if let Some(shards) = topic.and_then(|topic| topic.resized.as_mut())
@@ -70,10 +72,10 @@ impl Catalogue {
 }
 
 impl Shards {
-    /// Whether the namespace of this name can have so many active shards.
+    /// Checks that the namespace `name` can have `active` active shards.
     ///
     /// # Errors
-    /// They are too few.
+    /// Fails if `active` is less than the initial number of shards.
     pub fn check_resize(&self, name: &TopicName, active: u32) -> Result<(), Rejection> {
         let keyed = self.keyed;
         if active < keyed {

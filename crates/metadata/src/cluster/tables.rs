@@ -3,9 +3,10 @@
 use super::catalogue::TopicSettings;
 use super::command::Rejection;
 
-/// `true`: the topic is a table.
+/// The setting that makes a topic a table when it is `true`.
 pub const KEY_INDEX: &str = "key_index";
-/// A hidden setting, because replicas start without the catalogue: the partitions of a table that has several.
+/// The hidden setting that holds the partition count of a table with several partitions. It is needed because replicas
+/// start without the catalogue.
 pub(super) const TABLE_PARTITIONS: &str = "table_partitions";
 
 impl TopicSettings {
@@ -14,13 +15,13 @@ impl TopicSettings {
         self.0.get(KEY_INDEX).is_some_and(|value| value == "true")
     }
 
-    /// How many partitions the topic has, if it is a table.
+    /// Returns the number of partitions if the topic is a table.
     pub fn table_partitions(&self) -> Option<u32> {
         let several = self.0.get(TABLE_PARTITIONS).and_then(|count| count.parse().ok());
         self.is_table().then(|| several.unwrap_or(1))
     }
 
-    /// These settings for a topic that is created with so many partitions.
+    /// Returns these settings for a topic that is created with `partitions` partitions.
     pub(super) fn with_partitions(mut self, partitions: u32) -> Self {
         if self.is_table() && partitions > 1 {
             self.0.insert(TABLE_PARTITIONS.into(), partitions.to_string());
@@ -28,7 +29,8 @@ impl TopicSettings {
         self
     }
 
-    /// No topic is a table before the protocol allows it, so this rejects no command that was accepted earlier.
+    /// Checks that a table is compacted and has no retention. No topic is a table before the protocol allows it, so
+    /// this check rejects no command that was accepted earlier.
     pub(super) fn check_table(&self) -> Result<(), Rejection> {
         if !self.is_table() || self.asks_compaction() && !self.has_retention() {
             return Ok(());

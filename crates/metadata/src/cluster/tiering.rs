@@ -3,16 +3,16 @@
 use super::catalogue::{INTERNAL, TopicSettings};
 use super::command::Rejection;
 
-/// For how long records stay on the nodes' disks.
+/// The setting that limits how long records stay on the nodes' disks.
 pub const LOCAL_RETENTION: &str = "local_retention";
-/// How many bytes of a partition stay there.
+/// The setting that limits how many bytes of a partition stay on the nodes' disks.
 pub const LOCAL_RETENTION_BYTES: &str = "local_retention_bytes";
-/// Kafka's setting that turns tiering on. Only the two above have an effect.
+/// Kafka's setting that enables tiering. In duramen, only `local_retention` and `local_retention_bytes` have an effect.
 pub const REMOTE_STORAGE: &str = "remote.storage.enable";
 /// Kafka's names for the two limits, and ours.
 pub const LOCAL_RENAMED: [(&str, &str); 2] =
     [("local.retention.ms", LOCAL_RETENTION), ("local.retention.bytes", LOCAL_RETENTION_BYTES)];
-/// Why a node without a store rejects these settings.
+/// The message with which a node that has no object store rejects these settings.
 pub const NO_STORE: &str = "this node has no object store for old records: give every node the same \
                             store.url, and start it again (docs/topics.md)";
 const COPY_DISABLE: &str = "remote.log.copy.disable";
@@ -23,7 +23,8 @@ impl TopicSettings {
         self.0.contains_key(LOCAL_RETENTION) || self.0.contains_key(LOCAL_RETENTION_BYTES)
     }
 
-    /// No topic is tiered before the protocol allows it, so this rejects no command that was accepted earlier.
+    /// Checks that tiering is compatible with the other settings. No topic is tiered before the protocol allows it, so
+    /// this check rejects no command that was accepted earlier.
     pub(super) fn check_tiering(&self, before: Option<&Self>) -> Result<(), Rejection> {
         let why = if !self.is_tiered() {
             if !before.is_some_and(Self::is_tiered) {

@@ -12,7 +12,7 @@ use duramen_model::{COLD_FILES_SINCE, TABLES_SINCE, TIERING_SINCE};
 
 /// The first protocol with these settings.
 pub const CLEANUP_SINCE: u32 = 7;
-/// How old records are removed: Kafka's `cleanup.policy`.
+/// The setting that decides how old records are removed. It corresponds to Kafka's `cleanup.policy`.
 pub const CLEANUP: &str = "cleanup";
 /// The value of [`CLEANUP`] for Kafka's empty list of policies.
 pub const CLEANUP_NONE: &str = "none";
@@ -31,11 +31,11 @@ const CLEANUPS: &[&str] = &[
     "keep,delete",
     "delete,keep",
 ];
-/// How many of these are accepted before [`COLD_FILES_SINCE`].
+/// The number of leading entries of `CLEANUPS` that are accepted before [`COLD_FILES_SINCE`].
 const FIRST_CLEANUPS: usize = 6;
 
-/// Kafka's names for settings of section `log`, and ours. Ours has the effect. Kafka's is stored too if ours cannot
-/// hold the client's number, so that the client reads back what it gave.
+/// Kafka's names for settings of the `log` section, paired with our names. Only our setting has an effect. Kafka's
+/// setting is stored as well if ours cannot represent the client's value, so that the client reads back what it set.
 pub const RENAMED: [(&str, &str); 4] = [
     ("retention.ms", "retention_age"),
     ("retention.bytes", "retention_bytes"),
@@ -43,15 +43,15 @@ pub const RENAMED: [(&str, &str); 4] = [
     ("segment.bytes", "segment_bytes_max"),
 ];
 
-/// The largest batch that producers may send.
+/// The setting that limits the size of a produced batch.
 pub const MESSAGE_BYTES_MAX: &str = "max.message.bytes";
 const TIMESTAMP_TYPE: &str = "message.timestamp.type";
 const APPEND_TIME: &str = "LogAppendTime";
 const BEFORE_MAX: &str = "message.timestamp.before.max.ms";
 const AFTER_MAX: &str = "message.timestamp.after.max.ms";
-/// Before Kafka 4, the default of the two limits above.
+/// The setting that provided the default for the two limits above, before Kafka 4.
 const DIFFERENCE_MAX: &str = "message.timestamp.difference.max.ms";
-/// The settings from which [`RecordRules`] follow.
+/// The settings from which [`RecordRules`] are derived.
 pub(super) const WITH_EFFECT: [&str; 5] =
     [MESSAGE_BYTES_MAX, TIMESTAMP_TYPE, BEFORE_MAX, AFTER_MAX, DIFFERENCE_MAX];
 
@@ -98,16 +98,16 @@ const KAFKA: [(&str, Kind, Option<&str>); 33] = [
     ("unclean.leader.election.enable", FLAG, FALSE),
 ];
 
-/// What a topic demands of new records, beyond the node's limits.
+/// The constraints that a topic imposes on new records, in addition to the node's limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RecordRules {
-    /// The largest batch.
+    /// The maximum size of a batch.
     pub bytes_max: Option<u64>,
-    /// Whether the leader's clock replaces the producer's timestamps. Then the next two do not apply.
+    /// Whether the leader's clock replaces the producer's timestamps. If so, the two timestamp limits do not apply.
     pub is_append_time: bool,
-    /// How far a timestamp may lie before the leader's clock.
+    /// The maximum time by which a timestamp may precede the leader's clock.
     pub before_ms_max: Option<u64>,
-    /// How far a timestamp may lie after it.
+    /// The maximum time by which a timestamp may be ahead of the leader's clock.
     pub after_ms_max: Option<u64>,
     /// Whether every record needs a key.
     pub needs_key: bool,
@@ -120,17 +120,17 @@ pub fn kafka_settings() -> impl Iterator<Item = (&'static str, Option<&'static s
     KAFKA.iter().map(|(name, _, default)| (*name, *default))
 }
 
-/// Our name of a setting that Kafka calls `name`, if it has one in section `log`.
+/// Returns our name for the Kafka setting `name`, if it corresponds to a setting of the `log` section.
 pub fn renamed(name: &str) -> Option<&'static str> {
     RENAMED.iter().find(|(kafka, _)| *kafka == name).map(|(_, ours)| *ours)
 }
 
-/// Whether this is one of Kafka's settings that is only stored, unless the topic is compacted.
+/// Returns whether `name` is a Kafka setting that is stored but has no effect, unless the topic is compacted.
 pub fn has_no_effect(name: &str) -> bool {
     kafka_settings().any(|(known, _)| known == name) && !WITH_EFFECT.contains(&name)
 }
 
-/// Whether this is one of the settings of this module.
+/// Returns whether `name` is a setting that only topics have.
 pub fn is_topic_only(name: &str) -> bool {
     kind_of(name, COLD_FILES_SINCE).is_some() || name == MAY_COMPACT || name == RESTORING
 }
@@ -157,7 +157,7 @@ impl TopicSettings {
         self.0.get(CLEANUP).is_none_or(|cleanup| cleanup.contains(CLEANUP_DELETE))
     }
 
-    /// Takes `delete` out of [`CLEANUP`]. The limits stay, and apply again once it is put back.
+    /// Removes `delete` from [`CLEANUP`]. The retention limits are kept, and apply again once `delete` is restored.
     pub fn end_retention(&mut self) {
         if self.has_retention() && !self.looks_compacted() {
             let mut parts = self.0.get(CLEANUP).into_iter().flat_map(|cleanup| cleanup.split(','));
@@ -167,19 +167,20 @@ impl TopicSettings {
         }
     }
 
-    /// Whether the topic is stored as `compact` was before [`CLEANUP_SINCE`]: with two unlimited retentions. Its
-    /// owner may have meant just those, so it must never be compacted.
+    /// Returns whether the topic is stored the way `compact` was stored before [`CLEANUP_SINCE`], with both retention
+    /// limits unlimited. Its owner may have wanted only unlimited retention, so the topic must never be compacted.
     pub fn looks_compacted(&self) -> bool {
         let is_set = |(key, value): &(&str, &str)| self.0.get(*key).is_some_and(|own| own == value);
         !self.0.contains_key(CLEANUP) && UNLIMITED.iter().all(is_set)
     }
 
-    /// Whether Kafka's clients read `compact`, although nobody is known to have asked for that.
+    /// Returns whether Kafka clients read `compact` for this topic, although nobody is known to have requested
+    /// compaction.
     pub fn only_reports_compact(&self) -> bool {
         self.looks_compacted() || self.0.get(CLEANUP).is_some_and(|own| own.contains(CLEANUP_KEEP))
     }
 
-    /// What the topic demands of new records.
+    /// Returns the constraints that the topic imposes on new records.
     pub fn record_rules(&self) -> RecordRules {
         let number = |name: &str| self.0.get(name)?.parse::<u64>().ok();
         let limit = |name: &str| {
@@ -195,8 +196,8 @@ impl TopicSettings {
         }
     }
 
-    /// These settings after a command's changes, in which an empty value removes a key. From [`CLEANUP_SINCE`] on, no
-    /// topic begins to look compacted.
+    /// Returns these settings with `changes` applied, where an empty value removes a key. From [`CLEANUP_SINCE`] on, no
+    /// change makes a topic newly look compacted.
     pub fn changed(&self, changes: &Self, protocol: u32) -> Self {
         let mut after = self.clone();
         after.0.extend(changes.0.clone());

@@ -1,5 +1,5 @@
-//! The users that sign in with a password. They are part of the controller's log and of its snapshots, but not of
-//! [`Catalogue`], which every part of a node may read and show.
+//! The users that authenticate with a password. They are stored in the controller's log and its snapshots, but not in
+//! [`Catalogue`], which every component of a node may read and display.
 
 use super::catalogue::Catalogue;
 use super::command::{Rejection, RejectionKind};
@@ -12,21 +12,21 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// How many users a cluster can have: all are in one record of the controller's log.
+/// The maximum number of users in a cluster. All users must fit into one record of the controller's log.
 pub const USERS_MAX: usize = 1_000;
-/// The length of the secret from which false salts are made.
+/// The length of the secret from which decoy salts are derived.
 pub const SEED_BYTES: usize = 32;
 
 /// The users of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Users {
-    /// Grows with every change.
+    /// A counter that increases with every change.
     pub generation: u64,
-    /// Makes the false salts of unknown names, the same on all nodes. The first change sets it.
+    /// The secret from which all nodes derive identical decoy salts for unknown names. The first change sets it.
     seed: SecretBytes,
     pub by_name: BTreeMap<String, User>,
-    /// Left out while there is none: older nodes cannot read it.
+    /// Omitted while there are no quotas, because older nodes cannot read this field.
     #[serde(default, skip_serializing_if = "UserQuotas::is_empty")]
     quotas: UserQuotas,
 }
@@ -35,9 +35,9 @@ pub struct Users {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct User {
-    /// The generation of its last change. A sign-in is valid while this stays.
+    /// The generation of the user's last change. An authentication stays valid as long as this value is unchanged.
     pub generation: u64,
-    /// At least one, and one for each mechanism at most. Those that were set last are last.
+    /// The user's keys, with at least one entry and at most one per mechanism. The most recently set keys come last.
     pub keys: Vec<SaltedKeys>,
 }
 
@@ -48,10 +48,10 @@ pub enum UserChange {
     /// Removes and sets keys. A user exists while it has keys.
     Alter {
         name: String,
-        /// The user must have keys of each of these mechanisms.
+        /// The mechanisms whose keys to remove. The user must have keys for each of them.
         remove: Vec<Scram>,
         set: Vec<SaltedKeys>,
-        /// Random bytes, which count if the cluster has no seed yet.
+        /// Random bytes that become the cluster's seed if it has none yet.
         seed: SecretBytes,
     },
     /// Removes a user with all its keys.
@@ -87,7 +87,7 @@ pub fn check_user_name(name: &str) -> Result<(), Rejection> {
 }
 
 impl Catalogue {
-    /// Whether all nodes can store users. Asked before a change is proposed, too.
+    /// Checks that all nodes can store users. This is also called before a change is proposed.
     ///
     /// # Errors
     /// The cluster speaks an older protocol.
@@ -95,7 +95,7 @@ impl Catalogue {
         self.check_stores("users", USERS_SINCE)
     }
 
-    /// Whether the cluster speaks the protocol `since` which these can be stored.
+    /// Checks that the cluster's protocol is at least `since`, the first protocol that can store `what`.
     pub(super) fn check_stores(&self, what: &str, since: u32) -> Result<(), Rejection> {
         if self.protocol >= since {
             return Ok(());
@@ -109,8 +109,9 @@ impl Catalogue {
 }
 
 impl Users {
-    /// The keys by which a name is verified, with its generation. For an unknown name, or a mechanism that the user
-    /// lacks, they are false and have no generation. Without a mechanism they are those that were set last.
+    /// Returns the keys against which `name` is verified, and the user's generation. For an unknown name, or a
+    /// mechanism that the user lacks, returns decoy keys and no generation. If `mechanism` is `None`, uses the most
+    /// recently set keys.
     pub fn keys_of(&self, name: &str, mechanism: Option<Scram>) -> (SaltedKeys, Option<u64>) {
         let false_ones =
             SaltedKeys::false_ones(mechanism.unwrap_or(Scram::Sha512), name, &self.seed);
@@ -126,10 +127,10 @@ impl Users {
         self.by_name.get(name).is_some_and(|user| user.generation == generation)
     }
 
-    /// Carries out a change.
+    /// Applies a change.
     ///
     /// # Errors
-    /// [`Rejection`]: nothing is changed.
+    /// Returns a [`Rejection`] and leaves the users unchanged.
     pub fn apply(&mut self, change: &UserChange) -> Result<(), Rejection> {
         let (UserChange::Alter { name, .. } | UserChange::Delete { name }) = change;
         check_user_name(name)?;
@@ -166,7 +167,7 @@ impl Users {
         Ok(())
     }
 
-    /// The quotas, also of names that have no password.
+    /// Returns the quotas, including those of names that have no password.
     pub fn quotas(&self) -> &UserQuotas {
         &self.quotas
     }
@@ -177,7 +178,7 @@ impl Users {
         Ok(())
     }
 
-    /// Whether changes can have led to these users.
+    /// Returns whether a sequence of valid changes could have produced these users.
     pub(super) fn are_possible(&self) -> bool {
         let is_possible = |(name, user): (&String, &User)| {
             check_user_name(name).is_ok()
@@ -247,7 +248,7 @@ mod tests {
         }
     }
 
-    /// A reader that starts at a snapshot with this protocol and these users.
+    /// Returns a replay that starts from a snapshot with this protocol and these users.
     fn replay(protocol: u32, users: &Users) -> Replay {
         let catalogue = Catalogue { cluster_id: "c".into(), protocol, ..Catalogue::default() };
         let (users, at) = (users.clone(), Offset(5));

@@ -1,14 +1,14 @@
-//! The client's side of a SCRAM exchange, for signing in at Apache Kafka.
+//! The client side of a SCRAM exchange, for authenticating to Apache Kafka.
 
 use super::exchange::{field, limited};
 use super::{ITERATIONS, Scram, ScramError};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-/// More would take minutes.
+/// The maximum iteration count that the client accepts. Higher counts would take minutes.
 const ITERATIONS_MAX: u32 = 1 << 20;
 
-/// An exchange whose first message is sent.
+/// The client's state after it has sent its first message.
 pub struct ScramClient {
     mechanism: Scram,
     nonce: String,
@@ -17,14 +17,16 @@ pub struct ScramClient {
 }
 
 impl ScramClient {
-    /// Also returns the first message. `nonce` is random and printable, and has no comma.
+    /// Starts an exchange, and returns it with the client's first message. `nonce` must be random and printable, and
+    /// must not contain a comma.
     pub fn begin(mechanism: Scram, name: &str, nonce: String) -> (Self, String) {
         let bare = format!("n={},r={nonce}", name.replace('=', "=3D").replace(',', "=2C"));
         let first = format!("n,,{bare}");
         (Self { mechanism, nonce, bare }, first)
     }
 
-    /// The last message, and the one by which the server must then prove that it has the password's keys.
+    /// Returns the client's final message, and the expected reply by which the server proves that it has the password's
+    /// keys.
     ///
     /// # Errors
     /// The server's first message cannot be read, or asks for too few or too many iterations.

@@ -9,7 +9,7 @@ use std::fmt;
 /// Longer messages are rejected.
 const MESSAGE_BYTES_MAX: usize = 4 << 10;
 
-/// Why an exchange fails. Quotes nothing of the messages.
+/// The reason why an exchange failed. The error never quotes the messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ScramError {
     #[error("the SCRAM message cannot be read")]
@@ -37,7 +37,7 @@ pub struct ClientFirst<'m> {
 /// An exchange that waits for the client's proof.
 pub struct Exchange {
     keys: SaltedKeys,
-    /// The header of the first message, as the last one must repeat it.
+    /// The header of the first message, in the encoding in which the final message must repeat it.
     binding: String,
     client_nonce: String,
     nonce: String,
@@ -45,7 +45,7 @@ pub struct Exchange {
     transcript: String,
 }
 
-/// A name may be a password that was typed into the wrong field.
+/// Hides the name, which could be a password that was typed into the wrong field.
 impl fmt::Debug for ClientFirst<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("ClientFirst")
@@ -85,7 +85,8 @@ impl<'m> ClientFirst<'m> {
         Ok(Self { name: unescaped(name)?, header, bare, nonce })
     }
 
-    /// The exchange with these keys, and the server's first message. `server_nonce` is printable and has no comma.
+    /// Starts the exchange with these keys, and returns it with the server's first message. `server_nonce` must be
+    /// printable, and must not contain a comma.
     pub fn challenge(&self, keys: SaltedKeys, server_nonce: &str) -> (Exchange, String) {
         let nonce = format!("{}{server_nonce}", self.nonce);
         let answer = format!("r={nonce},s={},i={}", STANDARD.encode(&keys.salt.0), keys.iterations);
@@ -131,13 +132,13 @@ pub(super) fn limited(message: &str) -> Result<&str, ScramError> {
     if message.len() > MESSAGE_BYTES_MAX { Err(ScramError::Unreadable) } else { Ok(message) }
 }
 
-/// The value of a field that must be there, with this key, and must not be empty.
+/// Returns the value of a required, non-empty field with the given key.
 pub(super) fn field<'m>(text: Option<&'m str>, key: &str) -> Result<&'m str, ScramError> {
     let value = text.and_then(|text| text.strip_prefix(key));
     value.filter(|value| !value.is_empty()).ok_or(ScramError::Unreadable)
 }
 
-/// A name, in which `=2C` stands for a comma and `=3D` for the equals sign.
+/// Unescapes a name, in which `=2C` stands for a comma and `=3D` for an equals sign.
 fn unescaped(name: &str) -> Result<String, ScramError> {
     let mut parts = name.split('=');
     let mut plain = parts.next().unwrap_or_default().to_owned();

@@ -1,5 +1,6 @@
-//! Passwords as SCRAM stores them (RFC 5802, RFC 7677): salted keys, which verify a password or a client's proof, and
-//! from which neither can be made. Like Kafka, this takes the bytes of a password as they are, without SASLprep.
+//! SCRAM credentials (RFC 5802, RFC 7677). A password is stored as salted keys, which can verify a password or a
+//! client's proof but cannot be used to derive either. Like Kafka, this module uses the bytes of a password unchanged,
+//! without SASLprep.
 
 mod client;
 mod exchange;
@@ -15,14 +16,15 @@ use std::fmt;
 use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
 
-/// The iterations that Kafka and its clients accept.
+/// The range of iteration counts that Kafka and its clients accept.
 const ITERATIONS: RangeInclusive<u32> = 4096..=16384;
-/// The iterations of keys that are made here. Kafka's tools use the same, so that false keys look like theirs too.
+/// The iteration count of keys derived here. Kafka's tools use the same count, so the decoy keys for unknown users also
+/// resemble keys from those tools.
 const ITERATIONS_DEFAULT: u32 = 4096;
-/// The length of salts that are made here.
+/// The length of newly generated salts.
 pub const SALT_BYTES: usize = 26;
 const SALT_BYTES_MAX: usize = 128;
-/// The longest password.
+/// The maximum length of a password.
 pub const PASSWORD_BYTES_MAX: usize = 1024;
 
 /// A SCRAM mechanism, by its hash function.
@@ -35,7 +37,7 @@ pub enum Scram {
 impl Scram {
     pub const ALL: [Self; 2] = [Self::Sha256, Self::Sha512];
 
-    /// Its name in SASL.
+    /// Returns the SASL mechanism name.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Sha256 => "SCRAM-SHA-256",
@@ -50,7 +52,7 @@ impl Scram {
         }
     }
 
-    /// The length of its hashes and keys.
+    /// Returns the length of this mechanism's hashes and keys.
     fn bytes(self) -> usize {
         self.algorithms().0.digest_algorithm().output_len()
     }
@@ -97,7 +99,7 @@ impl From<SecretBytes> for String {
     }
 }
 
-/// What is stored of a password for one mechanism.
+/// The stored form of a password for one mechanism.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SaltedKeys {
@@ -109,16 +111,16 @@ pub struct SaltedKeys {
 }
 
 impl SaltedKeys {
-    /// The keys of a password. Takes milliseconds of processor time.
+    /// Derives the keys of a password. Takes milliseconds of CPU time.
     pub fn of_password(mechanism: Scram, password: &str, salt: &[u8]) -> Self {
         let salted = mechanism.salted_password(password.as_bytes(), salt, ITERATIONS_DEFAULT);
         Self::derive(mechanism, ITERATIONS_DEFAULT, salt, &salted)
     }
 
-    /// The keys of a password that a client has hashed.
+    /// Derives the keys from a password that the client has already salted and hashed.
     ///
     /// # Errors
-    /// What is wrong with the arguments.
+    /// Returns a message that describes the invalid argument.
     pub fn of_salted_password(
         mechanism: Scram,
         iterations: u32,
@@ -133,8 +135,8 @@ impl SaltedKeys {
         keys.check().map(|()| keys)
     }
 
-    /// Keys for a name that has none. Their salt is always the same, and only who knows `seed` can tell it from a real
-    /// one.
+    /// Returns decoy keys for a name that has no real keys. The salt is the same on every call, and cannot be
+    /// distinguished from a real salt without knowing `seed`.
     pub fn false_ones(mechanism: Scram, name: &str, seed: &SecretBytes) -> Self {
         let salt = mechanism.hmac(&seed.0, name.as_bytes());
         let no_hash = SecretBytes(vec![0; mechanism.bytes()]);
@@ -157,10 +159,10 @@ impl SaltedKeys {
         }
     }
 
-    /// Checks the limits of keys that are to be stored. The answer for stored commands must never change.
+    /// Checks that keys to be stored are within the limits. The result must never change for stored commands.
     ///
     /// # Errors
-    /// The limit that is exceeded.
+    /// Returns a message that names the exceeded limit.
     pub fn check(&self) -> Result<(), String> {
         if !ITERATIONS.contains(&self.iterations) {
             return Err(format!("iterations are {} to {}", ITERATIONS.start(), ITERATIONS.end()));
@@ -182,7 +184,7 @@ impl SaltedKeys {
         self.accept_client_key(&mechanism.hmac(&salted, b"Client Key"))
     }
 
-    /// Takes the same time wherever the keys differ.
+    /// Compares the hash of `client_key` with the stored key in constant time.
     fn accept_client_key(&self, client_key: &[u8]) -> bool {
         let (shown, stored) = (self.mechanism.hash(client_key), &self.stored_key.0);
         let difference = shown.iter().zip(stored).fold(0, |all, (one, other)| all | (one ^ other));

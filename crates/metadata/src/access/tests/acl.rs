@@ -1,4 +1,4 @@
-//! The effect of rules in Kafka's terms.
+//! Tests of the effect of Kafka ACLs.
 
 use super::*;
 use Action::{Admin, Alter, Consume, Create, Delete, Describe, Produce};

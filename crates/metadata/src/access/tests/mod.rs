@@ -1,4 +1,4 @@
-//! Decisions by policies, and the text of a policy.
+//! Tests of policy decisions and of the text form of a policy.
 
 mod acl;
 mod audit;
@@ -40,7 +40,7 @@ fn may(gate: &Gate, user: &str, action: Action, object: &str) -> bool {
     gate.check(&caller(user), action, object).is_ok()
 }
 
-// -- the book's files
+// -- proglog's files
 
 #[test]
 fn the_books_model_and_policy_work_unchanged() {
@@ -69,7 +69,7 @@ fn while_the_policy_is_unknown_even_an_anonymous_caller_gets_a_retriable_error()
     assert_eq!((gate.waits_for(), gate.check_known(&Caller::nobody())), (None, Ok(())));
 }
 
-/// Each of these matchers crashed the process, or never ended.
+/// Each of these matchers used to crash the process or run forever.
 #[test]
 fn a_matcher_that_is_no_small_expression_is_refused() {
     let with = |matcher: &str| {
@@ -159,7 +159,7 @@ fn a_subject_that_looks_like_a_rule_gets_no_permission() {
             assert!(!may(&own, hostile, action, "log"), "{hostile:?}");
         }
     }
-    // For comparison: an ordinary name gets what everybody gets.
+    // For comparison, an ordinary name gets the permissions that are granted to everybody.
     assert!(may(&own, "rööt", Action::Consume, "open"));
     assert!(!may(&own, "rööt", Action::Consume, "öpen"), "and objects of all letters");
 }

@@ -1,4 +1,5 @@
-//! Random policies: our index and casbin decide alike, and no text makes the parser panic.
+//! Property tests with random policies. They check that our index and casbin agree, and that no text makes the parser
+//! panic.
 
 use super::*;
 use crate::access::evaluator::enforcer;
@@ -53,7 +54,7 @@ e = some(where (p.eft == allow)) && !some(where (p.eft == deny))
 m = (r.act == p.act || p.act == "*" && r.act != "peer") && covers(p.obj, r.obj) && (p.sub == "*" || g(r.sub, p.sub))
 "#;
 
-/// The same policy, decided by casbin.
+/// Builds a casbin enforcer for `policy`.
 fn casbin_of(policy: &Policy) -> Enforcer {
     let rules = policy.rules.iter().map(|rule| {
         let (subject, object) = (rule.subject.clone(), rule.object.clone());

@@ -7,11 +7,11 @@ use jsonwebtoken::Algorithm;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// Keys in one set.
+/// The maximum number of keys in one set.
 pub(super) const KEYS_MAX: usize = 64;
-/// A secret of HS256 has at least as many bytes as its hash.
+/// The minimum length of an HS256 secret, which is the length of its hash.
 const SECRET_BYTES: usize = 32;
-/// The sizes of RSA keys that ring verifies with.
+/// The RSA modulus sizes that ring supports for verification.
 const MODULUS_BYTES: std::ops::RangeInclusive<usize> = 256..=1024;
 const EXPONENT_BYTES_MAX: usize = 4;
 const KEYS_BYTES_MAX: usize = 64 << 10;
@@ -46,7 +46,7 @@ pub(super) struct Jwk {
 }
 
 impl Jwk {
-    /// The algorithm of its signatures; `None` if it is not supported.
+    /// Returns the key's signature algorithm, or `None` if it is not supported.
     pub fn algorithm(&self) -> Option<Algorithm> {
         if self.usage.as_deref() == Some("enc") {
             return None;
@@ -60,7 +60,7 @@ impl Jwk {
         }
     }
 
-    /// Its name, for messages.
+    /// Returns the key's quoted name for error messages.
     pub fn name(&self) -> String {
         let kid = self.kid.as_deref().unwrap_or("without a name (kid)");
         format!("{:?}", kid.chars().take(KID_CHARS_MAX).collect::<String>())
@@ -111,7 +111,7 @@ impl Jwk {
     }
 }
 
-/// The algorithm of this name. With Ed25519 keys, `Ed25519` (RFC 9864) is the same as `EdDSA`.
+/// Parses the name of an algorithm. With Ed25519 keys, `Ed25519` (RFC 9864) is equivalent to `EdDSA`.
 pub(super) fn algorithm(name: &str) -> Option<Algorithm> {
     match name {
         "EdDSA" | "Ed25519" => Some(Algorithm::EdDSA),
@@ -126,13 +126,14 @@ fn without_leading_zeros(number: &[u8]) -> &[u8] {
     &number[number.iter().take_while(|byte| **byte == 0).count()..]
 }
 
-/// A positive number in DER, in which a first bit that is set would make it negative.
+/// Encodes a positive integer in DER. A leading zero byte is added if the top bit is set, because the number would
+/// otherwise be negative.
 fn der_integer(number: &[u8]) -> Vec<u8> {
     let sign: &[u8] = if number.first().is_some_and(|first| *first >= 0x80) { &[0] } else { &[] };
     der(DER_INTEGER, &[sign, number].concat())
 }
 
-/// An element of DER with fewer than 128 bytes, or with 256 to 65,535.
+/// Encodes a DER element. The content must have fewer than 128 bytes, or from 256 to 65,535 bytes.
 fn der(tag: u8, content: &[u8]) -> Vec<u8> {
     let [high, low] = (content.len() as u16).to_be_bytes();
     let head: &[u8] = if content.len() < 0x80 { &[tag, low] } else { &[tag, 0x82, high, low] };
@@ -149,7 +150,7 @@ pub(super) fn bytes(jwk: &Jwk, text: Option<&String>) -> Result<Vec<u8>, TokenKe
     decoded.ok_or_else(|| odd(format!("key {} is incomplete, or not base64url", jwk.name())))
 }
 
-/// All keys of a set, also those that cannot be used.
+/// Parses all keys of a set, including keys that cannot be used.
 pub(super) fn read_set(text: &str) -> Result<Vec<Jwk>, TokenKeysError> {
     #[derive(Deserialize)]
     struct Set {
@@ -158,7 +159,7 @@ pub(super) fn read_set(text: &str) -> Result<Vec<Jwk>, TokenKeysError> {
     if text.len() > KEYS_BYTES_MAX {
         return Err(odd(format!("over {KEYS_BYTES_MAX} bytes")));
     }
-    // Only the position: serde's own message could quote a secret.
+    // Report only the position, because serde's own message could quote a secret.
     let Set { keys } = serde_json::from_str(text).map_err(|error| {
         odd(format!("no set of JSON Web Keys (line {}, column {})", error.line(), error.column()))
     })?;

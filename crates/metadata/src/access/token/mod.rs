@@ -33,7 +33,7 @@ pub struct TokenTerms {
     pub issuer: String,
     /// The audience (`aud`).
     pub audience: String,
-    /// How far clocks may differ.
+    /// The tolerated clock skew.
     pub leeway: Duration,
 }
 
@@ -44,14 +44,14 @@ impl Default for TokenTerms {
     }
 }
 
-/// What a token proves.
+/// The identity that a verified token proves.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VerifiedToken {
     /// The name of the caller.
     pub subject: Arc<str>,
-    /// When the token stops being valid, leeway included.
+    /// The time at which the token expires, including the leeway.
     pub until: Timestamp,
-    /// The key that it was signed with.
+    /// The key that signed the token.
     pub key: KeyFingerprint,
 }
 
@@ -76,7 +76,7 @@ impl fmt::Debug for KeyFingerprint {
     }
 }
 
-/// Why a token is rejected. Reveals nothing of its content.
+/// The reason why a token is rejected. The error reveals nothing about the token's content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// The text is not a token.
@@ -97,10 +97,10 @@ pub enum TokenError {
     /// The algorithm is not that of the key.
     #[error("{THE_TOKEN}'s algorithm is not that of its key")]
     Algorithm,
-    /// The signature is not that of the key.
+    /// The signature does not match the key.
     #[error("{THE_TOKEN}'s signature does not match")]
     Signature,
-    /// The token is of another issuer, or for another audience.
+    /// The token comes from another issuer, or is meant for another audience.
     #[error("{THE_TOKEN} is of another issuer, or for another audience")]
     Foreign,
     /// The token has expired.
@@ -114,7 +114,7 @@ pub enum TokenError {
     Subject,
 }
 
-/// Why a file of keys cannot be used.
+/// The reason why a key file cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the keys of tokens cannot be used: {0}")]
 pub struct TokenKeysError(String);
@@ -122,7 +122,7 @@ pub struct TokenKeysError(String);
 /// The kind of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyKind {
-    /// Ed25519: nodes hold only the public half.
+    /// An Ed25519 key pair. Nodes hold only the public key.
     EdDsa,
     /// A secret that issuer and nodes share.
     Hs256,
@@ -170,13 +170,13 @@ struct ShownHead {
     crit: Option<IgnoredAny>,
 }
 
-/// The claims that are checked, of any issuer's token (RFC 7519, sections 2 and 4.1).
+/// The claims that are checked in a token from any issuer (RFC 7519, sections 2 and 4.1).
 #[derive(Deserialize)]
 struct ShownClaims {
     sub: String,
     iss: String,
     aud: OneOrMany,
-    /// Seconds, which may have a fraction.
+    /// The expiry time in Unix seconds, which may be fractional.
     exp: f64,
     nbf: Option<f64>,
 }
@@ -194,7 +194,7 @@ fn part<T: DeserializeOwned>(text: &str) -> Result<T, TokenError> {
     serde_json::from_slice(&bytes).map_err(|_| TokenError::Unreadable)
 }
 
-/// Whether a text has the form of a token, valid or not. No password has it.
+/// Returns whether `text` has the form of a token, valid or not. No password has this form.
 pub fn is_token(text: &str) -> bool {
     let head = text.split('.').next().unwrap_or_default();
     text.matches('.').count() == 2 && part::<ShownHead>(head).is_ok()
@@ -284,7 +284,7 @@ impl TokenKeys {
             return Err(TokenError::Foreign);
         }
         let leeway = i64::try_from(self.terms.leeway.as_millis()).unwrap_or(i64::MAX);
-        // Times that are too large become the largest one.
+        // Times that are too large saturate at the maximum.
         let at = |seconds: f64| (seconds * 1000.0) as i64;
         let until = at(exp).saturating_add(leeway);
         if now.0 >= until {
@@ -299,7 +299,8 @@ impl TokenKeys {
         Ok(VerifiedToken { subject: sub.into(), until: Timestamp(until), key: mark })
     }
 
-    /// The key that has signed the token: the one that the token names, else one without a name.
+    /// Returns the key that signed the token. The candidates are the keys that the token names or, if there are none,
+    /// the unnamed keys.
     fn signer(
         &self,
         head: &ShownHead,

@@ -1,4 +1,5 @@
-//! Signs and verifies tokens with ring, since their crate brings no cryptography and TLS needs ring anyway.
+//! Signs and verifies tokens with ring. The `jsonwebtoken` crate needs a cryptography provider, and TLS already depends
+//! on ring.
 
 use jsonwebtoken::crypto::{CryptoProvider, JwtSigner, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::{ErrorKind, Result};
@@ -18,7 +19,7 @@ static RING: CryptoProvider = CryptoProvider {
 
 /// Makes ring the provider for all tokens of this process.
 pub(super) fn install() {
-    // An error says that it was done before.
+    // An error only means that a provider is already installed.
     let _ = RING.install_default();
 }
 

@@ -90,7 +90,7 @@ fn tokens_of_others_for_others_or_changed_prove_nothing() {
         let mut changed = token.clone().into_bytes();
         changed[at] = if changed[at] == b'A' { b'B' } else { b'A' };
         let changed = String::from_utf8(changed).unwrap();
-        // The last letter of a part can contain unused bits.
+        // The last base64 character of a segment can contain unused bits.
         if let Ok(proven) = keys.verify(&changed, NOW) {
             assert_eq!(&*proven.subject, "alice");
         }
@@ -137,7 +137,7 @@ fn keys_are_changed_by_adding_the_new_one_first() {
     assert!(both.verify(&token_of(&new, &terms), NOW).is_ok());
     let only_new = TokenKeys::read(&new.for_nodes(), terms.clone()).unwrap();
     assert_eq!(only_new.verify(&token_of(&old, &terms), NOW), Err(TokenError::UnknownKey));
-    // What a token proved remains valid as long as its key is in the set.
+    // A verified token remains valid as long as its key is in the set.
     let proven = [&old, &new].map(|by| both.verify(&token_of(by, &terms), NOW).unwrap().key);
     assert_eq!(proven.map(|key| both.hold(&key)), [true, true]);
     assert_eq!(proven.map(|key| only_new.hold(&key)), [false, true]);
@@ -283,7 +283,7 @@ fn tokens_of_identity_providers_are_verified() {
         let other = URL_SAFE_NO_PAD.encode(CLAIMS.replace("alice", "root"));
         let forged = format!("{head}.{other}.{signature}");
         assert_eq!(keys.verify(&forged, NOW), Err(TokenError::Signature));
-        // A public key must not pass for a shared secret.
+        // A public key must not be accepted as a shared secret.
         let head = URL_SAFE_NO_PAD.encode(format!(r#"{{"alg":"HS256","kid":"{kid}"}}"#));
         let confused = format!("{head}.{claims}.{signature}");
         assert_eq!(keys.verify(&confused, NOW), Err(TokenError::Algorithm));

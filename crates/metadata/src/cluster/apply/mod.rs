@@ -1,5 +1,5 @@
-//! Applies commands to the catalogue. The result is the same on every node. Repeating
-//! a command is harmless: the caller may not know whether it was carried out.
+//! Applies commands to the catalogue, with the same result on every node. Retrying a command is harmless, which matters
+//! because the caller may not know whether it was applied.
 
 mod named;
 mod nodes;
@@ -35,18 +35,18 @@ fn ids_exhausted() -> Rejection {
 }
 
 impl Catalogue {
-    /// Carries out a command.
+    /// Applies a command.
     ///
     /// # Errors
-    /// [`Rejection`]: nothing is changed.
+    /// Returns a [`Rejection`] and leaves the catalogue unchanged.
     pub fn apply(&mut self, command: &Command) -> Applied {
         self.apply_avoiding(command, &[])
     }
 
-    /// As [`Catalogue::apply`], but uses absent nodes for new replicas only if there are no others.
+    /// Like [`Catalogue::apply`], but places new replicas on `absent` nodes only if there are no other nodes.
     ///
     /// # Errors
-    /// [`Rejection`]: nothing is changed.
+    /// Returns a [`Rejection`] and leaves the catalogue unchanged.
     pub fn apply_avoiding(&mut self, command: &Command, absent: &[NodeId]) -> Applied {
         if let Command::Found { cluster_id, node } = command {
             return self.found(cluster_id, node);
@@ -94,7 +94,7 @@ impl Catalogue {
         }
     }
 
-    /// A topic that is being restored can only be deleted.
+    /// Rejects commands that would change a topic while it is being restored. Such a topic can only be deleted.
     fn check_leaves_restores(&self, command: &Command) -> Result<(), Rejection> {
         match command {
             Command::CreateTopic { name, .. } | Command::CreateTopicOn { name, .. } => {
@@ -109,7 +109,7 @@ impl Catalogue {
         }
     }
 
-    /// Whether all nodes know this command. Asked before it is proposed, too.
+    /// Checks that all nodes understand this command. This is also called before the command is proposed.
     ///
     /// # Errors
     /// The cluster speaks an older protocol.
@@ -123,7 +123,7 @@ impl Catalogue {
         ))
     }
 
-    /// An impossible value in this catalogue, if there is one.
+    /// Returns a description of the first broken invariant in this catalogue, if there is one.
     pub fn fault(&self) -> Option<String> {
         if self.nodes.keys().any(|id| id.0 == 0) || self.nodes.len() > NODES_MAX {
             return Some("the nodes' numbers are not possible".into());

@@ -41,10 +41,11 @@ impl Catalogue {
         Ok(Outcome::Done)
     }
 
-    /// Whether a topic can grow to `partitions` by new ones on these nodes.
+    /// Checks that a topic can grow to `partitions` partitions, with the new partitions on these nodes.
     ///
     /// # Errors
-    /// The lists are not as many as the new partitions, or fail [`Catalogue::check_named`].
+    /// Fails if the number of lists differs from the number of new partitions, or if the lists fail
+    /// [`Catalogue::check_named`].
     pub fn check_named_more(
         &self,
         topic: &Topic,
@@ -63,10 +64,12 @@ impl Catalogue {
         self.check_named(nodes, replicas, absent)
     }
 
-    /// Whether new partitions can have their replicas on these nodes: one list of `replicas` nodes for each.
+    /// Checks that new partitions can have their replicas on these nodes. Each partition needs one list of `replicas`
+    /// nodes.
     ///
     /// # Errors
-    /// A list has another length, names a node twice or one that takes no replicas, or has no majority that runs.
+    /// Fails if a list has the wrong length, repeats a node, names a node that accepts no replicas, or has no running
+    /// majority.
     pub fn check_named(
         &self,
         nodes: &[Vec<NodeId>],
@@ -100,7 +103,7 @@ impl Catalogue {
         Ok(())
     }
 
-    /// The first node of each list is the preferred leader.
+    /// Creates one placement for each list of nodes. The first node of each list is the preferred leader.
     fn place_on(&mut self, nodes: &[Vec<NodeId>]) -> Result<Vec<Placement>, Rejection> {
         let needed = nodes.iter().map(Vec::len).sum::<usize>() as u32;
         self.last_incarnation.checked_add(needed).ok_or_else(ids_exhausted)?;

@@ -9,7 +9,7 @@ use crate::cluster::command::{NodeReport, Outcome, Rejection};
 use crate::cluster::record::PROTOCOL_MIN;
 use duramen_model::{FIRST_TOPIC, NodeId, ReplicaId, TopicId, TopicName};
 
-/// Replicas of the first topic of a cluster, as far as there are nodes.
+/// The replication factor of a cluster's first topic. The number of nodes limits the actual number of replicas.
 const FIRST_REPLICATION: u32 = 3;
 
 impl Catalogue {

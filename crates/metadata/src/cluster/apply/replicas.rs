@@ -8,7 +8,7 @@ use crate::cluster::check::REPLICAS_MAX;
 use crate::cluster::command::{GroupReport, Outcome, Rejection};
 use duramen_model::{GroupId, NodeId, ReplicaId, Term};
 
-/// Groups in one command.
+/// The maximum number of group reports in one command.
 const REPORTS_MAX: usize = 1024;
 
 impl Catalogue {
@@ -44,7 +44,7 @@ impl Catalogue {
     pub(super) fn drop_replica(&mut self, group: u64, replica: ReplicaId) -> Applied {
         let node = self.node_name(replica.node());
         let (group, placement) = self.placement_mut(group)?;
-        // Only a voting member can carry the group on.
+        // The group survives only if another voting member stays.
         let goes_on = placement
             .staying()
             .any(|other| other.id != replica && other.state == ReplicaState::Member);
@@ -116,8 +116,8 @@ impl Catalogue {
 }
 
 impl Placement {
-    /// This placement after the group's leader reported its members: joining
-    /// replicas that vote become members, leaving ones that are gone are removed.
+    /// Returns this placement updated with the members that the group's leader reported. Joining replicas that now vote
+    /// become members, and leaving replicas that have left are removed.
     pub fn with_members(&self, term: Term, voters: &[ReplicaId], learners: &[ReplicaId]) -> Self {
         let is_gone = |replica: &Replica| {
             replica.state == ReplicaState::Leaving

@@ -29,7 +29,7 @@ impl Catalogue {
         Ok(Outcome::Done)
     }
 
-    /// The topic with the next number and no partitions yet, if it can be created.
+    /// Checks that the topic can be created, and returns it with the next topic id and without partitions.
     pub(in crate::cluster) fn new_topic(
         &self,
         name: &TopicName,
@@ -123,11 +123,11 @@ impl Catalogue {
         Ok(Outcome::Done)
     }
 
-    /// Whether so many more partitions are allowed. The limit is for all
-    /// topics together, as each partition costs every node a little for ever.
+    /// Checks that `more` additional partitions fit within the limit. The limit applies to all topics together, because
+    /// each partition has a small, permanent cost on every node.
     ///
     /// # Errors
-    /// When they are too many, or `more` is 0.
+    /// Fails if the limit would be exceeded, or if `more` is 0.
     pub fn check_room(&self, more: u32) -> Result<(), Rejection> {
         let has: u32 = self.topics.values().map(|topic| topic.partitions.len() as u32).sum();
         if more == 0 {
@@ -143,8 +143,8 @@ impl Catalogue {
         Ok(())
     }
 
-    /// Places the replicas of new partitions. They start their group together, because
-    /// without data none has to catch up. (Before protocol 2 the first one started alone.)
+    /// Places the replicas of new partitions. The replicas start their group together, because there is no data to
+    /// catch up on. Before protocol 2, the first replica started alone.
     fn place(
         &mut self,
         topic: &Topic,

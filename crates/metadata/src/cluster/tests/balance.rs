@@ -1,4 +1,4 @@
-//! When the controller balances, and which partitions it moves.
+//! Tests of when the controller balances, and of which partitions it moves.
 
 use super::*;
 use std::time::Duration;
@@ -49,7 +49,7 @@ impl Controller {
         self.usage.extend(own.map(|(group, ..)| (group, Usage { bytes, is_idle })));
     }
 
-    /// The topics that these steps disturb, in order, without repetitions in a row.
+    /// Returns the topics that these steps affect, in order and without consecutive duplicates.
     fn topics(&self, steps: &[Command]) -> Vec<String> {
         let names = steps.iter().filter_map(|step| match step {
             Command::AddReplica { group, .. } | Command::PreferLeader { group, .. } => {
@@ -63,7 +63,7 @@ impl Controller {
         names
     }
 
-    /// Has this node lead all partitions of a topic, as `duramen topic transfer` does.
+    /// Makes this node lead all partitions of a topic, as `duramen topic transfer` does.
     fn transfer_all(&mut self, name: &str, node: u32) {
         let own = self.world.catalogue.partitions().filter(|(_, of, ..)| of.as_str() == name);
         let steps = own.map(|(group, .., placement)| Command::PreferLeader {
@@ -87,7 +87,7 @@ fn topics_that_come_and_go_move_no_other_partition() {
     for number in 0..16 {
         assert_eq!(controller.apply(&create(&format!("t{number}"), 1, 3)), []);
     }
-    // Every fourth has the same nodes, so this order leaves the largest differences.
+    // Every fourth topic has the same nodes, so this order leaves the largest imbalance.
     for number in (0..16).map(|step| step % 4 * 4 + step / 4) {
         controller.now += Duration::from_secs(10);
         let name = topic(&format!("t{number}"));

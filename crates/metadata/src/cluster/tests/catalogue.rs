@@ -1,5 +1,5 @@
-//! Which commands the catalogue accepts and rejects, with which messages,
-//! and that every node builds the same catalogue wherever it starts to read.
+//! Tests of which commands the catalogue accepts and rejects, and with which messages. They also check that every node
+//! builds the same catalogue, wherever it starts reading.
 
 use super::*;
 use duramen_model::{NodeNotFound, Offset};
@@ -279,7 +279,7 @@ fn command() -> impl Strategy<Value = Command> {
     ]
 }
 
-/// The newest numbers of topics, nodes and replicas.
+/// The latest topic id, node id and replica incarnation.
 type Given = (u32, u32, u32);
 
 fn given(catalogue: &Catalogue) -> Given {

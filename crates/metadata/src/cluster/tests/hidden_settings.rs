@@ -1,4 +1,4 @@
-//! The keys that nodes keep among a topic's settings count only from their protocol on.
+//! Tests that hidden topic settings take effect only from the protocol that introduced them.
 
 use super::*;
 

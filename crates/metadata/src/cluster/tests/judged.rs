@@ -1,5 +1,5 @@
-//! Clients' commands are checked by the policy at their place
-//! in the log, whatever the node knew that received them.
+//! Tests that clients' commands are authorized against the policy at their position in the log, regardless of which
+//! policy the receiving node knew.
 
 use super::*;
 use crate::access::{Action, Policy};
@@ -88,7 +88,7 @@ fn it_counts_from_the_record_that_turns_access_control_on() {
         assert_eq!(kind(log.fold(create("x", 1, 1), user)), Some(RejectionKind::Denied));
     }
     log.fold(create("late", 1, 1), by("root")).unwrap();
-    // Without a client: the node itself issued it, or its own settings permit it.
+    // A command without a client was issued by the node itself, or permitted by the node's own settings.
     log.fold(create("own", 1, 1), None).unwrap();
     log.switch(false);
     log.fold(create("again", 1, 1), by("alice")).unwrap();

@@ -1,5 +1,5 @@
-//! A simulated cluster: the catalogue, the nodes that are alive,
-//! and groups whose leaders do at once what the catalogue wants.
+//! A simulated cluster, consisting of the catalogue, the set of live nodes, and groups whose leaders immediately adopt
+//! the catalogue's placement.
 
 mod balance;
 mod catalogue;
@@ -138,7 +138,7 @@ impl World {
         able.map(|(group, ..)| group).collect()
     }
 
-    /// Replicas, and preferred leaders, of each node that accepts replicas.
+    /// Returns the numbers of replicas and of preferred leaders on each node that accepts replicas.
     fn loads(&self) -> BTreeMap<NodeId, (usize, usize)> {
         let mut loads: BTreeMap<_, _> =
             self.catalogue.active_nodes().map(|(id, _)| (id, (0, 0))).collect();

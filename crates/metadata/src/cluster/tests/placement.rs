@@ -1,4 +1,4 @@
-//! Where replicas end up, whatever happens to the nodes.
+//! Tests of replica placement as nodes join, fail and leave.
 
 use super::*;
 use proptest::prelude::*;
