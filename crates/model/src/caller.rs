@@ -1,26 +1,26 @@
-//! The caller of a request, as proved by its connection's certificate or by a token.
+//! The caller of a request, as authenticated by its connection's certificate or by a token.
 
 use std::fmt;
 use std::sync::Arc;
 
-/// How a caller proved its identity.
+/// The way in which a caller authenticated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Proof {
-    /// Not at all: a connection without TLS, and no token.
+    /// The caller is not authenticated. It used neither TLS nor a token.
     #[default]
     None,
-    /// By a certificate of the CA that this node trusts.
+    /// The caller presented a certificate from the CA that this node trusts.
     Certificate,
-    /// By a token that this node trusts.
+    /// The caller presented a token that this node trusts.
     Token,
 }
 
 /// The caller of a request. Travels in the request's extensions.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct Caller {
-    /// The proved name; `None` for an anonymous caller.
+    /// The authenticated name, or `None` for an anonymous caller.
     pub subject: Option<Arc<str>>,
-    /// How the name was proved.
+    /// The way in which the name was authenticated.
     pub proof: Proof,
     /// The name of the node, if the certificate has the peer role.
     pub peer: Option<Arc<str>>,
@@ -35,7 +35,7 @@ impl Caller {
 
 impl fmt::Display for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // A name comes from outside: no control character of it may reach a terminal or a log.
+        // The name is untrusted input, so its control characters must not reach a terminal or a log.
         match &self.subject {
             Some(subject) => write!(f, "{}", subject.escape_debug()),
             None => f.write_str("nobody"),

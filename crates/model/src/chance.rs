@@ -1,14 +1,14 @@
 //! Reproducible random numbers: the one generator for jitter, timeouts and tests.
 
-/// Numbers that look random and are the same for the same seed (SplitMix64; Steele, Lea, Flood 2014).
+/// A seeded pseudorandom number generator (SplitMix64; Steele, Lea, Flood 2014).
 #[derive(Debug, Clone)]
 pub struct Chance(u64);
 
 impl Chance {
-    /// The increment of the state for each number: seeds that differ by it give numbers of one sequence.
+    /// The increment of the state for each number. Seeds that differ by this value yield overlapping sequences.
     pub const STEP: u64 = 0x9E37_79B9_7F4A_7C15;
 
-    /// From a seed.
+    /// Creates a generator from a seed.
     pub const fn new(seed: u64) -> Self {
         Self(seed)
     }
@@ -27,7 +27,7 @@ impl Chance {
         (self.next_u64() >> 11) as f64 / (1u64 << 53) as f64
     }
 
-    /// Heads or tails.
+    /// Returns a random `bool`.
     pub fn coin(&mut self) -> bool {
         self.next_u64() & 1 == 1
     }

@@ -1,5 +1,5 @@
-//! Time as a value that is passed in: a wall clock for record timestamps and retention, a
-//! monotonic one for every decision about waiting.
+//! Injectable clocks. The wall clock is for record timestamps and retention, and the monotonic clock is for every
+//! decision about waiting.
 
 use std::fmt;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -10,7 +10,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 pub struct Timestamp(pub i64);
 
 impl Timestamp {
-    /// As RFC 3339 in UTC with milliseconds; the bare number outside the calendar's range.
+    /// Formats the timestamp as RFC 3339 in UTC with milliseconds, or as a bare number if it is outside the calendar's
+    /// range.
     pub fn rfc3339(self) -> String {
         match jiff::Timestamp::from_millisecond(self.0) {
             Ok(time) => format!("{time:.3}"),
@@ -25,11 +26,12 @@ impl fmt::Display for Timestamp {
     }
 }
 
-/// Where time comes from. Injected everywhere, so that a core can run under simulated time.
+/// A source of time. It is injected everywhere, so that state machines can run under simulated time.
 pub trait Clock: Send + Sync + fmt::Debug + 'static {
     /// Time since an arbitrary moment before the first call; never goes back.
     fn monotonic(&self) -> Duration;
-    /// The wall clock. May jump: never used to decide on waiting, leases or acknowledgements.
+    /// Returns the wall-clock time. It may jump, so it is never used for decisions about waiting, leases or
+    /// acknowledgements.
     fn wall(&self) -> Timestamp;
 }
 
@@ -81,7 +83,7 @@ impl ManualClock {
         Self { monotonic_us: AtomicU64::new(0), wall_ms: AtomicI64::new(wall.0) }
     }
 
-    /// Moves both clocks on.
+    /// Advances both clocks.
     pub fn advance(&self, by: Duration) {
         let micros = u64::try_from(by.as_micros()).unwrap_or(u64::MAX);
         self.monotonic_us.fetch_add(micros, Ordering::SeqCst);

@@ -3,7 +3,7 @@
 /// Declares [`DetailedReason`] with the code of each variant.
 macro_rules! detailed_reasons {
     ($($(#[$doc:meta])* $variant:ident = $code:literal,)+) => {
-        /// Which case of an error it is. gRPC sends its code in the metadata of `google.rpc.ErrorInfo`, beside the
+        /// The specific cause of an error. gRPC sends its code in the metadata of `google.rpc.ErrorInfo`, alongside the
         /// released and often coarser `reason`.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         #[non_exhaustive]

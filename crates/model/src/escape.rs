@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-/// The text on one line, with such characters escaped.
+/// Escapes all such characters, including line breaks, so that the text fits on one line.
 pub fn one_line(text: &str) -> Cow<'_, str> {
     escaped(text, |_| false)
 }

@@ -1,15 +1,15 @@
-//! Identifiers in a cluster: nodes, replicas, topics, Raft groups. The cluster assigns each
-//! number only once, so that a returning node or replica is never mistaken for an earlier one.
+//! The identifiers of nodes, replicas, topics and Raft groups. The cluster assigns each id only once, so that a
+//! returning node or replica is never mistaken for an earlier one.
 
 use std::fmt;
 
-/// The number of a node in its cluster: from 1, never reused.
+/// The id of a node in its cluster. Ids start at 1 and are never reused.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
 )]
 pub struct NodeId(pub u32);
 
-/// Only the number: people like to name their nodes `n3`, whatever their numbers are.
+/// Formats only the number, because operators often give nodes names such as `n3` that are unrelated to their ids.
 impl fmt::Display for NodeId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.0)
@@ -17,17 +17,18 @@ impl fmt::Display for NodeId {
 }
 
 impl NodeId {
-    /// As in `n3`: for text that programs read, such as actors' paths and metrics' labels.
+    /// Formats the id like `n3`, for machine-readable text such as actor paths and metric labels.
     pub fn label(self) -> String {
         format!("n{}", self.0)
     }
 
-    /// As in `n3 (node 2)`: for all text that people read. Only `node 2` if the name is empty.
+    /// Formats the node like `n3 (node 2)`, for all human-readable text. If the name is empty, the result is just `node
+    /// 2`.
     pub fn named(self, name: &str) -> String {
         self.named_at(name, "")
     }
 
-    /// As in `n3 (node 2, 10.0.0.3:8400)`. An empty name or address is left out.
+    /// Formats the node like `n3 (node 2, 10.0.0.3:8400)`. An empty name or address is omitted.
     pub fn named_at(self, name: &str, address: &str) -> String {
         match (name, address) {
             ("", "") => format!("node {self}"),
@@ -41,23 +42,23 @@ impl NodeId {
 /// A node with everything that may identify it in a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NodeNames<'a> {
-    /// Its number.
+    /// The node's id.
     pub id: NodeId,
-    /// Its name.
+    /// The node's name.
     pub name: &'a str,
-    /// The identity of its data directory.
+    /// The UUID of the node's data directory.
     pub uuid: &'a str,
-    /// Whether it is still a member of its cluster.
+    /// Whether the node is still a member of its cluster.
     pub is_member: bool,
 }
 
-/// Why a text names no node.
+/// The reason why a text does not identify a node.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NodeNotFound {
-    /// No node has this name, number or uuid.
+    /// No node has this name, id or UUID.
     #[error("there is no such node")]
     Unknown,
-    /// A name that is also the number of another node.
+    /// The text is the name of one node and the id of another.
     #[error(
         "{asked} can be two nodes: number {asked} is called {numbered}, and number {named} is called \
          {asked}; name the one that is meant by its uuid, which `duramen node list --json` shows"
@@ -65,15 +66,15 @@ pub enum NodeNotFound {
     Ambiguous {
         /// The text.
         asked: String,
-        /// The name of the node with that number.
+        /// The name of the node with that id.
         numbered: String,
-        /// The number of the node with that name.
+        /// The id of the node with that name.
         named: NodeId,
     },
 }
 
-/// Finds a node by uuid, name or number. All commands and calls name nodes this way.
-/// `n3` is a name first: it means number 3 only where no node is or was called `n3`.
+/// Finds a node by UUID, name or id. All commands and API calls identify nodes this way. `n3` is treated as a name
+/// first, and means id 3 only if no node is or was called `n3`.
 ///
 /// # Errors
 /// [`NodeNotFound`].
@@ -108,9 +109,10 @@ pub fn find_node<'a>(
     }
 }
 
-/// One replica of a Raft group: its node, and an incarnation number that this node never gets twice.
-/// A replica that lost its files returns with a new incarnation, so that no other replica relies on
-/// votes and entries that it no longer has. Also its Raft id; never 0, which means "none" there.
+/// The id of one replica of a Raft group. It consists of the replica's node and an incarnation number that this node
+/// never gets twice. A replica that lost its files returns with a new incarnation, so that no other replica relies on
+/// votes and entries that it no longer has. The value is also the replica's Raft id, and is never 0, which Raft uses
+/// for "none".
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
 )]
@@ -138,34 +140,34 @@ impl ReplicaId {
     /// The replica with this incarnation on this node.
     ///
     /// # Panics
-    /// When either is 0: both are counted from 1.
+    /// Panics if the node id or the incarnation is 0, because both start at 1.
     pub const fn new(node: NodeId, incarnation: u32) -> Self {
         assert!(node.0 > 0 && incarnation > 0, "nodes and incarnations are counted from 1");
         Self((node.0 as u64) << 32 | incarnation as u64)
     }
 
-    /// Reads back [`ReplicaId::raw`]; `None` for a number that is no replica's.
+    /// Reverses [`ReplicaId::raw`]. Returns `None` if the number is not a valid replica id.
     pub const fn from_raw(raw: u64) -> Option<Self> {
         if raw >> 32 == 0 || raw as u32 == 0 { None } else { Some(Self(raw)) }
     }
 
-    /// As one number.
+    /// Returns the id as a single number.
     pub const fn raw(self) -> u64 {
         self.0
     }
 
-    /// The node that holds it.
+    /// Returns the node that holds the replica.
     pub const fn node(self) -> NodeId {
         NodeId((self.0 >> 32) as u32)
     }
 
-    /// Its number among all replicas that its node ever had.
+    /// Returns the incarnation, which distinguishes this replica from all others that its node ever had.
     pub const fn incarnation(self) -> u32 {
         self.0 as u32
     }
 }
 
-/// As in `n2#7`, which `duramen tap` reads as well.
+/// Formats the id like `n2#7`, which is also the form that `duramen tap` accepts.
 impl fmt::Display for ReplicaId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "n{}#{}", self.node(), self.incarnation())
@@ -178,7 +180,7 @@ impl fmt::Debug for ReplicaId {
     }
 }
 
-/// The number of a topic in its cluster: from 1, never reused, not even for a topic of the same name.
+/// The id of a topic in its cluster. Ids start at 1 and are never reused, not even for a topic of the same name.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
 )]
@@ -197,18 +199,18 @@ impl GroupId {
     /// The group of a topic's partition.
     ///
     /// # Panics
-    /// When the topic is 0: topics are counted from 1.
+    /// Panics if the topic id is 0, because topic ids start at 1.
     pub const fn partition_of(topic: TopicId, partition: u32) -> Self {
         assert!(topic.0 > 0, "topics are counted from 1");
         Self((topic.0 as u64) << 32 | partition as u64)
     }
 
-    /// Reads back [`GroupId::raw`]; `None` for a number that is no group's.
+    /// Reverses [`GroupId::raw`]. Returns `None` if the number is not a valid group id.
     pub const fn from_raw(raw: u64) -> Option<Self> {
         if raw != 0 && raw >> 32 == 0 { None } else { Some(Self(raw)) }
     }
 
-    /// As one number.
+    /// Returns the id as a single number.
     pub const fn raw(self) -> u64 {
         self.0
     }
@@ -219,7 +221,7 @@ impl GroupId {
     }
 }
 
-/// As in `controller`, or `1/0` for partition 0 of topic 1.
+/// Formats the id as `controller`, or like `1/0` for partition 0 of topic 1.
 impl fmt::Display for GroupId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.partition() {

@@ -1,6 +1,7 @@
-//! Types that duramen's crates share: offsets, terms, records, record batches, time, who must act on an error.
+//! The basic types that duramen's crates share: offsets, terms, records, record batches, clocks and error dispositions.
+//! Start reading at `Offset` and `Record`, and then at the `batch` module.
 //!
-//! This crate depends on no other of them. It does no I/O and holds no policy.
+//! This crate depends on no other duramen crate. It performs no I/O and contains no policy.
 
 #![warn(missing_docs)]
 
@@ -50,7 +51,7 @@ pub use LogThrottle as Seldom;
 pub const PROTOCOL: u32 = 15;
 /// The first protocol with cold files: compaction and fixed-length topics.
 pub const COLD_FILES_SINCE: u32 = 8;
-/// The first protocol with users, rules for groups and transactional ids, and Kafka's new group protocol.
+/// The first protocol with users, ACLs for groups and transactional ids, and Kafka's new group protocol.
 pub const USERS_SINCE: u32 = 9;
 /// The first protocol with transactions.
 pub const TRANSACTIONS_SINCE: u32 = 10;
@@ -68,7 +69,7 @@ pub const TABLES_SINCE: u32 = 14;
 pub const QUOTAS_SINCE: u32 = 14;
 /// The first protocol in which topics can be restored into the running cluster.
 pub const RESTORES_SINCE: u32 = 15;
-/// The oldest that it still speaks.
+/// The oldest protocol that this program still speaks with other nodes.
 pub const PROTOCOL_MIN: u32 = 1;
 
 macro_rules! counter {
@@ -87,7 +88,7 @@ macro_rules! counter {
                 Self(self.0 + 1)
             }
 
-            /// The value `count` steps on.
+            /// Returns this value plus `count`.
             #[must_use]
             pub const fn plus(self, count: u64) -> Self {
                 Self(self.0 + count)
@@ -103,7 +104,8 @@ macro_rules! counter {
 }
 
 counter!(
-    /// The position of a record in its partition: dense, from 0, never reused (unit: records).
+    /// The position of a record in its partition. Offsets are assigned consecutively from 0 and are never reused, but
+    /// compaction and transactions leave gaps.
     Offset
 );
 counter!(
@@ -111,24 +113,24 @@ counter!(
     Term
 );
 counter!(
-    /// The position of an entry in a partition's Raft log, from 1. Not an offset: an
-    /// entry holds a batch of records, or none (unit: entries).
+    /// The position of an entry in a partition's Raft log, starting at 1. It is not an offset, because an entry holds a
+    /// batch of records or no records at all.
     RaftIndex
 );
 
-/// How safe a record is when its acknowledgement is sent, from weak to strong.
+/// The durability that a record has when it is acknowledged, ordered from weakest to strongest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Durability {
     /// Handed to the operating system: survives a crash of the process, not of the machine.
     Os,
-    /// As [`Durability::Os`], and synced at an interval.
+    /// Like [`Durability::Os`], but also synced at an interval.
     Interval,
     /// On stable storage. The default.
     Fsync,
 }
 
 impl Durability {
-    /// The name used in configuration, on the command line and in answers.
+    /// Returns the name used in configuration, on the command line and in API responses.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Os => "os",
@@ -144,18 +146,19 @@ impl fmt::Display for Durability {
     }
 }
 
-/// Who must act on an error. Front ends map it to a status; actors stay, crash, or leave service.
+/// The way in which an error must be handled. Front ends map it to a status, and actors use it to decide whether to
+/// continue, crash or leave service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Disposition {
-    /// The request was wrong or came at a bad time: the caller gets the error, nothing else changes.
+    /// The request was invalid or came at a bad time. The caller gets the error, and nothing else changes.
     TellCaller,
     /// The actor's state can no longer be trusted: it is rebuilt from disk.
     RebuildActor,
-    /// A restart would not help, or would hide damage: the part leaves service with a reason.
+    /// A restart would not help, or would hide damage. The component is taken out of service with a reason.
     Quarantine,
 }
 
-/// An error with its causes, in one line: for reasons that outlive the error value.
+/// Formats an error and its causes on one line, for messages that outlive the error value.
 pub fn with_causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
@@ -167,12 +170,13 @@ pub fn with_causes(error: &dyn std::error::Error) -> String {
     text
 }
 
-/// Terms are Kafka's leader epochs, which stay in batches and committed positions. Clients ignore a leader whose epoch
-/// is below one that they have seen. So the new cluster begins at the next multiple of this.
+/// The granularity by which terms jump after a restore. Terms serve as Kafka's leader epochs, which persist in batches
+/// and committed offsets. Clients ignore a leader whose epoch is lower than one that they have seen, so a restored
+/// cluster starts at the next multiple of this value.
 pub const TERM_STEP: u64 = 1_000_000;
 
 impl Term {
-    /// The term at which a group begins that is restored from one whose known terms reach this one.
+    /// Returns the initial term of a restored group, given that `self` is the highest known term of the original group.
     #[doc(hidden)]
     #[must_use]
     pub const fn after_restore(self) -> Self {

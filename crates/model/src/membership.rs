@@ -6,20 +6,20 @@ use std::collections::BTreeSet;
 /// The members of a group, also during a joint change.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Membership {
-    /// They vote, and count for commits.
+    /// The replicas that vote and count towards commits.
     pub voters: BTreeSet<ReplicaId>,
-    /// During a joint change: the voters before it, whose majority is needed as well.
+    /// During a joint change, the previous voters, whose majority is needed as well.
     pub outgoing: BTreeSet<ReplicaId>,
-    /// They get all entries and do not vote.
+    /// The replicas that receive all entries but do not vote.
     pub learners: BTreeSet<ReplicaId>,
     /// During a joint change: outgoing voters that will be learners after it.
     pub learners_next: BTreeSet<ReplicaId>,
-    /// The leader ends the joint change by itself.
+    /// Whether the leader leaves the joint configuration automatically.
     pub auto_leave: bool,
 }
 
 impl Membership {
-    /// A group of one.
+    /// Creates a group with a single voter.
     pub fn lone(voter: ReplicaId) -> Self {
         Self::of([voter])
     }

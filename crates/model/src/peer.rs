@@ -5,37 +5,37 @@ use super::{GroupId, RaftIndex, ReplicaId, Term};
 use bytes::Bytes;
 use std::fmt;
 
-/// What a message between replicas is for.
+/// The type of a message between replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PeerKind {
-    /// Entries, or none. The receiver must have the one before them.
+    /// Carries zero or more entries. The receiver must have the entry that precedes them.
     Append,
-    /// The answer to [`PeerKind::Append`] and [`PeerKind::Snapshot`].
+    /// The response to [`PeerKind::Append`] and [`PeerKind::Snapshot`].
     AppendAnswer,
-    /// The leader is alive. The answer shows that the follower is, too.
+    /// Shows that the leader is alive. The response shows that the follower is alive too.
     Heartbeat,
-    /// The answer to it.
+    /// The response to a heartbeat.
     HeartbeatAnswer,
-    /// Would you vote for me?
+    /// A pre-vote request, which checks whether the receiver would vote for the sender.
     PreVote,
-    /// The answer to it.
+    /// The response to a pre-vote request.
     PreVoteAnswer,
-    /// Vote for me.
+    /// A vote request.
     Vote,
-    /// The answer to it.
+    /// The response to a vote request.
     VoteAnswer,
-    /// Where the log begins now: the leader no longer has the next entries.
+    /// Tells a follower where the log now begins, because the leader no longer has the entries that it needs next.
     Snapshot,
-    /// Start an election at once: the leader hands over to the receiver.
+    /// Tells the receiver to start an election immediately, because the leader is handing over to it.
     TimeoutNow,
-    /// Hand leadership over. A follower forwards this request to its leader.
+    /// Requests a leadership transfer. A follower forwards this request to its leader.
     TransferLeader,
-    /// Which index must I have applied for a linearizable read?
+    /// Requests the index that the sender must have applied before it serves a linearizable read.
     ReadIndex,
-    /// The answer to it.
+    /// The response to a read index request.
     ReadIndexAnswer,
-    /// The group is idle and you have all entries: no more heartbeats until something
-    /// happens. The Raft library does not know this message.
+    /// Tells a fully caught-up follower that the group is idle, and that heartbeats stop until there is new activity.
+    /// The Raft library does not know this message.
     Quiesce,
 }
 
@@ -44,7 +44,7 @@ pub enum PeerKind {
 pub struct PeerMessage {
     /// The group of both replicas.
     pub group: GroupId,
-    /// Its purpose.
+    /// The message type.
     pub kind: PeerKind,
     /// The sender.
     pub from: ReplicaId,
@@ -54,7 +54,8 @@ pub struct PeerMessage {
     pub term: Term,
     /// The term of the entry at `index`.
     pub log_term: Term,
-    /// Depends on the kind: the entry before those sent, the last one known, the one agreed on.
+    /// An index whose meaning depends on `kind`: the entry before those sent, the last known entry, or the entry agreed
+    /// on.
     pub index: RaftIndex,
     /// The last entry that the sender knows to be committed.
     pub commit: RaftIndex,
@@ -62,13 +63,13 @@ pub struct PeerMessage {
     pub commit_term: Term,
     /// The request was rejected.
     pub reject: bool,
-    /// After a rejection: where to try again.
+    /// After a rejection, the index at which the leader should retry.
     pub reject_hint: RaftIndex,
-    /// The sender asks for a snapshot at this index; 0: it does not.
+    /// The index at which the sender requests a snapshot, or 0 if it requests none.
     pub request_snapshot: RaftIndex,
-    /// Weight in an election.
+    /// The sender's priority in an election.
     pub priority: i64,
-    /// Identifies a read (returned in its answer), or a transfer of leadership.
+    /// Identifies a read, and is echoed in its response, or identifies a leadership transfer.
     pub context: Bytes,
     /// Contiguous entries after `index`.
     pub entries: Vec<PeerEntry>,
@@ -76,7 +77,7 @@ pub struct PeerMessage {
     pub snapshot: Option<PeerSnapshot>,
 }
 
-/// A leader tells a follower what is committed. It needs no answer, and does not count as a heartbeat.
+/// A leader's notice to a follower of what is committed. It needs no response, and does not count as a heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct CommitNotice {
     /// The group of both replicas.
@@ -87,12 +88,13 @@ pub struct CommitNotice {
     pub to: ReplicaId,
     /// The leader's term.
     pub term: Term,
-    /// Never above what the follower has acknowledged in this term: its later entries may be those of an earlier leader.
+    /// The commit index. It never exceeds what the follower has acknowledged in this term, because the follower's later
+    /// entries may come from an earlier leader.
     pub commit: RaftIndex,
 }
 
 impl CommitNotice {
-    /// The same news for a node that takes no notices.
+    /// Converts the notice into a heartbeat, for a node that does not accept notices.
     pub fn to_heartbeat(self) -> PeerMessage {
         let Self { group, from, to, term, commit } = self;
         PeerMessage { commit, ..PeerMessage::new(group, PeerKind::Heartbeat, from, to, term) }
@@ -109,15 +111,15 @@ impl fmt::Debug for CommitNotice {
 /// One entry that is sent to a follower.
 #[derive(Clone, PartialEq, Eq)]
 pub struct PeerEntry {
-    /// Its term.
+    /// The entry's term.
     pub term: Term,
-    /// Its position in the Raft log.
+    /// The entry's index in the Raft log.
     pub index: RaftIndex,
-    /// What it holds.
+    /// The entry's content.
     pub payload: PeerPayload,
 }
 
-/// What an entry holds.
+/// The content of an entry.
 #[derive(Clone, PartialEq, Eq)]
 pub enum PeerPayload {
     /// Record batches in Kafka's layout, one group after another.
@@ -128,13 +130,13 @@ pub enum PeerPayload {
     Stored,
 }
 
-/// Where a log begins, for a follower that needs older entries. A snapshot holds no
-/// records: the entries after it are sent as entries.
+/// The start of the leader's log, sent to a follower that needs older entries. A snapshot holds no records. The entries
+/// after it are replicated as usual.
 #[derive(Clone, PartialEq, Eq)]
 pub struct PeerSnapshot {
     /// The last entry that the log no longer has.
     pub index: RaftIndex,
-    /// Its term.
+    /// The term of that entry.
     pub term: Term,
     /// The group's members at that entry, as the raft module encodes them.
     pub membership: Bytes,
@@ -177,13 +179,13 @@ impl PeerMessage {
         }
     }
 
-    /// Bytes of its entries.
+    /// Returns the total size of the message's entries.
     pub fn len_bytes(&self) -> u64 {
         self.entries.iter().map(|entry| entry.payload.len_bytes()).sum()
     }
 }
 
-/// Shows what helps to follow an election; payloads only by their length.
+/// Shows the fields that help to follow an election, and only the lengths of payloads.
 impl fmt::Debug for PeerMessage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { group, kind, from, to, term, log_term, index, commit, .. } = self;
@@ -224,7 +226,7 @@ impl fmt::Debug for PeerEntry {
     }
 }
 
-/// Lengths only: user bytes never reach a message or a crash report.
+/// Shows only lengths, so that user data never reaches a message or a crash report.
 impl fmt::Debug for PeerPayload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -1,4 +1,4 @@
-//! A record, the unit that users append and read; and bytes that never print themselves.
+//! Records, which users append and read, and a wrapper that keeps user data out of `Debug` output.
 
 use super::Timestamp;
 use bytes::Bytes;
@@ -50,7 +50,7 @@ pub struct Header {
     pub value: Option<Payload>,
 }
 
-/// What a user appends and reads. Its offset is not part of it: the log gives it one.
+/// A record that a user appends and reads. It does not include an offset, which the log assigns.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Record {
     /// Groups records for compaction and partitioning; `None` where there is no key.
@@ -59,17 +59,17 @@ pub struct Record {
     pub value: Option<Payload>,
     /// Headers in the order given.
     pub headers: Vec<Header>,
-    /// When it happened by the producer's clock, or when the server first saw it.
+    /// The event time by the producer's clock, or the time at which the server first saw the record.
     pub timestamp: Timestamp,
 }
 
 impl Record {
-    /// A record of a value alone.
+    /// Creates a record with only a value.
     pub fn of_value(value: impl Into<Payload>, timestamp: Timestamp) -> Self {
         Self { value: Some(value.into()), timestamp, ..Self::default() }
     }
 
-    /// The bytes of key, value and headers.
+    /// Returns the total size of the key, the value and the headers.
     pub fn len_bytes(&self) -> usize {
         let part = |payload: &Option<Payload>| payload.as_deref().map_or(0, <[u8]>::len);
         let headers = self.headers.iter().map(|header| header.key.len() + part(&header.value));

@@ -1,5 +1,5 @@
-//! The parts of messages that released clients and nodes match on. **None of them may change.** All other words of an
-//! error are for people, and can be reworded freely.
+//! The message fragments that released clients and nodes match on. **None of them may change.** All other words of an
+//! error are only for human readers, and can be reworded freely.
 //!
 //! Messages are built from these constants, and only this file looks for them in errors. It must do so in two cases:
 //!
@@ -9,72 +9,72 @@
 
 use crate::DetailedReason;
 
-/// Begins the error for a timestamp outside its topic's limits.
+/// The prefix of the error for a timestamp outside its topic's limits.
 pub const INVALID_TIMESTAMP: &str = "a record's timestamp is out of range: ";
-/// Begins the error for a batch whose partition is not enlisted in its transaction.
+/// The prefix of the error for a batch whose partition is not enlisted in its transaction.
 pub const NOT_ENLISTED: &str = "the partition is not part of the transaction yet: ";
-/// Begins the error for a batch that arrives after its transaction's marker.
+/// The prefix of the error for a batch that arrives after its transaction's marker.
 pub const TRANSACTION_ENDED: &str = "the transaction has ended: ";
-/// Begins the error for a batch that conflicts with another transaction.
+/// The prefix of the error for a batch that conflicts with another transaction.
 pub const TRANSACTION_CONFLICT: &str = "the batch conflicts with a transaction: ";
-/// Names the limit in the error for a record that is too large.
+/// The name of the limit in the error for a record that is too large.
 pub const RECORD_LIMIT: &str = "(log.record_bytes_max)";
-/// Begins the errors of a plugin, before its name.
+/// The prefix of a plugin's errors. The plugin's name follows it.
 pub const THE_PLUGIN: &str = "the plugin ";
-/// Is part of the error for records that cannot be read from the object store now.
+/// A fragment of the error for records that cannot be read from the object store now.
 pub const IN_OBJECT_STORE: &str = "the partition's old records are in the object store";
-/// Begins the error for an unknown topic.
+/// The prefix of the error for an unknown topic.
 pub const NO_TOPIC: &str = "there is no topic";
-/// Follows the topic in the error that ends a read of a deleted topic.
+/// The text after the topic's name in the error that ends a read of a deleted topic.
 pub const WAS_DELETED: &str = " was deleted";
 
-/// Begins the errors for a rejected token.
+/// The prefix of the errors for a rejected token.
 pub const THE_TOKEN: &str = "the token";
-/// Is part of the errors for a rejected password.
+/// A fragment of the errors for a rejected password.
 pub const THE_PASSWORD: &str = "the password";
-/// Follows the client's name in a denial by the policy. A later `": "` means that no ACL would help.
+/// The text after the client's name in a denial by the policy. A later `": "` means that no ACL would help.
 pub const NOT_PERMITTED: &str = " not permitted to ";
-/// Begins the denial of all topics that a member of a group subscribes to.
+/// The prefix of the error that denies a group member all of its subscribed topics.
 pub const SUBSCRIPTION_DENIED: &str = "the subscription is denied: ";
-/// Is part of the error for removing ACLs that the policy does not have.
+/// A fragment of the error for removing ACLs that the policy does not have.
 pub const NO_ACL: &str = "the policy does not hold that";
-/// Is part of the error for an unknown user.
+/// A fragment of the error for an unknown user.
 pub const NO_USER: &str = "there is no user";
-/// Is part of the error for a user without a quota.
+/// A fragment of the error for a user without a quota.
 pub const NO_QUOTA: &str = "there is no quota";
-/// Is the error for a missing default quota.
+/// The error for a missing default quota.
 pub const NO_DEFAULT_QUOTA: &str = "there is no default quota";
 
-/// Is the error for an unknown group.
+/// The error for an unknown group.
 pub const NO_GROUP: &str = "there is no such group";
-/// Begins the error for a group that is not empty.
+/// The prefix of the error for a group that is not empty.
 pub const GROUP_HAS_MEMBERS: &str = "the group has members";
 
-/// Begins the error for an unknown namespace of the work queue.
+/// The prefix of the error for an unknown namespace of the work queue.
 pub const NO_NAMESPACE: &str = "there is no such namespace";
-/// Is the same error over HTTP. The Python package compares it.
+/// The error for an unknown namespace over HTTP. The Python package compares against it.
 pub const HTTP_NO_NAMESPACE: &str = "invalid namespace";
-/// Begins the error for a namespace whose name a topic has. The Python package looks for it.
+/// The prefix of the error for a namespace whose name belongs to a topic. The Python package searches for it.
 pub const NAME_TAKEN: &str = "there is a topic of this name";
-/// Begins the error for an unknown message of the work queue, before its id.
+/// The prefix of the error for an unknown message of the work queue. The message id follows it.
 pub const NO_MESSAGE: &str = "there is no message ";
-/// Begins the errors for a message in the wrong queue, before its id.
+/// The prefix of the errors for a message in the wrong queue. The message id follows it.
 pub const MESSAGE: &str = "message ";
-/// Is part of the error for a leased message, before its id.
+/// A fragment of the error for a leased message. The message id follows it.
 pub const HAS_LEASED_MESSAGE: &str = " has leased message ";
-/// Is part of the error for a shard that does not respond.
+/// A fragment of the error for a shard that does not respond.
 pub const NO_OTHER_SHARD_READY: &str = "the others have no message ready";
 
-/// The parts of the problems that a cluster's status lists. The list has only sentences, so `duramen cluster health`
-/// sorts and merges them by these words.
+/// Fragments of the problems that a cluster's status lists. The list contains only sentences, so `duramen cluster
+/// health` sorts and merges them by these words.
 pub mod health {
-    /// Begins the note on mixed versions. Nodes up to protocol 11 report it as a problem.
+    /// The prefix of the note on mixed versions. Nodes up to protocol 11 report it as a problem.
     pub const MIXED_VERSIONS: &str = "the nodes run different versions: ";
-    /// Follows the name of a member that cannot be reached.
+    /// The text after the name of a member that is unreachable.
     pub const NOT_THERE: &str = " is not there: ";
-    /// Begins a problem of the node that reports it.
+    /// The prefix of a problem that a node reports about itself.
     pub const THIS_NODE: &str = "this node ";
-    /// Follows the name of a node that reports its own quarantined replicas.
+    /// The text after the name of a node that reports its own quarantined replicas.
     pub const HAS_QUARANTINED_REPLICAS: &str = " has quarantined replicas ";
 
     /// Returns the sentence for a problem of a partition.

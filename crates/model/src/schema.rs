@@ -1,4 +1,4 @@
-//! What a schema registry stores. The names in JSON are those of Confluent's API.
+//! The types that a schema registry stores. Their JSON names are those of Confluent's API.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -17,7 +17,7 @@ pub enum Format {
 }
 
 impl Format {
-    /// All of them.
+    /// All formats.
     pub const ALL: [Self; 3] = [Self::Avro, Self::Json, Self::Protobuf];
 }
 
@@ -30,42 +30,42 @@ impl fmt::Display for Format {
 /// Another schema that a schema uses.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Reference {
-    /// What the schema calls it: a type's full name, an imported file, or the target of `$ref`.
+    /// The name that the referring schema uses: a type's full name, an imported file, or the target of `$ref`.
     pub name: String,
-    /// The subject that has it.
+    /// The subject of the referenced schema.
     pub subject: String,
-    /// Its version there.
+    /// The version of the referenced schema within its subject.
     pub version: i32,
 }
 
-/// A schema that is not parsed.
+/// An unparsed schema.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Definition {
-    /// Its language.
+    /// The schema's language.
     #[serde(rename = "schemaType", default)]
     pub format: Format,
-    /// Its source.
+    /// The schema's source text.
     #[serde(rename = "schema")]
     pub text: String,
-    /// The schemas that it names.
+    /// The schemas that this schema references.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub references: Vec<Reference>,
 }
 
-/// How a new version of a subject must fit the earlier ones.
+/// The compatibility that a new version of a subject must have with earlier versions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum Level {
-    /// Not at all.
+    /// No compatibility is required.
     None,
-    /// It reads the data of the latest version.
+    /// The new version can read data written with the latest version.
     #[default]
     Backward,
-    /// It reads the data of all versions.
+    /// The new version can read data written with any earlier version.
     BackwardTransitive,
-    /// The latest version reads its data.
+    /// The latest version can read data written with the new version.
     Forward,
-    /// All versions read its data.
+    /// All earlier versions can read data written with the new version.
     ForwardTransitive,
     /// Backward and forward.
     Full,

@@ -6,11 +6,11 @@ use std::io::{Error, ErrorKind, Result};
 /// The byte-order mark of UTF-8.
 const UTF8_MARK: &[u8] = b"\xEF\xBB\xBF";
 
-/// The bytes as UTF-8 without a byte-order mark; only UTF-16 with a mark is copied. Bytes in an encoding
-/// that no mark names stay as they are.
+/// Strips a byte-order mark, and converts UTF-16 with a mark to UTF-8. Only that conversion copies the bytes. Input
+/// without a mark is returned unchanged, whatever its encoding.
 ///
 /// # Errors
-/// The mark says UTF-16, but the bytes are not.
+/// Fails if the mark indicates UTF-16 but the bytes are not valid UTF-16.
 pub fn unmarked(bytes: &[u8]) -> Result<Cow<'_, [u8]>> {
     let (rest, unit): (_, fn([u8; 2]) -> u16) = match bytes {
         [0xFF, 0xFE, rest @ ..] => (rest, u16::from_le_bytes),
@@ -27,7 +27,7 @@ pub fn unmarked(bytes: &[u8]) -> Result<Cow<'_, [u8]>> {
 /// The text of a file, without a byte-order mark.
 ///
 /// # Errors
-/// It is neither UTF-8 nor UTF-16 with a mark.
+/// Fails if the bytes are neither UTF-8 nor UTF-16 with a mark.
 pub fn text_of(bytes: Vec<u8>) -> Result<String> {
     let bytes = match unmarked(&bytes)? {
         Cow::Borrowed(rest) if rest.len() == bytes.len() => bytes,
@@ -36,7 +36,7 @@ pub fn text_of(bytes: Vec<u8>) -> Result<String> {
     String::from_utf8(bytes).map_err(|_| invalid("it is not UTF-8 text; save it as UTF-8"))
 }
 
-/// The lines of a file that a person wrote. They end in LF, CR LF or, as some programs on a Mac save them, CR.
+/// Splits a hand-written file into lines. Lines may end in LF, in CR LF, or in CR, which some macOS programs write.
 pub fn lines_of(text: &str) -> impl Iterator<Item = &str> {
     text.lines().flat_map(|line| line.split('\r'))
 }
@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn text_in_another_encoding_is_rejected_and_says_what_to_do() {
-        // A code page of Windows, half a unit, half a pair of surrogates.
+        // The inputs are a Windows code page, half a UTF-16 code unit, and an unpaired surrogate.
         for odd in [&b"J\xFCrgen"[..], b"\xFF\xFEa", b"\xFF\xFE\x00\xD8"] {
             let error = text_of(odd.to_vec()).unwrap_err();
             assert!(error.to_string().ends_with("save it as UTF-8"), "{error}");

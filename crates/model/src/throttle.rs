@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// When something was last reported (monotonic time).
+/// A rate limiter for a log message. It holds the monotonic time of the last report.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LogThrottle(Option<Duration>);
 

@@ -27,7 +27,7 @@ impl TopicName {
     /// Checks a name.
     ///
     /// # Errors
-    /// It is not on the allow-list.
+    /// Fails if the name is not a valid topic name.
     pub fn new(name: &str) -> Result<Self, TopicNameError> {
         let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
         let length_fits = (1..=NAME_BYTES_MAX).contains(&name.len());
@@ -43,7 +43,7 @@ impl TopicName {
     }
 }
 
-/// So that a map can be searched for a name from a request before that name is checked.
+/// Allows a map to be searched for a name from a request before that name is validated.
 impl Borrow<str> for TopicName {
     fn borrow(&self) -> &str {
         &self.0

@@ -1,4 +1,4 @@
-//! File systems that lack a kind of sync: that of a directory, or macOS's `F_FULLFSYNC`.
+//! Workarounds for file systems that do not support directory syncs or macOS's `F_FULLFSYNC`.
 
 use rustix::io::{Errno, retry_on_intr};
 use std::fs::File;
@@ -7,14 +7,15 @@ use std::io;
 const EBADF: i32 = 9;
 const EINVAL: i32 = 22;
 
-/// Whether the sync of a *directory* failed only because its file system offers none: EINVAL on
-/// folders shared by VirtualBox, 9p and old CIFS, EBADF on some virtiofs. The disk is not at
-/// fault: names there are as durable as the host makes them. For a *file* both are real errors.
+/// Returns whether the sync of a *directory* failed only because its file system does not support it. That is EINVAL on
+/// folders shared by VirtualBox, 9p and old CIFS, and EBADF on some virtiofs. The disk has not failed, and directory
+/// entries there are as durable as the host makes them. For a *file*, both codes are real errors.
 pub fn offers_no_directory_sync(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(EINVAL | EBADF))
 }
 
-/// As [`File::sync_all`], which on macOS is `F_FULLFSYNC`. Where the file system lacks that, as SMB does, it uses `fsync`.
+/// Like [`File::sync_all`], which uses `F_FULLFSYNC` on macOS, but falls back to `fsync` on file systems that lack it,
+/// such as SMB.
 ///
 /// # Errors
 /// The sync has failed.
@@ -22,7 +23,7 @@ pub fn sync_all(file: &File) -> io::Result<()> {
     or_fsync(file.sync_all(), file)
 }
 
-/// The same for [`File::sync_data`].
+/// Like [`File::sync_data`], but with the same fallback to `fsync`.
 ///
 /// # Errors
 /// The sync has failed.
@@ -30,8 +31,8 @@ pub fn sync_data(file: &File) -> io::Result<()> {
     or_fsync(file.sync_data(), file)
 }
 
-/// Only a call that is not supported is replaced. A sync that has failed is never repeated: the next one would succeed
-/// without the lost data.
+/// Falls back to `fsync` only if the sync call is unsupported. A sync that has failed is never retried, because the
+/// retry would succeed without writing the lost data.
 fn or_fsync(outcome: io::Result<()>, file: &File) -> io::Result<()> {
     match outcome {
         Err(error) if Errno::from_io_error(&error) == Some(Errno::NOTSUP) => {

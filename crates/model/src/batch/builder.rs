@@ -12,7 +12,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 /// to its final place once; nothing is allocated per record.
 #[derive(Debug)]
 pub struct BatchBuilder {
-    /// Room for the header, then the records so far; empty before the first.
+    /// Space for the header, followed by the records so far. Empty until the first record is added.
     buffer: BytesMut,
     record_count: u32,
     base_timestamp: Timestamp,
@@ -62,7 +62,7 @@ impl BatchBuilder {
     /// on. Sequences start at `first_sequence` and continue from batch to batch.
     ///
     /// # Panics
-    /// When an argument is negative: that means "no producer".
+    /// Panics if an argument is negative, because negative values mean "no producer".
     #[must_use]
     pub fn with_producer(self, id: i64, epoch: i16, first_sequence: i32) -> Self {
         assert!(id >= 0 && epoch >= 0 && first_sequence >= 0, "negative is nobody");
@@ -72,7 +72,7 @@ impl BatchBuilder {
     /// Makes each batch from the next [`BatchBuilder::finish`] on a part of its producer's transaction.
     ///
     /// # Panics
-    /// When no producer is named.
+    /// Panics if no producer has been set.
     #[doc(hidden)]
     #[must_use]
     pub fn transactional(self) -> Self {
@@ -89,19 +89,22 @@ impl BatchBuilder {
     /// Adds a record. See [`BatchBuilder::push_parts`].
     ///
     /// # Errors
-    /// As [`BatchBuilder::push_parts`].
+    /// Returns the same errors as [`BatchBuilder::push_parts`].
     pub fn push(&mut self, record: &Record) -> Result<(), BatchError> {
         let headers =
             record.headers.iter().map(|header| (header.key.as_str(), header.value.as_deref()));
         self.push_parts(record.key.as_deref(), record.value.as_deref(), headers, record.timestamp)
     }
 
-    /// Adds a record from its parts. The headers are walked twice: to measure, then to write.
+    /// Adds a record from its parts. The headers are iterated twice, first to measure them and then to write them.
     ///
     /// # Errors
-    /// [`BatchError::RecordTooLarge`]: the record can never be added. [`BatchError::Full`]: it can
-    /// be after [`BatchBuilder::finish`] (no space, or its timestamp is too far from the first).
-    /// [`BatchError::MalformedRecord`]: more than [`HEADERS_MAX`] headers. Then nothing was added.
+    /// Nothing is added in case of an error.
+    ///
+    /// - [`BatchError::RecordTooLarge`]: the record can never be added.
+    /// - [`BatchError::Full`]: the batch has no space left, or the record's timestamp is too far from the first. The
+    ///   record can be added after [`BatchBuilder::finish`].
+    /// - [`BatchError::MalformedRecord`]: the record has more than [`HEADERS_MAX`] headers.
     pub fn push_parts<'h, H>(
         &mut self,
         key: Option<&[u8]>,
@@ -157,12 +160,12 @@ impl BatchBuilder {
         Ok(())
     }
 
-    /// How many records are gathered.
+    /// Returns the number of records in the current batch.
     pub fn len(&self) -> usize {
         self.record_count as usize
     }
 
-    /// True when no record is gathered.
+    /// Returns `true` if the current batch has no records.
     pub fn is_empty(&self) -> bool {
         self.record_count == 0
     }
@@ -227,8 +230,8 @@ impl BatchBuilder {
         Ok(())
     }
 
-    /// Compresses the records. Keeps them as they are if that does not make the batch
-    /// smaller: it must not grow beyond its limit.
+    /// Compresses the records. Leaves them uncompressed unless that makes the batch smaller, because the batch must not
+    /// grow beyond its limit.
     fn compressed(&self, plain: BytesMut) -> (Compression, BytesMut) {
         if self.compression == Compression::None {
             return (Compression::None, plain);

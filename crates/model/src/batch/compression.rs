@@ -6,10 +6,10 @@ use std::fmt;
 use std::io::{self, Read, Write};
 use std::str::FromStr;
 
-/// How the records of a batch are compressed: attribute bits 0 to 2.
+/// The compression codec of a batch's records, stored in attribute bits 0 to 2.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Compression {
-    /// Not at all.
+    /// No compression.
     #[default]
     None,
     /// RFC 1952.
@@ -22,11 +22,11 @@ pub enum Compression {
     Zstd,
 }
 
-/// How xerial's snappy stream begins: its magic, version 1, readable since version 1.
+/// The header of xerial's snappy stream: the magic, version 1, and minimum compatible version 1.
 const XERIAL_HEADER: [u8; 16] = *b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
 /// Only the magic identifies this framing: writers differ in the version fields.
 const XERIAL_MAGIC_BYTES: usize = 8;
-/// Most batches decompress to less. Up to this size the buffer grows as data arrives.
+/// The decompressed size up to which the buffer grows incrementally. Most batches are smaller.
 const SMALL_BYTES: u64 = 1 << 20;
 /// The size of xerial's blocks, before compression.
 const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
@@ -101,7 +101,7 @@ impl Compression {
     /// decompressed at once. `block_bytes_max` limits the size of a snappy block.
     ///
     /// # Errors
-    /// As [`Compression::decompress`], and [`BatchError::SnappyBlockTooLarge`].
+    /// Returns the errors of [`Compression::decompress`], or [`BatchError::SnappyBlockTooLarge`].
     pub(super) fn open(
         self,
         packed: &Bytes,
@@ -175,7 +175,7 @@ impl fmt::Display for Compression {
     }
 }
 
-/// A name that is no compression.
+/// The error for an unknown compression codec name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("unknown compression {name:?}; use none, gzip, snappy, lz4 or zstd")]
 pub struct UnknownCompressionName {

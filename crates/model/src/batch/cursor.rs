@@ -11,12 +11,12 @@ const RECORD_BYTES_MIN: usize = 7;
 /// The positions of one record's parts.
 #[derive(Debug)]
 pub(super) struct RecordSpan {
-    /// Its offset, counted from the batch's base.
+    /// The record's offset relative to the batch's base offset.
     pub(super) offset_delta: u32,
     pub(super) timestamp: Timestamp,
     pub(super) key: Option<Range<usize>>,
     pub(super) value: Option<Range<usize>>,
-    /// Where the first header begins.
+    /// The position of the first header.
     pub(super) headers_at: usize,
     pub(super) header_count: usize,
 }
@@ -25,7 +25,7 @@ pub(super) struct RecordSpan {
 #[derive(Debug, Clone)]
 pub(super) struct Cursor {
     position: usize,
-    /// The number of the next record.
+    /// The index of the next record.
     record: u32,
     record_count: u32,
     /// The lowest offset delta that the next record may have.
@@ -38,8 +38,8 @@ pub(super) struct Cursor {
 }
 
 impl Cursor {
-    /// At the first record of the batch. Offsets must rise and stay within the header's span, so they are dense where
-    /// the header states as many records as offsets. Compaction leaves batches with fewer.
+    /// Creates a cursor at the first record of the batch. Offsets must increase and stay within the header's span, so
+    /// they are dense if the header states as many records as offsets. Compaction leaves batches with fewer records.
     pub(super) fn new(header: &BatchHeader, record_bytes_max: usize) -> Self {
         Self {
             position: 0,
@@ -53,7 +53,7 @@ impl Cursor {
         }
     }
 
-    /// True when all records that the header states were walked.
+    /// Returns `true` once all records that the header states have been parsed.
     pub(super) fn is_done(&self) -> bool {
         self.record == self.record_count
     }
@@ -63,12 +63,13 @@ impl Cursor {
         self.newest
     }
 
-    /// The number of the next record in its batch.
+    /// Returns the index of the next record in its batch.
     pub(super) fn number(&self) -> u32 {
         self.record
     }
 
-    /// Whether [`Cursor::next`] can judge the next record: it is complete, or its length is already invalid.
+    /// Returns whether [`Cursor::next`] has enough input for the next record, because the record is complete or its
+    /// length is already invalid.
     pub(super) fn is_there(&self, records: &[u8]) -> bool {
         let mut at = self.position;
         if self.is_done() || records.len() - at < RECORD_BYTES_MIN {
@@ -85,12 +86,12 @@ impl Cursor {
         usize::try_from(varint::read_i32(records, &mut at)?).ok()
     }
 
-    /// Continues at position 0, for a caller that drops the walked bytes. Returns how many those are.
+    /// Resets the position to 0, for a caller that drops the bytes parsed so far. Returns the number of those bytes.
     pub(super) fn drop_walked(&mut self) -> usize {
         std::mem::take(&mut self.position)
     }
 
-    /// Walks one record of `records`, and checks everything about it.
+    /// Parses and fully validates the next record of `records`.
     pub(super) fn next(&mut self, records: &[u8]) -> Result<RecordSpan, BatchError> {
         assert!(!self.is_done(), "the caller asks only while records are left");
         let malformed = |problem| BatchError::MalformedRecord { record: self.record, problem };
@@ -160,7 +161,7 @@ impl Cursor {
     }
 }
 
-/// The positions of a header's key and value; moves on to the next header.
+/// Returns the positions of a header's key and value, and advances `at` to the next header.
 pub(super) fn header(
     bytes: &[u8],
     at: &mut usize,
@@ -170,7 +171,7 @@ pub(super) fn header(
     Ok((key, value))
 }
 
-/// A length, -1 for null, and that many bytes. Outer `None`: malformed.
+/// Parses a length-prefixed field, where a length of -1 means null. Returns the outer `None` if the field is malformed.
 #[inline]
 fn nullable(bytes: &[u8], at: &mut usize) -> Option<Option<Range<usize>>> {
     let length = varint::read_i32(bytes, at)?;

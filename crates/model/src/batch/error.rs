@@ -1,9 +1,9 @@
-//! What can be wrong with a record batch.
+//! The errors of parsing, validating and building record batches.
 
 use super::Compression;
 use crate::Disposition;
 
-/// Why bytes are not a batch, or a record does not fit one.
+/// The reason why bytes are not a valid batch, or why a record does not fit into a batch.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
     /// The bytes end inside a batch.
@@ -14,7 +14,7 @@ pub enum BatchError {
         /// The bytes present.
         have_bytes: usize,
     },
-    /// Another message format: magic 0 and 1 are from before Kafka 0.11.
+    /// The batch uses another message format. Magic 0 and 1 predate Kafka 0.11.
     #[error("batch has magic {magic}; only version 2 is supported")]
     UnsupportedMagic {
         /// The version byte found.
@@ -23,49 +23,49 @@ pub enum BatchError {
     /// A header field has an impossible value.
     #[error("batch header is damaged: {field} is {value}")]
     BadHeader {
-        /// The field, in words.
+        /// The human-readable name of the field.
         field: &'static str,
-        /// Its value.
+        /// The field's value.
         value: i64,
     },
     /// The content does not match the sender's checksum.
     #[error("batch checksum mismatch: header says {stored:#010x}, content has {computed:#010x}")]
     ChecksumMismatch {
-        /// From the header.
+        /// The checksum in the header.
         stored: u32,
-        /// From the content.
+        /// The checksum computed from the content.
         computed: u32,
     },
-    /// Nothing to append.
+    /// The batch contains no records.
     #[error("batch holds no record")]
     Empty,
-    /// Offsets would not be dense.
+    /// The header's record count does not match the batch's content.
     #[error("batch says it holds {stated} records, but {found} are there")]
     CountMismatch {
-        /// From the header.
+        /// The record count in the header.
         stated: u32,
-        /// From the last offset delta, or from walking the records.
+        /// The count derived from the last offset delta, or from parsing the records.
         found: u32,
     },
-    /// Over [`super::BatchLimits::batch_bytes_max`].
+    /// The batch exceeds [`super::BatchLimits::batch_bytes_max`].
     #[error(
         "batch of {batch_bytes} bytes exceeds the limit of {batch_bytes_max}; send smaller ones"
     )]
     BatchTooLarge {
-        /// Its size, header included.
+        /// The size of the batch, including its header.
         batch_bytes: usize,
         /// The limit.
         batch_bytes_max: usize,
     },
-    /// Over [`super::BatchLimits::record_bytes_max`].
+    /// A record exceeds [`super::BatchLimits::record_bytes_max`].
     #[error("record of {record_bytes} bytes exceeds the limit of {record_bytes_max}")]
     RecordTooLarge {
-        /// Its size, framing included.
+        /// The size of the record, including its framing.
         record_bytes: usize,
         /// The limit.
         record_bytes_max: usize,
     },
-    /// Over [`super::BatchLimits::decompressed_bytes_max`].
+    /// The decompressed data exceeds [`super::BatchLimits::decompressed_bytes_max`].
     #[error("batch decompresses to more than {decompressed_bytes_max} bytes")]
     DecompressedTooLarge {
         /// The limit that was left for this batch.
@@ -77,10 +77,10 @@ pub enum BatchError {
          smaller batches, or smaller blocks in xerial's framing"
     )]
     SnappyBlockTooLarge {
-        /// The limit: the largest record allowed, and 64 KiB.
+        /// The limit, which is the maximum record size plus 64 KiB.
         block_bytes_max: usize,
     },
-    /// A kind that version 2 does not define.
+    /// The compression codec is not defined in format version 2.
     #[error("batch has unknown compression {id}; known: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd")]
     UnknownCompression {
         /// Bits 0 to 2 of the attributes.
@@ -95,25 +95,25 @@ pub enum BatchError {
     /// The compressed part is damaged.
     #[error("batch does not decompress as {compression}")]
     Undecompressable {
-        /// The kind that its attributes name.
+        /// The codec named in the batch's attributes.
         compression: Compression,
     },
     /// A record's framing is wrong.
     #[error("record {record} of the batch is malformed: {problem}")]
     MalformedRecord {
-        /// Counted from 0 in its batch.
+        /// The zero-based index of the record in its batch.
         record: u32,
-        /// What is wrong with it.
+        /// A description of the problem.
         problem: &'static str,
     },
-    /// The builder has no room for this record beside the others: finish, then push it again.
+    /// The current batch has no room for this record. Finish the batch, and then push the record again.
     #[error("batch is full; finish it and push the record again")]
     Full,
 }
 
 impl BatchError {
-    /// Who must act. Batches here are a caller's input. For a bad batch that was read
-    /// back from disk, the log reports damage with an error of its own.
+    /// Returns who must handle the error, which is always the caller, because batches are a caller's input here. For a
+    /// corrupt batch read from disk, the log reports an error of its own.
     pub const fn disposition(&self) -> Disposition {
         match self {
             Self::Truncated { .. }

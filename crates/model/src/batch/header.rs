@@ -1,4 +1,4 @@
-//! The header of a batch, read and written by hand; nothing here looks at records.
+//! Reads and writes the header of a batch. This module never looks at the records.
 
 use super::{BatchError, Compression, HEADER_BYTES, PREFIX_BYTES};
 use crate::{Offset, Timestamp};
@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 /// The only supported format version.
 const MAGIC: i8 = 2;
-/// Not counted by the length field: the base offset and the field itself.
+/// The bytes that the length field does not count: the base offset and the length field itself.
 const LENGTH_BASE_BYTES: usize = 12;
 const COMPRESSION_BITS: u16 = 0b111;
 const LOG_APPEND_TIME_BIT: u16 = 0b1000;
@@ -16,11 +16,11 @@ pub(super) const CONTROL_BIT: u16 = 0b10_0000;
 /// The header of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchHeader {
-    /// The offset of its first record.
+    /// The offset of the batch's first record.
     pub base_offset: Offset,
     /// The size of the batch, header included.
     pub length_bytes: usize,
-    /// The term in which it was appended (low 31 bits). Clients may send any value.
+    /// The low 31 bits of the term in which the batch was appended. Clients may send any value.
     pub leader_epoch: u32,
     /// CRC-32C of all bytes from the attributes on.
     pub crc: u32,
@@ -28,7 +28,7 @@ pub struct BatchHeader {
     pub attributes: u16,
     /// The last record's offset, counted from the base.
     pub last_offset_delta: u32,
-    /// What the records' timestamps count from.
+    /// The timestamp that the records' timestamp deltas are relative to.
     pub base_timestamp: Timestamp,
     /// The latest timestamp in the batch, as its header states it; see [`BatchHeader::newest`].
     pub max_timestamp: Timestamp,
@@ -38,7 +38,7 @@ pub struct BatchHeader {
     pub producer_epoch: i16,
     /// The sequence number of the first record, or -1.
     pub base_sequence: i32,
-    /// How many records it holds.
+    /// The number of records in the batch.
     pub record_count: u32,
 }
 
@@ -81,7 +81,7 @@ impl BatchHeader {
         })
     }
 
-    /// How the records are compressed.
+    /// Returns the compression codec of the records.
     ///
     /// # Errors
     /// [`BatchError::UnknownCompression`].
@@ -94,8 +94,8 @@ impl BatchHeader {
         self.base_offset.plus(self.last_offset_delta as u64 + 1)
     }
 
-    /// The latest timestamp in the header. Older versions stored batches as clients
-    /// sent them, and some clients never set the maximum: then the base counts.
+    /// Returns the latest timestamp according to the header. Older versions stored batches as clients sent them, and
+    /// some clients never set the maximum, in which case the base timestamp is used.
     pub fn newest(&self) -> Timestamp {
         if self.is_log_append_time() {
             return self.max_timestamp;
@@ -118,7 +118,8 @@ impl BatchHeader {
         self.attributes & TRANSACTIONAL_BIT != 0
     }
 
-    /// True for a marker, which ends a transaction. It takes one offset, and is no record for readers.
+    /// Returns `true` for a marker, which ends a transaction. A marker occupies one offset, but readers do not see it
+    /// as a record.
     pub const fn is_control(&self) -> bool {
         self.attributes & CONTROL_BIT != 0
     }
@@ -176,7 +177,7 @@ pub(super) fn set_append_time(batch: &mut [u8], now: Timestamp) {
 /// or received. Bytes after the batch are ignored.
 ///
 /// # Errors
-/// As [`BatchHeader::parse`]; [`BatchError::Truncated`] when the batch is incomplete;
+/// Returns the errors of [`BatchHeader::parse`], [`BatchError::Truncated`] if the batch is incomplete, or
 /// [`BatchError::ChecksumMismatch`].
 pub fn verify_crc(batch: &[u8]) -> Result<BatchHeader, BatchError> {
     let header = BatchHeader::parse(batch)?;

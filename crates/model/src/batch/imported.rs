@@ -1,20 +1,22 @@
-//! Batches from another broker's log, made into batches as a node stores them.
+//! Converts batches from another broker's log into the form that a node stores.
 
 use super::cursor::Cursor;
 use super::{BatchError, BatchHeader, BatchLimits, HEADER_BYTES, Unpacked, verify_crc};
 use crate::Offset;
 use bytes::Bytes;
 
-/// Set by Kafka's cleaner. The base timestamp is then that horizon, and the records' times still count from it.
+/// The attribute bit that Kafka's log cleaner sets. The base timestamp then holds the delete horizon, and the records'
+/// timestamps are still relative to it.
 const DELETE_HORIZON_BIT: u16 = 0b100_0000;
 
-/// Checks all of a batch that is no marker, and returns its records from `from` on; `None` if there is none.
+/// Fully validates a batch that is not a marker, and returns a batch with its records from `from` on, or `None` if
+/// there are none.
 ///
-/// It stays as it is, unless `from` divides it or Kafka's cleaner has changed it. Then it is built again, from its first
-/// record to its last.
+/// The batch is returned unchanged, unless `from` splits it or Kafka's log cleaner has modified it. In those cases it
+/// is rebuilt to span exactly its first to its last record.
 ///
 /// # Errors
-/// The first fault, or limit that is exceeded.
+/// Returns the first defect or exceeded limit.
 pub fn imported(
     batch: &Bytes,
     from: Offset,

@@ -1,9 +1,9 @@
 //! Kafka record batches, version 2: the only format of records, on the wire and on disk.
 //!
-//! Pure: bytes in, bytes out. Raw bytes enter the log only as [`ValidBatches`]. These come from
-//! [`validate`] (batches of a client, kept as sent), [`receive`] (batches of a leader) or
-//! [`BatchBuilder`] (batches built here from records). A header is never trusted before it was
-//! compared with the content, and no length from outside leads to an allocation before it was checked.
+//! This module performs no I/O. Raw bytes enter the log only as [`ValidBatches`], which is the place to start reading.
+//! Such values come from [`validate`] (a client's batches, kept as sent), [`receive`] (a leader's batches) or
+//! [`BatchBuilder`] (batches built here from records). A header is never trusted until it has been compared with the
+//! content, and no untrusted length causes an allocation until it has been checked.
 //!
 //! ```text
 //!  0 base offset i64 | 8 batch length i32 | 12 leader epoch i32 | 16 magic i8 | 17 crc u32
@@ -47,30 +47,33 @@ pub use transaction::{BatchKind, Marker, OpenTransaction, ProducerBatch, produce
 pub use valid::validate_transactional;
 pub use valid::{ValidBatches, receive, validate};
 
-/// Bytes before the first record.
+/// The size of a batch header, which precedes the first record.
 pub const HEADER_BYTES: usize = 61;
 
-/// Bytes of a batch that its own CRC does not cover: what the log stamps, and the CRC itself.
+/// The number of leading bytes that a batch's CRC does not cover. They include the fields that the log stamps, and the
+/// CRC itself.
 pub const PREFIX_BYTES: usize = 21;
 
-/// The most headers of a record. A header may take two bytes in a batch, and many times that in memory.
+/// The maximum number of headers in a record. A header can take as little as two bytes in a batch, but many times that
+/// in memory.
 pub const HEADERS_MAX: usize = 65_536;
 const TOO_MANY_HEADERS: &str = "it has more than 65536 headers";
 
-/// How large batches may be. Checked before anything of that size is allocated.
+/// The size limits of batches. They are checked before any memory of that size is allocated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchLimits {
-    /// The largest batch, header included, as it travels and is stored. Default: 16 MiB.
+    /// The maximum size of a batch as it is sent and stored, including its header. Default: 16 MiB.
     pub batch_bytes_max: usize,
-    /// The largest record, framing, key and headers included. Default: 8 MiB.
+    /// The maximum size of a record, including its framing, key and headers. Default: 8 MiB.
     pub record_bytes_max: usize,
-    /// The most that all batches of one [`validate`] call may decompress to; for [`records`],
-    /// which holds one batch at a time, each batch. Default: four times the largest batch.
+    /// The maximum total decompressed size of the batches in one [`validate`] call. For [`records`], which holds one
+    /// batch at a time, the limit applies to each batch. Default: four times the maximum batch size.
     pub decompressed_bytes_max: usize,
 }
 
 impl BatchLimits {
-    /// For batches that a node has stored. It checked their sizes by its own limits, which are below these.
+    /// The limits for batches that a node has already stored. The node checked their sizes against its own limits,
+    /// which are lower.
     pub const STORED: Self = Self {
         batch_bytes_max: 1 << 30,
         record_bytes_max: 1 << 30,

@@ -4,25 +4,25 @@ use super::{BatchHeader, Batches, batches};
 use crate::Timestamp;
 use bytes::Bytes;
 
-/// One batch of an idempotent producer, without its records.
+/// The producer metadata of one batch from an idempotent producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchFacts {
     /// The producer's id; 0 or more.
     pub producer_id: i64,
     /// The producer's epoch, which grows at restarts; 0 or more.
     pub epoch: i16,
-    /// The sequence of its first record; 0 or more.
+    /// The sequence number of the batch's first record; 0 or more.
     pub first_sequence: i32,
-    /// How many records it holds; at least one.
+    /// The number of records in the batch; at least one.
     pub record_count: u32,
-    /// The offset of its first record, counted from the first of the batches that were searched (unit: records).
+    /// The offset of the batch's first record, relative to the first of the scanned batches.
     pub relative_offset: u64,
-    /// The latest timestamp in its header.
+    /// The maximum timestamp in the batch's header.
     pub max_timestamp: Timestamp,
 }
 
 impl BatchFacts {
-    /// The sequence of its last record.
+    /// Returns the sequence number of the batch's last record.
     pub fn last_sequence(&self) -> i32 {
         sequence_after(self.first_sequence, self.record_count.saturating_sub(1))
     }
@@ -39,7 +39,7 @@ impl BatchFacts {
     }
 }
 
-/// The sequence `count` records after `sequence`: 0 follows the largest `i32`.
+/// Returns the sequence number `count` records after `sequence`. Sequence numbers wrap from the largest `i32` to 0.
 pub const fn sequence_after(sequence: i32, count: u32) -> i32 {
     ((sequence as u32 as u64 + count as u64) & i32::MAX as u64) as i32
 }
@@ -54,7 +54,7 @@ pub fn producers_of(checked: &Bytes) -> Producers {
 #[derive(Debug, Clone)]
 pub struct Producers {
     batches: Batches,
-    /// Records in the batches so far.
+    /// The number of records in the batches scanned so far.
     passed: u64,
 }
 

@@ -1,12 +1,12 @@
-//! Decoding: batches to records.
+//! Decodes batches into records.
 
 use super::cursor::{Cursor, RecordSpan, header};
 use super::{BatchError, BatchHeader, BatchLimits, Batches, HEADER_BYTES, batches};
 use crate::{Header, Offset, Payload, Record};
 use bytes::Bytes;
 
-/// The records of consecutive batches, with their offsets, which may have holes. Ends after the first error.
-/// CRCs are not checked here: see [`super::verify_crc`].
+/// Returns an iterator over the records of consecutive batches, with their offsets, which may have gaps. The iterator
+/// stops after the first error. It does not check CRCs; see [`super::verify_crc`].
 ///
 /// Keys, values and header values are slices of `bytes`, or of a decompressed copy, and keep it alive.
 pub fn records(bytes: Bytes, limits: BatchLimits) -> Records {
@@ -25,7 +25,7 @@ pub struct Records {
 #[derive(Debug)]
 struct OpenBatch {
     header: BatchHeader,
-    /// Decompressed.
+    /// The decompressed records.
     records: Bytes,
     cursor: Cursor,
 }
@@ -90,7 +90,7 @@ impl OpenBatch {
     }
 
     fn headers(&self, span: &RecordSpan) -> Result<Vec<Header>, &'static str> {
-        let mut headers = Vec::with_capacity(span.header_count); // all of them were walked: no lie
+        let mut headers = Vec::with_capacity(span.header_count); // The count is verified.
         let mut at = span.headers_at;
         for _ in 0..span.header_count {
             let (key, value) = header(&self.records, &mut at)?;

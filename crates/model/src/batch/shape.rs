@@ -1,4 +1,5 @@
-//! Which parts the records of batches have, for the rules of a topic. Nothing is allocated for a record.
+//! Reports which parts each record of a batch has, so that a topic's constraints can be checked. Nothing is allocated
+//! per record.
 
 use super::cursor::{Cursor, RecordSpan};
 use super::{BatchError, BatchLimits, HEADER_BYTES, ValidBatches, batches, verify_crc};
@@ -8,11 +9,11 @@ use bytes::Bytes;
 /// The parts of one record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordShape {
-    /// Whether its key is not null.
+    /// Whether the record has a non-null key.
     pub has_key: bool,
-    /// Whether it has any header.
+    /// Whether the record has any headers.
     pub has_headers: bool,
-    /// The length of its value; `None` for a null value.
+    /// The length of the record's value, or `None` for a null value.
     pub value_bytes: Option<usize>,
 }
 
@@ -35,10 +36,11 @@ impl RecordShape {
     }
 }
 
-/// Walks batches that need not be valid, and gives the shape, timestamp and length of each record, however long.
+/// Calls `take` with the shape, timestamp and length of each record. The batches need not have been validated, and the
+/// record size limit is not enforced.
 ///
 /// # Errors
-/// A batch is damaged, or all together decompress to more than the limit.
+/// Fails if a batch is corrupt, or if the batches together decompress to more than the limit.
 pub fn each_shape(
     bytes: &Bytes,
     limits: &BatchLimits,

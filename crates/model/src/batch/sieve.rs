@@ -1,12 +1,13 @@
-//! Looks at the keys of a stored batch, and rebuilds it without some of its records. For compaction and
-//! deleted records: nothing is allocated per record, and the contents that stay are copied byte for byte.
+//! Inspects the keys of a stored batch, and rebuilds the batch without some of its records. Compaction and record
+//! deletion use this module. Nothing is allocated per record, and the retained contents are copied byte for byte.
 
 use super::header::seal;
 use super::{BatchError, BatchHeader, HEADER_BYTES, sequence_after, varint};
 use crate::{Offset, Timestamp};
 use bytes::{Bytes, BytesMut};
 
-/// Stored batches were checked when they were appended, by limits that may have been lowered since.
+/// A generous limit on the decompressed size. Stored batches were validated when they were appended, against limits
+/// that may have been lowered since.
 const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
 
 /// A stored batch with its records decompressed.
@@ -17,17 +18,17 @@ pub struct Unpacked {
 
 /// One record of an [`Unpacked`] batch.
 pub struct RawRecord<'b> {
-    /// Its offset.
+    /// The record's offset.
     pub offset: Offset,
-    /// Its timestamp as readers see it.
+    /// The record's timestamp as readers see it.
     pub timestamp: Timestamp,
-    /// Its key.
+    /// The record's key.
     pub key: Option<&'b [u8]>,
-    /// Its value; `None` in a tombstone.
+    /// The record's value, or `None` for a tombstone.
     pub value: Option<&'b [u8]>,
-    /// True when it has a header.
+    /// Whether the record has any headers.
     pub has_headers: bool,
-    /// All of it, with its length.
+    /// The whole encoded record, including its length prefix.
     bytes: &'b [u8],
     /// The end of `bytes`: key, value and headers.
     content: &'b [u8],
@@ -64,13 +65,14 @@ impl Unpacked {
         Ok(())
     }
 
-    /// Replaces the content of `target` by a batch of the records that `keeps` accepts, and returns
-    /// their number. If that is none or all, `target` holds no batch: drop or copy the original.
+    /// Replaces the content of `target` with a batch of the records that `keeps` accepts, and returns their number. If
+    /// `keeps` accepts none or all of them, `target` does not hold a valid batch, and the caller should drop or copy
+    /// the original.
     ///
     /// The batch keeps its base offset, base timestamp, codec, flags and producer, and ends at its last record.
     ///
     /// # Errors
-    /// As [`Unpacked::each`].
+    /// Returns the same errors as [`Unpacked::each`].
     pub fn rebuild(
         &self,
         keeps: &mut dyn FnMut(&RawRecord<'_>) -> bool,
@@ -99,7 +101,7 @@ impl Unpacked {
     /// codec, flags and producer, and each record its offset, time and sequence number.
     ///
     /// # Errors
-    /// As [`Unpacked::each`].
+    /// Returns the same errors as [`Unpacked::each`].
     pub fn starting_at(&self, from: Offset) -> Result<Option<Bytes>, BatchError> {
         let mut header =
             BatchHeader { record_count: 0, max_timestamp: Timestamp(i64::MIN), ..self.header };
@@ -167,7 +169,7 @@ impl Unpacked {
     }
 }
 
-/// Makes a batch of `target`, which has room for the header and then the records.
+/// Turns `target` into a finished batch. On entry it must hold space for the header, followed by the records.
 fn pack(mut header: BatchHeader, target: &mut Vec<u8>) -> Result<(), BatchError> {
     let compression = header.compression()?;
     if compression != super::Compression::None {

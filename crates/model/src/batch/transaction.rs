@@ -9,7 +9,8 @@ use super::{BatchFacts, BatchHeader, HEADER_BYTES, ValidBatches, batches};
 use crate::{Offset, Timestamp};
 use bytes::{Bytes, BytesMut};
 
-/// The record of a marker that aborts the transaction 0. Lengths are zigzag varints.
+/// The template of a marker's record, with the outcome "abort" and the transaction number 0. Lengths are zigzag
+/// varints.
 const RECORD: [u8; 17] = [32, 0, 0, 0, 8, 0, 0, 0, 0, 12, 0, 0, 0, 0, 0, 0, 0];
 const OUTCOME_AT: usize = 8;
 const NUMBER_AT: usize = 12;
@@ -19,9 +20,10 @@ const NUMBER_AT: usize = 12;
 pub struct Marker {
     /// The producer's id; 0 or more.
     pub producer_id: i64,
-    /// From now on, batches of earlier epochs are rejected.
+    /// The producer's epoch. After this marker, batches of earlier epochs are rejected.
     pub epoch: i16,
-    /// Grows with each transaction of the producer; from 1 to the largest `i32`.
+    /// The transaction's number, which increases with each transaction of the producer. It ranges from 1 to the largest
+    /// `i32`.
     pub number: u32,
     /// False for an abort.
     pub is_commit: bool,
@@ -30,24 +32,24 @@ pub struct Marker {
 /// A transaction that has records in a partition, and no marker yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OpenTransaction {
-    /// Its producer.
+    /// The producer's id.
     pub producer_id: i64,
-    /// The epoch of its batches.
+    /// The producer epoch of the transaction's batches.
     pub epoch: i16,
     /// Readers of committed records stop before this offset.
     pub first_offset: Offset,
-    /// When the replica first saw it. The records' own timestamps may be of any time.
+    /// The time at which the replica first saw the transaction. The records' own timestamps can be arbitrary.
     pub since: Timestamp,
 }
 
-/// What a producer's batch is to transactions.
+/// The role of a producer's batch in transactions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BatchKind {
     /// Records outside any transaction.
     Plain,
     /// Records of a transaction.
     Transactional,
-    /// A [`Marker`]. Its facts have the sequence 0.
+    /// A [`Marker`]. Its `BatchFacts` have the sequence number 0.
     Marker {
         /// The transaction's number.
         number: u32,
@@ -59,9 +61,9 @@ pub enum BatchKind {
 /// A batch that changes what a partition knows of its producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProducerBatch {
-    /// Its producer, sequence and place.
+    /// The batch's producer, sequence number and relative offset.
     pub facts: BatchFacts,
-    /// Its part in transactions.
+    /// The batch's role in transactions.
     pub kind: BatchKind,
 }
 
@@ -131,7 +133,7 @@ impl ProducerBatch {
     }
 }
 
-/// As [`super::producers_of`], with markers, and with the kind of each batch.
+/// Like [`super::producers_of`], but includes markers and reports the kind of each batch.
 pub fn producer_batches(checked: &Bytes) -> impl Iterator<Item = ProducerBatch> + use<> {
     let mut passed = 0;
     batches(checked).map_while(Result::ok).filter_map(move |(header, batch)| {

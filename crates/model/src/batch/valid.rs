@@ -1,4 +1,4 @@
-//! Checked batches: the only way for raw bytes into the log.
+//! Validated batches, which are the only way for raw bytes to enter the log.
 
 use super::compression::{Plain, too_large};
 use super::cursor::Cursor;
@@ -12,9 +12,9 @@ use bytes::{Bytes, BytesMut};
 use std::fmt;
 use std::io::Read;
 
-/// How much is decompressed at a time (unit: bytes).
+/// The number of bytes that are decompressed at a time.
 const PART_BYTES: u64 = 64 << 10;
-/// By how much a snappy block may exceed the largest record (unit: bytes).
+/// The number of bytes by which a snappy block may exceed the maximum record size.
 const BLOCK_BYTES_MORE: usize = 64 << 10;
 
 /// One or more whole batches whose every byte has been checked. `Debug` shows no user bytes.
@@ -24,7 +24,7 @@ pub struct ValidBatches {
     batch_count: u32,
     record_count: u32,
     max_timestamp: Timestamp,
-    /// True when a batch names an idempotent producer. Cached, so that asking costs nothing.
+    /// Whether any batch names an idempotent producer. It is cached to make the check free.
     has_producers: bool,
     /// True when a batch is transactional or a marker.
     has_transactions: bool,
@@ -33,12 +33,13 @@ pub struct ValidBatches {
 /// Checks a client's batches and keeps them as they were sent. Only a wrong latest
 /// timestamp is corrected, as Kafka's brokers do: retention by age relies on it.
 ///
-/// Checks of each batch: magic, lengths, CRC; at least one record, and as many as stated;
-/// dense offsets; size and framing of each record; no attribute bits but the compression's.
-/// Compressed batches are decompressed for this, within the limit; the result is dropped.
+/// For each batch, this checks the magic, the lengths and the CRC. It checks that there is at least one record, that
+/// the record count matches the header, that offsets are dense, and that each record's size and framing are valid. Only
+/// the compression bits may be set in the attributes. Compressed batches are decompressed for these checks, up to the
+/// limit, and the result is discarded.
 ///
 /// # Errors
-/// The first fault found. Then no batch is accepted.
+/// Returns the first defect found, in which case no batch is accepted.
 ///
 /// # Cost
 /// One CRC and one walk over the framing. Allocates only for compressed batches, or to
@@ -47,10 +48,10 @@ pub fn validate(bytes: Bytes, limits: &BatchLimits) -> Result<ValidBatches, Batc
     validate_as(bytes, limits, false)
 }
 
-/// As [`validate`], for batches that must all have the transactional bit. Markers are rejected here too.
+/// Like [`validate`], but every batch must have the transactional bit. Markers are rejected here too.
 ///
 /// # Errors
-/// The first fault found.
+/// Returns the first defect found.
 pub fn validate_transactional(
     bytes: Bytes,
     limits: &BatchLimits,
@@ -94,7 +95,7 @@ fn validate_as(
 /// transit is looked for: lengths, counts, checksums. Records are not parsed, and nothing is decompressed.
 ///
 /// # Errors
-/// The first fault found. Then no batch is accepted.
+/// Returns the first defect found, in which case no batch is accepted.
 ///
 /// # Cost
 /// One CRC; no allocation.
@@ -135,7 +136,7 @@ fn take_over(
 }
 
 impl ValidBatches {
-    /// For the builder, whose batches are valid by construction.
+    /// Wraps a batch that was built here, and is therefore valid by construction.
     pub(super) fn of_built(bytes: Bytes, header: &BatchHeader) -> Self {
         let BatchHeader { record_count, max_timestamp, .. } = *header;
         let (has_producers, has_transactions) = (header.has_producer(), header.is_transactional());
@@ -157,12 +158,12 @@ impl ValidBatches {
         self.bytes.len()
     }
 
-    /// How many batches.
+    /// Returns the number of batches.
     pub fn batch_count(&self) -> u32 {
         self.batch_count
     }
 
-    /// How many records in all batches; at least one.
+    /// Returns the total number of records, which is at least one.
     pub fn record_count(&self) -> u32 {
         self.record_count
     }
@@ -182,7 +183,7 @@ impl ValidBatches {
         self.has_producers.then(|| producers_of(&self.bytes)).into_iter().flatten()
     }
 
-    /// The same with markers, and with the kind of each batch.
+    /// Like `producers`, but includes markers and reports the kind of each batch.
     #[doc(hidden)]
     pub fn producer_batches(&self) -> impl Iterator<Item = ProducerBatch> + use<> {
         let has_any = self.has_producers || self.has_transactions;
@@ -293,7 +294,7 @@ fn check_whole(
     if header.record_count == 0 {
         return Err(BatchError::Empty);
     }
-    // It was read from an `i32`: adding 1 cannot overflow.
+    // The delta was read from an `i32`, so adding 1 cannot overflow.
     let spanned = header.last_offset_delta + 1;
     if header.record_count != spanned {
         return Err(BatchError::CountMismatch { stated: header.record_count, found: spanned });
@@ -335,8 +336,8 @@ fn check_records(
     Ok(cursor.newest())
 }
 
-/// Checks records while they are decompressed. Holds no more than the largest record
-/// and one part, so that a decompression bomb does not fill the memory.
+/// Validates records while they are being decompressed. At most one record and one chunk are buffered, so that a
+/// decompression bomb cannot exhaust memory.
 fn check_parts(
     mut decoder: impl Read,
     cursor: &mut Cursor,

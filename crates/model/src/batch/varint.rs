@@ -2,11 +2,11 @@
 
 use bytes::{BufMut, BytesMut};
 
-/// Most bytes that a 64-bit value takes.
+/// The maximum encoded length of a 64-bit value.
 const VARLONG_BYTES_MAX: usize = 10;
 
-/// Reads a 32-bit value at `*position` and moves on. `None` when the bytes end, or when
-/// the value does not fit: it is never wrapped.
+/// Reads a 32-bit value at `*position`, and advances the position. Returns `None` if the input ends or the value does
+/// not fit. A value is never wrapped.
 #[inline]
 pub(super) fn read_i32(bytes: &[u8], position: &mut usize) -> Option<i32> {
     // Nearly all values are below 64 and take one byte.
@@ -18,7 +18,7 @@ pub(super) fn read_i32(bytes: &[u8], position: &mut usize) -> Option<i32> {
     i32::try_from(read_i64(bytes, position)?).ok()
 }
 
-/// As [`read_i32`], for 64 bits.
+/// Like [`read_i32`], but reads a 64-bit value.
 #[inline]
 pub(super) fn read_i64(bytes: &[u8], position: &mut usize) -> Option<i64> {
     let mut value = 0u64;
@@ -48,7 +48,7 @@ pub(super) fn write(target: &mut BytesMut, value: i64) {
     target.put_u8(rest as u8);
 }
 
-/// Bytes that [`write`] appends.
+/// Returns the number of bytes that [`write`] appends.
 #[inline]
 pub(super) const fn len(value: i64) -> usize {
     let bits = 64 - (zigzag(value) | 1).leading_zeros() as usize;

@@ -1,4 +1,4 @@
-//! Compared with `kafka-protocol`, an implementation that shares no code with this one.
+//! Interoperability tests against `kafka-protocol`, an implementation that shares no code with ours.
 
 use super::*;
 use indexmap::IndexMap;
@@ -55,7 +55,7 @@ fn to_ours(record: kafka::Record) -> (Offset, Record) {
     (Offset(record.offset as u64), ours)
 }
 
-/// Their headers are a map: keys within a record must differ to be compared.
+/// Removes duplicate header keys. `kafka-protocol` stores headers in a map, so duplicates could not be compared.
 fn with_distinct_headers(mut records: Vec<Record>) -> Vec<Record> {
     for record in &mut records {
         let mut seen = HashSet::new();
@@ -99,7 +99,7 @@ proptest! {
 #[test]
 fn each_reads_what_the_other_compressed() {
     for kind in Compression::ALL {
-        // Beyond one block of each format: snappy 32 KiB, LZ4 64 KiB, zstd 128 KiB.
+        // Use more data than fits into one block of each format: snappy 32 KiB, LZ4 64 KiB, zstd 128 KiB.
         let records = repetitive(2000);
         let header = BatchHeader::parse(build(&records, kind).bytes()).unwrap();
         assert_eq!(header.compression(), Ok(kind), "compressed in earnest");

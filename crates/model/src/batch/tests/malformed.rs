@@ -80,7 +80,7 @@ proptest! {
     }
 }
 
-/// The batch of [`small`] with some header bytes replaced, and a right CRC.
+/// Returns the batch of [`small`] with some header bytes replaced and a valid CRC.
 fn with_header_bytes(at: usize, bytes: &[u8]) -> Vec<u8> {
     let mut batch = small();
     batch[at..at + bytes.len()].copy_from_slice(bytes);

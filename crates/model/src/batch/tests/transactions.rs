@@ -1,4 +1,4 @@
-//! Transactional batches and markers: who may bring them, and how they are read.
+//! Tests of which senders may submit transactional batches and markers, and of how they are read.
 
 use super::super::header::seal;
 use crate::batch::{
@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 const MARKER: Marker = Marker { producer_id: 7, epoch: 2, number: 258, is_commit: true };
 
-/// Whether it is accepted from a client, from a client inside a transaction, and from a leader.
+/// Returns whether the batch is accepted from a client, from a client inside a transaction, and from a leader.
 fn accepted(batch: &Bytes) -> [bool; 3] {
     let limits = BatchLimits::default();
     [validate, validate_transactional, receive].map(|check| check(batch.clone(), &limits).is_ok())
