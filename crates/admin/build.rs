@@ -13,7 +13,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(std::fs::write(out.join("console.rs"), console_files()?)?)
 }
 
-/// A Rust expression: the name and the content of each file of the console that browsers need.
+/// Returns a Rust expression that lists the name and content of each console file that browsers need.
 fn console_files() -> std::io::Result<String> {
     let mut files = Vec::new();
     for folder in ["", "pages/"] {

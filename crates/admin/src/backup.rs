@@ -1,38 +1,38 @@
-//! What the gRPC port asks of a node for backups, and for topics that are restored into its cluster.
+//! The node operations that the gRPC port needs to make backups and to restore topics into a running cluster.
 
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::refusal::Refusal;
 use futures_util::future::BoxFuture;
 use std::fmt;
 
-/// Callable from any thread. The port has checked the client's permissions.
+/// A node's side of a backup. Callable from any thread; the port has already checked the client's permissions.
 pub trait BackupApi: Send + Sync + fmt::Debug {
-    /// The node removes and compacts no records while the returned value lives.
+    /// Prevents the node from removing or compacting records until the returned value is dropped.
     fn hold(&self) -> Box<dyn HeldNode>;
 
-    /// How old the state in the last backup is; `None` if this node knows of none.
+    /// Returns the age of the state captured by the last backup, or `None` if this node knows of no backup.
     fn age_ms(&self) -> Option<u64>;
 
-    /// The next batches of a partition as it was at its cut, from `request.from` on.
+    /// Reads the next batches of a partition as of the backup's cut, starting at `request.from`.
     fn read<'a>(
         &'a self,
         request: &'a pb::ReadCutRequest,
     ) -> BoxFuture<'a, Result<pb::FetchResponse, Refusal>>;
 }
 
-/// A node for the time of one backup.
+/// A node that retains its records for the duration of one backup.
 pub trait HeldNode: Send {
-    /// Takes a step. An error ends the hold.
+    /// Performs one step of the backup. An error releases the hold.
     fn step(&mut self, step: pb::HoldRequest) -> BoxFuture<'_, Result<pb::HoldResponse, Refusal>>;
 }
 
-/// The files of partitions that are being restored. Callable from any thread; the port has checked the client's
-/// permissions.
+/// Receives the files of partitions that are being restored. Callable from any thread; the port has already checked the
+/// client's permissions.
 pub trait RestoreApi: Send + Sync + fmt::Debug {
     /// Stores a part of a file.
     fn upload(&self, request: pb::UploadPartRequest) -> BoxFuture<'_, Result<(), Refusal>>;
 
-    /// Makes the uploaded files ready for a replica, durably. If some are missing, it only returns their names.
+    /// Durably prepares the uploaded files for use by a replica. If any files are missing, only returns their names.
     fn seal(
         &self,
         request: pb::FillPartitionRequest,

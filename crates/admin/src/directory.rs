@@ -1,4 +1,4 @@
-//! Registers, lists and deregisters services of users, for gRPC and HTTP. The callers check permissions.
+//! Registers, lists and deregisters user services, for both gRPC and HTTP. The callers check permissions.
 
 use duramen_api::directory::{DirectoryApi, DirectoryError, DirectoryRequest, Registration};
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -7,9 +7,9 @@ use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// How long an address can be registered for.
+/// The allowed range for a registration's time to live.
 const TTL: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(86_400);
-/// The longest name of a service, which is a limit of DNS.
+/// The maximum length of a service name, imposed by DNS.
 const NAME_BYTES_MAX: usize = 63;
 
 /// Checks a request, and registers its address.
@@ -29,7 +29,7 @@ pub async fn register(
     Ok(pb::RegisterServiceResponse { dns_name: format!("{name}.service.duramen.") })
 }
 
-/// Checks a request, and ends the registrations that it names.
+/// Validates a request and removes the registrations that it names.
 pub async fn deregister(
     directory: Option<&dyn DirectoryApi>,
     asked: pb::DeregisterServiceRequest,
@@ -39,7 +39,7 @@ pub async fn deregister(
     ask(directory, DirectoryRequest::Deregister { service, address }).await
 }
 
-/// The registrations of one service, or of all.
+/// Returns the registrations of one service, or of all services if the name is empty.
 pub async fn list(
     directory: Option<&dyn DirectoryApi>,
     asked: pb::ListServicesRequest,

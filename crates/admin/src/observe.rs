@@ -1,4 +1,4 @@
-//! Converts what is observed inside a node to protobuf messages. gRPC sends them, HTTP shows them as JSON.
+//! Converts a node's observed state to protobuf messages, which gRPC sends directly and HTTP renders as JSON.
 
 use duramen_api::observe::{
     Acted, Explanation, LogLevels, ObserveApi, PartReport, ShardReport, ShardsReport, Subject,
@@ -15,7 +15,7 @@ use duramen_observe::alerts::{Alert, Condition, ServiceAlert};
 use hickory_proto::rr::Name;
 use std::time::Duration;
 
-/// The alerts of a node: the active ones, then those that have ended, the newest first.
+/// Returns a node's alerts: first the active ones, then the resolved ones from newest to oldest.
 pub fn alerts(observer: &dyn ObserveApi) -> pb::AlertsResponse {
     let alert = |alert: Alert| pb::Alert {
         kind: alert.worst.cause.kind().into(),
@@ -45,7 +45,7 @@ pub fn alerts(observer: &dyn ObserveApi) -> pb::AlertsResponse {
     pb::AlertsResponse { alerts }
 }
 
-/// A plugin.
+/// Converts the status of a plugin.
 pub fn plugin(status: PluginStatus) -> pb::PluginStatus {
     let PluginStatus { name, address, pid, accepted, rejected, unavailable } = status;
     let state = match (&address, pid) {
@@ -56,7 +56,7 @@ pub fn plugin(status: PluginStatus) -> pb::PluginStatus {
     pb::PluginStatus { name, state: state.into(), address, pid, accepted, rejected, unavailable }
 }
 
-/// The supervisor tree of a node.
+/// Converts the supervision tree of a node.
 pub fn tree(report: TreeReport, shards: &ShardsReport, node: &NodeInfo) -> pb::TreeResponse {
     let place = |part: PartReport| place(shards.actors.get(&part.path).copied(), part);
     pb::TreeResponse {
@@ -123,7 +123,7 @@ fn place(shard: Option<u32>, place: PartReport) -> pb::Place {
     }
 }
 
-/// An actor's message, as a tap reports it. `clock` is that of the recorders.
+/// Converts an actor message that a tap captured. `clock` must be the clock that the recorders use.
 pub fn envelope(seen: &TappedMessage, clock: &dyn Clock) -> pb::Envelope {
     let entry = &seen.entry;
     let age = clock.monotonic().saturating_sub(Duration::from_nanos(entry.sent_ns));
@@ -148,7 +148,7 @@ pub fn envelope(seen: &TappedMessage, clock: &dyn Clock) -> pb::Envelope {
     }
 }
 
-/// What to explain; the node, if the request names nothing.
+/// Returns the subject to explain, which is the node if the request names nothing.
 pub fn subject(asked: Option<pb::explain_request::Subject>) -> Subject {
     match asked {
         None | Some(pb::explain_request::Subject::Node(_)) => Subject::Node,
@@ -157,7 +157,7 @@ pub fn subject(asked: Option<pb::explain_request::Subject>) -> Subject {
     }
 }
 
-/// An explanation, with related ones in `also`.
+/// Converts an explanation, including the related ones in `also`.
 pub fn explanation(found: Explanation) -> pb::Explanation {
     pb::Explanation {
         subject: found.subject,
@@ -170,7 +170,7 @@ pub fn explanation(found: Explanation) -> pb::Explanation {
     }
 }
 
-/// What an action did.
+/// Converts the result of an action on an actor.
 pub fn acted(acted: Acted) -> pb::CommandResponse {
     let affected = acted.affected.into_iter();
     pb::CommandResponse {
@@ -182,12 +182,12 @@ pub fn acted(acted: Acted) -> pb::CommandResponse {
     }
 }
 
-/// The log levels in force.
+/// Converts the current log levels.
 pub fn log_levels(levels: LogLevels) -> pb::LogLevels {
     pb::LogLevels { spec: levels.spec, before: levels.before, dropped: levels.dropped }
 }
 
-/// The rules that spoil answers of the DNS port.
+/// Converts the faults that are injected into DNS responses.
 pub fn dns_faults(faults: &DnsFaults) -> pb::DnsFaults {
     let shown = |Fault { name, kind, share }: &Fault| {
         let (fault, delay_ms) = match kind {
@@ -201,7 +201,7 @@ pub fn dns_faults(faults: &DnsFaults) -> pb::DnsFaults {
     pb::DnsFaults { faults: faults.list().iter().map(shown).collect() }
 }
 
-/// A rule of a client, or what is wrong with it.
+/// Validates a DNS fault from a client. The error describes what is invalid.
 pub fn dns_fault(asked: &pb::DnsFault) -> Result<Fault, String> {
     let mut name = Name::from_str_relaxed(&asked.name)
         .map_err(|error| format!("{:?} is no DNS name: {error}", asked.name))?;

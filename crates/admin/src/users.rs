@@ -1,4 +1,5 @@
-//! Lists and changes users and their quotas, for all protocols. Their callers have checked the client's permission.
+//! Lists and changes users and their quotas, for all protocols. Callers must already have checked the client's
+//! permission.
 
 use duramen_api::control::{Answering, ControlApi, ControlError};
 use duramen_frontends::cluster::audited;
@@ -8,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long an answer waits until a change is in force on this node.
+/// The maximum time that a response waits for a change to take effect on this node.
 const IN_FORCE_MAX: Duration = Duration::from_secs(2);
-/// When to ask again for a list that was not confirmed.
+/// The retry delay suggested to a client whose listing could not be confirmed.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
 /// Changes a user on a client's behalf within `time`. The audit log gets the name and the mechanisms, but no key.
@@ -24,7 +25,7 @@ pub(crate) async fn change(
     in_force(control, auth, what, control.change_users(auth.on_behalf(), change), time).await
 }
 
-/// Changes a quota in the same way.
+/// Changes a quota on a client's behalf within `time`.
 pub(crate) async fn change_quota(
     control: &dyn ControlApi,
     auth: &AuthContext,
@@ -37,7 +38,7 @@ pub(crate) async fn change_quota(
     in_force(control, auth, what, control.change_quota(auth.on_behalf(), change), time).await
 }
 
-/// Audits a change, and waits until it is in force on this node.
+/// Audits a change, and waits until it takes effect on this node.
 async fn in_force(
     control: &dyn ControlApi,
     auth: &AuthContext,
@@ -49,12 +50,12 @@ async fn in_force(
         message: "the deadline passed before the change was made; it may still be".into(),
     };
     audited(auth, what, answer, time, late).await?;
-    // A timeout is no error: the change is already made.
+    // A timeout is not an error, because the change is already made.
     let _ = timeout(IN_FORCE_MAX, auth.until_users_in_force(control.users().generation)).await;
     Ok(())
 }
 
-/// The users and quotas, once the controller's leader has confirmed within `time` that this node has missed no change.
+/// Returns the users and quotas, once the controller's leader has confirmed within `time` that this node is up to date.
 pub(crate) async fn confirmed(
     control: &dyn ControlApi,
     time: Duration,

@@ -1,5 +1,5 @@
-//! Serves the web console, whose files are in `console/`. They are the same for everyone and say nothing about the
-//! node, so they need no permission: the page asks for a password or token, and then uses the public APIs.
+//! Serves the web console, whose files are in `console/`. The files are identical for all clients and reveal nothing
+//! about the node, so they need no permission. The page prompts for a password or token, and then uses the public APIs.
 
 use axum::response::{IntoResponse, Response};
 use duramen_client::wire::pb::DESCRIPTORS;
@@ -19,12 +19,13 @@ static API: LazyLock<Option<Vec<u8>>> = LazyLock::new(|| {
     Some(set.encode_to_vec())
 });
 
-/// The page runs only its own files, talks only to its own node, and cannot turn text into markup.
+/// The content security policy: the page runs only its own files, connects only to its own node, and cannot turn text
+/// into markup.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
     require-trusted-types-for 'script'; trusted-types 'none'";
 
-/// The file that a request asks for; `None` if it asks for something else.
+/// Returns the requested console file, or `None` if the request is not for a console file.
 pub fn file(request: &Request<impl http_body::Body>) -> Option<Response> {
     if request.method() != Method::GET || !request.body().is_end_stream() {
         return None;
@@ -54,7 +55,7 @@ pub fn file(request: &Request<impl http_body::Body>) -> Option<Response> {
     Some((headers, content).into_response())
 }
 
-/// Whether these are the headers of a browser that opens an address. Programs ask for `*/*` or JSON.
+/// Returns whether the headers come from a browser that navigates to a page. Programs accept `*/*` or JSON instead.
 fn is_for(headers: &HeaderMap) -> bool {
     let accepted = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
     accepted.flat_map(|value| value.split(',')).any(|kind| {

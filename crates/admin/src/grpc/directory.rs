@@ -1,4 +1,4 @@
-//! Services of users; a part of `duramen.v1.Admin`.
+//! The service directory RPCs of `duramen.v1.Admin`.
 
 use duramen_api::directory::DIRECTORY_TOPIC;
 use duramen_frontends::grpc::deadline;
@@ -10,7 +10,8 @@ use std::time::Duration;
 use tonic::metadata::MetadataMap;
 use tonic::{Response, Status};
 
-/// Answers a client's request about services, if it may. Other nodes call this for their HTTP clients.
+/// Runs a service directory request if the client is authorized. Other nodes also forward their HTTP clients' requests
+/// here.
 pub async fn permitted<T>(
     (auth, metadata): (&AuthContext, &MetadataMap),
     action: Action,

@@ -1,4 +1,5 @@
-//! The administrative services of `duramen.v1`.
+//! The administrative gRPC services of `duramen.v1`. Start with `GrpcServices`, which builds all of them for the gRPC
+//! port.
 
 mod admin;
 mod directory;
@@ -24,13 +25,13 @@ use schemas::SchemasService;
 use std::sync::Arc;
 use transactions::TransactionsService;
 
-/// The parts of a node that the administrative services are built from.
+/// The node components that the administrative services are built from.
 pub struct GrpcServices {
     /// Administers the cluster.
     pub admin: AdminService,
     /// The consumer groups, whose committed offsets are restored with their topics.
     pub groups: Arc<dyn GroupsApi>,
-    /// The faults that tests have requested of the DNS port; `None`: the node has no such port.
+    /// The faults that tests have injected into the DNS port, or `None` if the node has no DNS port.
     pub dns_faults: Option<DnsFaults>,
 }
 

@@ -1,7 +1,7 @@
-//! `duramen.v1.Observe`: the inside of a node for operators.
+//! `duramen.v1.Observe`: exposes a node's internal state to operators.
 //!
-//! A tap is a bounded queue that drops messages when it is full. A client
-//! that does not read holds up nothing: its stream is just not polled.
+//! A tap is a bounded queue that drops messages when it is full. A client that does not read blocks nothing: its stream
+//! is simply not polled.
 
 use crate::observe as words;
 use duramen_api::observe::{Action, ObserveApi};
@@ -22,17 +22,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Extensions, Request, Response};
 
-/// The length of a tap's queue (unit: messages), if the client does not say.
+/// The capacity of a tap's queue in messages, if the client does not specify one.
 const TAP_QUEUE_DEFAULT: u32 = 4096;
-/// The longest queue that a client may ask for (unit: messages).
+/// The maximum queue capacity that a client may request, in messages.
 const TAP_QUEUE_MAX: u32 = 65_536;
-/// Messages in one response.
+/// The maximum number of messages in one response.
 const TAP_RESPONSE_MAX: usize = 256;
-/// Types of messages that one tap may name.
+/// The maximum number of message types in one tap's filter.
 const TAP_MESSAGES_MAX: usize = 64;
-/// How often a tap without messages reports how many were dropped.
+/// The interval at which an idle tap reports the number of dropped messages.
 const TAP_NEWS_INTERVAL: Duration = Duration::from_secs(1);
-/// The longest text taken from a client: a path, a pattern, a specification of levels.
+/// The maximum length of a string from a client, such as a path, a pattern or a log level specification.
 const TEXT_BYTES_MAX: usize = 4096;
 
 /// Serves `duramen.v1.Observe`.
@@ -43,7 +43,7 @@ pub struct ObserveService {
     /// How long an action may take to start.
     pub wait_max: Duration,
     pub drain: Drain,
-    /// The rules for answers of the DNS port; `None`: there is no such port.
+    /// The faults injected into DNS responses, or `None` if the node has no DNS port.
     pub dns_faults: Option<DnsFaults>,
     pub kafka_faults: KafkaFaults,
 }
@@ -65,7 +65,7 @@ impl ObserveService {
     }
 }
 
-/// A text from a client, if it is not too long.
+/// Returns `text` unchanged, or an error if it is too long.
 pub(super) fn checked(text: String, what: &str) -> Result<String, Refusal> {
     if text.len() > TEXT_BYTES_MAX {
         let bytes = text.len();
@@ -129,7 +129,7 @@ impl pb::observe_server::Observe for ObserveService {
 
     async fn tap(&self, request: Request<pb::TapRequest>) -> Answer<Self::TapStream> {
         let mut pass = AuthContext::of(request.extensions()).pass(false);
-        // Checked after subscribing to changes of the policy, so that none is missed.
+        // Check the permission after subscribing to policy changes, so that no change is missed.
         pass.check(Deed::Observe, ANYONE).map_err(Refusal::from)?;
         let opened = self.observer.tap(filter(request.into_inner())?).map_err(Refusal::from)?;
         let clock = Arc::clone(&self.clock);
@@ -275,9 +275,9 @@ struct TapResponses {
     drain: Drain,
     /// The client's permission, checked again when the policy or the client's token changes.
     pass: StreamPass,
-    /// The warnings, until they are sent.
+    /// The warnings for the first response. `None` once they have been sent.
     first: Option<Vec<String>>,
-    /// How many dropped messages the client knows of.
+    /// The number of dropped messages last reported to the client.
     dropped_reported: u64,
 }
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response};
 
-/// Ids in one answer.
+/// The maximum number of transactional ids in one response.
 const LISTED_MAX: usize = 10_000;
 
 #[derive(Debug, Clone)]
@@ -23,7 +23,7 @@ pub struct TransactionsService {
     control: Arc<dyn ControlApi>,
     /// Whether clients on other machines may abort without authentication (the setting `insecure_listen`).
     anyone_may_act: bool,
-    /// The longest that one call may wait for its answer.
+    /// The maximum time that a call waits for its result.
     wait_max: Duration,
 }
 
@@ -36,7 +36,8 @@ impl TransactionsService {
     }
 }
 
-/// Checks the caller: a node, which has checked its client, or a client that needs this permission.
+/// Authorizes the caller and returns the request's scope. The caller is either a node, which has already authorized its
+/// client, or a client, which needs permission for `action`.
 fn scope(auth: &AuthContext, is_from_node: bool, action: Action) -> Result<Scope, Refusal> {
     if is_from_node {
         auth.has(Needed::Node)?;
@@ -74,7 +75,7 @@ impl pb::transactions_server::Transactions for TransactionsService {
             return Err(Refusal::from(TransactionError::UnknownId).into());
         }
         let more = found.len() > LISTED_MAX;
-        // A node needs the one more, to know that there are more.
+        // A calling node gets one extra entry, so that it can tell that the list is truncated.
         found.truncate(LISTED_MAX + usize::from(scope == Scope::Here));
         let catalogue = self.control.catalogue();
         let transactions = found.into_iter().map(|one| described_to_pb(one, &catalogue)).collect();

@@ -1,4 +1,4 @@
-//! `/v1/services`: registers an address of a service, or ends its registration, at any node.
+//! `/v1/services`: registers or deregisters a service address. Any node accepts these requests.
 
 use super::App;
 use crate::directory;
@@ -32,7 +32,7 @@ pub struct Deregistration {
     address: Option<String>,
 }
 
-/// `POST`.
+/// Serves `POST /v1/services`.
 pub(super) async fn register(
     State(app): State<Arc<App>>,
     Extension(auth): Extension<AuthContext>,
@@ -57,7 +57,7 @@ pub(super) async fn register(
     Ok(Json(json!({ "dns_name": registered.dns_name })))
 }
 
-/// `DELETE`.
+/// Serves `DELETE /v1/services`.
 pub(super) async fn deregister(
     State(app): State<Arc<App>>,
     Extension(auth): Extension<AuthContext>,

@@ -1,4 +1,4 @@
-//! `/v1/faults`: lists, adds and removes faults for requests of Kafka's clients at this node.
+//! `/v1/faults`: lists, adds and removes the faults injected into Kafka requests on this node.
 
 use super::App;
 use axum::Json;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 #[serde(deny_unknown_fields)]
 pub struct NewFault {
     request: String,
-    /// A name or a number.
+    /// The name or numeric code of a Kafka error.
     error: Option<Value>,
     delay_ms: Option<u64>,
     lose_answer: Option<bool>,
@@ -26,12 +26,12 @@ pub struct NewFault {
     client_id: Option<String>,
 }
 
-/// `GET`.
+/// Serves `GET /v1/faults`.
 pub(super) async fn list(State(app): State<Arc<App>>) -> Result<Json<pb::KafkaFaults>, HttpError> {
     Ok(Json(app.backend.kafka_faults.list()?))
 }
 
-/// `POST`.
+/// Serves `POST /v1/faults`.
 pub(super) async fn add(
     State(app): State<Arc<App>>,
     Extension(auth): Extension<AuthContext>,
@@ -54,7 +54,7 @@ pub(super) async fn add(
     Ok(Json(app.backend.kafka_faults.add(fault, &auth)?))
 }
 
-/// `DELETE`.
+/// Serves `DELETE /v1/faults`.
 pub(super) async fn clear(
     State(app): State<Arc<App>>,
     Extension(auth): Extension<AuthContext>,

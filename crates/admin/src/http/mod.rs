@@ -1,4 +1,5 @@
-//! The administrative routes of the HTTP port. `duramen-frontends` describes them in its `http/openapi/`.
+//! The administrative routes of the HTTP port. Start with `HttpRoutes`, which builds the router. Their OpenAPI
+//! description is in `http/openapi/` of `duramen-frontends`.
 
 mod directory;
 mod faults;
@@ -19,14 +20,14 @@ use duramen_frontends::backend::Backend;
 use duramen_frontends::http::{AdminRoutes, HttpLimits};
 use std::sync::Arc;
 
-/// The parts of a node that the administrative routes are built from.
+/// The node components that the administrative routes are built from.
 #[derive(Default)]
 pub struct HttpRoutes {
-    /// The services of users; `None`: the node has none.
+    /// The service directory, if the node has one.
     pub directory: Option<Arc<dyn DirectoryApi>>,
-    /// The schema registry; `None`: the node has none.
+    /// The schema registry, if the node has one.
     pub schemas: Option<Arc<SchemaRegistry>>,
-    /// Settings, crash reports and registered services; `None`: the port does not show them.
+    /// Reports on settings, crashes and registered services. `None` if the port does not expose them.
     pub reports: Option<Arc<dyn Reports>>,
 }
 

@@ -1,5 +1,5 @@
-//! `/observe/tree`, `/observe/explain` and `/observe/alerts`: the inside of the node as JSON, read-only.
-//! The control thread serves this port, so it answers while a shard hangs.
+//! `/observe/tree`, `/observe/explain` and `/observe/alerts`: the node's internal state as read-only JSON. The control
+//! thread serves this port, so it responds even while a shard hangs.
 
 use super::App;
 use crate::observe as words;
@@ -21,7 +21,7 @@ pub struct TreeQuery {
     pattern: Option<String>,
 }
 
-/// The query of `/observe/explain`: one of the two, or neither for the node.
+/// The query of `/observe/explain`. It names a partition or an actor, or neither to explain the whole node.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ExplainQuery {

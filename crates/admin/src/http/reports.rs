@@ -1,4 +1,4 @@
-//! What only the HTTP port shows of a node, as JSON below `/observe/`: settings, crash reports, registered services.
+//! The JSON reports below `/observe/` that only the HTTP port offers: settings, crash reports and registered services.
 
 use super::App;
 use axum::extract::State;
@@ -8,7 +8,7 @@ use http::{StatusCode, Uri, header};
 use std::io;
 use std::sync::Arc;
 
-/// What a client asks for.
+/// A report that a client can request.
 #[derive(Debug)]
 pub enum Report {
     /// All settings with their origin, without secrets.
@@ -21,9 +21,9 @@ pub enum Report {
     Services,
 }
 
-/// Makes reports.
+/// Generates reports about the node.
 pub trait Reports: Send + Sync {
-    /// A report as JSON. May block.
+    /// Returns a report as JSON. May block.
     ///
     /// # Errors
     /// There is no such report (`NotFound`), or it cannot be read.

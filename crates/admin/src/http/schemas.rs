@@ -12,7 +12,7 @@ use duramen_frontends::net::authenticator::AuthContext;
 use http::StatusCode;
 use std::sync::Arc;
 
-/// Answers all paths that have no route.
+/// The fallback handler: serves the schema registry's paths, and rejects all other paths that have no route.
 pub(super) async fn serve_or_reject(State(app): State<Arc<App>>, request: Request) -> Response {
     let (head, stream) = request.into_parts();
     let Some(target) = head.uri.path_and_query().filter(|it| serves(it.path())) else {

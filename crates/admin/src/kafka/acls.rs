@@ -1,5 +1,5 @@
-//! `CreateAcls`, `DescribeAcls` and `DeleteAcls`: the rules of the cluster's policy that are in Kafka's terms. Other rules
-//! have no exact form in these requests, which neither show nor delete them.
+//! `CreateAcls`, `DescribeAcls` and `DeleteAcls`. These requests manage only the ACLs of the cluster's policy that are
+//! expressed in Kafka's terms. Other ACLs have no exact Kafka equivalent, so they are neither listed nor deleted.
 
 use super::operators::{refused, until_confirmed};
 use duramen_api::control::ControlError;
@@ -20,9 +20,9 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use std::time::Duration;
 
-/// In a filter: any type of resource, pattern, operation or permission.
+/// The filter value that matches any resource type, pattern type, operation or permission type.
 const ANY: i8 = 1;
-/// In a filter: every pattern that applies to the name.
+/// The filter pattern type that matches every pattern that applies to the name.
 const MATCH: i8 = 2;
 const LITERAL: i8 = 3;
 const PREFIXED: i8 = 4;
@@ -30,9 +30,9 @@ const DENY: i8 = 2;
 const ALLOW: i8 = 3;
 const CLUSTER_NAME: &str = "kafka-cluster";
 const USER: &str = "User:";
-/// How often a deletion is tried while other clients delete the same rules.
+/// The maximum number of attempts at a deletion while other clients delete the same ACLs.
 const TRIES_MAX: usize = 3;
-/// How long an answer waits until its change is in force on this node.
+/// The maximum time that a response waits for its change to take effect on this node.
 const IN_FORCE_MAX: Duration = Duration::from_secs(2);
 
 fn number_of(resource: Resource) -> i8 {
@@ -48,7 +48,7 @@ fn invalid(message: &str) -> KafkaError {
     (Code::InvalidRequest, message.into())
 }
 
-/// The rule that stores what a client asks for, if that can be enforced.
+/// Converts a Kafka ACL to its stored form. Fails if the ACL cannot be enforced.
 fn rule_of(asked: &AclCreation) -> Result<Rule, KafkaError> {
     let resource = Resource::ALL.into_iter().find(|one| number_of(*one) == asked.resource_type);
     let resource = resource.ok_or_else(|| {
@@ -85,7 +85,7 @@ fn rule_of(asked: &AclCreation) -> Result<Rule, KafkaError> {
     Ok(rule)
 }
 
-/// A rule as its client said it; `None` if it is not in Kafka's terms.
+/// Converts a stored ACL back to the binding that the client created. Returns `None` if it is not a Kafka ACL.
 fn binding_of(rule: &Rule) -> Option<Binding> {
     let Acl { resource, pattern, operation } = Acl::of(rule)?;
     let (name, pattern_type) = match pattern.strip_suffix(ANYONE) {
@@ -113,7 +113,7 @@ fn check_filter(filter: &Filter) -> Result<(), KafkaError> {
     if is_known { Ok(()) } else { Err(invalid("a part of the filter is UNKNOWN: give ANY")) }
 }
 
-/// Fields are compared as they are: `User:*` and `All` match only themselves.
+/// Returns whether a filter matches a binding. Fields are compared literally: `User:*` and `All` match only themselves.
 fn matches(filter: &Filter, binding: &Binding) -> bool {
     let number = |asked: i8, has: i8| asked == ANY || asked == has;
     let text = |asked: &Option<StrBytes>, has: &StrBytes| asked.as_ref().is_none_or(|a| a == has);
@@ -134,7 +134,7 @@ fn matches(filter: &Filter, binding: &Binding) -> bool {
         && text(&filter.host_filter, &binding.host)
 }
 
-/// The rules that valid filters match, and what each filter matches first.
+/// Returns the ACLs that any valid filter matches, and their bindings grouped by the first filter that matches them.
 fn select(policy: &Policy, filters: &[Filter]) -> (Policy, Vec<Vec<Binding>>) {
     let (mut selected, mut found) = (Policy::default(), vec![Vec::new(); filters.len()]);
     for rule in &policy.rules {
@@ -181,7 +181,7 @@ async fn delete_rules(
     Err((Code::RequestTimedOut, "other clients keep changing these rules: ask again".into()))
 }
 
-/// Adds the valid rules of a request, all or none of them.
+/// Atomically adds all valid ACLs of a request.
 pub async fn create(session: &mut Session, asked: CreateAclsRequest) -> CreateAclsResponse {
     let allowed = session.may_administer();
     let rules = asked.creations.iter().map(|one| allowed.clone().and_then(|()| rule_of(one)));
@@ -199,7 +199,7 @@ pub async fn create(session: &mut Session, asked: CreateAclsRequest) -> CreateAc
     CreateAclsResponse::default().with_results(results.collect())
 }
 
-/// Shows the rules that a filter matches, also while access control is off.
+/// Lists the ACLs that a filter matches, even while access control is off.
 pub async fn describe(session: &mut Session, asked: DescribeAclsRequest) -> DescribeAclsResponse {
     let filter = Filter::default()
         .with_resource_type_filter(asked.resource_type_filter)
@@ -237,7 +237,7 @@ pub async fn describe(session: &mut Session, asked: DescribeAclsRequest) -> Desc
         .with_resources(resources)
 }
 
-/// Deletes the rules that filters match, all or none of them.
+/// Atomically deletes the ACLs that the filters match.
 pub async fn delete(session: &mut Session, asked: DeleteAclsRequest) -> DeleteAclsResponse {
     let deleted = delete_rules(session, &asked.filters).await;
     let failure = code_and_text(&deleted);
@@ -257,7 +257,7 @@ pub async fn delete(session: &mut Session, asked: DeleteAclsRequest) -> DeleteAc
 mod tests {
     use super::*;
 
-    /// All combinations, of which most are invalid.
+    /// Tries all combinations of fields, most of which are invalid.
     #[test]
     fn what_is_accepted_is_described_back_unchanged_also_after_a_way_through_text() {
         let names = ["a", "*", "a*", "a*b", "", "a b", " a", "a,b", "a;b", "a:b", "a\n", "_audit"];

@@ -25,21 +25,21 @@ use kafka_protocol::protocol::StrBytes;
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
-/// Stands for the node's default, as a number of partitions or replicas.
+/// The partition count or replication factor that selects the node's default.
 const DEFAULT: i32 = -1;
 
-/// The partitions and replicas that a client asks for.
+/// The partitions and replicas that a client requests.
 struct Layout {
     partitions: u32,
     replicas: u32,
-    /// The nodes of each partition, if the client names them.
+    /// The nodes of each partition, if the client assigns replicas explicitly.
     nodes: Option<Vec<Vec<NodeId>>>,
 }
 
-/// A topic that was created, or would be.
+/// A topic that was created, or that would be created without `validate_only`.
 struct Created {
     partitions: u32,
-    /// As many as the cluster has nodes for.
+    /// The replication factor, capped at the number of active nodes.
     replicas: usize,
     settings: TopicSettings,
 }
@@ -101,7 +101,8 @@ impl Layout {
     }
 }
 
-/// The named nodes, unless there is no other. A single node can then go without a command that needs a finished upgrade.
+/// Returns the explicit replica assignment, or `None` if the cluster has only one node. A single node thus avoids a
+/// command that requires a finished upgrade.
 fn if_choice(nodes: Option<Vec<Vec<NodeId>>>, catalogue: &Catalogue) -> Option<Vec<Vec<NodeId>>> {
     nodes.filter(|_| catalogue.active_nodes().nth(1).is_some())
 }
@@ -163,7 +164,7 @@ async fn enlarge(
         let message = format!("the topic has {has} partitions, and can only get more");
         return Err((Code::InvalidPartitions, message));
     };
-    // Some clients send an empty list where they name no replicas.
+    // Some clients send an empty list when they assign no replicas.
     let lists = asked.assignments.as_ref().filter(|lists| !lists.is_empty());
     let nodes = lists.map(|lists| lists.iter().map(|list| nodes_of(&list.broker_ids)).collect());
     let nodes: Option<Vec<_>> = nodes.transpose()?;
@@ -186,7 +187,7 @@ async fn enlarge(
     place(session, command, is_trial, deadline).await
 }
 
-/// Carries out a command that adds partitions, and has passed all checks that this node can make.
+/// Executes a command that adds partitions and has passed all of this node's local checks.
 async fn place(
     session: &Session,
     command: Command,
@@ -217,7 +218,7 @@ fn configs_with<'s>(
     TopicConfigs { stored, replicas, defaults: &session.app.limits.defaults, protocol }
 }
 
-/// The figures and settings of a new topic, for a client that may see them.
+/// Builds the result for a new topic. Its layout and settings are included only if the client may describe it.
 fn describe_new(
     session: &Session,
     name: &str,
@@ -245,7 +246,7 @@ fn describe_new(
         .with_configs(Some(configs.collect()))
 }
 
-/// Gives new partitions a moment to get their leaders, and leaves time for the answer to reach the client.
+/// Waits briefly for new partitions to elect leaders, leaving time for the response to reach the client.
 async fn until_all_usable(session: &Session, topics: Vec<&Named>, deadline: Deadline) {
     let usable = async {
         for topic in topics {
@@ -257,14 +258,14 @@ async fn until_all_usable(session: &Session, topics: Vec<&Named>, deadline: Dead
     let _ = tokio::time::timeout(deadline.left() / 2, usable).await;
 }
 
-/// The first entry for each topic, and whether it is the only one. Clients expect one answer for each name.
+/// Returns the first entry for each topic, and whether it is the only one. Clients expect one result for each name.
 fn distinct<E>(entries: &[E], name: fn(&E) -> &Named) -> Vec<(&E, bool)> {
     let mut counts = BTreeMap::<&Named, usize>::new();
     entries.iter().for_each(|entry| *counts.entry(name(entry)).or_default() += 1);
     entries.iter().filter_map(|entry| Some((entry, counts.remove(name(entry))? == 1))).collect()
 }
 
-/// Creates topics, all at once.
+/// Creates topics concurrently.
 pub async fn create_topics(
     session: &mut Session,
     asked: CreateTopicsRequest,
@@ -297,7 +298,7 @@ pub async fn create_topics(
     CreateTopicsResponse::default().with_topics(answers)
 }
 
-/// Adds partitions to topics, to all at once.
+/// Adds partitions to several topics concurrently.
 pub async fn create_partitions(
     session: &mut Session,
     asked: CreatePartitionsRequest,

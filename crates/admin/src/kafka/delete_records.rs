@@ -19,7 +19,7 @@ use kafka_protocol::messages::delete_records_response::{
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use std::collections::BTreeMap;
 
-/// Stands for the end of the partition: all its records are deleted.
+/// The offset that stands for the end of the partition, so that all its records are deleted.
 const HIGH_WATERMARK: i64 = -1;
 
 /// Deletes records, one topic after the other.
@@ -44,7 +44,7 @@ pub async fn answer(session: &mut Session, asked: DeleteRecordsRequest) -> Delet
     DeleteRecordsResponse::default().with_topics(topics)
 }
 
-/// For each partition of the request, the first offset that is left.
+/// Deletes records from one topic, and returns the new start offset of each requested partition.
 async fn delete_in(session: &Session, asked: &DeleteRecordsTopic) -> Vec<Result<Offset, Code>> {
     let topic = match may_change(session, Action::Delete, &asked.name) {
         Ok(topic) => topic,
@@ -67,7 +67,7 @@ async fn delete_in(session: &Session, asked: &DeleteRecordsTopic) -> Vec<Result<
     left.collect()
 }
 
-/// The partition and the offset before which its records are to be deleted.
+/// Resolves the partition, and the offset before which its records are to be deleted.
 async fn first_to_stay(
     session: &Session,
     topic: &TopicName,
@@ -87,7 +87,7 @@ async fn first_to_stay(
     }
 }
 
-/// Deletes records, and waits until this node has read the change.
+/// Deletes records, and waits until this node has applied the change.
 async fn delete_before(
     session: &Session,
     name: TopicName,

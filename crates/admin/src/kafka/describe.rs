@@ -1,4 +1,4 @@
-//! Requests that show and change settings, and the one that shows the cluster.
+//! The requests that describe and alter configs, and `DescribeCluster`.
 
 use super::configs::{Config, Edit, Edits, TopicConfigs};
 use super::group_settings::{alter_group, configs_of_group, configured_groups};
@@ -24,24 +24,24 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use std::collections::BTreeSet;
 
-/// Kinds of resources that have settings.
+/// Kafka's codes for the resource types that have settings.
 const TOPIC: i8 = 2;
 const NODE: i8 = 4;
 const GROUP: i8 = 32;
-/// Those that have none here: loggers, and metrics of clients.
+/// The resource types that have no settings here: broker loggers and client metrics.
 const WITHOUT_SETTINGS: [i8; 2] = [8, 16];
-/// Where a group's own value comes from.
+/// The config source code of a value that is set on a group.
 const SOURCE_GROUP: i8 = 8;
-/// Changes of a single setting.
+/// Kafka's codes for the operations of `IncrementalAlterConfigs`.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
-/// The endpoints that are asked for: nodes that serve clients.
+/// The endpoint type of nodes that serve clients.
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-/// Looks at the settings of a topic.
+/// Calls `look` with the settings of a topic.
 fn with_configs<R>(
     session: &Session,
     topic: &str,
@@ -144,7 +144,7 @@ pub async fn describe_configs(
     }
     let results = asked.resources.into_iter().zip(all).map(|(resource, found)| {
         let found = found.map_err(|refusal| match (refusal.0, &current) {
-            // Programs that manage topics would take it for a deleted one.
+            // Tools that manage topics would conclude from this error that the topic was deleted.
             (Code::UnknownTopicOrPartition, Err((_, why))) => {
                 (Code::NotLeaderOrFollower, why.clone())
             }
@@ -186,8 +186,8 @@ fn described(config: Config, kind: i8, with_synonyms: bool) -> DescribeConfigsRe
         .with_value(Some(config.value.into()))
 }
 
-/// Lists the topics, the nodes, and the groups that have settings. Version 0 asks for the subscriptions to clients'
-/// metrics, of which there are none.
+/// Lists the topics, the nodes, and the groups that have settings. Version 0 requests client metrics subscriptions, of
+/// which there are none.
 pub async fn list_config_resources(
     session: &mut Session,
     asked: ListConfigResourcesRequest,
@@ -215,7 +215,7 @@ pub async fn list_config_resources(
     response
 }
 
-/// Changes single settings.
+/// Changes individual settings.
 pub async fn incremental_alter_configs(
     session: &mut Session,
     asked: IncrementalAlterConfigsRequest,
@@ -273,7 +273,7 @@ pub async fn alter_configs(
     AlterConfigsResponse::default().with_responses(responses)
 }
 
-/// Shows the nodes.
+/// Describes the cluster's nodes.
 pub async fn describe_cluster(
     session: &mut Session,
     asked: DescribeClusterRequest,

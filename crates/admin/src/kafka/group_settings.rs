@@ -1,4 +1,5 @@
-//! The settings of groups, as a resource of the configuration requests. Any node answers; the coordinator stores them.
+//! Group settings as a resource of Kafka's config requests. Any node accepts the requests; the coordinator stores the
+//! settings.
 
 use crate::kafka::configs::{Config, ConfigType, Edit, Edits};
 use duramen_api::groups::share::{
@@ -10,7 +11,7 @@ use duramen_frontends::kafka::admin::{
 use duramen_metadata::access::Action;
 use duramen_model::TopicName;
 
-/// Changes in one request, and bytes in each name and value.
+/// The limit on the number of changes in one request, and on the bytes in each name and value.
 const EDITS_MAX: usize = 256;
 
 fn refusal(error: RelayError) -> KafkaError {
@@ -22,7 +23,7 @@ fn refusal(error: RelayError) -> KafkaError {
     (code, error.to_string())
 }
 
-/// What is set for a group, and the topics that it reads.
+/// Returns the settings that are set on a group, and the topics that the group reads.
 async fn group_settings(
     session: &Session,
     group: &str,
@@ -52,7 +53,7 @@ pub async fn configs_of_group(session: &Session, group: &str) -> Result<Vec<Conf
     Ok(configs.collect())
 }
 
-/// Changes them, for a client that could also delete the group.
+/// Changes a group's settings. The client needs the permissions that deleting the group would require.
 pub async fn alter_group(
     session: &Session,
     group: &str,
@@ -90,7 +91,7 @@ pub async fn alter_group(
     done.map(drop).map_err(refusal)
 }
 
-/// The groups that have settings, as far as the client may see them.
+/// Returns the groups that have settings and are visible to the client.
 pub async fn configured_groups(session: &Session) -> Result<Vec<String>, Code> {
     let mut names = match session.relay("", Relayed::Configured(None)).await.0 {
         Ok(RelayedAnswer::Names(names)) => names,

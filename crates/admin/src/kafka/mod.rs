@@ -1,5 +1,5 @@
-//! Kafka's administrative requests. Each has its row, with its versions and its permission, in `kafka/table.rs` of
-//! `duramen-frontends`.
+//! Kafka's administrative requests. Start with `serve`, which dispatches them. The supported versions and the required
+//! permission of each request are in `kafka/table.rs` of `duramen-frontends`.
 
 mod acls;
 mod configs;

@@ -1,4 +1,4 @@
-//! What the requests that change topics share, and `DeleteTopics`. Any node accepts them.
+//! `DeleteTopics`, and helpers shared by the requests that change topics. Any node accepts these requests.
 
 use duramen_api::control::ControlError;
 use duramen_frontends::cluster::wait_for_catalogue;
@@ -18,11 +18,11 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 pub const NAMED_TWICE: &str = "the request names the topic more than once";
-/// Changes of one request that are in progress at once. At a node that does not lead the controller, each has a
-/// connection of its own to the leader.
+/// The maximum number of concurrent changes for one request. On a node that does not lead the controller, each change
+/// uses a separate connection to the leader.
 const TOGETHER_MAX: usize = 8;
 
-/// When a request has to be answered.
+/// The time by which a request must get its response.
 #[derive(Clone, Copy)]
 pub struct Deadline(Instant);
 
@@ -32,7 +32,7 @@ impl Deadline {
     }
 }
 
-/// Makes changes at the same time, so that they share the controller's syncs. Returns their outcomes in order.
+/// Runs changes concurrently, so that they share the controller's disk syncs. Returns their outcomes in order.
 pub async fn together<F: Future>(changes: Vec<F>) -> Vec<F::Output> {
     let mut outcomes = Vec::with_capacity(changes.len());
     let mut changes = changes.into_iter();
@@ -63,7 +63,8 @@ pub fn may_change(session: &Session, action: Action, topic: &str) -> Result<Topi
     TopicName::new(topic).map_err(|error| (Code::InvalidTopicException, error.to_string()))
 }
 
-/// Waits a moment for a node that has just started. What it knows until then may be of any age.
+/// Waits briefly for the catalogue of a node that has just started to catch up. Until then, it may be arbitrarily
+/// stale.
 pub async fn until_current(session: &Session) -> Result<(), KafkaError> {
     if wait_for_catalogue(&*session.app.control).await {
         return Ok(());
@@ -72,7 +73,7 @@ pub async fn until_current(session: &Session) -> Result<(), KafkaError> {
     Err((Code::NotController, message.into()))
 }
 
-/// The end of a request with this `timeout_ms`. Clients that do not want to wait for leaders send 0.
+/// Returns the deadline of a request with this `timeout_ms`. Clients that do not want to wait for leaders send 0.
 pub fn deadline_of(session: &Session, timeout_ms: i32) -> Deadline {
     let longest = session.app.limits.request_deadline;
     let asked = u64::try_from(timeout_ms).ok().filter(|ms| *ms > 0).map(Duration::from_millis);
@@ -91,7 +92,7 @@ async fn delete_one(
             return Err((Code::InvalidRequest, "give the topic's name or its id".into()));
         }
         None => {
-            // Ids can be computed, and an error would name the topic.
+            // Topic ids are predictable, and an authorization error would reveal the topic's name.
             let uses = [Action::Delete, Action::Describe];
             let name = session.app.name(asked.topic_id.into_bytes());
             let name = name.filter(|name| session.auth.permits(&uses, name) != Ok(false));

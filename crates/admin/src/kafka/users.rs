@@ -21,10 +21,10 @@ use kafka_protocol::protocol::StrBytes;
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 
-/// What a request asks for one user: for each mechanism new keys, or `None` to remove them.
+/// The requested changes for one user: for each mechanism, either new keys or `None` to remove the keys.
 type Wanted<'r> = Vec<(i8, Option<&'r ScramCredentialUpsertion>)>;
 
-/// A mechanism's number in these requests.
+/// Returns Kafka's numeric code for a SCRAM mechanism.
 fn number(mechanism: Scram) -> i8 {
     match mechanism {
         Scram::Sha256 => 1,
@@ -43,7 +43,8 @@ fn refused(error: ControlError) -> KafkaError {
     (code, error.to_string())
 }
 
-/// Without access control only this machine's clients may, unless the node's settings say otherwise.
+/// Checks that the client may manage users. Without access control, only clients on this machine may, unless the node's
+/// settings say otherwise.
 fn may_manage_users(session: &Session) -> Result<(), KafkaError> {
     let is_stranger = session.auth.caller().proof == Proof::None && !session.route.is_here;
     if is_stranger && !session.auth.is_judged() && !session.app.limits.anyone_may_act {
@@ -108,7 +109,7 @@ fn descriptions(
     results.collect()
 }
 
-/// Removes and sets keys: for each user all of them, or none.
+/// Removes and sets keys. The changes for each user are applied atomically.
 pub async fn alter(
     session: &mut Session,
     asked: AlterUserScramCredentialsRequest,

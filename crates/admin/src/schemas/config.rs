@@ -1,4 +1,4 @@
-//! The level of compatibility and the mode, of a subject or of all.
+//! The compatibility level and the mode, either of one subject or global.
 
 use super::error::ApiError;
 use super::register::is_blank;
@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
-/// A name in any case.
+/// Parses the name of a level or mode, ignoring case.
 fn named<T: DeserializeOwned>(name: Option<Value>) -> Option<T> {
     serde_json::from_value(name?.as_str()?.to_ascii_uppercase().into()).ok()
 }
@@ -83,7 +83,7 @@ impl Work<'_> {
             Setting::Mode => json!({"mode": config.mode.insert(self.mode(named(given), subject)?)}),
         };
         if let (Setting::Level, Some(normalize)) = (setting, normalize.filter(|it| !it.is_null())) {
-            // Confluent's registry takes "true" in quotes too.
+            // Confluent's registry also accepts the string "true".
             let flag = normalize.as_bool().or_else(|| normalize.as_str()?.parse().ok());
             config.normalize =
                 Some(flag.ok_or_else(|| ApiError::new(422, "normalize is true or false"))?);

@@ -9,7 +9,8 @@ use duramen_schemas::{Budget, Decoded, Decoder, Error};
 use serde_json::{Value, json};
 
 const VALUES_MAX: usize = 5_000;
-/// A few bytes can keep the decoder busy up to its limits. After so many failures the rest is not tried.
+/// The number of failures after which the remaining values are skipped, because a few bytes can keep the decoder busy
+/// up to its limits.
 const FAILURES_MAX: usize = 20;
 
 impl Work<'_> {

@@ -1,5 +1,5 @@
-//! Deletes versions. A soft deletion hides one, and keeps its schema for the records that name it. Only after that
-//! can it be deleted permanently.
+//! Deletes schema versions. A soft deletion hides a version, but keeps its schema for the records that refer to it.
+//! Only a soft-deleted version can be deleted permanently.
 
 use super::error::ApiError;
 use super::request::{Subject, Which};

@@ -14,7 +14,7 @@ use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-/// Gives a schema a digest that needs no parser. JSON counts as the same whatever its white space is.
+/// Computes a digest for a schema without parsing it as a schema. White space in JSON does not affect the digest.
 pub fn stored_verbatim(definition: Definition) -> Stored {
     let text = match serde_json::from_str::<Value>(&definition.text) {
         Ok(json) if definition.format != Format::Protobuf => json.to_string(),

@@ -1,16 +1,16 @@
-//! Tells which Protobuf schema ids have ambiguous message indexes.
+//! Determines which Protobuf schema ids have ambiguous message indexes.
 //!
 //! A nested message that follows a `map<K, V>` field has one index in the text, and another in a descriptor. Earlier
-//! releases gave both spellings the same id, so the records of such an id can count either way. A new id of such a
-//! text has a suffix on its digest. The suffix tells it from an old id, and keeps a leader of an earlier release from
-//! giving it to the other spelling.
+//! releases gave both spellings the same id, so the records of such an id can use either numbering. When such a text
+//! gets a new id, its digest gets a suffix. The suffix distinguishes the id from an old one, and prevents a leader of
+//! an earlier release from assigning it to the other spelling.
 
 use super::work::{Answer, Work};
 use duramen_api::schemas::Stored;
 use duramen_schemas::{Budget, Schema};
 use std::sync::Arc;
 
-/// Base64 has no colon, so no digest of an earlier release ends like this.
+/// The digest suffix of an unambiguous id. Base64 has no colon, so no digest of an earlier release ends with it.
 const SUFFIX: &str = ":text-indexes";
 
 /// Returns the digest to store for a new id, given the hash of the schema's normal form.
@@ -18,7 +18,7 @@ pub fn marked_digest(hash: Arc<str>, schema: &Schema) -> Arc<str> {
     if schema.has_message_after_map() { format!("{hash}{SUFFIX}").into() } else { hash }
 }
 
-/// Gives a copy that has a new digest the suffix of its original, if that has one.
+/// Appends the suffix to the new digest of `copy` if the digest of `original` has it.
 pub fn with_mark_of(original: &Stored, mut copy: Stored) -> Stored {
     if original.digest.ends_with(SUFFIX) {
         copy.digest = format!("{}{SUFFIX}", copy.digest).into();
@@ -37,23 +37,23 @@ pub fn digests_like(stored: &Stored) -> [Arc<str>; 2] {
     [hash.into(), format!("{hash}{SUFFIX}").into()]
 }
 
-/// `schema` is the parsed form of `stored`.
+/// Returns whether the id of `stored` has ambiguous message indexes. `schema` is the parsed form of `stored`.
 pub fn is_ambiguous(stored: &Stored, schema: &Schema) -> bool {
     !stored.digest.ends_with(SUFFIX) && schema.has_message_after_map()
 }
 
-/// Returns whether `copy`, from a backup or another registry, has ambiguous indexes while the same schema here has not.
-/// Its records would then be read by one of the two countings without any report.
+/// Returns whether `copy`, from a backup or another registry, has ambiguous indexes while the same schema here does
+/// not. Its records would then silently be decoded with one of the two numberings.
 pub fn would_lose_ambiguity(copy: &Stored, here: &Stored) -> bool {
     here.digest.ends_with(SUFFIX) && !copy.digest.ends_with(SUFFIX)
 }
 
-/// Explains [`would_lose_ambiguity`].
+/// The error message for the case that [`would_lose_ambiguity`] detects.
 pub const AMBIGUITY_CONFLICT: &str = "an earlier release gave it to two spellings of a map, so its records \
     may count nested messages differently than those of the same schema here";
 
 /// Returns whether `requested` needs its own id although it is a spelling of `stored`, whose parsed form is `known`.
-/// Declaring the nested messages before the maps is the way to leave an ambiguous id behind.
+/// Users move away from an ambiguous id by declaring the nested messages before the maps.
 pub fn avoids_ambiguous_id(requested: &Schema, stored: &Stored, known: &Schema) -> bool {
     is_ambiguous(stored, known) && !requested.has_message_after_map()
 }

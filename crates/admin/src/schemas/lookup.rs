@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 pub enum SearchResult {
     Found(i32, Version),
     Absent,
-    /// The budget ran out at this version. It and the older ones were compared only by their digests.
+    /// The budget ran out at this version. This version and older ones were compared only by their digests.
     GaveUpAt(i32),
 }
 
@@ -55,7 +55,7 @@ impl Work<'_> {
         self.request.query.normalize || self.registry.normalize(subject) == Some(true)
     }
 
-    /// Returns whether the candidate may have the id of `stored`.
+    /// Returns whether the candidate may share the id of `stored`.
     pub fn is_same_schema(
         &self,
         stored: &Stored,
@@ -68,7 +68,7 @@ impl Work<'_> {
         if indexes::hash_of(stored) != indexes::hash_of(&candidate.stored) {
             return false;
         }
-        // Only a Protobuf digest leaves something out that records depend on: the indexes of messages.
+        // Only a Protobuf digest omits something that records depend on: the message indexes.
         if stored.definition.format != Format::Protobuf {
             return true;
         }
@@ -115,7 +115,7 @@ impl Work<'_> {
         if let Some((number, version)) = same {
             return SearchResult::Found(number, version);
         }
-        // An import keeps apart what its source kept apart.
+        // An import keeps schemas separate if its source registry did.
         if candidate.id.is_some() {
             return SearchResult::Absent;
         }
@@ -136,7 +136,7 @@ impl Work<'_> {
                     return SearchResult::Found(number, version);
                 }
                 Err(_) if budget.is_used_up() => return SearchResult::GaveUpAt(number),
-                // A schema that cannot be parsed is no spelling of one that can.
+                // A schema that cannot be parsed is never equivalent to one that can.
                 Ok(_) | Err(_) => {}
             }
         }
@@ -169,7 +169,7 @@ fn may_be_respelled(stored: &Definition, requested: &Definition) -> bool {
     let has_same_references =
         BTreeSet::from_iter(&stored.references) == BTreeSet::from_iter(&requested.references);
     match (stored.format, requested.format) {
-        // Java's serializer sends no references: it writes their types out.
+        // Java's serializer sends no references: it inlines the referenced types.
         (Format::Avro, Format::Avro) => has_same_references || requested.references.is_empty(),
         (Format::Protobuf, Format::Protobuf) => has_same_references,
         // The digest of a JSON Schema covers all of its spellings.

@@ -1,5 +1,6 @@
-//! The schema registry: Confluent's HTTP API, for both ports. Any node passes a request on to the registry's leader.
-//! There a `Work` answers it from a snapshot, on a thread that serves no connection.
+//! The schema registry: Confluent's HTTP API, served on both the HTTP and the gRPC port. Start with `serve`. Any node
+//! forwards a request to the registry's leader, where a `Work` executes it against a snapshot, on a thread that serves
+//! no connections.
 
 mod config;
 mod decode;
@@ -34,20 +35,20 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Code;
 use work::{Outcome, Work};
 
-/// How long a request waits for a leader, and the pause between its attempts.
+/// The maximum time that a request waits for a leader. Attempts are `RETRY_AFTER` apart.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// Threads for requests that parse schemas; as many for those that decode records, and for all others.
+/// The maximum number of threads for each class of request: parsing schemas, decoding records, and everything else.
 const WORKERS_MAX: usize = 2;
-/// The largest answer.
+/// The maximum size of a response.
 const ANSWER_BYTES_MAX: usize = 48 << 20;
 
-/// Who asks.
+/// The sender of a request.
 pub(crate) struct Client {
     pub auth: AuthContext,
-    /// How long it waits.
+    /// The time that the client waits for a response.
     pub time: Duration,
-    /// Another node has passed the request on.
+    /// Whether another node forwarded the request.
     pub is_forwarded: bool,
 }
 
@@ -59,11 +60,11 @@ pub struct SchemaRegistry {
     parsers: Arc<Semaphore>,
     decoders: Arc<Semaphore>,
     readers: Arc<Semaphore>,
-    /// Held by the request that changes the registry, so that it finds it unchanged at its second attempt.
+    /// Held by a request that changes the registry, so that its second attempt meets no concurrent change.
     writer: Mutex<()>,
 }
 
-/// Why an attempt has no answer.
+/// The reason why an attempt produced no response.
 enum Miss {
     Store(SchemasError),
     Refused(Refusal),
@@ -75,7 +76,7 @@ impl From<SchemasError> for Miss {
     }
 }
 
-/// Answers a request. `registry` is `None` on a mirror.
+/// Serves a request. `registry` is `None` on a mirror.
 pub(crate) async fn serve(
     registry: Option<&SchemaRegistry>,
     client: &Client,
@@ -94,7 +95,7 @@ pub(crate) async fn serve(
     let answered =
         timeout_at(deadline, registry.until_answered(client, &request, &asked, deadline));
     let mut answer = answered.await.unwrap_or_else(|_| Err(Refusal::registry_silent()))?;
-    // The node that has the client's connection knows its address.
+    // The node with the client's connection writes the audit entry, because it knows the client's address.
     if !answer.change.is_empty() && !client.auth.is_relayed() {
         client.auth.changed(std::mem::take(&mut answer.change), "done".into());
     }
@@ -102,7 +103,7 @@ pub(crate) async fn serve(
 }
 
 impl SchemaRegistry {
-    /// Reaches the leader by `links`.
+    /// Creates a registry that forwards requests to the leader over `links`.
     pub fn new(api: Arc<dyn SchemasApi>, links: NodeLinks) -> Self {
         let [parsers, decoders, readers] = [(); 3].map(|()| Arc::new(Semaphore::new(WORKERS_MAX)));
         Self { api, links, parsers, decoders, readers, writer: Mutex::new(()) }
@@ -116,7 +117,7 @@ impl SchemaRegistry {
         deadline: Instant,
     ) -> Result<pb::SchemaResponse, Refusal> {
         let give_up_at = Instant::now() + LEADER_WAIT_MAX;
-        // A second deletion would fail, or delete the next version.
+        // A retried deletion would fail, or delete the next version.
         let is_repeatable = asked.method != "DELETE";
         loop {
             let attempt = match self.here(client, request).await {
@@ -198,7 +199,7 @@ impl SchemaRegistry {
                 is_abandoned,
             };
             let outcome = work.run();
-            // A client that has gone needs no answer.
+            // The client may have stopped waiting for the response.
             let _ = done.send(outcome);
         };
         // The runtime's threads have too small a stack for the parsers.

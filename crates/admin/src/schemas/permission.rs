@@ -1,4 +1,4 @@
-//! Who may do what in the registry. Rules name a subject as if it were a topic. `admin` permits everything.
+//! Authorization in the schema registry. ACLs name a subject as if it were a topic. `admin` permits everything.
 
 use super::error::ApiError;
 use super::request::{Operation, Setting};
@@ -8,8 +8,8 @@ use duramen_frontends::net::authenticator::AuthContext;
 use duramen_metadata::access::{ANYONE, Action, Denied};
 use std::collections::BTreeSet;
 
-/// The object of rules for a subject: the topic of `TOPIC-key` and `TOPIC-value`, else the name itself. `_` stands for
-/// characters that a rule cannot have.
+/// Returns the name under which ACLs refer to a subject: the topic for `TOPIC-key` and `TOPIC-value`, otherwise the
+/// subject itself. Characters that an ACL cannot contain are replaced with `_`.
 fn object(subject: &str) -> String {
     let topic = subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key"));
     let name = topic.filter(|topic| !topic.is_empty()).unwrap_or(subject);
@@ -20,8 +20,8 @@ fn is_admin(auth: &AuthContext) -> Result<bool, Denied> {
     auth.permits(&[Action::Admin], ANYONE)
 }
 
-/// The check of the node that gets a request, which may have access settings of its own: the client must have the
-/// permission for some subject. `None`: the request is invalid.
+/// Checks that the client has the required permission for at least one subject. This runs on the node that receives the
+/// request, which may have its own access settings. `operation` is `None` for an invalid request.
 pub fn admit(auth: &AuthContext, operation: Option<&Operation>) -> Result<(), Denied> {
     use Operation::{DeleteSubject, DeleteVersion, Register, Restore, Set, Unset};
     let actions: &[Action] = match operation {
@@ -69,7 +69,8 @@ impl Work<'_> {
         if self.sees(subject)? { Ok(()) } else { self.check(Action::Describe, subject) }
     }
 
-    /// A client that may read a schema may read those that it refers to.
+    /// Checks that the client may read a version. A client that may read a schema may also read the schemas that it
+    /// references.
     pub fn check_sees_version(&self, subject: &str, number: i32) -> Result<(), ApiError> {
         if self.sees(subject)?
             || self.sees_any(self.registry.referrers(subject, number).collect())?
@@ -83,7 +84,7 @@ impl Work<'_> {
         if self.sees_any(vec![id])? {
             return Ok(());
         }
-        // The client may not know the subjects' names.
+        // The error must not reveal the subjects' names, which the client may not be allowed to know.
         Ok(self.auth.check(Action::Admin, ANYONE).map_err(|denied| match denied {
             Denied::Forbidden { subject, reason: None, .. } => {
                 let reason = Some("it needs a permission on one of the schema's subjects".into());

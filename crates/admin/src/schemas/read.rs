@@ -8,7 +8,7 @@ use duramen_api::schemas::Version;
 use duramen_schemas::{Budget, Format};
 use serde_json::{Value, json};
 
-/// Schemas in one answer, as in Confluent's registry.
+/// The maximum number of schemas in one response, as in Confluent's registry.
 const LISTED_MAX: usize = 1_000;
 
 impl Work<'_> {

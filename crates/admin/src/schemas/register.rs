@@ -1,4 +1,4 @@
-//! The requests that bring a schema: they look it up, check it, or register it.
+//! The requests that carry a schema: lookup, compatibility check and registration.
 
 use super::error::ApiError;
 use super::import::stored_verbatim;
@@ -19,12 +19,13 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Ids that a restored registry leaves out: producers still have those that were given after its backup.
+/// The number of ids that a restored registry skips, because producers may still use ids that were assigned after the
+/// backup.
 const RESTORE_GAP: u64 = 1_000_000;
 const ID_MAX: u64 = i32::MAX as u64;
 const REFERENCE_NAME_BYTES_MAX: usize = 1024;
 
-/// Clients send more fields, and null or -1 for those that they leave out.
+/// The body of a request. Clients send additional fields, and null or -1 for unset ones.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Body {
@@ -40,14 +41,14 @@ struct Body {
     rule_set: Value,
     #[serde(default)]
     schema_tags_to_add: Value,
-    /// Not Confluent's: the imported id had ambiguous message indexes at its source.
+    /// An extension to Confluent's API: whether the imported id had ambiguous message indexes at its source.
     #[serde(default)]
     ambiguous_indexes: bool,
 }
 
 /// A request's schema.
 pub struct Candidate {
-    /// An error only for a schema that is being imported, or that an import has stored.
+    /// The parsed schema. This is an error only for a schema that is being imported, or that an import has stored.
     pub schema: Answer<Schema>,
     pub stored: Stored,
     pub id: Option<u32>,
@@ -68,7 +69,7 @@ impl Candidate {
     }
 }
 
-/// Whether a part of a body says nothing.
+/// Returns whether a JSON value is null, false or empty, or an object that holds only such values.
 pub fn is_blank(value: &Value) -> bool {
     match value {
         Value::Object(all) => all.values().all(is_blank),
@@ -113,8 +114,8 @@ impl Work<'_> {
         let mut definition =
             Definition { format, text, references: references.collect::<Answer<_>>()? };
         let mut schema = self.parse(&definition, budget);
-        // With `normalize.schemas`, Java's serializer spells map entries out but does not count them. The subject's
-        // setting does not count here, because it says nothing about how the client counts.
+        // With `normalize.schemas`, Java's serializer writes out map entry messages, but skips them in message indexes.
+        // The subject's setting is ignored here, because it says nothing about how the client numbers messages.
         if self.request.query.normalize
             && id.is_none()
             && let Some(text) = schema.as_ref().ok().and_then(Schema::text_without_map_entries)
@@ -198,7 +199,7 @@ impl Work<'_> {
                 ]
             }
             Some(Which::Latest) => self.live(subject).next_back().into_iter().collect(),
-            // It would get the id that it has.
+            // Registering the schema would return its existing id, so there is nothing to check.
             None if self.search(subject, &candidate, false).version().is_some() => Vec::new(),
             None => self.binding(subject),
         };
@@ -209,7 +210,7 @@ impl Work<'_> {
         })
     }
 
-    /// The versions that a new one must fit, latest first.
+    /// Returns the versions that a new version must be compatible with, latest first.
     fn binding(&self, subject: &str) -> Vec<(i32, Version)> {
         let count = if self.registry.level(subject).is_transitive() { usize::MAX } else { 1 };
         self.live(subject).rev().take(count).collect()
@@ -266,9 +267,9 @@ impl Work<'_> {
             candidate.id.is_none_or(|id| id == version.id)
                 && candidate.version.is_none_or(|it| it == *number)
         };
-        // Serializers register what they import, also where they may only read it.
+        // Serializers register the schemas that they import, even if they may only read them.
         let existing = self.search(subject, &candidate, false).version();
-        // The import rejects this.
+        // In this case, fall through to the import, which rejects the schema.
         let loses_ambiguity = candidate
             .id
             .and_then(|id| self.registry.schema(id))

@@ -8,7 +8,8 @@ use percent_encoding::percent_decode_str;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
-/// As JSON in a string, a schema is longer than by itself. A node must be able to pass the request on.
+/// The maximum size of a request body. It allows for a schema's growth when escaped as a JSON string, but a node must
+/// still be able to forward the request.
 const BODY_BYTES_MAX: usize = 3 << 20;
 const TARGET_BYTES_MAX: usize = 8 << 10;
 const SUBJECT_BYTES_MAX: usize = 255;
@@ -44,18 +45,19 @@ pub enum Operation {
     Referrers(Subject, Which),
     Lookup(Subject),
     Register(Subject),
-    /// Without a version: against those that the subject's level names.
+    /// Checks compatibility. Without a version, the subject's compatibility level selects the versions to check
+    /// against.
     Check(Subject, Option<Which>),
     DeleteSubject(Subject),
     DeleteVersion(Subject, Which),
     Get(Setting, Subject),
     Set(Setting, Subject),
     Unset(Setting, Subject),
-    /// Not Confluent's: each subject with its latest version, without the text.
+    /// An extension to Confluent's API: lists each subject with its latest version, without the schema text.
     Overview,
-    /// Not Confluent's: converts keys and values to JSON.
+    /// An extension to Confluent's API: converts keys and values to JSON.
     Decode,
-    /// Not Confluent's: adds the schemas of topics that are restored from a backup.
+    /// An extension to Confluent's API: adds the schemas of topics that are restored from a backup.
     Restore,
 }
 
@@ -70,11 +72,11 @@ pub struct Query {
     pub latest_only: bool,
     pub default_to_global: bool,
     pub fetch_max_id: bool,
-    /// Karapace's: a schema that is fetched by id comes with its subjects.
+    /// Karapace's extension: a schema that is fetched by id includes its subjects.
     pub include_subjects: bool,
-    /// Not Confluent's: a Protobuf schema comes with whether its id has ambiguous message indexes.
+    /// An extension to Confluent's API: reports whether a Protobuf schema's id has ambiguous message indexes.
     pub check_indexes: bool,
-    /// Not Confluent's: with the global mode, the ids up to this one are never given out.
+    /// An extension to Confluent's API, used when setting the global mode: ids up to this one are never assigned.
     pub reserved_ids: Option<u32>,
     pub is_serialized: bool,
     pub prefix: String,
@@ -173,7 +175,7 @@ fn subject(part: &str) -> Result<Subject, ApiError> {
     named_subject(&percent_decode_str(part).decode_utf8().unwrap_or_default())
 }
 
-/// The settings of the default context are the global ones.
+/// Parses a subject name. The default context maps to the global settings.
 fn subject_or_global(part: &str) -> Result<Subject, ApiError> {
     if percent_decode_str(part).eq(DEFAULT_CONTEXT.bytes()) {
         return Ok(GLOBAL.into());
@@ -237,19 +239,21 @@ impl Query {
                     );
                 }
                 "format" if value == "serialized" => query.is_serialized = true,
-                // The context that stands for all, and the default one.
+                // Strip the wildcard context and the default context.
                 "subjectPrefix" => {
                     query.prefix = value.trim_start_matches(":*:").trim_start_matches(":.:").into()
                 }
                 "offset" => query.offset = count()?.unwrap_or(0),
                 "limit" => query.limit = count()?,
-                // It chooses the context in which an id is looked up. Another context has other ids.
+                // This parameter selects the context in which an id is looked up. Other contexts would have other ids,
+                // so they are rejected.
                 "subject" => _ = without_context(&value)?,
                 // Confluent's parameters that would change the result, and that are not supported.
                 "format" | "findTags" | "ruleType" | "recursive" if flag() != Ok(false) => {
                     return Err(wrong());
                 }
-                // Clients send the parameters of other registries and of later versions, which Confluent's ignores.
+                // Clients send parameters of other registries and of later versions. Confluent's registry ignores them
+                // too.
                 _ => {}
             }
         }

@@ -24,7 +24,7 @@ const ID_MAX: u32 = i32::MAX as u32;
 /// A subject and a version number in the backup.
 type BackupKey = (String, i32);
 
-/// The changes of one request.
+/// The registry changes that one restore request makes.
 struct RestorePlan<'r> {
     request: &'r RestoreRequest,
     versions: BTreeMap<BackupKey, &'r BackupVersion>,
@@ -35,7 +35,7 @@ struct RestorePlan<'r> {
     /// The registry with `edits` applied.
     after: Registry,
     edits: Vec<Edit>,
-    /// The subject and the number that versions of the backup have in `after`.
+    /// Maps each version of the backup to its subject and version number in `after`.
     places: BTreeMap<BackupKey, (Subject, i32)>,
     changed_subjects: BTreeSet<Subject>,
     response: RestoreResponse,
@@ -122,7 +122,7 @@ impl<'r> RestorePlan<'r> {
         Ok(())
     }
 
-    /// Makes the id mean the backup's schema, or returns why it cannot.
+    /// Binds the id to the backup's schema, or returns the reason why that is not possible.
     fn add_schema(&mut self, version: &BackupVersion) -> Result<(), String> {
         let id = version.id;
         if let Some(here) = self.after.schema(id) {
@@ -153,7 +153,7 @@ impl<'r> RestorePlan<'r> {
         let stored = if references == original.references {
             version.schema.clone()
         } else {
-            // The backup's digest covers the old references, which mean other schemas here.
+            // The backup's digest covers the old references, which name different schemas here.
             let stored = stored_verbatim(Definition { references, ..original.clone() });
             with_mark_of(&version.schema, stored)
         };
@@ -189,7 +189,8 @@ impl<'r> RestorePlan<'r> {
         })
     }
 
-    /// Returns whether `id` means the backup's schema here. Digests cannot tell: they cover only the names of references.
+    /// Returns whether `id` refers to the backup's schema here. Comparing digests is not enough, because they cover
+    /// only the names of references.
     fn is_same_schema(&self, id: u32, version: &BackupVersion) -> bool {
         let Some(Stored { definition: here, .. }) = self.after.schema(id) else { return false };
         let backup = &version.schema.definition;
@@ -213,7 +214,7 @@ impl<'r> RestorePlan<'r> {
         here.text == backup.text || form(here).is_some_and(|it| Some(it) == form(backup))
     }
 
-    /// Gives the subject a version with the schema, and returns its number.
+    /// Ensures that the subject has a version with the schema, and returns its number.
     fn add_version(&mut self, subject: &Subject, version: &BackupVersion) -> Answer<i32> {
         let id = version.id;
         let is_new_subject = self.before.versions(subject).next().is_none();
@@ -234,7 +235,8 @@ impl<'r> RestorePlan<'r> {
             let full = || ApiError::not_permitted(format!("{subject} has no free version number"));
             last.checked_add(1).ok_or_else(full)?
         };
-        // A soft-deleted version serves its id, but is never the latest and binds no new version.
+        // A soft-deleted version keeps its id resolvable, but is never the latest and is ignored by compatibility
+        // checks.
         let deleted = version.is_deleted || !is_copied;
         self.apply(Edit::Version(Arc::clone(subject), number, Some(Version { id, deleted })));
         let config = self.after.config(subject);
@@ -271,7 +273,7 @@ impl<'r> RestorePlan<'r> {
     }
 }
 
-/// Returns all that a schema refers to, or `None` if something is missing or beyond a limit.
+/// Returns the transitive references of a schema, or `None` if one is missing or a limit is exceeded.
 fn imports_of<'s>(
     definition: &Definition,
     find: impl Fn(&str, i32) -> Option<&'s Stored>,

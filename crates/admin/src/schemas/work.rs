@@ -1,4 +1,4 @@
-//! Answers one request from a snapshot of the registry. Pure, but it may take a second.
+//! Executes one request against a snapshot of the registry. This is pure computation, but it may take a second.
 
 use super::ANSWER_BYTES_MAX;
 use super::error::ApiError;
@@ -8,11 +8,12 @@ use duramen_frontends::net::authenticator::AuthContext;
 use duramen_schemas::{Budget, Definition, Format, Reference, Schema};
 use serde_json::{Value, json};
 
-/// Versions and configurations in all, versions of one subject, and bytes of schemas. Each node keeps them in memory.
+/// The maximum total number of versions and configurations. This limit and the next two exist because every node keeps
+/// the registry in memory.
 const ENTRIES_MAX: usize = 100_000;
 pub const VERSIONS_MAX: usize = 10_000;
 const BYTES_MAX: usize = 256 << 20;
-/// Parsing so many bytes counts as one step.
+/// The number of parsed bytes that count as one step of the budget.
 const BYTES_PER_STEP: usize = 8;
 
 pub struct Work<'w> {
@@ -25,12 +26,12 @@ pub struct Work<'w> {
     pub is_abandoned: &'w dyn Fn() -> bool,
 }
 
-/// The answer, which holds once the edits are stored.
+/// The result of a request. Its response is valid only once the edits are stored.
 #[derive(Debug, Default)]
 pub struct Outcome {
     pub body: String,
     pub edits: Vec<Edit>,
-    /// The edits, for the audit log.
+    /// A description of the edits for the audit log.
     pub change: String,
 }
 
@@ -119,7 +120,7 @@ impl Work<'_> {
         Err(ApiError::not_permitted(format!("Subject {subject} is in read-only mode")))
     }
 
-    /// Checks that there is room for one more entry, and for so many bytes.
+    /// Checks that the registry has room for one more entry and for `more_bytes`.
     pub fn check_room(&self, more_bytes: usize) -> Answer<()> {
         let (entries, bytes) = self.registry.size();
         if entries < ENTRIES_MAX && bytes + more_bytes <= BYTES_MAX {

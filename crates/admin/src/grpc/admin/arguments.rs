@@ -12,7 +12,7 @@ use duramen_model::{DetailedReason, TopicName};
 use tonic::Request;
 use tonic::metadata::MetadataMap;
 
-/// Settings that one request may name.
+/// The maximum number of settings in one request.
 const SETTINGS_MAX: usize = 64;
 
 pub(super) fn topic_name(name: &str) -> Result<TopicName, Refusal> {
@@ -41,7 +41,7 @@ pub(super) fn settings(
     values.collect::<Result<_, Refusal>>().map(TopicSettings)
 }
 
-/// Checks that users may delete a topic: an internal one belongs to a service of the nodes.
+/// Rejects the deletion of an internal topic, which belongs to one of the cluster's own services.
 pub(super) fn not_internal(catalogue: &Catalogue, name: &TopicName) -> Result<(), Refusal> {
     match catalogue.topics.get(name).and_then(Topic::internal) {
         Some(service) => Err(Refusal::invalid(format!(
@@ -51,7 +51,8 @@ pub(super) fn not_internal(catalogue: &Catalogue, name: &TopicName) -> Result<()
     }
 }
 
-/// Checks a change of a topic if that is internal: an administrator may choose its replication factor, and nothing else.
+/// Validates a change to an internal topic: an administrator may change its replication factor, and nothing else. Other
+/// topics always pass.
 pub(super) fn check_internal_change(
     auth: &AuthContext,
     catalogue: &Catalogue,
@@ -82,7 +83,7 @@ pub(super) fn find_topic<'c>(
     })
 }
 
-/// The client of a request, and the metadata with its deadline.
+/// The client that sent a request, and the request metadata, which carries the deadline.
 pub(super) struct Requester {
     pub auth: AuthContext,
     pub metadata: MetadataMap,
@@ -98,14 +99,16 @@ pub(super) fn policy(text: &str) -> Result<Policy, Refusal> {
     text.parse().map_err(|error: PolicyError| Refusal::invalid(error.to_string()))
 }
 
-/// A policy from a client. A rule that could never apply is an error, as the client can still correct it.
+/// Parses a policy submitted by a client. An ACL that could never apply is an error, because the client can still
+/// correct it.
 pub(super) fn new_policy(text: &str) -> Result<Policy, Refusal> {
     let policy = policy(text)?;
     policy.check_applies().map_err(|error| Refusal::invalid(error.to_string()))?;
     Ok(policy)
 }
 
-/// Whether a subject may use a group or a transactional id. The rules of other subjects count too: they reserve it.
+/// Tests whether a subject may use a group or a transactional id. The ACLs of other subjects matter too, because they
+/// reserve the name.
 pub(super) fn test_named(
     auth: &AuthContext,
     policy: &Policy,
@@ -127,8 +130,8 @@ pub(super) fn test_named(
     })
 }
 
-/// Refuses to turn on a policy that would lock out the client that asks
-/// for it. The catalogue itself refuses a policy that gives nobody admin.
+/// Refuses to enable a policy that would lock out the requesting client. The catalogue itself rejects a policy that
+/// grants admin to nobody.
 pub(super) fn check_not_locked_out(auth: &AuthContext, policy: &Policy) -> Result<(), Refusal> {
     let Some(by) = auth.on_behalf().filter(|_| policy.has_admin()) else { return Ok(()) };
     match by.subject.as_deref() {

@@ -1,4 +1,4 @@
-//! The calls of a backup: who may make them, how long a hold lasts, and its lines in the audit log.
+//! The backup RPCs, with their permission checks, hold timeout and audit log entries.
 
 use super::AdminService;
 use super::arguments::{Requester, topic_name};
@@ -19,9 +19,9 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-/// A hold ends if its client neither sends a step nor reads an answer for so long.
+/// A hold expires if its client neither sends a step nor reads a response for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// What the audit log calls it.
+/// The description of a backup in the audit log.
 const ACT: &str = "back up all records, rules and users";
 
 /// Serves backups and restores.
@@ -29,12 +29,12 @@ const ACT: &str = "back up all records, rules and users";
 pub struct Backups {
     pub api: Arc<dyn BackupApi>,
     pub restores: Arc<dyn RestoreApi>,
-    /// Ends holds when the port closes. The port sets it.
+    /// Releases holds when the port closes. Set by the port.
     pub drain: Option<Drain>,
 }
 
 impl AdminService {
-    /// The same service on a port with this drain.
+    /// Returns this service, configured to release its holds when `drain` begins.
     pub(in crate::grpc) fn draining(mut self, drain: &Drain) -> Self {
         if let Some(backups) = &mut self.backups {
             backups.drain = Some(drain.clone());
@@ -48,7 +48,7 @@ impl AdminService {
     }
 }
 
-/// Checks that the client may learn all that a backup holds.
+/// Checks that the client may read everything that a backup contains.
 fn may_back_up(auth: &AuthContext, catalogue: &Catalogue) -> Result<(), Refusal> {
     auth.check(Action::Admin, ANYONE)?;
     Ok(catalogue.topics.keys().try_for_each(|topic| auth.check(Action::Consume, topic.as_str()))?)
@@ -71,7 +71,7 @@ pub(super) async fn hold(
     let (answers, answered) = mpsc::channel(2);
     let mut call = HoldCall { admin: admin.clone(), auth, node: api.hold(), steps, answers };
     call.auth.acted(ACT.into(), "begun".into());
-    // A task of its own: the stream of answers is not polled while its client does not read.
+    // The call runs in a separate task, because the response stream is not polled while the client is not reading.
     tokio::spawn(async move {
         let drained = async {
             match drain {
@@ -87,7 +87,7 @@ pub(super) async fn hold(
             Ok(backup) => call.auth.acted(ACT.into(), format!("stored as {backup}")),
             Err(refusal) => {
                 call.auth.acted(ACT.into(), format!("not finished: {}", refusal.message()));
-                // A client that does not read finds the end of the stream.
+                // If the client is not reading and the channel is full, it only sees the end of the stream.
                 let _ = call.answers.try_send(Err(refusal.into()));
             }
         }
@@ -104,7 +104,7 @@ struct HoldCall {
 }
 
 impl HoldCall {
-    /// Answers steps until the last one. Returns the name of the backup.
+    /// Responds to each step until the final one, and returns the name of the backup.
     async fn serve(&mut self) -> Result<String, Refusal> {
         let silent = || Refusal::unavailable("the client was silent for a minute");
         let gone = || Refusal::unavailable("the client has ended the call");
@@ -148,7 +148,7 @@ pub(super) fn read_cut(
         auth.check(Action::Consume, &asked.topic).map_err(Refusal::from)?;
         let response = api.read(&asked).await?;
         asked.from = response.next_offset;
-        // Records in the page cache are read without a wait, and producers share this thread.
+        // Reads from the page cache never wait, so yield to the producers that share this thread.
         tokio::task::yield_now().await;
         Ok::<_, Status>(Some((response, (api, auth, asked))))
     };

@@ -1,4 +1,4 @@
-//! Starts checks of the files of replicas, and gathers what their nodes have found.
+//! Starts integrity checks of replica files, and collects the results from their nodes.
 
 use super::AdminService;
 use super::arguments::{find_topic, topic_name};
@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use tonic::Request;
 
-/// Names the controller's log, unless a topic has this name.
+/// The name that selects the controller's log, unless a topic has this name.
 const CONTROLLER: &str = "controller";
 
 impl AdminService {
@@ -38,7 +38,8 @@ impl AdminService {
         Ok(pb::ReplicaChecks { replicas, node: node.map_or(0, |node| node.0) })
     }
 
-    /// All replicas of these groups, by topic and partition. A check is requested on the nodes that `starts` accepts.
+    /// Returns the check results of all replicas of `groups`, ordered by topic and partition. Also starts a check on
+    /// each node for which `starts` returns true.
     pub(super) async fn checks_of(
         &self,
         catalogue: &Catalogue,
@@ -70,7 +71,7 @@ impl AdminService {
     }
 }
 
-/// The raw numbers of the groups that a client names.
+/// Returns the range of raw group ids that the client's topic and partition select.
 fn groups_of(
     catalogue: &Catalogue,
     topic: &str,
@@ -95,7 +96,7 @@ fn groups_of(
     }
 }
 
-/// What the catalogue says of the replicas of these groups.
+/// Returns one row for each replica of `groups`, filled in from the catalogue only.
 fn listed(catalogue: &Catalogue, groups: &RangeInclusive<u64>) -> Vec<pb::ReplicaCheck> {
     let row = |group: GroupId, name: &str, id: ReplicaId, state: &str| pb::ReplicaCheck {
         name: name.into(),

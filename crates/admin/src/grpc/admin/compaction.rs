@@ -1,4 +1,4 @@
-//! Starts passes on all replicas of a topic, and reports on them.
+//! Starts compaction runs on all replicas of a topic, and reports their status.
 
 use super::AdminService;
 use super::arguments::find_topic;
@@ -8,7 +8,8 @@ use duramen_metadata::cluster::Topic;
 use duramen_model::{COLD_FILES_SINCE, TopicName};
 
 impl AdminService {
-    /// The compaction of all replicas of a topic. With `start`, a pass is requested on each first.
+    /// Returns the compaction status of all replicas of a topic. With `start`, first requests a compaction run on each
+    /// replica.
     pub(super) async fn compaction_of(
         &self,
         name: &TopicName,

@@ -9,11 +9,11 @@ use duramen_metadata::cluster::{Catalogue, Command, Placement, ReplicaState};
 use duramen_model::{GroupId, NodeId, ReplicaId};
 use std::time::Duration;
 
-/// The longest wait for the new leader. The command gives up on a response after 30 s.
+/// The maximum time to wait for the new leader. The CLI's request times out after 30 s.
 const MOVE_WAIT_MAX: Duration = Duration::from_secs(15);
 
 impl AdminService {
-    /// Returns the node that leads now.
+    /// Transfers leadership and returns the new leader.
     pub(super) async fn move_leader(
         &self,
         by: &Requester,
@@ -43,13 +43,13 @@ impl AdminService {
         }
         // The catalogue must prefer this replica too, or leadership would be handed back.
         self.change(by, Command::PreferLeader { group: group.raw(), replica: to }).await?;
-        // This only saves time. If it is refused or lost, or this node has no replica, the leader hands over to the
-        // preferred replica by itself.
+        // This request only speeds up the transfer. If it is rejected or lost, or this node has no replica, the leader
+        // hands over to the preferred replica by itself.
         let _ = self.acts.transfer(group, Some(to));
         let mut changes = self.view.leadership.changes();
         let moved = async {
             while self.view.leader(group).0 != Some(to.node()) {
-                // This never fails: `self` keeps the table of leaders.
+                // This never fails, because `self` keeps the table of leaders alive.
                 let _ = changes.changed().await;
             }
         };
@@ -64,7 +64,7 @@ impl AdminService {
         Ok(to.node())
     }
 
-    /// Returns the first member that does not lead and could.
+    /// Returns the first member that is not the leader and is eligible to lead.
     fn any_successor(
         &self,
         catalogue: &Catalogue,

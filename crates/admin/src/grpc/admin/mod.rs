@@ -40,7 +40,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response, Streaming};
 
-/// How long an answer waits until a change of access control is in force on this node.
+/// The maximum time that a response waits for an access control change to take effect on this node.
 const IN_FORCE_MAX: Duration = Duration::from_secs(2);
 
 type SettingToStore = fn(&str, &str) -> Result<String, String>;
@@ -48,36 +48,37 @@ type SettingToStore = fn(&str, &str) -> Result<String, String>;
 /// Serves `duramen.v1.Admin`.
 #[derive(Debug, Clone)]
 pub struct AdminService {
-    /// What is known of the cluster.
+    /// This node's view of the cluster.
     pub view: ClusterView,
-    /// Finds sick nodes and replicas.
+    /// Detects unhealthy nodes and replicas.
     pub health: Arc<dyn HealthApi>,
     /// Acts on the groups that have a replica on this node.
     pub acts: Arc<dyn ReplicaControl>,
     /// Whether clients on other machines may make changes without authentication (the setting `insecure_listen`).
     pub anyone_may_act: bool,
-    /// How long a call waits for its change.
+    /// The maximum time that a call waits for its change to complete.
     pub wait_max: Duration,
-    /// The replication factor of a new topic, if the client does not say.
+    /// The replication factor of a new topic, if the client does not specify one.
     pub replication_default: u32,
     /// Checks the name and value of a topic's setting, and returns the value as it is stored.
     pub setting_to_store: SettingToStore,
-    /// Registers services; `None`: the node does not.
+    /// The service directory, or `None` if this node does not register services.
     pub directory: Option<Arc<dyn DirectoryApi>>,
-    /// The schema registry, which has a service of its own; `None`: the node is a mirror.
+    /// The schema registry, which is served by a separate gRPC service. `None` on a mirror.
     pub schemas: Option<Arc<crate::schemas::SchemaRegistry>>,
-    /// The transactions, which have a service of their own; `None`: the node has none.
+    /// The transaction coordinator, which is served by a separate gRPC service. `None` if the node has no coordinator.
     pub transactions: Option<Arc<dyn TransactionsApi>>,
-    /// Starts passes and reports on them; `None`: the node does not.
+    /// Starts compaction runs and reports their status. `None` if the node does not compact.
     pub compaction: Option<Arc<dyn CompactionApi>>,
-    /// Checks files for damage; `None`: the node does not.
+    /// Checks files for damage. `None` if the node does not check files.
     pub integrity: Option<Arc<dyn IntegrityApi>>,
-    /// `None`: the node is a mirror.
+    /// Serves backups and restores. `None` on a mirror.
     pub backups: Option<Backups>,
 }
 
 impl AdminService {
-    /// The client and the message of a request for a change, if this client may make any.
+    /// Splits a mutating request into its client and its message, after checking that the client may make changes from
+    /// its address.
     fn acting<T>(&self, request: Request<T>) -> Result<(Requester, T), Refusal> {
         if !self.anyone_may_act {
             from_this_machine(request.extensions())?;
@@ -85,9 +86,9 @@ impl AdminService {
         Ok(parts(request))
     }
 
-    /// Changes the catalogue, and notes the caller in the audit log.
+    /// Changes the catalogue, and records the caller in the audit log.
     async fn change(&self, by: &Requester, command: Command) -> Result<Outcome, Refusal> {
-        // Responses describe the catalogue after the change, which this node could not apply.
+        // Responses describe the catalogue after the change, and a node with a stalled disk cannot apply the change.
         if self.view.leadership.conditions().is_own_disk_stalled()
             && self.view.control.leader() != self.view.control.node()
         {
@@ -100,7 +101,7 @@ impl AdminService {
             .await
     }
 
-    /// Refuses too many partitions before the command becomes a record of the controller's log.
+    /// Checks the partition limit before the command is appended to the controller's log.
     fn check_room(&self, more: u32) -> Result<(), Refusal> {
         let checked = self.view.control.catalogue().check_room(more);
         checked.map_err(|rejection| ControlError::Rejected(rejection).into())
@@ -231,7 +232,8 @@ impl pb::admin_server::Admin for AdminService {
     ) -> Answer<pb::TopicCompaction> {
         let (by, asked) = parts(request);
         let name = topic_name(&asked.name)?;
-        // A client that may start passes gets the same report from that call, and has to wait for their end.
+        // A client that may start compaction runs already gets this report from that call, and needs it to wait for the
+        // runs to complete.
         if !by.auth.may(Action::Alter, name.as_str()) {
             by.auth.check(Action::Describe, name.as_str()).map_err(Refusal::from)?;
         }
@@ -401,7 +403,7 @@ impl pb::admin_server::Admin for AdminService {
             None => return Err(Refusal::invalid("say what to change").into()),
         };
         self.change(&by, Command::Access(change)).await?;
-        // When the client gets its answer, the change should be in force, at least on this node.
+        // The change should be in effect, at least on this node, by the time the client gets its response.
         let generation = self.view.control.catalogue().access.generation;
         by.auth.until_in_force(generation, IN_FORCE_MAX).await;
         Ok(Response::new(self.access(&by.auth)))

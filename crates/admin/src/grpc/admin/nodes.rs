@@ -1,4 +1,4 @@
-//! What the calls about nodes and leaders share: finding a member, and what its loss would mean.
+//! Helpers for the RPCs about nodes and leaders: looking up a member, and determining the impact of losing it.
 
 use super::AdminService;
 use super::arguments::Requester;
@@ -11,15 +11,15 @@ use duramen_metadata::cluster::{
 use duramen_model::{GroupId, NodeId, NodeNotFound, ReplicaId};
 
 impl AdminService {
-    /// Finds the node that a client names; `empty` is the one to take if the client names none. Also returns its name
-    /// for people.
+    /// Resolves the node that a client names, or uses `empty` if the name is empty. Returns the node's id and its
+    /// display name.
     pub(super) async fn member(
         &self,
         asked: String,
         empty: Option<NodeId>,
     ) -> Result<(NodeId, String), Refusal> {
         let asked = checked(asked, "node")?;
-        // With an incomplete catalogue, `n3` could be taken for number 3 although a node has that name.
+        // With an incomplete catalogue, `n3` could be mistaken for id 3 although another node has that name.
         let catalogue = self.view.whole_catalogue().await?;
         let found = match (asked.is_empty(), empty) {
             (true, Some(node)) => {
@@ -70,7 +70,7 @@ impl AdminService {
         Ok(groups.len())
     }
 
-    /// The group's member on `node`, which is to lead.
+    /// Returns the group's member on `node`, as the target of a leadership transfer.
     pub(super) fn successor(
         catalogue: &Catalogue,
         group: GroupId,
@@ -96,7 +96,8 @@ impl AdminService {
     }
 }
 
-/// Names the members that speak an older protocol than another member, or than this program.
+/// Fails with a list of the members that support an older protocol than another member or this binary, if there are
+/// any.
 pub(super) fn check_all_upgraded(catalogue: &Catalogue) -> Result<(), Refusal> {
     let members = || catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
     let newest = members().map(|(_, node)| node.protocol_max).fold(PROTOCOL, u32::max);

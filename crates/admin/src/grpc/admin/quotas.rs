@@ -1,4 +1,4 @@
-//! The calls of `duramen.v1.Admin` for quotas. The table of methods has checked the permission.
+//! The quota RPCs of `duramen.v1.Admin`. Permissions have already been checked against the method table.
 
 use super::AdminService;
 use super::arguments::Requester;
@@ -56,7 +56,8 @@ async fn change(admin: &AdminService, by: &Requester, change: QuotaChange) -> Re
     Ok(users::change_quota(&*admin.view.control, &by.auth, change, time).await?)
 }
 
-/// An empty name alone is not the default: a script's empty variable must not limit all clients.
+/// Returns the user that a request names, or `None` for the default quota. An empty name alone does not select the
+/// default, so that an unset variable in a script cannot limit all clients.
 fn user_of(user: String, is_default: bool) -> Result<Option<String>, Refusal> {
     if user.is_empty() != is_default {
         return Err(Refusal::invalid("name either a user or the default"));

@@ -1,8 +1,8 @@
-//! Replaces a replica, if the others can do without it.
+//! Replaces a replica, provided that the partition can continue without it.
 //!
-//! The replica is only dropped here. Its group removes it from the voters, and only then does its node delete the
-//! files. The controller then finds a replica missing, and adds one with a new number. All of that is in the catalogue,
-//! so it goes on whichever process ends.
+//! This module only drops the replica. Its group removes it from the voters, and only then does its node delete the
+//! files. The controller then notices that a replica is missing, and adds one with a new id. Every step is recorded in
+//! the catalogue, so the repair continues even if a process exits.
 
 use super::AdminService;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -13,18 +13,18 @@ use duramen_model::{GroupId, NodeId, ReplicaId};
 use std::time::Duration;
 use tonic::Request;
 
-/// How often the nodes are asked whether an intact replica has caught up, and the pause between.
+/// The maximum number of polls for an intact replica to catch up. Polls are `LOOK_INTERVAL` apart.
 const LOOKS_MAX: u32 = 10;
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// What is left when no replica can be copied.
+/// The advice given when there is no intact replica to copy from.
 const WITHOUT_SOURCE: &str = "restore the topic from a backup (`duramen backup list URL`, `duramen \
     restore`), or give up the damaged records: docs/runbooks.md, \"A replica is damaged\"";
 
-/// What to do with a request.
+/// The decision on a repair request.
 #[derive(Debug, PartialEq, Eq)]
 enum Decision {
     Drop,
-    /// An earlier request has dropped it.
+    /// An earlier request has already dropped the replica.
     Dropped,
     /// No intact replica has all committed records yet.
     Wait,
@@ -71,7 +71,7 @@ impl AdminService {
             let node = self.view.control.catalogue().node_argument(replica.node());
             return Ok(Decision::Refuse(controller_advice(&node)));
         }
-        // Fixed at the first look, because under load a follower is always a little behind.
+        // The target offset is fixed at the first poll, because under load a follower is always slightly behind.
         let mut committed = None;
         for _ in 0..LOOKS_MAX {
             let catalogue = self.view.control.catalogue();
@@ -94,7 +94,7 @@ fn controller_advice(node: &str) -> String {
     )
 }
 
-/// Whether a partition with these replicas can do without `replica`. The records below `committed` must stay.
+/// Decides whether a partition with the replicas `all` can drop `replica` without losing records below `committed`.
 fn decision(
     catalogue: &Catalogue,
     all: &[pb::ReplicaCheck],
@@ -124,7 +124,7 @@ fn decision(
             catalogue.node_argument(replica.node())
         ));
     }
-    // The present voters must commit the removal, and those that stay must go on alone.
+    // The current voters must be able to commit the removal, and the remaining voters must have a majority afterwards.
     let serving: Vec<_> = others.iter().filter(|one| one.serving).collect();
     let votes = usize::from(target.state == "member");
     let serving_now = serving.len() + usize::from(target.serving) * votes;
@@ -150,8 +150,8 @@ fn decision(
 mod tests {
     use super::*;
 
-    /// One letter for each node, the first being the one to repair: intact, damaged, quarantined, unreachable,
-    /// behind, joining, leaving.
+    /// `replicas` has one letter for each node: intact, damaged, quarantined, unreachable, behind, joining or leaving.
+    /// The first node is the one to repair.
     fn decide(replicas: &str) -> Decision {
         let replica = |(node, letter): (u32, char)| pb::ReplicaCheck {
             node,

@@ -1,4 +1,4 @@
-//! `duramen.v1.Restores`: the steps by which topics come from a backup into the running cluster.
+//! `duramen.v1.Restores`: the steps that restore topics from a backup into a running cluster.
 
 use super::AdminService;
 use super::arguments::topic_name;
@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use tonic::{Request, Response};
 
-/// The size of the settings of one topic.
+/// The maximum total size of one topic's settings.
 const SETTINGS_BYTES_MAX: usize = 64 << 10;
 const OTHER_TYPE: &str =
     "a consumer group and a share group cannot have one name, and the other has it here";
@@ -110,7 +110,7 @@ impl pb::restores_server::Restores for RestoresService {
             let control = &self.admin.view.control;
             let node = control.node().ok_or_else(|| Refusal::unavailable(CATALOGUE_BEHIND))?;
             let step = Command::Restore(RestoreStep::Fill { topic, partition, node, start });
-            // Not audited: the lines for the beginning and the end stand for all partitions.
+            // This step is not audited, because the entries for the start and end of the restore cover all partitions.
             let filled =
                 async { Ok::<_, Refusal>(control.change_for(by.auth.on_behalf(), step).await?) };
             let time = deadline::at_most(self.admin.wait_max, &by.metadata);

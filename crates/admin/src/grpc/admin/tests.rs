@@ -122,7 +122,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Three nodes, as gossip sees them; each has a replica of `log`. Requests go to node 1.
+    /// Creates three nodes with the given gossip states, each with a replica of `log`. Requests go to node 1.
     fn of(seen: [Seen; 3]) -> Self {
         let control = Arc::new(InMemory(watch::channel(Arc::default()).0));
         let presence = PresenceBoard::default();

@@ -1,4 +1,4 @@
-//! Descriptions of topics in the answers of `duramen.v1.Admin`.
+//! Builds the topic descriptions in the responses of `duramen.v1.Admin`.
 
 use super::AdminService;
 use super::arguments::{Requester, find_topic};
@@ -10,9 +10,9 @@ use duramen_model::TopicName;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long the answer about a new topic waits for its leaders.
+/// The maximum time that the response for a new topic waits for its partitions to elect leaders.
 const LEADERS_MAX: Duration = Duration::from_secs(20);
-/// How often it looks for them.
+/// The interval between polls for those leaders.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 impl AdminService {
@@ -25,8 +25,8 @@ impl AdminService {
         Ok(self.view.topic(name, topic))
     }
 
-    /// A topic that `by` has just created. A client that may not describe it cannot wait for its leaders, so the
-    /// answer does.
+    /// Describes a topic that `by` has just created. A client that may not describe the topic cannot poll for its
+    /// leaders, so this function waits for them on its behalf.
     pub(super) async fn describe_new(
         &self,
         by: &Requester,
@@ -44,11 +44,11 @@ impl AdminService {
         if by.auth.may(Action::Describe, name.as_str()) {
             return Ok(topic);
         }
-        // Half of the call's time, because creating it has taken some.
+        // Wait for only half of the call's timeout, because creating the topic has already used part of it.
         let until = Instant::now() + deadline::at_most(2 * LEADERS_MAX, &by.metadata) / 2;
         while topic.partitions.iter().any(|one| one.leader == 0) && Instant::now() < until {
             sleep(LOOK_INTERVAL).await;
-            // It was created, even if another client has deleted it since.
+            // The creation succeeded, even if another client has deleted the topic since.
             let Ok(newer) = self.describe(name).await else { break };
             topic = newer;
         }

@@ -1,4 +1,4 @@
-//! The calls of `duramen.v1.Admin` for users. The table of methods has checked the permission.
+//! The user management RPCs of `duramen.v1.Admin`. Permissions have already been checked against the method table.
 
 use super::AdminService;
 use crate::users;
@@ -55,7 +55,7 @@ fn check_name(name: &str) -> Result<(), Refusal> {
     check_user_name(name).map_err(|rejection| ControlError::Rejected(rejection).into())
 }
 
-/// Checks that every protocol can carry a password.
+/// Checks that the password can be sent over every protocol.
 fn check_password(password: &str) -> Result<(), Refusal> {
     if !(1..=PASSWORD_BYTES_MAX).contains(&password.len()) || password.contains(char::is_control) {
         return Err(Refusal::invalid(format!(

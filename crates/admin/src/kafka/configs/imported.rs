@@ -5,7 +5,7 @@ use super::{
 };
 use duramen_metadata::cluster::{PROTOCOL, TopicSettings, has_no_effect, kafka_settings};
 
-/// They describe Kafka's own replicas and files.
+/// Settings that describe Kafka's own replicas and files, and are therefore not imported.
 const OF_BROKERS: [&str; 6] = [
     "follower.replication.throttled.replicas",
     "leader.replication.throttled.replicas",
@@ -22,12 +22,14 @@ const FOREVER_MS: &str = "3153600000000";
 /// A setting as `DescribeConfigs` reports it: name, value, and the code of its source.
 pub type DescribedConfig<'c> = (&'c str, &'c str, i8);
 
-/// The settings with which a topic behaves as it does in Kafka, whether Kafka has the values from the topic, the
-/// broker or its defaults. Also returns the ones that are left out: the names of those that are set for the topic and
-/// do not apply here, and `NAME=VALUE` for values that a node rejects. Other brokers have values outside Kafka's ranges.
+/// Returns the settings that make a topic behave as it does in Kafka, whether the values come from the topic, the
+/// broker or Kafka's defaults.
+///
+/// Also returns the omitted settings: the names of topic-level settings that do not apply here, and `NAME=VALUE` for
+/// values that a node rejects. Kafka-compatible brokers can report values outside Kafka's ranges.
 ///
 /// # Errors
-/// The `cleanup.policy` is unknown. The default in its place could delete records.
+/// Fails if the `cleanup.policy` is unknown, because falling back to the default could delete records.
 pub fn imported_settings(
     described: &[DescribedConfig<'_>],
     batch_bytes_max: u64,

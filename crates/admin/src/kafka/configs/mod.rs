@@ -1,5 +1,5 @@
-//! A topic's settings as Kafka's clients see and change them. They read back what they set, and the order of their
-//! changes does not matter. `docs/kafka.md` lists what each setting does.
+//! Translates between a topic's stored settings and Kafka's topic configs. Clients read back exactly what they set, and
+//! the order of their changes does not matter. `docs/kafka.md` lists what each setting does.
 
 mod imported;
 mod numbers;
@@ -26,7 +26,8 @@ const DELETE: &str = "delete";
 const DURABILITY: &str = "durability";
 const SOURCE_TOPIC: i8 = 1;
 const SOURCE_DEFAULT: i8 = 5;
-/// The size of [`UNLIMITED`] in another unit. With it, a topic without limits does not look compacted, in any version.
+/// The size limit of [`UNLIMITED`], written in another unit. This spelling keeps a topic without retention limits from
+/// being mistaken for a compacted topic by any version.
 const UNLIMITED_BYTES: (&str, &str) = ("retention_bytes", "1073741824GiB");
 
 /// One setting as clients see it.
@@ -34,28 +35,28 @@ const UNLIMITED_BYTES: (&str, &str) = ("retention_bytes", "1073741824GiB");
 pub struct Config {
     pub name: &'static str,
     pub value: String,
-    /// Set for this topic.
+    /// Whether the setting is set on this topic rather than inherited.
     pub is_own: bool,
-    /// Cannot be changed by a client.
+    /// Whether the setting is read-only for clients.
     pub is_fixed: bool,
     pub kind: ConfigType,
-    /// The broker's setting that holds unless the topic has its own, and its value.
+    /// The name and value of the broker setting that applies unless the topic overrides it.
     pub of_broker: Option<(&'static str, String)>,
 }
 
 impl Config {
-    /// Kafka's code for where the value comes from: the topic, or a default.
+    /// Returns Kafka's config source code: the topic or a default.
     pub fn source(&self) -> i8 {
         if self.is_own { SOURCE_TOPIC } else { SOURCE_DEFAULT }
     }
 
-    /// A setting of the node.
+    /// Creates a read-only entry for a node setting.
     pub fn of_node(name: &'static str, kind: ConfigType, value: String) -> Self {
         let of_broker = Some((name, value.clone()));
         Self { name, value, is_own: false, is_fixed: true, kind, of_broker }
     }
 
-    /// Name, value and source of each setting that could give the value. The first does.
+    /// Returns the name, value and source of each setting that could supply the value, in order of precedence.
     pub fn synonyms(&self) -> impl Iterator<Item = (&'static str, &str, i8)> {
         let own = self.is_own.then_some((self.name, self.value.as_str(), SOURCE_TOPIC));
         let default = self.of_broker.iter().map(|(name, value)| (*name, &**value, SOURCE_DEFAULT));
@@ -66,7 +67,7 @@ impl Config {
 /// A change of one setting.
 #[derive(Debug, Clone, Copy)]
 pub enum Edit<'v> {
-    /// Gives it a value; `None` returns it to its default.
+    /// Sets the value. `None` resets the setting to its default.
     Set(Option<&'v str>),
     /// Adds items to a list.
     Append(&'v str),
@@ -76,23 +77,23 @@ pub enum Edit<'v> {
 
 /// Changes, each with the name of its setting.
 pub type Edits<'v> = [(&'v str, Edit<'v>)];
-/// Values by Kafka's names.
+/// Values, keyed by Kafka's setting names.
 type Values = BTreeMap<&'static str, String>;
 
-/// The settings of one topic, and what their meaning depends on.
+/// The settings of one topic, with the context needed to interpret them.
 #[derive(Debug, Clone, Copy)]
 pub struct TopicConfigs<'t> {
-    /// As the catalogue has them.
+    /// The settings as stored in the catalogue.
     pub stored: &'t TopicSettings,
-    /// The replicas of one of its partitions.
+    /// The number of replicas of one of the topic's partitions.
     pub replicas: usize,
     pub defaults: &'t TopicDefaults,
-    /// The cluster's protocol.
+    /// The cluster's protocol version.
     pub protocol: u32,
 }
 
 impl TopicConfigs<'_> {
-    /// All settings.
+    /// Returns all settings, including inherited ones.
     pub fn describe(&self) -> Vec<Config> {
         let own = self.own();
         let configs = names().filter_map(|name| {
@@ -104,14 +105,14 @@ impl TopicConfigs<'_> {
         configs.collect()
     }
 
-    /// The settings to store for a new topic. While an upgrade is not finished, values that cannot be stored are left
-    /// out if the topic behaves the same without them: applications create their topics when they start.
+    /// Returns the settings to store for a new topic. During an unfinished upgrade, values that cannot be stored yet
+    /// are omitted if the topic behaves the same without them, because applications create their topics at startup.
     pub fn create(&self, edits: &Edits<'_>) -> Result<TopicSettings, KafkaError> {
         self.store(&self.edit(Values::new(), edits)?)
     }
 
-    /// The changes for the catalogue. With `is_whole`, settings that are not named return to their defaults; those that
-    /// Kafka's clients do not see, such as plugins, stay.
+    /// Returns the changes to apply to the catalogue. With `is_whole`, settings that `edits` does not name are reset to
+    /// their defaults, except those that Kafka clients cannot see, such as plugins.
     pub fn alter(&self, edits: &Edits<'_>, is_whole: bool) -> Result<TopicSettings, KafkaError> {
         let wanted = self.edit(if is_whole { Values::new() } else { self.own() }, edits)?;
         let after = self.store(&wanted)?;
@@ -120,7 +121,8 @@ impl TopicConfigs<'_> {
         let is_shown = |name: &str, value: &str| {
             shown.iter().any(|config| config.name == name && config.value == value)
         };
-        // Applications that set one without effect when they start must go on working during an upgrade.
+        // Settings without effect are exempt, so that applications that set them at startup keep working during an
+        // upgrade.
         let mut needed = wanted.iter().filter(|(name, _)| is_named(name) && !has_no_effect(name));
         let lost = needed.find(|(name, value)| !is_shown(name, value));
         if let Some((name, value)) = lost {
@@ -136,7 +138,7 @@ impl TopicConfigs<'_> {
         Ok(TopicSettings(changes))
     }
 
-    /// What is set for this topic.
+    /// Returns the values that are set on this topic rather than inherited.
     fn own(&self) -> Values {
         let value_of = |name: &'static str| match name {
             CLEANUP_POLICY if self.stored.looks_compacted() => Some(COMPACT.to_owned()),
@@ -156,7 +158,8 @@ impl TopicConfigs<'_> {
             CLEANUP_POLICY => Some(DELETE.into()),
             DURABILITY => Some(self.defaults.durability.clone()),
             MESSAGE_BYTES_MAX => Some(self.defaults.batch_bytes_max.to_string()),
-            // A record is stored once a majority has it. Kafka's tools compare this with the replicas that are there.
+            // A record is committed once a majority has it. Kafka's tools compare this value with the number of
+            // available replicas.
             "min.insync.replicas" => Some((self.replicas / 2 + 1).to_string()),
             _ if renamed(name).is_some() => Some(numbers::inherited(name, self.defaults)),
             _ => kafka_settings().find(|(known, _)| *known == name)?.1.map(String::from),
@@ -197,7 +200,7 @@ impl TopicConfigs<'_> {
         Ok(values)
     }
 
-    /// The stored settings with which clients read `wanted`. A value that they read already is left as it is stored.
+    /// Returns the settings to store so that clients read back `wanted`. Unchanged values keep their stored form.
     fn store(&self, wanted: &Values) -> Result<TopicSettings, KafkaError> {
         let (own, mut after) = (self.own(), self.stored.clone());
         for name in names().filter(|name| own.get(name) != wanted.get(name)) {
@@ -229,7 +232,7 @@ impl TopicConfigs<'_> {
         Ok(after)
     }
 
-    /// Leaves only settings that nodes of older versions know, with the same effect.
+    /// Rewrites `settings` to equivalent ones that nodes of older versions understand.
     fn for_old_nodes(
         &self,
         settings: &mut TopicSettings,
@@ -275,7 +278,7 @@ fn invalid(message: String) -> KafkaError {
     (Code::InvalidConfig, message)
 }
 
-/// A single value as Kafka shows it.
+/// Normalizes a scalar value to the form in which Kafka reports it.
 fn scalar(value: &str) -> String {
     let value = value.trim();
     let flag = ["true", "false"].into_iter().find(|flag| flag.eq_ignore_ascii_case(value));
@@ -287,7 +290,7 @@ fn items(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
-/// The items of `all` that are not in `without`, each once.
+/// Returns the items of `all` that are not in `without`, with duplicates removed.
 fn list(all: &str, without: &str) -> String {
     let mut seen: std::collections::BTreeSet<&str> = items(without).collect();
     items(all).filter(|item| seen.insert(*item)).collect::<Vec<_>>().join(",")

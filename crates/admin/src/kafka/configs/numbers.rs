@@ -1,4 +1,5 @@
-//! Kafka's numbers for retention and segments, and the values with units that have the effect here.
+//! Converts between Kafka's plain numbers for retention and segments, and the native values with units that take
+//! effect.
 
 use super::{TopicDefaults, key_of};
 use duramen_metadata::cluster::{TopicSettings, UNLIMITED};
@@ -12,10 +13,11 @@ const SIZES: Units =
 /// The longest time that a node accepts: 100 years.
 const AGE_MS_MAX: u64 = 36_500 * 86_400_000;
 const SEGMENT_BYTES_MAX: u64 = 64 << 30;
-/// Kafka's number for no limit.
+/// The value that means "unlimited" in Kafka.
 const NO_LIMIT: &str = "-1";
 
-/// Stores a client's number: its effect, and the number itself if it cannot be read from that.
+/// Stores a Kafka value as its native equivalent. Also stores the original number if it cannot be recovered from the
+/// native value.
 pub fn write(settings: &mut TopicSettings, name: &str, given: &str, defaults: &TopicDefaults) {
     let effect = effect(name, given, defaults);
     if effect.as_ref().and_then(|effect| shown(name, effect)).as_deref() != Some(given) {
@@ -24,7 +26,8 @@ pub fn write(settings: &mut TopicSettings, name: &str, given: &str, defaults: &T
     settings.0.extend(effect.map(|effect| (key_of(name).to_owned(), effect)));
 }
 
-/// The topic's own number. A client's number counts only until the effect is changed in another way.
+/// Returns the Kafka value that is set on the topic. The client's original number is reported only until the native
+/// value is changed by other means.
 pub fn read(settings: &TopicSettings, name: &str, defaults: &TopicDefaults) -> Option<String> {
     let now = settings.0.get(key_of(name)).and_then(|effect| shown(name, effect));
     let given = settings.0.get(name).filter(|given| {
@@ -33,7 +36,7 @@ pub fn read(settings: &TopicSettings, name: &str, defaults: &TopicDefaults) -> O
     given.cloned().or(now)
 }
 
-/// The number of a topic that has none of its own.
+/// Returns the Kafka value that a topic inherits from the node.
 pub fn inherited(name: &str, defaults: &TopicDefaults) -> String {
     let number = match name {
         "retention.ms" => defaults.retention_age.map(millis),
@@ -44,7 +47,7 @@ pub fn inherited(name: &str, defaults: &TopicDefaults) -> String {
     number.map_or_else(|| NO_LIMIT.into(), |number| number.to_string())
 }
 
-/// Our value for a client's number; `None`: the node's own applies.
+/// Converts a Kafka value to a native value. Returns `None` if the node's default applies.
 pub fn effect(name: &str, given: &str, defaults: &TopicDefaults) -> Option<String> {
     let number = given.parse::<u64>().ok();
     if let Some((unlimited, from)) = unlimited(name)
@@ -62,20 +65,20 @@ pub fn effect(name: &str, given: &str, defaults: &TopicDefaults) -> Option<Strin
     })
 }
 
-/// Kafka's number for one of our values.
+/// Converts a native value to a Kafka value.
 pub fn shown(name: &str, effect: &str) -> Option<String> {
     let number = number(effect)?;
     let is_unlimited = unlimited(name).is_some_and(|(_, from)| number >= from);
     Some(if is_unlimited { NO_LIMIT.into() } else { number.to_string() })
 }
 
-/// For a limit of retention: our value that lifts it, and its number.
+/// For a retention setting, returns the native value that means "unlimited", as text and as a number.
 fn unlimited(name: &str) -> Option<(&'static str, u64)> {
     let (_, value) = UNLIMITED.into_iter().find(|(key, _)| *key == key_of(name))?;
     Some((value, number(value)?))
 }
 
-/// A size in bytes, or a time in milliseconds.
+/// Parses a size into bytes, or a duration into milliseconds.
 fn number(value: &str) -> Option<u64> {
     let one = TopicSettings([(String::new(), value.to_owned())].into());
     one.bytes("").or_else(|| one.duration("").map(millis))
@@ -85,7 +88,8 @@ fn millis(age: Duration) -> u64 {
     age.as_millis() as u64
 }
 
-/// A number with the largest unit that keeps it whole and small enough for the catalogue; rounded up if none does.
+/// Formats a number in the largest unit in which it is an integer that fits the catalogue. Rounds up if there is no
+/// such unit.
 fn quantity(number: u64, units: &Units) -> String {
     let fits = |unit: u64| number.div_ceil(unit) <= u64::from(u32::MAX);
     let whole = units.iter().find(|(_, unit)| number.is_multiple_of(*unit) && fits(*unit));

@@ -67,7 +67,7 @@ impl Subject {
         Self::create(CLEANUP_SINCE, text).unwrap()
     }
 
-    /// Created before an upgrade.
+    /// Returns a topic that was created before a protocol upgrade.
     fn upgraded(text: &str) -> Self {
         let mut topic = Self::create(OLD, text).unwrap();
         topic.catalogue.protocol = CLEANUP_SINCE;
@@ -89,7 +89,7 @@ impl Subject {
         self.catalogue.apply(&alter).unwrap();
     }
 
-    /// As `duramen topic alter` does.
+    /// Changes native settings, as `duramen topic alter` does.
     fn set_natively(&mut self, pairs: &[(&str, &str)]) {
         let pairs = pairs.iter().map(|(key, value)| ((*key).into(), (*value).into()));
         self.apply(TopicSettings(pairs.collect()));

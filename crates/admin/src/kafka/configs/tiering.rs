@@ -1,4 +1,4 @@
-//! Kafka's three settings of tiered storage, and our two that have the effect.
+//! Maps Kafka's three tiered storage settings to the two native settings that take effect.
 
 use super::numbers::{effect, shown};
 use super::{KafkaError, TopicConfigs, TopicDefaults, Values, invalid};
@@ -9,12 +9,13 @@ use duramen_metadata::cluster::{
 /// Kafka's number for "as long as the topic's retention".
 const AS_RETENTION: i64 = -2;
 
-/// Whether this is one of the three.
+/// Returns whether `name` is one of Kafka's three tiered storage settings.
 pub fn is_setting(name: &str) -> bool {
     name == REMOTE_STORAGE || LOCAL_RENAMED.iter().any(|(kafka, _)| *kafka == name)
 }
 
-/// The topic's own value. A client's number counts only until the effect is changed in another way.
+/// Returns the Kafka value that is set on the topic. The client's original number is reported only until the native
+/// value is changed by other means.
 pub fn read(settings: &TopicSettings, name: &str, defaults: &TopicDefaults) -> Option<String> {
     let given = settings.0.get(name);
     let Some((_, ours)) = LOCAL_RENAMED.iter().find(|(kafka, _)| *kafka == name) else {
@@ -31,13 +32,13 @@ pub fn read(settings: &TopicSettings, name: &str, defaults: &TopicDefaults) -> O
     given.cloned().or(now)
 }
 
-/// Kafka's name of the limit for local and stored records together.
+/// Returns the name of Kafka's total (local plus remote) retention setting that corresponds to a local one.
 fn total_of(local: &str) -> &str {
     local.trim_start_matches("local.")
 }
 
 impl TopicConfigs<'_> {
-    /// Gives `after` the effect of the three settings in `wanted`.
+    /// Applies the tiered storage settings in `wanted` to the native settings in `after`.
     pub(super) fn tier(
         &self,
         wanted: &Values,
@@ -72,7 +73,7 @@ impl TopicConfigs<'_> {
     }
 }
 
-/// As in Kafka, the local limit may not be above that for all records.
+/// Checks that the local retention limit does not exceed the total limit, as Kafka does.
 fn check_within(
     name: &str,
     local: Option<&String>,

@@ -1,7 +1,7 @@
-//! `ElectLeaders`: brings leadership to the preferred replicas. Success means that they lead.
+//! `ElectLeaders`: moves leadership to the preferred replicas. Success means that they are now the leaders.
 //!
-//! A leader on this node hands over at once. Those on other nodes do so by themselves, two election timeouts after the
-//! preferred replica has caught up, and the answer waits for that.
+//! A leader on this node hands over immediately. Leaders on other nodes hand over by themselves, two election timeouts
+//! after the preferred replica has caught up, and the response waits for that.
 
 use super::until_confirmed;
 use duramen_frontends::kafka::admin::{Code, OK, Session};
@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 /// The types of elections.
 const PREFERRED: i8 = 0;
 const UNCLEAN_TYPE: i8 = 1;
-/// The longest wait for new leaders: less than clients wait for an answer.
+/// The maximum time to wait for new leaders. It is shorter than the request timeout of clients.
 const WAIT_MAX: Duration = Duration::from_secs(15);
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 /// The first version with an error for the whole request.

@@ -7,12 +7,13 @@ use kafka_protocol::messages::describe_log_dirs_response::{
 use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName};
 use std::collections::BTreeSet;
 
-/// The first version with an error code. Before it, clients take an answer without directories for a denial.
+/// The first version with an error code. In earlier versions, clients treat a response without directories as a denial.
 const ERROR_SINCE: i16 = 3;
 /// The first version with the size of the disk.
 const DISK_SINCE: i16 = 4;
 
-/// The size of a directory's file system and what is free for this process, in bytes, if it has a limit.
+/// Returns the total size of a directory's file system and the space available to this process, in bytes. Returns
+/// `None` if the file system reports no size.
 async fn disk_bytes(directory: String) -> Option<(i64, i64)> {
     let asked = tokio::task::spawn_blocking(move || rustix::fs::statvfs(directory));
     let status = asked.await.ok()?.ok().filter(|status| status.f_blocks > 0)?;
@@ -20,7 +21,7 @@ async fn disk_bytes(directory: String) -> Option<(i64, i64)> {
     bytes(status.f_blocks).zip(bytes(status.f_bavail))
 }
 
-/// Describes the one directory, with all replicas or those that the client names.
+/// Describes the node's single data directory, with all replicas or only those that the client names.
 pub async fn describe_log_dirs(
     session: &mut Session,
     asked: DescribeLogDirsRequest,

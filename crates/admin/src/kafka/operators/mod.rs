@@ -1,4 +1,4 @@
-//! The requests of operators' tools.
+//! The Kafka requests that cluster administration tools send.
 
 mod elections;
 mod features;
@@ -19,7 +19,7 @@ pub use reassignments::{alter_reassignments, list_reassignments};
 use duramen_api::control::ControlError;
 use duramen_frontends::kafka::admin::{Code, KafkaError, Session, of_control};
 
-/// Why the cluster was not changed.
+/// Converts the failure of a cluster-level operation to a Kafka error.
 pub fn refused(error: &ControlError) -> KafkaError {
     let code = match of_control(error) {
         Code::TopicAuthorizationFailed => Code::ClusterAuthorizationFailed,

@@ -11,10 +11,10 @@ use duramen_frontends::kafka::admin::{Code, KafkaError, PARTITIONS_MAX, Session,
 use duramen_metadata::cluster::TopicSettings;
 use std::time::Duration;
 
-/// Name, type and value.
+/// The name, type and value of a setting.
 type Setting = (&'static str, ConfigType, String);
 
-/// The settings of the node with this number, which only that node knows; without a number, of this one.
+/// Returns this node's settings. `name` must be empty or this node's id, because a node knows only its own settings.
 pub fn configs_of_node(session: &Session, name: &str) -> Result<Vec<Config>, KafkaError> {
     let (id, limits) = (session.own_id(), &session.app.limits);
     if !name.is_empty() && name.parse::<i32>() != Ok(id) {

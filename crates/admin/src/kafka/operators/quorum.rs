@@ -11,7 +11,7 @@ use kafka_protocol::messages::describe_quorum_response::{
 use kafka_protocol::messages::{BrokerId, DescribeQuorumRequest, DescribeQuorumResponse};
 
 const TOPIC: &str = "__cluster_metadata";
-/// The first version with messages for errors, and with the nodes' addresses.
+/// The first version with error messages and node addresses.
 const NODES_SINCE: i16 = 2;
 const UNKNOWN: i64 = -1;
 
@@ -31,8 +31,8 @@ async fn quorum(
         return Err((Code::NotLeaderOrFollower, "the controller elects a leader".into()));
     };
     if Some(leader.node()) != control.node() {
-        // Only the leader knows how far the others are. Clients repeat the request on their next connection, which
-        // goes to another node.
+        // Only the leader knows the followers' progress. Close the connection: clients retry the request on their next
+        // connection, which goes to another node.
         session.is_ending = true;
         let message = format!(
             "ask {}, which leads the controller",
@@ -45,7 +45,7 @@ async fn quorum(
         // The lag counts entries, which mostly hold one record.
         let progress = status.replicas.iter().find(|known| known.replica == *replica);
         let behind = progress.map_or(UNKNOWN, |known| (end - known.lag as i64).max(0));
-        // Of the others only the progress is known, not when they made it.
+        // For followers, only the progress is known, not the time at which they made it.
         let seen = if replica == leader { now.0 } else { UNKNOWN };
         ReplicaState::default()
             .with_last_fetch_timestamp(seen)
@@ -53,7 +53,7 @@ async fn quorum(
             .with_replica_id(BrokerId(broker_id(replica.node())))
             .with_log_end_offset(if replica == leader { end } else { behind })
     };
-    // The catalogue learns of a new voter a moment after it may have been elected.
+    // A new voter can be elected shortly before the catalogue lists it as a voter.
     let mut members = control.catalogue().controller.clone();
     if !members.voters.contains(leader) {
         members.voters.push(*leader);

@@ -1,5 +1,5 @@
-//! `DescribeClientQuotas` and `AlterClientQuotas`: the byte rates of users and of the default user, as `duramen quota`
-//! has them. Where the default user has no rate, the setting `quota.bytes_per_second` is shown in its place.
+//! `DescribeClientQuotas` and `AlterClientQuotas`: the byte rates of users and of the default user, which `duramen
+//! quota` also manages. If the default user has no rate, the setting `quota.bytes_per_second` is reported instead.
 
 use super::refused;
 use crate::users;
@@ -18,13 +18,13 @@ use tokio::time::Instant;
 
 const USER: &str = "user";
 const IP: &str = "ip";
-/// Kafka's kinds of entity.
+/// Kafka's quota entity types.
 const KINDS: [&str; 3] = [USER, "client-id", IP];
 const WRITE_RATE: &str = "producer_byte_rate";
 const READ_RATE: &str = "consumer_byte_rate";
-/// Kafka's other quotas of a user.
+/// Kafka's other user quotas, which are not supported.
 const OTHER_KEYS: [&str; 2] = ["request_percentage", "controller_mutation_rate"];
-/// How a filter matches: one name, the default, or all.
+/// The match types of a filter: an exact name, the default entity, or any entity.
 const EXACT: i8 = 0;
 const DEFAULT: i8 = 1;
 const ANY: i8 = 2;
@@ -103,7 +103,7 @@ fn entries(
     entries.collect()
 }
 
-/// Sets and removes rates: for each user all of them, or none.
+/// Sets and removes rates. The changes for each user are applied atomically.
 pub async fn alter_quotas(
     session: &mut Session,
     asked: AlterClientQuotasRequest,
@@ -163,7 +163,7 @@ fn change(entry: &alter::EntryData) -> Result<QuotaChange, KafkaError> {
         match &*op.key {
             WRITE_RATE => write = rate(op)?,
             READ_RATE => read = rate(op)?,
-            // No user has one.
+            // Removing an unsupported quota succeeds, because no user has one.
             key if OTHER_KEYS.contains(&key) && op.remove => {}
             key if OTHER_KEYS.contains(&key) => {
                 let message = format!(

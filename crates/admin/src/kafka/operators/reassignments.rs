@@ -18,7 +18,7 @@ const OWN_WAY: &str = "duramen places replicas by itself. `duramen node leave NO
     node, `duramen topic alter TOPIC --replication-factor N` changes their number, and `duramen topic \
     transfer TOPIC/PARTITION` chooses a leader";
 
-/// The move of a partition, if a replica is joining or leaving.
+/// Returns a partition's ongoing reassignment, if a replica is joining or leaving.
 fn ongoing(partition: i32, placement: &Placement) -> Option<OngoingPartitionReassignment> {
     let nodes = |state: Option<ReplicaState>| {
         let replicas = placement.replicas.iter();
@@ -35,7 +35,7 @@ fn ongoing(partition: i32, placement: &Placement) -> Option<OngoingPartitionReas
     })
 }
 
-/// Lists the moves of all partitions, or of those that the client names.
+/// Lists the reassignments of all partitions, or of those that the client names.
 pub async fn list_reassignments(
     session: &mut Session,
     asked: ListPartitionReassignmentsRequest,
@@ -63,7 +63,7 @@ pub async fn list_reassignments(
         .with_topics(topics.collect())
 }
 
-/// Rejects the move of each partition.
+/// Rejects every requested reassignment.
 pub async fn alter_reassignments(
     session: &mut Session,
     asked: AlterPartitionReassignmentsRequest,

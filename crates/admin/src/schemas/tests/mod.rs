@@ -28,7 +28,7 @@ fn record(fields: &str) -> Value {
 }
 
 impl Api {
-    /// The answer, or the code of the error.
+    /// Sends a request, and returns the response or the error code.
     fn send(&mut self, line: &str, body: &Value) -> Result<Value, u32> {
         let (method, target) = line.split_once(' ').unwrap();
         let asked = pb::SchemaRequest {
@@ -62,7 +62,7 @@ impl Api {
         }
     }
 
-    /// Requests without a body, each with its answer or the code of its error.
+    /// Sends requests without a body, and checks each one's response or error code.
     fn expect(&mut self, table: &[(&str, Value)]) {
         for (line, expected) in table {
             assert_eq!(
@@ -178,7 +178,8 @@ fn the_settings_of_the_default_context_are_the_global_ones() {
 
 #[test]
 fn each_level_checks_its_direction_and_its_versions() {
-    // Against version 1 and version 2, a new one is compatible: backward, forward.
+    // Each pair says whether the new schema is backward and forward compatible, first with version 1 and then with
+    // version 2.
     let new = [
         ("a b c?", "-+ ++"),
         ("a? b", "-+ ++"),
