@@ -1,4 +1,4 @@
-//! Answers one request: from memory, from the origin, or with what the origin says to a request that is passed on.
+//! Handles one request: serves it from the cache, fetches it from the origin, or passes it through.
 
 use super::Edge;
 use super::forwarded::{X_FORWARDED_FOR, add_forwarding_headers};
@@ -19,19 +19,19 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Where clients on the same machine get the list of what is stored.
+/// The path at which clients on the same machine can list the cached responses.
 pub const LIST_PATH: &str = "/.duramen/edge";
-/// How long the origin may take to begin an answer, or be silent within one that is collected.
+/// The maximum time for the origin to begin a response, and the maximum pause while a body is buffered for the cache.
 pub const ANSWER_MAX: Duration = Duration::from_secs(30);
-/// How long it may take if the request has a body, which it may read to the end first.
+/// The response timeout for a request with a body, because the origin may read the whole body first.
 const UPLOAD_MAX: Duration = Duration::from_secs(3600);
 const X_CACHE: HeaderName = HeaderName::from_static("x-cache");
-/// Where one of these is, a proxy on this machine speaks for somebody else.
+/// Headers that show that a local proxy is forwarding the request for another client.
 const OF_PROXIES: [HeaderName; 3] = [FORWARDED, VIA, X_FORWARDED_FOR];
-/// A GET with one of these is not for a cache.
+/// Headers that make a GET bypass the cache.
 const OF_THE_ORIGIN: [HeaderName; 3] = [RANGE, IF_MATCH, IF_UNMODIFIED_SINCE];
 
-/// Where an answer comes from, as the header `X-Cache` says.
+/// The source of a response, as reported in the `X-Cache` header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Source {
     /// From memory.
@@ -40,14 +40,14 @@ pub enum Source {
     Miss,
     /// From memory, although it is stale.
     Stale,
-    /// From memory, after the origin said that it still holds.
+    /// From memory, after the origin confirmed that the response is still valid.
     Revalidated,
-    /// From the origin, to a request that is not for a cache.
+    /// From the origin, for a request that bypasses the cache.
     Bypass,
 }
 
 impl Source {
-    /// Adds the header.
+    /// Adds the `X-Cache` header to `response`.
     pub fn mark(self, mut response: Response<Body>) -> Response<Body> {
         let name = match self {
             Self::Hit => "hit",
@@ -62,7 +62,7 @@ impl Source {
 }
 
 impl Edge {
-    /// Answers a request of the client at `peer`.
+    /// Handles a request from the client at `peer`.
     pub(super) async fn answer(
         self: &Arc<Self>,
         request: Request<Incoming>,
@@ -86,7 +86,7 @@ impl Edge {
         remove_hop_by_hop(&mut head.headers);
         normalise(&mut head.headers);
         add_forwarding_headers(&mut head, peer.ip());
-        // A body could change the answer, and stored answers are found without it.
+        // A request body could change the response, but is not part of the cache key.
         let is_for_the_cache = matches!(head.method, Method::GET | Method::HEAD)
             && !has(&OF_THE_ORIGIN, &head.headers)
             && body.is_end_stream();
@@ -104,7 +104,8 @@ impl Edge {
         if is_head || is_known { response.map(|_| full(Bytes::new())) } else { response }
     }
 
-    /// Passes a request on. If it changed something, the stored answers of its URL are no longer valid.
+    /// Passes a request through to the origin. A successful request with an unsafe method invalidates the cached
+    /// responses for its URL.
     async fn pass(&self, asked: &CacheRequest, body: Incoming) -> Response<Body> {
         let answer_max = if body.is_end_stream() { ANSWER_MAX } else { UPLOAD_MAX };
         let request = Request::from_parts(asked.head.clone(), body.boxed_unsync());
@@ -140,12 +141,12 @@ impl Edge {
     }
 }
 
-/// A body that is there as a whole.
+/// Wraps bytes that are already in memory as a body.
 pub fn full(body: Bytes) -> Body {
     Full::new(body).map_err(|never| match never {}).boxed_unsync()
 }
 
-/// The origin's answer as it came.
+/// Builds a response with the origin's status and headers.
 pub fn passed(head: response::Parts, body: Body) -> Response<Body> {
     let mut response = Response::new(body);
     *response.status_mut() = head.status;
@@ -153,7 +154,7 @@ pub fn passed(head: response::Parts, body: Body) -> Response<Body> {
     response
 }
 
-/// An answer of the edge itself: one sentence.
+/// Builds a one-line plain text response from the edge itself.
 pub fn sentence(status: StatusCode, text: &str) -> Response<Body> {
     let mut response = own("text/plain; charset=utf-8", format!("{text}\n").into());
     *response.status_mut() = status;

@@ -1,4 +1,4 @@
-//! Asks the origin: one request for all clients that wait for the same URL.
+//! Fetches responses from the origin, coalescing concurrent requests for the same URL into one.
 
 use super::Edge;
 use super::answer::{ANSWER_MAX, Source, full, passed, sentence};
@@ -19,18 +19,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// The largest body that is stored (unit: bytes).
+/// The maximum size of a cached body, in bytes.
 const BODY_BYTES_MAX: u64 = 16 << 20;
-/// How often failures of the origin are logged.
+/// The minimum interval between log messages about origin failures.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Edge {
-    /// What is stored for a request, fresh or not.
+    /// Returns the cached response that matches a request, whether or not it is fresh.
     pub(super) async fn find(&self, asked: &CacheRequest) -> Option<Arc<Stored>> {
         self.stored.get(&asked.url).await?.find(asked).cloned()
     }
 
-    /// Asks the origin, or waits for another request that asks it for the same URL under the same public name.
+    /// Fetches from the origin, or waits for a concurrent fetch of the same URL under the same public name.
     pub(super) async fn ask_once(&self, asked: &CacheRequest) -> Response<Body> {
         let key = format!("{} {:x}", asked.url, self.hasher.hash_one(&asked.name));
         let mut own = None;
@@ -42,7 +42,7 @@ impl Edge {
         let asking = self.asking.get_or_fetch(&key, asking).await;
         if let Some(response) = own {
             if let Ok(Some(())) = asking {
-                // The next one is found in `stored`, or asks again.
+                // The next request either finds the response in `stored`, or fetches it again.
                 self.asking.delete(&key).await;
             }
             return response;
@@ -52,7 +52,7 @@ impl Edge {
         }
         let error = match asking {
             Err(error) => error,
-            // The answer to the other request is not for this one.
+            // The response to the concurrent request cannot be reused for this one.
             Ok(_) => match self.ask(asked).await {
                 Ok((response, _)) => return response,
                 Err(error) => Arc::new(error),
@@ -62,7 +62,7 @@ impl Edge {
         self.failed(&error, stale)
     }
 
-    /// Sends a request to the origin. Every request goes this way, also one that is not for the cache.
+    /// Sends a request to the origin. All requests go through this function, including those that bypass the cache.
     pub(super) async fn exchange(
         &self,
         asked: &CacheRequest,
@@ -74,7 +74,7 @@ impl Edge {
         rewrite_location(&mut head.headers, &asked.head, self.origin.address());
         let is_refused = matches!(head.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
         if is_refused && matches!(asked.head.method, Method::GET | Method::HEAD) {
-            // Like a purge, this also counts for answers that are on their way.
+            // Like a purge, this also invalidates responses that are still in flight.
             self.purges_of(&asked.url).fetch_add(1, Ordering::SeqCst);
             self.remove(asked).await;
         }
@@ -85,9 +85,10 @@ impl Edge {
         self.find(asked).await?.serve(asked, reuse, self.now())
     }
 
-    /// Asks the origin. Unless it fails, its answer replaces the stored one, even if it cannot be stored itself. If
-    /// only the request is the reason for that, the stored one stays: else any client could remove it.
-    /// Returns the answer, and whether it may be stored.
+    /// Fetches from the origin, and returns the response and whether it is cacheable.
+    ///
+    /// Unless the origin fails, its response supersedes the cached one, even if it is not cacheable itself. If it is
+    /// uncacheable only because of the request, the cached response is kept; otherwise any client could evict it.
     async fn ask(&self, asked: &CacheRequest) -> Result<(Response<Body>, bool), OriginError> {
         let (purges, sent) = (self.purges_of(&asked.url).load(Ordering::SeqCst), self.now());
         let known = self.find(asked).await;
@@ -110,7 +111,8 @@ impl Edge {
         let confirmed = confirmed.map(|known| (known.complete(&mut head), known.hits()));
         let admitted = Stored::admit(asked, &head, sent, received);
         let is_outdated = match admitted {
-            // A success whose body breaks off is a failure, for which the old answer stays.
+            // A successful response may still break off in its body. That is a failure, so the old response stays for
+            // now.
             Some(_) => !head.status.is_success(),
             None => Stored::admit(&asked.plain(), &head, sent, received).is_none(),
         };
@@ -139,19 +141,20 @@ impl Edge {
         Ok((source.mark(passed(head, full(body))), is_admitted))
     }
 
-    /// Removes the stored answers to a request.
+    /// Removes the cached responses that match a request.
     async fn remove(&self, asked: &CacheRequest) {
         if self.find(asked).await.is_some() {
             self.replace(asked, None, self.purges_of(&asked.url).load(Ordering::SeqCst)).await;
         }
     }
 
-    /// Replaces the stored answers to a request. `purges` is the URL's counter from before `new` was requested.
+    /// Replaces the cached responses that match a request. `purges` is the URL's purge counter from before `new` was
+    /// requested.
     async fn replace(&self, asked: &CacheRequest, new: Option<Stored>, purges: u64) {
         let purges_now = || self.purges_of(&asked.url).load(Ordering::SeqCst);
         let before = purges_now();
         let variants = self.stored.get(&asked.url).await.unwrap_or_default();
-        // The answer may be older than a purge.
+        // Discard the new response if it may predate a purge.
         let variants = variants.replaced(asked, new.filter(|_| before == purges));
         let variants = variants.limited(self.url_bytes_max, self.now());
         let is_empty = variants.all().next().is_none();
@@ -162,7 +165,8 @@ impl Edge {
         }
     }
 
-    /// Reads a body that is to be stored. Returns it as a stream if it is too large, or if too many others arrive.
+    /// Buffers a body for the cache. Returns it as a stream instead if it is too large, or if other bodies have used up
+    /// the buffer space.
     async fn collect(&self, mut body: Incoming) -> Result<Result<Bytes, Body>, OriginError> {
         let (mut bytes, mut room) = (Vec::new(), self.room.try_acquire_many(0).ok());
         while room.is_some() && bytes.len() as u64 + body.size_hint().lower() <= BODY_BYTES_MAX {
@@ -183,7 +187,7 @@ impl Edge {
         Ok(Err(StreamBody::new(begun.chain(BodyStream::new(body))).boxed_unsync()))
     }
 
-    /// The answer if the origin gives none: a stale one if that is permitted, else a sentence.
+    /// Returns the response to send when the origin fails: `stale` if there is one, otherwise an error message.
     pub(super) fn failed(
         &self,
         error: &OriginError,
@@ -210,7 +214,7 @@ fn is_failure(status: StatusCode) -> bool {
     matches!(status.as_u16(), 500 | 502..=504)
 }
 
-/// The errors that any client can cause, and that say nothing about the URL.
+/// Returns whether the status is an error that any client can cause, and that says nothing about the URL.
 fn is_about_the_request(status: StatusCode) -> bool {
     matches!(status.as_u16(), 400 | 429 | 431)
 }

@@ -1,4 +1,5 @@
-//! What the origin learns of the client and of the address that the client asked for. Pure.
+//! The forwarding headers, which tell the origin about the client and the address that it requested. This module does
+//! no I/O.
 
 use http::header::{FORWARDED, HOST, HeaderMap, HeaderName, HeaderValue, LOCATION, VIA};
 use http::request::Parts;
@@ -9,7 +10,8 @@ use std::net::IpAddr;
 pub const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const X_FORWARDED_HOST: &str = "x-forwarded-host";
 const X_FORWARDED_PROTO: &str = "x-forwarded-proto";
-/// Headers from which web frameworks build links and redirects, besides `Forwarded`. Hardly any names them in `Vary`.
+/// Headers from which web frameworks build links and redirects, besides `Forwarded`. Few frameworks list them in
+/// `Vary`.
 const OF_THE_NAME: [&str; 8] = [
     X_FORWARDED_HOST,
     X_FORWARDED_PROTO,
@@ -21,12 +23,13 @@ const OF_THE_NAME: [&str; 8] = [
     "x-forwarded-ssl",
 ];
 
-/// All that a request tells the origin about the public address. Requests share answers only if it is equal.
+/// Everything that a request tells the origin about the public address. Requests share cached responses only if their
+/// public names are equal.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub struct PublicName(Vec<u8>);
 
 impl PublicName {
-    /// That of a request that has passed [`add_forwarding_headers`].
+    /// Returns the public name of a request that has passed through [`add_forwarding_headers`].
     pub fn of(headers: &HeaderMap) -> Self {
         // A header's value contains neither a line feed nor a zero byte.
         let mut text = Vec::new();
@@ -56,14 +59,14 @@ impl PublicName {
         host.unwrap_or_default().escape_ascii().to_string()
     }
 
-    /// The memory that it takes (unit: bytes).
+    /// Returns the memory that the name occupies, in bytes.
     pub fn len_bytes(&self) -> usize {
         self.0.capacity()
     }
 }
 
-/// Adds `Via` and the `X-Forwarded-` headers to the request of the client at `peer`. A host and a protocol that are
-/// there already stay: the edge has no TLS, so often a proxy in front of it knows them.
+/// Adds `Via` and the `X-Forwarded-` headers to the request of the client at `peer`. An existing host and protocol are
+/// kept: the edge has no TLS, so they are often set by a proxy in front of it.
 pub fn add_forwarding_headers(asked: &mut Parts, peer: IpAddr) {
     let misspelled: Vec<_> =
         asked.headers.keys().filter(|name| is_misspelled(name)).cloned().collect();
@@ -73,7 +76,7 @@ pub fn add_forwarding_headers(asked: &mut Parts, peer: IpAddr) {
     let via = if asked.version == Version::HTTP_10 { "1.0 duramen" } else { "1.1 duramen" };
     append(&mut asked.headers, VIA, via);
     append(&mut asked.headers, X_FORWARDED_FOR, &peer.to_canonical().to_string());
-    // A request line with a whole URL overrides `Host` (RFC 9112, 3.2.2).
+    // An absolute URL in the request line overrides `Host` (RFC 9112, 3.2.2).
     let host = asked.uri.authority().map(|host| host.as_str().as_bytes());
     let host = host.or_else(|| asked.headers.get(HOST).map(HeaderValue::as_bytes));
     let host = host.and_then(|host| HeaderValue::from_bytes(&host.to_ascii_lowercase()).ok());
@@ -103,14 +106,15 @@ fn public_location(location: &HeaderValue, asked: &Parts, origin: &Uri) -> Optio
         list.split(|byte| *byte == b',').next().map(<[u8]>::trim_ascii)
     };
     let protocol = first(X_FORWARDED_PROTO)?;
-    // An origin may join the public protocol with its own `Host`, which leaves out the usual port of its own protocol.
+    // An origin may combine the public protocol with its own `Host`, which omits the default port of the origin's
+    // protocol.
     let usual_port = if origin.scheme_str() == Some("https") { 443 } else { 80 };
     let port = |uri: &Uri| uri.port_u16().unwrap_or(usual_port);
     let is_origin = (server.scheme() == origin.scheme()
         || server.scheme_str()?.as_bytes().eq_ignore_ascii_case(protocol))
         && server.host()?.eq_ignore_ascii_case(origin.host()?)
         && port(&server) == port(origin);
-    // Such a redirect is about the name itself. Rewritten, it would be a loop.
+    // A redirect to the same path changes only the name. Rewriting it would create a redirect loop.
     let is_same_url = matches!(asked.method, Method::GET | Method::HEAD)
         && asked.uri.path_and_query().is_some_and(|asked| asked.as_str().as_bytes() == path);
     if !is_origin || is_same_url {
@@ -120,8 +124,8 @@ fn public_location(location: &HeaderValue, asked: &Parts, origin: &Uri) -> Optio
     HeaderValue::from_bytes(&public.concat()).ok()
 }
 
-/// Whether it is no forwarding header, but an origin may take it for one: CGI and WSGI do not tell `_` from `-`, and PHP
-/// does not tell `.` from these.
+/// Returns whether an origin could mistake this header for a forwarding header. CGI and WSGI do not distinguish `_`
+/// from `-`, and PHP treats `.` the same way.
 fn is_misspelled(name: &HeaderName) -> bool {
     const LIKE_A_HYPHEN: [char; 2] = ['_', '.'];
     name.as_str().contains(LIKE_A_HYPHEN) && {

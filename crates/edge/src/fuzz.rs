@@ -6,7 +6,7 @@ use http::{Uri, request::Parts};
 use std::fmt::Debug;
 use std::net::IpAddr;
 
-/// Prepares the request of the client at `peer` for the origin. Returns its public name, and the host in that.
+/// Prepares the request of the client at `peer` for the origin. Returns its public name, and the host within that name.
 pub fn forward(request: &mut Parts, peer: IpAddr) -> (impl Debug + Eq + use<>, String) {
     add_forwarding_headers(request, peer);
     let name = PublicName::of(&request.headers);

@@ -1,4 +1,4 @@
-//! What a proxy and a cache read and change in headers.
+//! Helpers for the headers that a proxy or a cache interprets or rewrites.
 
 use http::header::{
     AGE, CACHE_CONTROL, CONNECTION, DATE, ETAG, HeaderMap, HeaderName, HeaderValue,
@@ -19,10 +19,10 @@ const HOP_BY_HOP: [&str; 9] = [
     "transfer-encoding",
     "upgrade",
 ];
-/// Larger numbers of seconds count as this, as RFC 9111 has it.
+/// The cap on a number of seconds in a header, as RFC 9111 specifies.
 const SECONDS_MAX: u64 = 1 << 31;
 
-/// Removes what was meant for the previous connection only.
+/// Removes the hop-by-hop headers, which apply only to the previous connection.
 pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
     let named = headers.get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());
     let named =
@@ -44,7 +44,7 @@ pub fn normalise(headers: &mut HeaderMap) {
     }
 }
 
-/// The value of a directive in `Cache-Control`; empty if it has none.
+/// Returns the value of a `Cache-Control` directive, which is empty if the directive has no argument.
 pub fn directive<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
     let values = headers.get_all(CACHE_CONTROL).iter().filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).find_map(|part| {
@@ -53,16 +53,17 @@ pub fn directive<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
     })
 }
 
-/// The time that a directive in `Cache-Control` names.
+/// Returns the value of a `Cache-Control` directive as a duration.
 pub fn directive_time(headers: &HeaderMap, name: &str) -> Option<Duration> {
     seconds(directive(headers, name)?)
 }
 
-/// The age of an answer when it arrives (RFC 9111, 4.2.3): by its `Date`, or by its `Age` and the time on the way.
+/// Returns the age of a response on arrival (RFC 9111, 4.2.3): the larger of its age by `Date`, and its `Age` plus the
+/// time in transit.
 pub fn initial_age(answer: &HeaderMap, sent: SystemTime, received: SystemTime) -> Duration {
     let age = answer.get(AGE).and_then(|age| seconds(age.to_str().ok()?.split(',').next()?));
     let by_age = age.unwrap_or_default() + received.duration_since(sent).unwrap_or_default();
-    // A date has whole seconds, so the fraction of the current second is no age.
+    // `Date` has a resolution of one second, so the fraction of the current second does not count as age.
     let now_s = received.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let by_date = answer.get(DATE).and_then(|date| {
         let date = DateTimeParser::new().relaxed_weekday(true).parse_timestamp(date.as_bytes());
@@ -71,7 +72,7 @@ pub fn initial_age(answer: &HeaderMap, sent: SystemTime, received: SystemTime) -
     by_age.max(Duration::from_secs(by_date.unwrap_or(0)))
 }
 
-/// The request headers on which an answer depends. `None` if they cannot be known: `Vary` has `*`, or is not valid.
+/// Returns the request headers on which a response depends, or `None` if `Vary` contains `*` or is invalid.
 pub fn varies_by(answer: &HeaderMap) -> Option<Vec<HeaderName>> {
     let lines = answer.get_all(VARY).iter().map(HeaderValue::as_bytes);
     let names = lines.flat_map(|line| line.split(|byte| *byte == b',')).map(<[u8]>::trim_ascii);
@@ -85,7 +86,7 @@ fn seconds(text: &str) -> Option<Duration> {
     is_number.then(|| Duration::from_secs(text.parse().unwrap_or(SECONDS_MAX).min(SECONDS_MAX)))
 }
 
-/// The conditions of a GET. The edge judges them itself, because it sends conditions of its own to the origin.
+/// The preconditions of a GET. The edge evaluates them itself, because it sends its own preconditions to the origin.
 #[derive(Debug)]
 pub struct Conditions {
     tags: Option<HeaderValue>,
@@ -93,12 +94,12 @@ pub struct Conditions {
 }
 
 impl Conditions {
-    /// Removes them from a request.
+    /// Removes the preconditions from a request's headers and returns them.
     pub fn take(headers: &mut HeaderMap) -> Self {
         Self { tags: headers.remove(IF_NONE_MATCH), since: headers.remove(IF_MODIFIED_SINCE) }
     }
 
-    /// Whether the client has this answer already.
+    /// Returns whether the client already has the response with these headers.
     pub fn has(&self, answer: &HeaderMap) -> bool {
         let Some(tags) = &self.tags else {
             return self.since.is_some() && self.since.as_ref() == answer.get(LAST_MODIFIED);

@@ -1,5 +1,5 @@
-//! An HTTP cache in front of one origin. GET and HEAD are answered from memory as far as RFC 9111 permits; everything
-//! else passes through.
+//! An HTTP cache in front of one origin. GET and HEAD requests are served from memory as far as RFC 9111 permits;
+//! everything else passes through. Start with `Edge`, and then follow a request through these files:
 //!
 //! ```text
 //! serve.rs      connections
@@ -37,33 +37,34 @@ use variants::{CAPACITY_DIVISOR, Variants};
 
 pub use answer::LIST_PATH;
 
-/// Bodies that are collected at the same time, before they are stored (unit: bytes). Others are only passed on.
+/// The maximum total size of the bodies being buffered for the cache, in bytes. Further bodies are streamed without
+/// being cached.
 const COLLECTED_BYTES_MAX: usize = 128 << 20;
-/// How long it is remembered that a URL's answers cannot be stored.
+/// The time for which the edge remembers that a URL's responses are uncacheable.
 const UNSTORABLE_FOR: Duration = Duration::from_secs(10);
-/// The memory for the names of these URLs (unit: bytes).
+/// The maximum memory for remembering uncacheable URLs, in bytes.
 const UNSTORABLE_BYTES_MAX: u64 = 4 << 20;
-/// Counters of purges. Many URLs share one.
+/// The number of purge counters. URLs are hashed to counters, so many URLs share one.
 const PURGE_COUNTERS: usize = 1024;
-/// The most answers in a [`CacheListing`].
+/// The maximum number of entries in a [`CacheListing`].
 const LISTED_MAX: usize = 10_000;
 
 /// The cache of one origin, shared by all connections.
 pub struct Edge {
     origin: Origin,
     stored: Cache<Arc<Variants>>,
-    /// The memory for the answers of one URL (unit: bytes).
+    /// The maximum memory for the responses of one URL, in bytes.
     url_bytes_max: u64,
-    /// Lets one request for each URL and public name ask the origin, unless it is known that the answer will not be for
-    /// others. Its values are empty: the answers are in `stored`.
+    /// Coalesces origin requests by URL and public name, unless the response is known to be uncacheable. The values are
+    /// empty, because the responses are in `stored`.
     asking: Cache<()>,
     purges: [AtomicU64; PURGE_COUNTERS],
     hasher: RandomState,
-    /// Room for bodies that are collected.
+    /// One permit for each byte that may be buffered for the cache.
     room: Semaphore,
     clock: Arc<dyn Clock>,
     logger: Logger,
-    /// When a failure of the origin was logged.
+    /// Throttles log messages about origin failures.
     logged: Mutex<LogThrottle>,
 }
 
@@ -73,35 +74,35 @@ impl fmt::Debug for Edge {
     }
 }
 
-/// A stored answer, for people.
+/// A human-readable summary of a cached response.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Listed {
     /// Path and query.
     pub url: String,
-    /// The public name under which it was requested. Older edges do not list it.
+    /// The public name under which the response was requested. Older edges do not list it.
     #[serde(default)]
     pub host: String,
     /// The length of the body.
     pub bytes: usize,
-    /// Seconds since the origin made or confirmed it.
+    /// The seconds since the origin generated or revalidated the response.
     pub age_s: u64,
-    /// Seconds until it is stale.
+    /// The seconds until the response becomes stale.
     pub fresh_for_s: u64,
-    /// How often it was given from memory.
+    /// The number of times that the response was served from the cache.
     pub hits: u64,
 }
 
-/// What an edge holds.
+/// The contents of an edge's cache.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct CacheListing {
-    /// The answers, by URL.
+    /// The cached responses, sorted by URL.
     pub entries: Vec<Listed>,
-    /// Further answers, for which the list has no room.
+    /// The number of responses omitted because the list is full.
     pub left_out: usize,
 }
 
 impl Edge {
-    /// An edge without content, in front of `origin`.
+    /// Creates an empty cache in front of `origin`.
     pub fn new(origin: Origin, capacity_bytes: u64, clock: Arc<dyn Clock>, logger: Logger) -> Self {
         Self {
             origin,
@@ -117,13 +118,14 @@ impl Edge {
         }
     }
 
-    /// Forgets the answers of a URL (path and query) under all names, also one that is on its way from the origin.
+    /// Purges the responses for a URL (path and query) under all public names, including any that are in flight from
+    /// the origin.
     pub async fn forget(&self, url: &str) {
         self.purges_of(url).fetch_add(1, Ordering::SeqCst);
         self.stored.delete(url).await;
     }
 
-    /// Forgets everything.
+    /// Purges all cached responses.
     pub fn forget_all(&self) {
         for count in &self.purges {
             count.fetch_add(1, Ordering::SeqCst);

@@ -1,4 +1,4 @@
-//! The connections of an edge.
+//! Accepts and serves an edge's client connections.
 
 use super::Edge;
 use duramen_frontends::net::drain::Drain;
@@ -14,17 +14,18 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Connections of clients. At the limit an idle one is closed for a new one, or the new one is refused.
+/// The maximum number of client connections. At the limit, an idle connection is closed to make room, or the new one is
+/// refused.
 const CONNECTIONS_MAX: usize = 4096;
 /// The read buffer of a connection, which also limits the head of a request (unit: bytes).
 const READ_BYTES: usize = 64 << 10;
-/// How long a client may take to send a request's head, and stay silent between two requests.
+/// The maximum time for a client to send a request's head, which is also the idle timeout between requests.
 const HEAD_MAX: Duration = Duration::from_secs(30);
-/// How long answers may take to finish after the drain began.
+/// The time that responses in progress get to complete after the drain begins.
 const GRACE: Duration = Duration::from_secs(10);
 
 impl Edge {
-    /// Serves clients until the drain begins. Then open answers may finish within a grace time.
+    /// Serves clients until the drain begins, and then gives responses in progress a grace period to complete.
     ///
     /// # Errors
     /// The socket cannot be used.
@@ -61,7 +62,7 @@ impl Edge {
         builder.timer(TokioTimer::new()).header_read_timeout(HEAD_MAX).max_buf_size(READ_BYTES);
         let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
         tokio::select! {
-            // A client that breaks off, or does not speak HTTP, needs no answer.
+            // Ignore errors: a client that disconnects, or does not speak HTTP, needs no response.
             _ = &mut connection => return,
             () = drain.begun() => connection.as_mut().graceful_shutdown(),
         }

@@ -1,29 +1,30 @@
-//! The stored answers of one URL. They differ in the public name, or in the request headers that `Vary` names. All
-//! are one entry of the cache, so a purge covers all of them.
+//! The cached responses for one URL. They differ in the public name, or in the request headers that `Vary` names.
+//! Together they form one cache entry, so a purge removes all of them.
 
 use super::stored::{CacheRequest, Stored};
 use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-/// Answers that are kept for one URL under one public name.
+/// The maximum number of responses for one URL under one public name.
 pub const VARIANTS_MAX: usize = 32;
-/// Answers that are kept for one URL under all names.
+/// The maximum number of responses for one URL under all public names.
 pub const ANSWERS_MAX: usize = 1024;
-/// The answers of one URL take at most the capacity divided by this, unless there is only one.
+/// The responses for one URL may use at most the cache's capacity divided by this number, unless there is only one
+/// response.
 pub const CAPACITY_DIVISOR: u64 = 8;
 
-/// The newest comes first.
+/// The responses for one URL, newest first.
 #[derive(Debug, Default)]
 pub struct Variants(Vec<Arc<Stored>>);
 
 impl Variants {
-    /// The newest answer to a request, fresh or not.
+    /// Returns the newest response that matches a request, whether or not it is fresh.
     pub fn find(&self, asked: &CacheRequest) -> Option<&Arc<Stored>> {
         self.0.iter().find(|stored| stored.matches(asked))
     }
 
-    /// These answers, with `new` in place of all answers to a request.
+    /// Returns a copy in which `new` replaces all responses that match the request.
     pub fn replaced(&self, asked: &CacheRequest, new: Option<Stored>) -> Self {
         let others = self.0.iter().filter(|old| !old.matches(asked)).cloned();
         let mut of_the_name = 0;
@@ -35,8 +36,9 @@ impl Variants {
         Self(all.collect())
     }
 
-    /// As many as fit into `bytes_max` and [`ANSWERS_MAX`], and at least one. Those with the fewest hits go first, and
-    /// of these the oldest. The hits of an expired answer do not count, or it could keep all new ones out.
+    /// Evicts responses until the rest fit `bytes_max` and [`ANSWERS_MAX`], but keeps at least one. Responses with the
+    /// fewest hits are evicted first, and among those the oldest. The hits of an expired response do not count, because
+    /// it could otherwise keep all new responses out.
     pub fn limited(self, bytes_max: u64, now: SystemTime) -> Self {
         let mut ranked: Vec<_> = self.0.into_iter().enumerate().collect();
         ranked.sort_by_cached_key(|(_, stored)| {
@@ -53,12 +55,12 @@ impl Variants {
         Self(ranked.into_iter().map(|(_, stored)| stored).collect())
     }
 
-    /// All of them.
+    /// Returns all responses, newest first.
     pub fn all(&self) -> impl Iterator<Item = &Stored> {
         self.0.iter().map(|stored| &**stored)
     }
 
-    /// The memory that they take (unit: bytes).
+    /// Returns the memory that the responses occupy, in bytes.
     pub fn len_bytes(&self) -> usize {
         self.all().map(Stored::len_bytes).sum()
     }

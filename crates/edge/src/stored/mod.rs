@@ -1,7 +1,8 @@
-//! One stored answer, and the rules of RFC 9111 for it. Pure; time is an argument.
+//! A cached response, and the RFC 9111 rules that apply to it. This module does no I/O, and takes the time as an
+//! argument.
 //!
-//! Only [`Stored::admit`] makes a stored answer, and only [`Stored::permits`] decides whether a client gets one
-//! without a word of the origin.
+//! Only [`Stored::admit`] creates a cached response, and only [`Stored::permits`] decides whether it may be served
+//! without contacting the origin.
 
 use super::answer::{Source, full};
 use super::forwarded::PublicName;
@@ -21,65 +22,66 @@ use std::time::{Duration, SystemTime};
 #[cfg(test)]
 mod tests;
 
-/// How long an answer is kept without a word of the origin, fresh or not.
+/// The maximum time that a response is kept without revalidation, whether or not it is fresh.
 pub const KEPT_MAX: Duration = Duration::from_secs(24 * 3600);
-/// An answer that names no lifetime is fresh for this part of the time since its `Last-Modified`.
+/// A response without an explicit lifetime is fresh for this fraction of the time since its `Last-Modified`.
 const HEURISTIC_FRACTION: f32 = 0.1;
-/// Memory that an answer takes besides its text (unit: bytes).
+/// The memory overhead of a cached response beyond its headers and body, in bytes.
 const OVERHEAD_BYTES: usize = 1024;
-/// What the headers of a 304 do not change, because the old body stays.
+/// The headers that a 304 response must not update, because they describe the cached body.
 const OF_THE_BODY: [HeaderName; 3] = [CONTENT_LENGTH, CONTENT_ENCODING, CONTENT_RANGE];
 
-/// A request for the cache, as it goes to the origin.
+/// A request as it is looked up in the cache and sent to the origin.
 #[derive(Debug)]
 pub struct CacheRequest {
-    /// Its method, URI and headers.
+    /// The method, URI and headers.
     pub head: request::Parts,
-    /// Its path and query.
+    /// The path and query.
     pub url: String,
     /// The name under which the client knows the site.
     pub name: PublicName,
 }
 
-/// Why a stored answer is to be given without a word of the origin.
+/// The justification for serving a cached response without contacting the origin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reuse {
-    /// It is fresh.
+    /// The response is fresh.
     Fresh,
-    /// A new one is being fetched (`stale-while-revalidate` of RFC 5861).
+    /// A new response is being fetched (`stale-while-revalidate` of RFC 5861).
     WhileRevalidating,
     /// The origin fails (`stale-if-error` of RFC 5861).
     IfError,
 }
 
-/// One answer of the origin that other clients may get. It never has a cookie.
+/// A cached origin response that may be served to other clients. It never contains a cookie.
 #[derive(Debug)]
 pub struct Stored {
     name: PublicName,
-    /// The headers that `Vary` names, each with all of its lines in the request.
+    /// The request headers that `Vary` names, each with all of its values in the original request.
     selecting: Vec<(HeaderName, Vec<Box<[u8]>>)>,
     status: StatusCode,
     headers: HeaderMap,
     body: Bytes,
-    /// It may have been made for one client. Only its `ETag` can show that another would get the same.
+    /// Whether the response may be specific to one client. If so, only its `ETag` can prove that another client would
+    /// get the same response.
     may_be_personal: bool,
     received: SystemTime,
     initial_age: Duration,
-    /// The age from which it is stale.
+    /// The age at which the response becomes stale.
     lifetime: Duration,
     hits: AtomicU64,
-    /// A new answer is being fetched while clients get this one.
+    /// Whether a new response is being fetched while this one is served.
     pub is_refreshing: AtomicBool,
 }
 
 impl CacheRequest {
-    /// For a request that has its forwarding headers.
+    /// Wraps a request whose forwarding headers have already been added.
     pub fn new(head: request::Parts) -> Self {
         let url = head.uri.path_and_query().map_or_else(|| "/".into(), ToString::to_string);
         Self { url, name: PublicName::of(&head.headers), head }
     }
 
-    /// The same request without the headers that can keep an answer from being stored.
+    /// Returns a copy of the request without the headers that can make a response uncacheable.
     pub fn plain(&self) -> Self {
         let mut head = self.head.clone();
         for name in [AUTHORIZATION, CACHE_CONTROL, COOKIE] {
@@ -90,8 +92,8 @@ impl CacheRequest {
 }
 
 impl Stored {
-    /// What is stored of a new or a confirmed answer, still without its body. `None` if it is not for other clients,
-    /// or if storing it would never save a transfer.
+    /// Creates the cache entry for a new or revalidated response, still without its body. Returns `None` if the
+    /// response must not be shared with other clients, or if caching it would never save a transfer.
     pub fn admit(
         asked: &CacheRequest,
         answer: &response::Parts,
@@ -104,7 +106,8 @@ impl Stored {
         headers.remove(AGE);
         let sets_cookie = headers.remove(SET_COOKIE).is_some();
         let says = |name| directive(&headers, name).is_some();
-        // RFC 9111, 3.5. `CachePolicy` would also take a repeated directive for this permission.
+        // See RFC 9111, 3.5. This is checked here because `CachePolicy` would also treat a repeated directive as such a
+        // permission.
         let ignores_login = says("public") || says("s-maxage") || says("must-revalidate");
         if sets_cookie && !says("public") || request.contains_key(AUTHORIZATION) && !ignores_login {
             return None;
@@ -137,12 +140,12 @@ impl Stored {
         is_useful.then_some(stored)
     }
 
-    /// Adds the body, and the hits that it has had.
+    /// Sets the body and the hit count.
     pub fn with(self, body: Bytes, hits: u64) -> Self {
         Self { body, hits: hits.into(), ..self }
     }
 
-    /// Whether it is an answer to this request, fresh or not.
+    /// Returns whether this response matches the request, regardless of freshness.
     pub fn matches(&self, asked: &CacheRequest) -> bool {
         self.name == asked.name
             && self.selecting.iter().all(|(name, lines)| {
@@ -151,8 +154,8 @@ impl Stored {
             })
     }
 
-    /// Whether a client may get it without a word of the origin. A request can only restrict what the origin
-    /// permits, so `max-stale` has no effect.
+    /// Returns whether this response may be served to the request without contacting the origin. A request can only
+    /// restrict what the origin permits, so `max-stale` has no effect.
     pub fn permits(&self, asked: &CacheRequest, reuse: Reuse, now: SystemTime) -> bool {
         let request = &asked.head.headers;
         let client_accepts = match reuse {
@@ -164,7 +167,7 @@ impl Stored {
                     && directive_time(request, "min-fresh").unwrap_or_default()
                         <= self.fresh_for(now)
             }
-            // A client that reloads a page wants a new one.
+            // A client that reloads a page wants a new response.
             Reuse::WhileRevalidating => {
                 !request.contains_key(CACHE_CONTROL) && !request.contains_key(PRAGMA)
             }
@@ -173,13 +176,13 @@ impl Stored {
         self.matches(asked) && self.origin_permits(reuse, now) && client_accepts
     }
 
-    /// Whether any client could still get it without a word of the origin.
+    /// Returns whether this response could still be served to any client without contacting the origin.
     pub fn is_reusable(&self, now: SystemTime) -> bool {
         let reuses = [Reuse::Fresh, Reuse::WhileRevalidating, Reuse::IfError];
         reuses.into_iter().any(|reuse| self.origin_permits(reuse, now))
     }
 
-    /// As a response, if [`Stored::permits`] that.
+    /// Builds the response for a client, if [`Stored::permits`] allows it.
     pub fn serve(
         &self,
         asked: &CacheRequest,
@@ -199,18 +202,19 @@ impl Stored {
         Some(source.mark(response))
     }
 
-    /// Request headers that ask the origin to answer only if it has something else.
+    /// Returns the conditional request headers that revalidate this response.
     pub fn conditions(&self) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
         let tag = self.headers.get(ETAG).map(|tag| (IF_NONE_MATCH, tag.clone()));
         let date = self.headers.get(LAST_MODIFIED).filter(|_| !self.may_be_personal);
         tag.into_iter().chain(date.map(|date| (IF_MODIFIED_SINCE, date.clone())))
     }
 
-    /// Turns the 304 that answered [`Stored::conditions`] into the whole answer for its client. Returns the body.
+    /// Expands the origin's 304 reply to [`Stored::conditions`] into a full response for the client, and returns the
+    /// cached body.
     pub fn complete(&self, confirmation: &mut response::Parts) -> Bytes {
         let mut new = std::mem::replace(&mut confirmation.headers, self.headers.clone());
         OF_THE_BODY.iter().for_each(|name| drop(new.remove(name)));
-        // The old body still depends on these, even if the 304 names only others.
+        // The cached body still depends on the original `Vary` headers, even if the 304 names only others.
         if let Some(named) = varies_by(&new).filter(|_| new.contains_key(VARY)) {
             for (name, _) in self.selecting.iter().filter(|(name, _)| !named.contains(name)) {
                 new.append(VARY, name.clone().into());
@@ -222,32 +226,32 @@ impl Stored {
         self.body.clone()
     }
 
-    /// The name under which it was requested.
+    /// Returns the public name under which the response was requested.
     pub fn name(&self) -> &PublicName {
         &self.name
     }
 
-    /// Time since the origin made or confirmed it, in other caches too.
+    /// Returns the time since the origin generated or revalidated the response, including time spent in other caches.
     pub fn age(&self, now: SystemTime) -> Duration {
         self.initial_age + now.duration_since(self.received).unwrap_or_default()
     }
 
-    /// Time until it is stale.
+    /// Returns the time until the response becomes stale.
     pub fn fresh_for(&self, now: SystemTime) -> Duration {
         self.lifetime.saturating_sub(self.age(now))
     }
 
-    /// How often it was given from memory.
+    /// Returns the number of times that the response was served from the cache.
     pub fn hits(&self) -> u64 {
         self.hits.load(Ordering::Relaxed)
     }
 
-    /// The length of its body (unit: bytes).
+    /// Returns the length of the body, in bytes.
     pub fn body_bytes(&self) -> usize {
         self.body.len()
     }
 
-    /// The memory that it takes (unit: bytes).
+    /// Returns the memory that the response occupies, in bytes.
     pub fn len_bytes(&self) -> usize {
         let headers = self.headers.iter().map(|(name, value)| name.as_str().len() + value.len());
         let selecting = self.selecting.iter().flat_map(|(_, lines)| lines).map(|line| line.len());
@@ -273,7 +277,7 @@ impl Stored {
     }
 }
 
-/// How long an answer without `Age` is fresh. `None` if its status or a directive forbids storing it.
+/// Returns the freshness lifetime of a response without `Age`, or `None` if its status or a directive forbids caching.
 fn lifetime(
     asked: &request::Parts,
     status: StatusCode,
@@ -286,7 +290,7 @@ fn lifetime(
     *answer.headers_mut() = headers.clone();
     let options = CacheOptions {
         cache_heuristic: heuristic_fraction,
-        // `immutable` says that a fresh answer does not change, not that an answer is fresh (RFC 8246).
+        // `immutable` means that a fresh response does not change, not that a response is fresh (RFC 8246).
         immutable_min_time_to_live: Duration::ZERO,
         ..CacheOptions::default()
     };

@@ -1,4 +1,4 @@
-//! Tests of when a stored answer may be kept and reused.
+//! Tests of when a response may be cached and reused.
 
 use super::*;
 use crate::variants::{ANSWERS_MAX, VARIANTS_MAX, Variants};
@@ -7,7 +7,7 @@ use std::time::UNIX_EPOCH;
 
 const MODIFIED: &str = "last-modified: Tue, 01 Dec 2026 00:00:00 GMT";
 
-/// Counted from Fri, 15 Jan 2027 08:00:00 GMT.
+/// Returns the time `seconds` after Fri, 15 Jan 2027 08:00:00 GMT.
 fn at(seconds: u64) -> SystemTime {
     UNIX_EPOCH + Duration::from_secs(1_800_000_000 + seconds)
 }
