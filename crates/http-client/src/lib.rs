@@ -1,5 +1,5 @@
-//! A client of one HTTP server that is no node, plain or over TLS: the origin of an edge, or another schema registry.
-//! Internal to duramen.
+//! An HTTP or HTTPS client for a single server that is not a duramen node: the origin of an edge, or another schema
+//! registry. Start with `Origin`. This crate is internal to duramen.
 
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, HOST, HeaderValue, TRANSFER_ENCODING};
@@ -19,35 +19,35 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-/// How long connecting may take, without the TLS handshake.
+/// The connect timeout, excluding the TLS handshake.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
-/// Connections that are kept for later requests.
+/// The maximum number of idle connections that are kept for later requests.
 const IDLE_MAX: usize = 64;
 
-/// The body of a request or an answer.
+/// The body of a request or a response.
 pub type Body = UnsyncBoxBody<Bytes, hyper::Error>;
 
-/// Why a server gave no answer, or not a whole one.
+/// A failure to get a complete response from the server.
 #[derive(Debug, thiserror::Error)]
 pub enum OriginError {
-    /// No connection, or it broke before the answer.
+    /// The connection could not be established, or broke before the response began.
     #[error("the origin cannot be reached")]
     Unreachable(#[source] legacy::Error),
-    /// The connection broke within the answer.
+    /// The connection broke in the middle of the response.
     #[error("the origin's answer broke off")]
     Broken(#[source] hyper::Error),
-    /// It took too long.
+    /// The server did not respond in time.
     #[error("the origin did not answer within {after:?}")]
     Silent {
-        /// The time allowed.
+        /// The timeout that elapsed.
         after: Duration,
     },
-    /// It answered with an error, and the caller has something better.
+    /// The server responded with an error status, and the caller has a better response to use instead.
     #[error("the origin answered with status {0}")]
     Failed(http::StatusCode),
 }
 
-/// Clones share the connections.
+/// A client for one HTTP server. Clones share the connection pool.
 #[derive(Debug, Clone)]
 pub struct Origin {
     address: Uri,
@@ -55,8 +55,9 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// A client of the server at `address`, which has a scheme and a host. It connects at the first request. A
-    /// server with TLS must have a certificate of a CA in `ca_file`, or of one that this machine trusts.
+    /// Creates a client for the server at `address`, which must have a scheme and a host. The client connects on the
+    /// first request. A TLS server's certificate must be signed by a CA in `ca_file` or, without that file, by a CA
+    /// that this machine trusts.
     ///
     /// # Errors
     /// The certificates of CAs cannot be read.
@@ -86,10 +87,10 @@ impl Origin {
         &self.address
     }
 
-    /// Sends a request; of its URI, path and query count. Returns as soon as the head of the answer is there.
+    /// Sends a request, using only the path and query of its URI. Returns as soon as the response head has arrived.
     ///
     /// # Errors
-    /// There is no answer within `answer_max`.
+    /// The server is unreachable, or does not respond within `answer_max`.
     pub async fn ask(
         &self,
         request: Request<Body>,
@@ -103,10 +104,10 @@ impl Origin {
         *request.method_mut() = head.method;
         *request.uri_mut() = Uri::from_parts(uri).expect("it has a scheme, a host and a path");
         *request.headers_mut() = head.headers;
-        // The client adds the one of the origin.
+        // The HTTP client sets `Host` to the origin's host.
         request.headers_mut().remove(HOST);
         if request.body().size_hint().exact().is_none() {
-            // Without this header, the client takes a GET of unknown length for one without a body.
+            // Without this header, the HTTP client treats a GET of unknown length as having no body.
             request.headers_mut().insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
             request.headers_mut().remove(CONTENT_LENGTH);
         }
@@ -117,7 +118,7 @@ impl Origin {
     }
 }
 
-/// The CAs in a PEM file; none without a file.
+/// Loads the CA certificates from a PEM file. Returns an empty store if there is no file.
 fn authorities(file: Option<&Path>) -> io::Result<RootCertStore> {
     let mut roots = RootCertStore::empty();
     let Some(file) = file else { return Ok(roots) };
