@@ -1,25 +1,26 @@
-//! Decodes records in Confluent's wire format, and keeps their schemas.
+//! Decodes records in Confluent's wire format, and caches their schemas.
 
 use crate::{Error, MAGIC, Schema};
 use std::collections::BTreeMap;
 
-/// Beyond this many ids, or bytes of their schemas, the decoder forgets all of them before it takes another. A parsed
-/// schema can need 200 times its size.
+/// The maximum number of cached ids. Beyond this limit or `KEPT_BYTES_MAX`, the decoder clears its cache before it adds
+/// another schema. A parsed schema can need 200 times the size of its text.
 const KEPT_MAX: usize = 10_000;
 const KEPT_BYTES_MAX: usize = 1 << 20;
 
-/// The id of the schema that a key or value names; `None` if it is not in the wire format.
+/// Returns the schema id of a key or value, or `None` if it is not in the wire format.
 pub fn schema_id(bytes: &[u8]) -> Option<u32> {
     let [MAGIC, id @ ..] = *bytes.first_chunk::<5>()? else { return None };
-    // No registry gives out others. Small numbers of eight bytes, which are common as keys, begin like the id 0.
+    // No registry assigns ids outside this range. Small 8-byte integers, which are common as keys, look like records
+    // with id 0.
     Some(u32::from_be_bytes(id)).filter(|id| (1..=i32::MAX as u32).contains(id))
 }
 
-/// A key or value in the wire format.
+/// The result of decoding a key or value in the wire format.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Decoded {
     pub id: u32,
-    /// One line of JSON, or why there is none.
+    /// One line of JSON, or the decoding error.
     pub json: Result<String, Error>,
 }
 
@@ -30,7 +31,8 @@ pub struct Decoder {
 }
 
 impl Decoder {
-    /// `fetch` is asked once for each id, also if it fails. `None`: the bytes are not in the wire format.
+    /// Decodes a key or value, or returns `None` if it is not in the wire format. The result of `fetch` is cached for
+    /// each id, even if it is an error.
     pub fn decode(
         &mut self,
         bytes: &[u8],
@@ -49,12 +51,12 @@ impl Decoder {
         Some(Decoded { id, json })
     }
 
-    /// Returns the schema of the id that was decoded last. Those of earlier ids may have been forgotten.
+    /// Returns the cached schema of an id. Only the most recently decoded id is certain not to have been evicted.
     pub fn schema(&self, id: u32) -> Option<&Schema> {
         self.schemas.get(&id)?.as_ref().ok()
     }
 
-    /// Has the schemas that could not be fetched asked for again.
+    /// Removes failed fetches from the cache, so that they are retried.
     pub fn forget_failures(&mut self) {
         self.schemas.retain(|_, schema| schema.is_ok());
     }

@@ -1,13 +1,13 @@
-//! What is wrong with a schema or a record, and in which field.
+//! The error for an invalid schema or record, with the path of the affected field.
 
 use std::fmt;
 
-/// Texts quote schemas and records, so they are cut.
+/// The length at which error texts are truncated, because they quote schemas and records.
 const TEXT_BYTES_MAX: usize = 400;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error {
-    /// As in `lines[2].price`; empty for the whole.
+    /// The path of the field, such as `lines[2].price`. Empty if the error concerns the whole input.
     path: String,
     reason: String,
     is_limit: bool,
@@ -18,7 +18,7 @@ impl Error {
         Self { path: String::new(), reason: cut(reason.to_string()), is_limit: false }
     }
 
-    /// The input may be valid, but that cannot be found out.
+    /// Creates an error for an exceeded limit: the input may be valid, but cannot be checked.
     pub(crate) fn limit(reason: impl fmt::Display) -> Self {
         Self { is_limit: true, ..Self::new(reason) }
     }
@@ -27,7 +27,7 @@ impl Error {
         self.is_limit
     }
 
-    /// The same error, seen from outside this field or `[index]`.
+    /// Prepends a field name or `[index]` to the error's path.
     pub(crate) fn within(self, step: &str) -> Self {
         let is_joined = step.is_empty() || self.path.is_empty() || self.path.starts_with('[');
         let step = &step[..step.floor_char_boundary(TEXT_BYTES_MAX)];
@@ -37,7 +37,7 @@ impl Error {
         }
     }
 
-    /// The same error, of a schema that another one refers to.
+    /// Attributes the error to the referenced schema `name`.
     pub(crate) fn of_reference(self, name: &str) -> Self {
         Self { is_limit: self.is_limit, ..Self::new(format!("in the reference {name}: {self}")) }
     }

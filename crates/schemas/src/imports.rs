@@ -11,10 +11,11 @@ pub struct Import {
     pub text: String,
 }
 
-/// All that a schema refers to, each after those that it needs. Of references with the same name the first counts.
+/// Returns the transitive references of a schema in dependency order. If several references have the same name, the
+/// first one is used.
 ///
 /// # Errors
-/// Those of `fetch`; too many references, or one of another format.
+/// `fetch` fails, there are too many references, or a reference has a different format.
 pub fn imports<E: From<Error>>(
     definition: &Definition,
     fetch: &mut dyn FnMut(&Reference) -> Result<Definition, E>,

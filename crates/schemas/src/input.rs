@@ -5,7 +5,7 @@ use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::Value;
 use std::fmt;
 
-/// The kinds of JSON that a schema's records can be as a whole.
+/// The JSON types that a schema allows at the top level of a record.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct TopLevel {
     pub strings: bool,
@@ -14,8 +14,8 @@ pub struct TopLevel {
 }
 
 impl TopLevel {
-    /// Returns whether a line may stand for a string without quotes. One that begins like an array or object of the
-    /// schema may not: it is a faulty record, and must not be stored as text.
+    /// Returns whether a line may be read as an unquoted string. A line that begins like one of the schema's arrays or
+    /// objects may not: it is a malformed record, and must not be stored as text.
     fn takes_bare(self, line: &str) -> bool {
         match line.trim_start().as_bytes().first() {
             Some(b'[') => self.strings && !self.arrays,
@@ -37,7 +37,7 @@ impl Schema {
     /// Like [`Schema::encode`], but also takes a string without its quotes, if the line does not fit as JSON.
     ///
     /// # Errors
-    /// The line fits neither way.
+    /// The line matches the schema neither as JSON nor as a bare string.
     pub fn encode_line(&self, id: u32, line: &[u8]) -> Result<Vec<u8>, Error> {
         let Some(line) = str::from_utf8(line).ok().filter(|line| self.top_level().takes_bare(line))
         else {
@@ -82,7 +82,7 @@ impl Schema {
         self.encode(id, format!("{{{}}}", members.join(",")).as_bytes())
     }
 
-    /// Returns `None` if the field is left out.
+    /// Returns the JSON for a cell, or `None` if the field is to be omitted.
     fn json_of_cell(&self, column: &str, cell: &Value) -> Option<String> {
         let Some(text) = cell.as_str().map(str::trim) else { return Some(cell.to_string()) };
         if self.field_takes(column, cell) {
@@ -96,13 +96,13 @@ impl Schema {
         let json = boolean.unwrap_or(text);
         match serde_json::from_str(json) {
             Ok(value) if self.field_takes(column, &value) => Some(json.into()),
-            // Encoding says what is wrong with the cell.
+            // Keep the cell as it is, so that encoding reports the error.
             _ => Some(cell.to_string()),
         }
     }
 
-    /// Returns whether a field of the record can have this value. It is true for an unknown field, so that encoding
-    /// gets to see it.
+    /// Returns whether a field of the record accepts this value. Returns true for an unknown field, so that the field
+    /// is passed on to the encoder.
     fn field_takes(&self, name: &str, value: &Value) -> bool {
         match &self.parsed {
             Parsed::Avro(schema) => schema.field_takes(name, value),
@@ -116,7 +116,7 @@ fn is_json(text: &str) -> bool {
     serde_json::from_str::<IgnoredAny>(text).is_ok()
 }
 
-/// An object with its members in their order, which a record of JSON Schema keeps.
+/// A JSON object that preserves the order of its members, because JSON Schema records keep that order.
 struct Row(Vec<(String, Value)>);
 
 impl<'de> Deserialize<'de> for Row {

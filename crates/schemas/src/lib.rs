@@ -1,5 +1,8 @@
-//! Schemas in Avro, Protobuf and JSON Schema: parses and compares them, and converts records to and from JSON.
-//! Pure, and internal to duramen. All input is untrusted: `limits.rs` bounds time, memory and the depth of the stack.
+//! Parses and compares Avro, Protobuf and JSON Schema schemas, and converts records to and from JSON. Start with
+//! `Schema`, which dispatches to one module for each format.
+//!
+//! This crate does no I/O, and is internal to duramen. All input is untrusted: `limits.rs` bounds time, memory and
+//! stack depth.
 
 mod avro;
 mod decoder;
@@ -27,16 +30,16 @@ use limits::{OBSTACLES_MAX, RECORD_BYTES_MAX, SCHEMA_BYTES_MAX};
 /// The first byte of a record in Confluent's wire format. The schema's id follows, in four bytes.
 const MAGIC: u8 = 0;
 
-/// A parsed schema, with all that it refers to.
+/// A parsed schema, together with its references.
 #[derive(Debug)]
 pub struct Schema {
     /// The text to store: JSON without white space, or Protobuf's source.
     pub text: String,
-    /// The normal form whose hash the registry stores. It must never change for a text that a release has accepted:
-    /// further spellings belong in [`Schema::lookup_form`]. Defaults, documentation and options count.
+    /// The normal form whose hash the registry stores. It includes defaults, documentation and options. It must never
+    /// change for a text that a release has accepted: new equivalences belong in [`Schema::lookup_form`].
     pub canonical: String,
     parsed: Parsed,
-    /// Its size with all imports, of which it holds a parsed copy.
+    /// The size of the schema including its imports, of which it holds a parsed copy.
     bytes: usize,
 }
 
@@ -51,7 +54,7 @@ impl Schema {
     /// Parses a schema. Protobuf may also be a `FileDescriptorProto` in base64.
     ///
     /// # Errors
-    /// It is invalid, or beyond a limit.
+    /// The schema is invalid, or exceeds a limit.
     pub fn parse(format: Format, text: &str, imports: &[Import]) -> Result<Self, Error> {
         if text.len() > SCHEMA_BYTES_MAX {
             return Err(Error::limit(format!("a schema has at most {SCHEMA_BYTES_MAX} bytes")));
@@ -95,7 +98,8 @@ impl Schema {
         }
     }
 
-    /// Why this schema cannot read all data of `writer`; empty if it can. What cannot be shown counts as an obstacle.
+    /// Returns the reasons why this schema cannot read all data of `writer`, or an empty list if it can. Anything that
+    /// cannot be proven compatible counts as incompatible.
     pub fn obstacles(&self, writer: &Self, budget: &mut Budget) -> Vec<Error> {
         let mut found = Vec::new();
         let compared = match (&self.parsed, &writer.parsed) {
@@ -113,7 +117,7 @@ impl Schema {
         found
     }
 
-    /// A Protobuf schema as a `FileDescriptorProto` in base64.
+    /// Returns a Protobuf schema as a `FileDescriptorProto` in base64, or `None` for other formats.
     pub fn serialized(&self) -> Option<String> {
         let Parsed::Protobuf(schema) = &self.parsed else { return None };
         Some(schema.serialized())
@@ -151,10 +155,10 @@ impl Schema {
         }
     }
 
-    /// Converts what follows a record's schema id to one line of JSON.
+    /// Converts the bytes after a record's schema id to one line of JSON.
     ///
     /// # Errors
-    /// The bytes do not fit the schema, or are beyond a limit.
+    /// The bytes do not match the schema, or exceed a limit.
     pub fn decode(&self, body: &[u8]) -> Result<String, Error> {
         check_size(body)?;
         match &self.parsed {
@@ -167,7 +171,7 @@ impl Schema {
     /// Converts JSON to a record in the wire format.
     ///
     /// # Errors
-    /// It does not fit the schema; the error names the field.
+    /// The JSON does not match the schema; the error names the field.
     pub fn encode(&self, id: u32, json: &[u8]) -> Result<Vec<u8>, Error> {
         check_size(json)?;
         let mut record = vec![MAGIC];

@@ -2,27 +2,28 @@
 
 use crate::Error;
 
-/// The text of one schema.
+/// The maximum size of one schema's text.
 pub const SCHEMA_BYTES_MAX: usize = 1 << 20;
-/// The schemas that one refers to, directly or through others.
+/// The maximum number of schemas that one schema references, directly or transitively.
 pub const IMPORTS_MAX: usize = 256;
-/// Their texts together.
+/// The maximum total size of the referenced schemas.
 pub const IMPORTS_BYTES_MAX: usize = 4 << 20;
-/// A record that is decoded or encoded.
+/// The maximum size of a record that is decoded or encoded.
 pub const RECORD_BYTES_MAX: usize = 4 << 20;
-/// The JSON of a decoded record.
+/// The maximum size of a decoded record's JSON.
 pub const DECODED_BYTES_MAX: usize = 32 << 20;
-/// Levels of a schema or a record. A stack overflow would end the process.
+/// The maximum nesting depth of a schema or a record. A stack overflow would abort the process.
 pub const DEPTH_MAX: usize = 100;
-/// The stack of a thread that parses, compares or converts. Unoptimized code needs 11 MiB for [`DEPTH_MAX`] levels.
+/// The stack size of a thread that parses, compares or converts. Unoptimized code needs 11 MiB for [`DEPTH_MAX`]
+/// levels.
 pub const STACK_BYTES: usize = 32 << 20;
-/// Obstacles that one comparison reports.
+/// The maximum number of incompatibilities that one comparison reports.
 pub const OBSTACLES_MAX: usize = 10;
 const STEPS_MAX: u64 = 5_000_000;
-/// The search for another spelling of a schema. This is enough to parse 8 MB.
+/// The budget for searching for another spelling of a schema. This is enough to parse 8 MB.
 const SEARCH_STEPS_MAX: u64 = 1_000_000;
 
-/// The work that one request or record may still cause. A step is about one field that is looked at.
+/// The remaining work that one request or record may cause, in steps. A step is roughly one visited field.
 #[derive(Debug)]
 pub struct Budget(u64);
 
@@ -47,7 +48,7 @@ impl Budget {
     }
 
     /// # Errors
-    /// The budget is used up, for good.
+    /// The budget is exhausted. All later calls fail too.
     pub fn spend(&mut self, steps: usize) -> Result<(), Error> {
         self.0 = self.0.saturating_sub(steps as u64);
         if self.0 == 0 {
@@ -58,7 +59,7 @@ impl Budget {
     }
 }
 
-/// The depth one level further in.
+/// Returns `depth + 1`, or an error if that exceeds the nesting limit.
 pub(crate) fn deeper(depth: usize) -> Result<usize, Error> {
     if depth < DEPTH_MAX { Ok(depth + 1) } else { Err(too_deep()) }
 }

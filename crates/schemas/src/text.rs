@@ -7,12 +7,13 @@ use serde_json::ser::{Formatter, Serializer};
 use serde_json::{Number, Value};
 use std::io;
 
-/// The parser has a limit on depth of its own.
+/// Parses JSON. The parser enforces its own depth limit.
 pub fn value_of(json: &[u8]) -> Result<Value, Error> {
     serde_json::from_slice(json).map_err(|error| Error::new(format!("it is not JSON: {error}")))
 }
 
-/// Valid JSON without the white space between its tokens. Unlike parsing, this keeps the order of keys and all digits.
+/// Removes the white space between the tokens of valid JSON. Unlike parsing, this keeps the order of keys and all
+/// digits.
 pub fn compact(json: &str) -> String {
     let (mut is_quoted, mut is_escaped) = (false, false);
     let is_kept = |c: &char| {
@@ -47,7 +48,7 @@ pub fn with_plain_integers(value: &Value) -> Value {
     }
 }
 
-/// What kind of JSON a value is, and the value itself if that is short.
+/// Describes a value for an error message: the value itself if it is short, or otherwise its JSON type.
 pub fn described(value: &Value) -> String {
     match value {
         Value::Array(_) => "an array".into(),
@@ -57,7 +58,7 @@ pub fn described(value: &Value) -> String {
     }
 }
 
-/// Writes a decoded record.
+/// Serializes a decoded record as one line of JSON, within the size and depth limits.
 pub fn line(record: &impl Serialize) -> Result<String, Error> {
     let mut output = Limited(Vec::new());
     record.serialize(&mut Serializer::with_formatter(&mut output, Depth(0))).map_err(Error::new)?;
@@ -81,7 +82,8 @@ impl io::Write for Limited {
     }
 }
 
-/// Protobuf's `Any` is decoded while it is written, so only the output shows how deep it goes.
+/// A formatter that limits nesting depth. Protobuf's `Any` is decoded during serialization, so only the output reveals
+/// its depth.
 struct Depth(usize);
 
 impl Formatter for Depth {

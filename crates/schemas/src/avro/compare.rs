@@ -1,4 +1,4 @@
-//! Avro's rules of schema resolution: whether a reader's schema reads all data of a writer's.
+//! Avro's schema resolution rules, which determine whether a reader's schema can read all data of a writer's schema.
 
 use super::logical::Logical;
 use super::{Avro, Field, Kind, Type, TypeId, unqualified};
@@ -6,7 +6,7 @@ use crate::Error;
 use crate::limits::{Budget, OBSTACLES_MAX};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A type of the reader, one of the writer, and the record and field in which they meet.
+/// A reader type and a writer type to compare, with the names of the record and field in which they occur.
 type Pair<'s> = (TypeId, TypeId, Option<(&'s str, &'s str)>);
 
 struct Comparison<'s> {
@@ -18,7 +18,7 @@ struct Comparison<'s> {
 }
 
 impl Avro {
-    /// Adds the obstacles to `found`.
+    /// Adds to `found` the incompatibilities that prevent this schema from reading data of `writer`.
     pub fn compare(
         &self,
         writer: &Self,
@@ -107,7 +107,7 @@ impl<'s> Comparison<'s> {
         for Field { name, aliases, of, default, .. } in reads {
             self.budget.spend(1 + aliases.len())?;
             let place = Some((record, name.as_str()));
-            // Implementations differ in which they take if several fit, so each must be readable.
+            // If several writer fields match, implementations differ in which one they use, so each must be readable.
             let sources = std::iter::once(name).chain(aliases).filter_map(|name| written.get(name));
             let before = self.open.len();
             self.open.extend(sources.map(|wrote| (*of, *wrote, place)));
@@ -130,7 +130,7 @@ impl<'s> Comparison<'s> {
     }
 }
 
-/// Whether two types that are no unions match, without their parts.
+/// Returns whether two non-union types match, without comparing their nested types.
 fn matches(reader: &Type, writer: &Type) -> bool {
     if let (
         Some(Logical::Decimal { precision, scale }),

@@ -13,15 +13,15 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// The memory for one decoded datum. Without a limit, four bytes can stand for a billion nulls.
+/// The maximum memory for one decoded datum. Without a limit, four bytes can stand for a billion nulls.
 const MEMORY_BYTES_MAX: usize = 128 << 20;
-/// Our levels are records, arrays and maps. For each of them, and for the innermost value, the library also counts a
-/// union and a reference to a named type.
+/// The recursion limit for `apache-avro`. This crate counts records, arrays and maps as levels. For each level, and for
+/// the innermost value, the library also counts a union and a reference to a named type.
 const LIBRARY_DEPTH_MAX: usize = 3 * (DEPTH_MAX + 1);
 
 impl Avro {
     pub fn decode(&self, mut body: &[u8]) -> Result<String, Error> {
-        // The first call in a process sets them.
+        // These limits are global, and only the first call in a process sets them.
         max_allocation_bytes(MEMORY_BYTES_MAX);
         max_decode_recursion_depth(LIBRARY_DEPTH_MAX);
         let reader = GenericDatumReader::builder(&self.structure).build().map_err(Error::new)?;
@@ -39,11 +39,11 @@ impl Avro {
     }
 }
 
-/// Writes the text itself, because whether a union names its branch depends on the text of the branch's value.
+/// Writes JSON text directly, because whether a union names its branch depends on the text of the branch's value.
 struct Printer<'s> {
     schema: &'s Avro,
     output: Vec<u8>,
-    /// Bounds the trial encodings. Once it is used up, each doubtful branch is named.
+    /// Limits the trial encodings. Once it is used up, every potentially ambiguous branch is named.
     budget: Budget,
 }
 

@@ -1,4 +1,5 @@
-//! Writes JSON as an Avro datum. The library's writer would not name the field that is wrong.
+//! Encodes JSON as an Avro datum. The writer of `apache-avro` is not used, because its errors do not name the invalid
+//! field.
 
 use super::logical::Logical;
 use super::union::{SymbolIndex, Union};
@@ -10,14 +11,14 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value};
 use std::borrow::Cow;
 
-/// JSON's parser keeps no more digits of a number with a fraction.
+/// The number of digits that the JSON parser preserves in a number with a fraction.
 const EXACT_DIGITS_MAX: usize = 15;
 
-/// From here on, a number that is written with a fraction or an exponent may have lost digits.
+/// The magnitude from which a number that is written with a fraction or an exponent may have lost digits.
 const EXACT_FLOAT_LIMIT: f64 = (1_u64 << 53) as f64;
-/// What a branch of a union costs that was tried in vain: most of it is the text of the error.
+/// The budget cost of trying a union branch that does not fit. Most of the cost is formatting the error.
 const MISFIT_STEPS: usize = 4;
-/// The symbols or branches that an error lists.
+/// The maximum number of symbols or branches that an error lists.
 const LISTED_MAX: usize = 100;
 
 struct Writer<'w> {
@@ -25,16 +26,17 @@ struct Writer<'w> {
     symbols: &'w SymbolIndex,
     output: &'w mut Vec<u8>,
     budget: &'w mut Budget,
-    /// Defaults are spelled as Avro's specification says: bytes as code points, and no logical types.
+    /// Whether the value is a field default. Defaults follow Avro's specification: bytes are code points, and logical
+    /// types are ignored.
     is_default: bool,
-    /// `1.0` is no integer. A union first looks for a branch in this way, so that `1.0` prefers a double to a long.
+    /// Whether `1.0` is rejected as an integer. Unions try strict mode first, so that `1.0` prefers a double to a long.
     is_strict: bool,
 }
 
 /// The branch of a union that a value was written with.
 struct BranchChoice {
     position: usize,
-    /// The value was taken as `{"NAME": value}`.
+    /// Whether the value was interpreted as `{"NAME": value}`.
     is_named: bool,
 }
 
@@ -64,8 +66,8 @@ impl Avro {
         Writer { is_default: true, ..self.writer(&mut Vec::new(), budget) }.any(of, value, 0)
     }
 
-    /// Returns whether `json`, the bare value of the branch at `position`, would be written as something else. That is
-    /// assumed if the budget does not suffice to find out.
+    /// Returns whether `json`, the bare value of the branch at `position`, would be encoded as something else. Returns
+    /// true if the budget is too small to find out.
     pub(super) fn is_misread(
         &self,
         union: &Union,
@@ -204,7 +206,8 @@ impl Writer<'_> {
         Some(whole as i64)
     }
 
-    /// `None`: the value is of another kind.
+    /// Converts a JSON value to the content of a `bytes` or `fixed`. Returns `None` if the value has the wrong JSON
+    /// type.
     fn binary(
         &self,
         value: &Value,
@@ -300,7 +303,7 @@ impl Writer<'_> {
             self.budget.spend(narrowed.len() / 4)?;
         }
         for &position in candidates.iter() {
-            // Skipping an enum costs far less than its error.
+            // Skipping an enum is far cheaper than formatting its error.
             if let Kind::Enum { symbols, .. } = &types[union.branches[position]].kind
                 && candidates.len() > 1
                 && !symbols.iter().any(|symbol| value == symbol)
@@ -317,7 +320,8 @@ impl Writer<'_> {
         Err(reason.unwrap_or_else(|| no_branch_fits(union, value, types)))
     }
 
-    /// The inner error says why the value does not fit, and leaves the output as it was. The outer one is a limit.
+    /// Tries to write `value` as one branch. The inner error says why the value does not fit, and leaves the output
+    /// unchanged. The outer error means that a limit was exceeded.
     fn try_branch(
         &mut self,
         union: &Union,
@@ -357,7 +361,7 @@ fn listed<'n>(names: impl IntoIterator<Item = &'n String>) -> String {
     Vec::from_iter(names.into_iter().take(LISTED_MAX).map(String::as_str)).join(", ")
 }
 
-/// Returns the float for a number that JSON's parser has read as a double; `None` if it is too large.
+/// Converts a number that the JSON parser has read as a double to a float. Returns `None` if it is too large.
 fn narrowed(number: f64) -> Option<f32> {
     // Rounding the decimal digits gives back the float that was printed. Rounding the double may give its neighbour.
     let float: f32 = format!("{number:e}").parse().ok()?;

@@ -1,4 +1,4 @@
-//! Avro's logical types as text, in both directions.
+//! Converts Avro's logical types to and from text.
 
 use super::Kind;
 use crate::Error;
@@ -8,7 +8,7 @@ use jiff::fmt::temporal::Pieces;
 use num_bigint::{BigInt, Sign};
 use serde_json::{Map, Value};
 
-/// Longer numbers take quadratic time.
+/// The maximum number of digits in a decimal, because conversion takes quadratic time.
 const DIGITS_MAX: usize = 1_000;
 const NANOS_PER_DAY: i128 = 86_400_000_000_000;
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
@@ -16,7 +16,7 @@ const NANOS_PER_SECOND: i128 = 1_000_000_000;
 /// for "no end".
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
-/// Times have their unit in nanoseconds.
+/// An Avro logical type. The time variants hold the length of their unit in nanoseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Logical {
     Decimal {
@@ -28,12 +28,13 @@ pub enum Logical {
     Time(i128),
     Timestamp(i128),
     LocalTimestamp(i128),
-    /// In 16 bytes. One in a string needs no conversion.
+    /// A UUID in a 16-byte `fixed`. A UUID in a string needs no conversion.
     Uuid,
 }
 
 impl Logical {
-    /// The specification has unknown and invalid logical types ignored.
+    /// Parses the logical type of a type definition. Unknown and invalid logical types are ignored, as the
+    /// specification requires.
     pub fn of(object: &Map<String, Value>, kind: &Kind) -> Option<Self> {
         let unit = |name: &str| match name {
             "millis" => Some(1_000_000),
@@ -65,7 +66,7 @@ impl Logical {
         }
     }
 
-    /// The text of a date or time; `None` if it is out of range.
+    /// Formats a date or time. Returns `None` if it is out of range.
     pub fn time_text(self, number: i64) -> Option<String> {
         let local = |unit: i128| {
             let nanos = i128::from(number) * unit;
@@ -83,7 +84,7 @@ impl Logical {
         }
     }
 
-    /// The number for the text of a date or time.
+    /// Parses a date or time into its numeric representation.
     pub fn time_number(self, text: &str) -> Result<i64, Error> {
         let (since_epoch, unit, example) = match self {
             Self::Date => {
@@ -109,7 +110,7 @@ impl Logical {
         (nanos / unit).try_into().map_err(|_| Error::new(format!("{text:?} is out of range")))
     }
 
-    /// The text of a decimal or UUID; `None` if it is too long.
+    /// Formats a decimal or UUID. Returns `None` if it is too long.
     pub fn bytes_text(self, bytes: &[u8]) -> Option<String> {
         match self {
             Self::Uuid => uuid::Uuid::from_slice(bytes).ok().map(|uuid| uuid.to_string()),
@@ -129,7 +130,7 @@ impl Logical {
         }
     }
 
-    /// The bytes for the text of a decimal or UUID. `size`: that of a fixed.
+    /// Parses a decimal or UUID into bytes. `size` is the size of the underlying `fixed`, if there is one.
     pub fn bytes(self, text: &str, size: Option<usize>) -> Result<Vec<u8>, Error> {
         let Self::Decimal { precision, scale } = self else {
             let wrong = |_| Error::new(format!("expected a UUID, found {text:?}"));
@@ -161,8 +162,8 @@ fn instant_since_epoch(text: &str) -> Option<SignedDuration> {
     local.duration_since(EPOCH).checked_sub(offset)
 }
 
-/// Moves the decimal point to the right by `scale` places, and returns the digits without leading zeros. `None`: a
-/// fraction remains.
+/// Moves the decimal point to the right by `scale` places, and returns the digits without leading zeros. Returns `None`
+/// if a fraction remains.
 fn unscaled_digits(whole: &str, fraction: &str, scale: isize) -> Option<String> {
     let point = whole.len().saturating_add_signed(scale);
     let mut digits = format!("{whole}{fraction}");

@@ -30,12 +30,12 @@ struct FormWriter<'t> {
     normalize: bool,
     /// The named types that the schema uses.
     seen: BTreeSet<TypeId>,
-    /// Those of them whose definitions are not written yet.
+    /// The used types whose definitions have not been written yet.
     pending: Vec<TypeId>,
 }
 
 impl FormWriter<'_> {
-    /// Returns a type as it stands where it is used: a named type is only its name.
+    /// Returns the form of a type at a place where it is used. A named type is represented only by its name.
     fn usage(&mut self, id: TypeId) -> Value {
         let of = &self.types[id];
         let parts = match &of.kind {

@@ -1,6 +1,8 @@
-//! Avro. `apache-avro` checks and decodes a schema that is reduced to its structure. Names, aliases, defaults and
-//! logical types stay here: the library copies a type for each alias, and rejects names and defaults that other
-//! registries have accepted.
+//! Avro support. Start with `parse`, which builds an `Avro`.
+//!
+//! `apache-avro` gets only the bare structure of a schema, which it validates and uses for decoding. Names, aliases,
+//! defaults and logical types are handled here, because the library copies a type for each alias, and rejects names and
+//! defaults that other registries have accepted.
 
 mod comments;
 mod compare;
@@ -20,7 +22,7 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 use union::{JsonKind, SymbolIndex, Union};
 
-/// The library keeps a copy of each field for each record around it. This bounds their number.
+/// The maximum number of field copies in `apache-avro`, which copies each field once for every enclosing record.
 const COPIES_MAX: u64 = 500_000;
 
 /// The position of a type in its [`Avro`].
@@ -29,12 +31,12 @@ type TypeId = usize;
 #[derive(Debug)]
 struct Type {
     kind: Kind,
-    /// The full name of a record, enum or fixed; else such as `int` or `array`.
+    /// The full name of a record, enum or fixed, or otherwise the type's keyword, such as `int` or `array`.
     name: String,
-    /// Full names.
+    /// The fully qualified aliases.
     aliases: Vec<String>,
     logical: Option<Logical>,
-    /// The keys that do not describe its structure, such as `doc` and `logicalType`.
+    /// The keys that do not describe the type's structure, such as `doc` and `logicalType`.
     attributes: Map<String, Value>,
 }
 
@@ -69,7 +71,7 @@ struct Field {
 #[derive(Debug)]
 pub struct Avro {
     types: Vec<Type>,
-    /// The types before this one come from references.
+    /// The id of the schema's first own type. Earlier types come from references.
     first_own: TypeId,
     root: TypeId,
     symbols: SymbolIndex,
@@ -83,7 +85,7 @@ pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Error> {
         parser.schema(&without_comments(text)).map_err(|error| error.of_reference(name))?;
     }
     let first_own = parser.types.len();
-    // The stored text has no comments either: only Java's clients could parse it with them.
+    // Comments are removed from the stored text too, because only Java clients could parse them.
     let source = without_comments(source);
     let (root, canonical) = parser.schema(&source)?;
     let types = parser.types;
@@ -139,7 +141,8 @@ fn unqualified(name: &str) -> &str {
     name.rsplit('.').next().unwrap_or(name)
 }
 
-/// Writes the structure of a schema, with numbered names. Confluent's registry serves stored schemas with any names.
+/// Reduces a schema to its structure, with generated names, because Confluent's registry serves stored schemas with
+/// arbitrary names.
 struct Reduction<'t> {
     types: &'t [Type],
     defined: BTreeSet<TypeId>,
@@ -199,7 +202,7 @@ fn repeated<'i, T: Ord>(mut items: impl Iterator<Item = &'i T>) -> Option<&'i T>
     items.find(|item| !seen.insert(*item))
 }
 
-/// Adds a key. `json!` would copy the value.
+/// Inserts a key without copying the value, which `json!` would do.
 fn object(mut object: Value, key: &str, value: Value) -> Value {
     object[key] = value;
     object

@@ -1,5 +1,5 @@
-//! Resolves the names of an Avro schema. Also writes it in one spelling: with full names, and without what is implied.
-//! Hashes of that spelling are stored, so it must never change.
+//! Resolves the names in an Avro schema, and rewrites it to its normal form: with full names, and without implied
+//! values. Hashes of the normal form are stored, so it must never change.
 
 use super::logical::Logical;
 use super::union::Union;
@@ -22,7 +22,7 @@ pub struct Parser {
     named: BTreeMap<String, TypeId>,
 }
 
-/// Where a type is written.
+/// The namespace and nesting depth at which a type appears.
 #[derive(Clone, Copy)]
 struct Scope<'n> {
     namespace: &'n str,
@@ -160,7 +160,7 @@ fn attributes(object: &Object, structural_keys: &[&str]) -> Object {
     others.map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
-/// Each use of a short name repeats its namespace.
+/// The maximum length of a full name. It bounds memory, because each use of a short name repeats its namespace.
 const NAME_BYTES_MAX: usize = 512;
 
 fn qualified(name: &str, namespace: &str) -> Result<String, Error> {
@@ -208,7 +208,7 @@ fn strings(value: &Value, key: &str) -> Result<Vec<String>, Error> {
     strings.ok_or_else(|| Error::new(format!("\"{key}\" must be an array of strings")))
 }
 
-/// Returns the aliases, and leaves them qualified and in order.
+/// Returns the qualified, sorted aliases, and rewrites them in `object` in that form.
 fn take_aliases(object: &mut Object, namespace: &str) -> Result<Vec<String>, Error> {
     let Some(given) = object.remove("aliases") else { return Ok(Vec::new()) };
     let aliases = strings(&given, "aliases")?.into_iter().map(|it| qualified(&it, namespace));

@@ -6,10 +6,10 @@ use serde_json::Value;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// Searching the branches for one enum costs about as much as skipping so many enums.
+/// The number of enums that can be skipped for about the cost of searching the branches for one enum.
 const ENUMS_PER_SEARCH: usize = 8;
 
-/// The enums of a schema that have each symbol. One index serves all unions, which may share large enums.
+/// Maps each symbol to the schema's enums that contain it. One index serves all unions, which may share large enums.
 #[derive(Debug)]
 pub struct SymbolIndex(BTreeMap<String, Vec<TypeId>>);
 
@@ -26,7 +26,7 @@ impl SymbolIndex {
     }
 }
 
-/// The indexes hold positions in `branches`.
+/// The branches of a union, with lookup indexes that hold positions in `branches`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Union {
     pub branches: Vec<TypeId>,

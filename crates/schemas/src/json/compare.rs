@@ -1,5 +1,5 @@
-//! Whether a reader's JSON Schema accepts all values of a writer's. As in Confluent's registry, a required property
-//! with a default may be missing, and the branches of `oneOf` are taken not to overlap.
+//! Checks whether a reader's JSON Schema accepts all values of a writer's. As in Confluent's registry, a required
+//! property with a default may be missing, and the branches of `oneOf` are assumed not to overlap.
 
 use super::validate::{is_multiple, type_of};
 use super::{
@@ -10,18 +10,18 @@ use crate::Error;
 use crate::limits::{Budget, DEPTH_MAX, deeper};
 use std::collections::BTreeSet;
 
-/// The claim that a rule of the reader accepts the values of a rule of the writer, as far as they have these types.
+/// The claim that a reader rule accepts all values of a writer rule that have one of `types`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Claim {
     reads: RuleId,
     wrote: RuleId,
     types: Types,
-    /// The two schemas have changed roles, as for `not`.
+    /// Whether the two schemas have swapped roles, as they do for `not`.
     is_reversed: bool,
 }
 
 impl Claim {
-    /// The claim for a part of the value.
+    /// Returns the claim for a nested value, such as a property or an item.
     fn part(self, reads: RuleId, wrote: RuleId) -> Self {
         Self { reads, wrote, types: ALL_TYPES, ..self }
     }
@@ -34,9 +34,10 @@ impl Claim {
 struct Comparison<'s> {
     /// The reader and the writer.
     schemas: [&'s Rules; 2],
-    /// Claims that are shown, or being shown: schemas may be recursive.
+    /// The claims that are proven or being proven. They are assumed to hold, because schemas may be recursive.
     assumed: BTreeSet<Claim>,
-    /// The same in order. A claim that fails takes those after it along, as they may rely on it.
+    /// The assumed claims in insertion order. When a claim fails, all later claims are retracted too, because they may
+    /// rely on it.
     trail: Vec<Claim>,
     budget: &'s mut Budget,
     depth: usize,
@@ -45,7 +46,7 @@ struct Comparison<'s> {
 type Shown = Result<(), Error>;
 
 impl Rules {
-    /// The error is the first obstacle.
+    /// Checks that this schema accepts all values of `writer`. Returns the first incompatibility as the error.
     pub fn compare(&self, writer: &Self, budget: &mut Budget) -> Shown {
         let claim =
             Claim { reads: self.root, wrote: writer.root, types: ALL_TYPES, is_reversed: false };
@@ -67,7 +68,8 @@ impl Rules {
     }
 }
 
-/// Separates an obstacle from a limit, which ends the comparison.
+/// Separates an incompatibility (the inner error) from an exceeded limit (the outer error), which aborts the
+/// comparison.
 fn attempt(shown: Shown) -> Result<Shown, Error> {
     match shown {
         Err(error) if error.is_limit() => Err(error),
@@ -109,7 +111,8 @@ impl<'s> Comparison<'s> {
         shown
     }
 
-    /// Tries the writer's values, its branches and its parts, each of which is enough; then its own keywords.
+    /// Proves a claim from the writer's enumerated values, its branches or one of its `allOf` parts, any of which is
+    /// sufficient. Falls back to the writer's own keywords.
     fn by_writer(&mut self, claim: Claim) -> Shown {
         let ((reader, writer), (reads, wrote)) = (self.sides(claim), self.rules(claim));
         if let Some(values) = &wrote.values {
@@ -152,7 +155,7 @@ impl<'s> Comparison<'s> {
         })
     }
 
-    /// Shows all that the reader asserts.
+    /// Proves a claim by proving every assertion of the reader's rule.
     fn by_reader(&mut self, claim: Claim) -> Shown {
         let (reads, wrote) = self.rules(claim);
         self.keywords(claim)?;
@@ -203,7 +206,7 @@ impl<'s> Comparison<'s> {
         Ok(())
     }
 
-    /// Keywords such as `if` must be equivalent.
+    /// Checks keywords such as `if`, which must be equivalent in both schemas.
     fn others(&mut self, claim: Claim) -> Shown {
         let (reads, wrote) = self.rules(claim);
         let changed = |keyword| {
@@ -213,7 +216,7 @@ impl<'s> Comparison<'s> {
         };
         for (key @ (keyword, _), id) in &reads.others {
             let both = claim.part(*id, *wrote.others.get(key).ok_or_else(|| changed(keyword))?);
-            // What is unevaluated depends on all else.
+            // The `unevaluated` keywords depend on all other keywords, so the whole rules must be equivalent.
             let whole = keyword.starts_with("unevaluated").then(|| claim.reversed());
             let shown =
                 [both, both.reversed()].into_iter().chain(whole).try_for_each(|it| self.show(it));
@@ -327,7 +330,7 @@ fn explained(error: Error, read: RuleId, written: RuleId) -> Error {
     }
 }
 
-/// Whether the writer's values of these types keep a bound of the reader.
+/// Returns whether all of the writer's values of these types satisfy one of the reader's bounds.
 fn implies(wrote: &Rule, types: Types, keyword: &str, bound: f64) -> bool {
     let has = |keyword: &str, holds: &dyn Fn(f64) -> bool| {
         wrote.bounds.get(keyword).is_some_and(|it| holds(*it))

@@ -15,21 +15,22 @@ pub struct Place<'d> {
 
 pub struct Documents<'d> {
     pub root: Place<'d>,
-    /// By the names of references and by `$id`.
+    /// Schemas indexed by reference name and by `$id`.
     by_name: BTreeMap<&'d str, &'d Value>,
-    /// By the last part of these, for names that are written in another way; `None` if several have it.
+    /// Schemas indexed by the last path segment of their name, for references that spell the name differently. `None`
+    /// if the segment is ambiguous.
     by_file: BTreeMap<&'d str, Option<&'d Value>>,
-    /// What relative names in each schema begin from: its `$id`, or else its name.
+    /// The base for relative names in each schema: its `$id`, or else its name.
     locations: BTreeMap<*const Value, &'d str>,
-    /// By [`Scope::resource`], as the specification says.
+    /// Anchors indexed by [`Scope::resource`], as the specification defines them.
     anchors: BTreeMap<(*const Value, &'d str), &'d Value>,
-    /// By [`Place::base`], for generated schemas whose ids are not meant to open a resource.
+    /// Anchors indexed by [`Place::base`], for generated schemas whose ids are not meant to start a new resource.
     anchors_by_base: BTreeMap<(*const Value, &'d str), &'d Value>,
     /// The scope of each subschema that has a `$ref`.
     scopes: BTreeMap<*const Value, Scope<'d>>,
 }
 
-/// What a subschema inherits from those around it.
+/// The context that a subschema inherits from its enclosing schemas.
 #[derive(Clone, Copy)]
 struct Scope<'d> {
     /// The nearest schema with an `$id`, or else the document.
@@ -38,12 +39,12 @@ struct Scope<'d> {
     draft: Option<&'d str>,
 }
 
-/// What a JSON value means where it stands.
+/// The meaning of a JSON value at its position in a schema.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Role {
     /// A schema, or an array of schemas.
     Schema,
-    /// An object of schemas, whose keys are no keywords.
+    /// An object of schemas, whose keys are not keywords.
     SchemasByName,
     /// An instance, in which `$id` and `$anchor` mean nothing.
     Data,
@@ -79,10 +80,10 @@ fn file_of(name: &str) -> &str {
     name.rsplit('/').next().unwrap_or(name)
 }
 
-/// A relative name, as seen from a location.
+/// Resolves a relative name against a location.
 fn joined(location: &str, name: &str) -> String {
     let mut parts: Vec<&str> = location.split('/').collect();
-    // Scheme and host stay for a name that begins at the root.
+    // An absolute path keeps the location's scheme and host.
     parts.truncate(if name.starts_with('/') { 3 } else { parts.len() - 1 });
     for part in name.split('/') {
         match part {
@@ -102,14 +103,14 @@ impl<'d> Place<'d> {
     /// A subschema within this one.
     pub fn inner(self, value: &'d Value) -> Self {
         let is_own = value["$id"].as_str().is_some_and(|id| !id.starts_with(['#', '/']));
-        // Generators give each property an id, and still mean the whole file by `#`.
+        // Schema generators give each property an id, but still use `#` to mean the whole file.
         let has_definitions = value["$defs"].is_object() || value["definitions"].is_object();
         Self { value, base: if is_own && has_definitions { value } else { self.base } }
     }
 }
 
 impl<'d> Documents<'d> {
-    /// The first one is the schema itself.
+    /// Indexes the documents in `named`. The first is the schema itself, and the others are its references.
     pub fn new(named: &'d [(&'d str, Value)]) -> Self {
         let whole = |value| Place { value, base: value };
         let mut documents = Self {

@@ -1,4 +1,5 @@
-//! JSON Schema, drafts 4 to 2020-12. `format` is an annotation, and asserts nothing.
+//! JSON Schema support, for drafts 4 to 2020-12. Start with `parse`, which compiles a schema into `Rules`. `format` is
+//! treated as an annotation, and is not validated.
 
 mod compare;
 mod documents;
@@ -41,8 +42,8 @@ const TYPE_NAMES: [(&str, Types); 7] = [
     ("object", OBJECT),
 ];
 
-/// What compiling a pattern costs, in steps and at most in bytes: a usual one, and one that repeats a class of Unicode
-/// hundreds of times.
+/// The budget steps and size limit in bytes for compiling a pattern: first for an ordinary pattern, then for one that
+/// repeats a Unicode class hundreds of times.
 const PATTERN_COSTS: [(usize, usize); 2] = [(10_000, 1 << 20), (400_000, 16 << 20)];
 
 /// A schema and all its subschemas.
@@ -50,14 +51,14 @@ const PATTERN_COSTS: [(usize, usize); 2] = [(10_000, 1 << 20), (400_000, 16 << 2
 pub struct Rules {
     all: Vec<Rule>,
     root: RuleId,
-    /// The types that the root is meant for, found when they are first needed.
+    /// The JSON types that the root is intended for, computed lazily.
     root_types: OnceLock<Types>,
 }
 
-/// What one subschema asserts. The default accepts everything.
+/// The assertions of one subschema. The default accepts everything.
 #[derive(Debug, Default, PartialEq)]
 struct Rule {
-    /// The types that it rejects.
+    /// The types that the subschema rejects.
     excluded: Types,
     /// `enum` and `const`.
     values: Option<Vec<Value>>,
@@ -73,14 +74,15 @@ struct Rule {
     required: BTreeSet<String>,
     /// The properties that have a default.
     defaulted: BTreeSet<String>,
-    /// A property, and another one that it requires.
+    /// Pairs of a property and another property that it requires.
     dependent_required: BTreeSet<(String, String)>,
-    /// With the target of `$ref`.
+    /// The `allOf` subschemas, and the target of `$ref`.
     all_of: Vec<RuleId>,
     any_of: Vec<RuleId>,
     one_of: Vec<RuleId>,
     not: Option<RuleId>,
-    /// Keywords that two versions must have alike, such as `if`. Those of `dependentSchemas` have their property.
+    /// Keywords that must be equivalent in compatible versions, such as `if`. For `dependentSchemas`, the key also
+    /// holds the property name.
     others: BTreeMap<(&'static str, String), RuleId>,
 }
 
@@ -105,7 +107,7 @@ impl Pattern {
     fn matches(&self, text: &str, budget: &mut Budget) -> Result<bool, Error> {
         budget.spend(1 + text.len() / 4)?;
         let compiled = self.compiled.get_or_init(|| {
-            // In ECMA-262 these classes are ASCII, and so they stay small.
+            // In ECMA-262 these classes are ASCII-only, which also keeps the compiled pattern small.
             let ascii = self
                 .text
                 .replace(r"\\", r"\x5c")
@@ -129,8 +131,8 @@ impl Rule {
         ALL_TYPES & !self.excluded
     }
 
-    /// Returns the branches of `oneOf` and those of `anyOf`, as far as the rule has these keywords. A value must fit
-    /// a branch of each list.
+    /// Returns the branch lists of `oneOf` and `anyOf`, if the rule has these keywords. A value must match a branch of
+    /// each list.
     fn alternatives(&self) -> impl Iterator<Item = &[RuleId]> {
         [&self.one_of[..], &self.any_of[..]].into_iter().filter(|branches| !branches.is_empty())
     }
@@ -139,7 +141,7 @@ impl Rule {
         self.others.get(&(keyword, String::new())).copied()
     }
 
-    /// The rules for the value of a property; at least one.
+    /// Returns the rules that apply to a property's value. The result is never empty.
     fn of_property(&self, name: &str, budget: &mut Budget) -> Result<Vec<RuleId>, Error> {
         let mut rules = Vec::from_iter(self.properties.get(name).copied());
         for (pattern, rule) in &self.pattern_properties {

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
-/// Subschemas of a schema and its references.
+/// The maximum number of subschemas in a schema and its references.
 const RULES_MAX: usize = 100_000;
 
 const BOUNDS: [&str; 13] = [
@@ -40,7 +40,7 @@ struct Parser<'d> {
     documents: &'d Documents<'d>,
     all: Vec<Rule>,
     ids: BTreeMap<*const Value, RuleId>,
-    /// Subschemas that have an id and no rule yet, each with the property that it belongs to.
+    /// Subschemas that have an id but have not been parsed yet, each with the property that it belongs to.
     open: Vec<(RuleId, Place<'d>, &'d str)>,
     property: &'d str,
 }
@@ -61,7 +61,7 @@ fn expected(keyword: &str, what: &str) -> Error {
     Error::new(format!("\"{keyword}\" must be {what}"))
 }
 
-/// The value of a keyword, if it is there.
+/// Returns the value of a keyword if it is present, or an error if it has the wrong type.
 fn typed<'v, T>(
     (value, keyword): (&'v Value, &str),
     what: &str,

@@ -1,4 +1,4 @@
-//! The JSON that a schema takes, for input that is not quite JSON.
+//! Determines which JSON types a schema accepts, for interpreting bare strings and CSV cells.
 
 use super::validate::type_of;
 use super::{ALL_TYPES, ANYTHING, ARRAY, OBJECT, RuleId, Rules, STRING, Types};
@@ -51,7 +51,7 @@ impl Rules {
     }
 
     pub fn field_takes(&self, name: &str, value: &Value) -> bool {
-        // At a limit the cell stays as it is, and validating the record reports the limit.
+        // If a limit is exceeded, the cell is left unchanged, and validating the record reports the limit.
         self.property_takes(self.root, name, value, &mut Budget::default(), 0).unwrap_or(true)
     }
 

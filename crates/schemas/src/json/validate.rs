@@ -1,4 +1,4 @@
-//! Whether a value fits a JSON Schema.
+//! Validates values against a JSON Schema.
 
 use super::{
     ARRAY, BOOLEAN, FRACTION, INTEGER, NOTHING, NULL, OBJECT, Rule, RuleId, Rules, STRING, Types,
@@ -21,7 +21,8 @@ pub fn type_of(value: &Value) -> Types {
     }
 }
 
-/// Decimal fractions are not exact in binary.
+/// Returns whether `number` is a multiple of `of`, within a tolerance, because decimal fractions are not exact in
+/// binary.
 pub fn is_multiple(number: f64, of: f64) -> bool {
     let times = number / of;
     (times - times.round()).abs() <= times.abs() * 4.0 * f64::EPSILON

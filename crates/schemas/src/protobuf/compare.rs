@@ -1,4 +1,5 @@
-//! Whether a reader's Protobuf file reads the records of a writer's. Fields are matched by number, messages by name.
+//! Checks whether a reader's Protobuf file can read the records of a writer's. Fields are matched by number, messages
+//! by name.
 
 use super::Protobuf;
 use super::print::{real_oneof, type_name};
@@ -11,7 +12,7 @@ use std::collections::BTreeSet;
 type MessagePair = (Option<MessageDescriptor>, MessageDescriptor);
 
 impl Protobuf {
-    /// Adds the obstacles to `found`. Imported messages are compared as far as fields have them.
+    /// Adds the incompatibilities to `found`. Imported messages are compared only if a field uses them.
     pub fn compare(
         &self,
         writer: &Self,
@@ -114,7 +115,8 @@ fn local_name(message: &MessageDescriptor) -> &str {
     message.full_name()[message.package_name().len()..].trim_start_matches('.')
 }
 
-/// Why a field cannot be read. Messages that must be compared too are added to `open`.
+/// Returns the reason why a field cannot be read, if there is one. Message types that must also be compared are added
+/// to `open`.
 fn mismatch(
     read: &FieldDescriptor,
     written: &FieldDescriptor,
@@ -125,13 +127,13 @@ fn mismatch(
         && read.is_map()
         && written.is_map()
     {
-        // The names of their entries follow those of the fields.
+        // Map entry messages are named after their fields, so compare only the keys and values.
         let keys = mismatch(&reads.map_entry_key_field(), &wrote.map_entry_key_field(), open);
         return keys.or_else(|| {
             mismatch(&reads.map_entry_value_field(), &wrote.map_entry_value_field(), open)
         });
     }
-    // An enum is a number whatever its name is, and a message may move to another package.
+    // An enum is encoded as a number regardless of its name, and a message may move to another package.
     let messages = reads.as_message().zip(wrote.as_message());
     let is_other = messages.is_some_and(|(reads, wrote)| local_name(reads) != local_name(wrote));
     if is_other || encoding(&reads) != encoding(&wrote) || read.is_group() != written.is_group() {
@@ -146,7 +148,7 @@ fn mismatch(
     is_changed.then(|| "a number cannot change between single and repeated".into())
 }
 
-/// Types with the same encoding read each other's values.
+/// Returns the wire encoding of a type. Types with the same encoding can read each other's values.
 fn encoding(kind: &Kind) -> &'static str {
     match kind {
         Kind::Int32 | Kind::Int64 | Kind::Uint32 | Kind::Uint64 | Kind::Bool | Kind::Enum(_) => {

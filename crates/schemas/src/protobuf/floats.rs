@@ -6,8 +6,9 @@ use serde_json::Value as Json;
 const FLOAT_VALUE: &str = "google.protobuf.FloatValue";
 const DOUBLE_VALUE: &str = "google.protobuf.DoubleValue";
 
-/// `prost-reflect` prints a `FloatValue` or `DoubleValue` that is not finite as null, which means that it is missing.
-/// This puts the number's name into `json`, the printed form of `message`, and returns whether there was any.
+/// Writes the names of non-finite numbers into `json`, the printed form of `message`, and returns whether it changed
+/// anything. `prost-reflect` prints a non-finite `FloatValue` or `DoubleValue` as null, which would mean that it is
+/// missing.
 pub fn name_non_finite(json: &mut Json, message: &DynamicMessage) -> bool {
     if matches!(message.descriptor().full_name(), FLOAT_VALUE | DOUBLE_VALUE) {
         let Some(value) = message.get_field_by_number(1) else { return false };
@@ -54,8 +55,8 @@ fn name_non_finite_in(json: Option<&mut Json>, value: &Value) -> bool {
     has_changed
 }
 
-/// The largest `float` prints as 3.4028235e38, which is slightly larger, and `prost-reflect` rejects that number.
-/// This replaces it with the exact value, and returns whether there was any.
+/// Replaces the printed form of the largest `float` with its exact value, and returns whether it changed anything. That
+/// float prints as 3.4028235e38, which is slightly larger, so `prost-reflect` rejects it.
 pub fn round_largest(json: &mut Json, kind: &Kind) -> bool {
     let is_float = match kind {
         Kind::Message(message) => message.full_name() == FLOAT_VALUE,

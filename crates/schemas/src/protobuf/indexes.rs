@@ -8,14 +8,14 @@ use prost::encoding::{decode_varint, encode_varint};
 use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor, Value};
 use std::collections::BTreeSet;
 
-/// Which map entries take an index.
+/// The rule for which map entries occupy a message index.
 #[derive(Debug, Clone, Copy)]
 pub enum Counting {
-    /// Those that the text spells out. This is Confluent's rule.
+    /// Only the entries that the text spells out. This is Confluent's rule.
     Text,
-    /// All, as in Python's serializer.
+    /// All entries, as in Python's serializer.
     AllEntries,
-    /// None, as in JavaScript's serializer.
+    /// No entries, as in JavaScript's serializer.
     NoEntries,
 }
 
@@ -50,7 +50,7 @@ impl MessageIndexes {
         mut body: &'b [u8],
         counting: Counting,
     ) -> Option<(MessageDescriptor, &'b [u8])> {
-        // No level means the first message.
+        // An empty path means the first message.
         let levels = read_number(&mut body)?;
         let first = if levels == 0 { 0 } else { read_number(&mut body)? };
         let mut message = self.file.messages().nth(first)?;
@@ -126,7 +126,7 @@ impl MessageIndexes {
     }
 }
 
-/// Numbers are in zigzag encoding, so the odd ones are negative.
+/// Reads a zigzag-encoded varint. Odd encodings are negative numbers, and are rejected.
 fn read_number(bytes: &mut &[u8]) -> Option<usize> {
     let encoded = decode_varint(bytes).ok().filter(|encoded| encoded % 2 == 0)?;
     usize::try_from(encoded / 2).ok()

@@ -1,4 +1,4 @@
-//! Protobuf: `protox` compiles it, and `prost-reflect` converts records.
+//! Protobuf support: `protox` compiles schemas, and `prost-reflect` converts records. Start with `parse`.
 
 mod builtin;
 mod compare;
@@ -33,7 +33,7 @@ pub struct Protobuf {
     indexes: MessageIndexes,
     /// Whether records may have been written with indexes that count all map entries.
     is_ambiguous: bool,
-    /// The message that is encoded.
+    /// The message type that `encode` writes.
     chosen: Option<MessageDescriptor>,
 }
 
@@ -55,7 +55,7 @@ pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Error> {
     let root = source::parse(ROOT, source).map_err(explained)?;
     let implicit_entries = map_entries::implicit(root.file_descriptor_proto());
     let file = compile(root, imports)?;
-    // With the imports that are built in.
+    // The size includes the built-in imports.
     let bytes = file.parent_pool().file_descriptor_protos().map(Message::encoded_len).sum();
     let canonical = print::canonical(&file);
     let indexes = MessageIndexes::new(file.clone(), implicit_entries);
@@ -75,7 +75,7 @@ fn of_descriptor(bytes: &[u8]) -> Result<File, Error> {
     let mut descriptor = reflected(bytes)?;
     descriptor.clear_field_by_name("source_code_info");
     nesting::check_descriptor(&descriptor, 0)?;
-    // The library panics at any other syntax, also at an empty one, which means proto2.
+    // The library panics on any other syntax, including an empty one, which means proto2.
     match descriptor.get_field_by_name("syntax").as_deref().and_then(Value::as_str) {
         Some("proto2" | "proto3") => {}
         Some("") | None => descriptor.clear_field_by_name("syntax"),
@@ -100,7 +100,7 @@ fn compile(root: File, imports: &[Import]) -> Result<FileDescriptor, Error> {
     pool.get_file_by_name(ROOT).ok_or_else(|| Error::new("it is empty"))
 }
 
-/// Only the error's `Debug` has the line.
+/// Converts a compiler error. Its `Debug` output is used, because only that includes the line number.
 fn explained(error: protox::Error) -> Error {
     let mut text = if error.file().is_some() { format!("{error:?}") } else { error.to_string() };
     if let Some(rest) = text.strip_prefix(ROOT).and_then(|rest| rest.strip_prefix(':')) {
@@ -125,7 +125,7 @@ impl FileResolver for Files {
         if name == ROOT {
             return Ok(self.root.clone());
         }
-        // Before references: the library relies on the fields of the well-known types.
+        // The well-known types take precedence over references, because the library relies on their fields.
         GoogleFileResolver::new().open_file(name).or_else(|missing| {
             let source = self.sources.get(name).cloned().or_else(|| builtin::source(name));
             let file = source::parse(name, &source.ok_or(missing)?)?;
@@ -163,7 +163,8 @@ impl Protobuf {
         let whole = self.file.encode_to_vec();
         let lean = reflected(&whole).map(|mut descriptor| {
             descriptor.clear_field_by_name("source_code_info");
-            // Clients that count all entries have read an ambiguous id in the compiler's order, and still must.
+            // Clients that count all entries have always received an ambiguous id's descriptor in the compiler's order,
+            // so that order must be kept.
             if !self.is_ambiguous {
                 self.indexes.reorder(&mut descriptor);
             }
@@ -172,7 +173,7 @@ impl Protobuf {
         STANDARD.encode(lean.unwrap_or(whole))
     }
 
-    /// The messages of the file, nested ones too, without the entries of maps.
+    /// Returns all messages of the file, including nested ones but excluding map entries.
     fn messages(&self) -> Vec<MessageDescriptor> {
         let (mut all, mut next) = (Vec::from_iter(self.file.messages()), 0);
         while let Some(message) = all.get(next).cloned() {

@@ -1,13 +1,14 @@
-//! Rejects what the compiler would follow by recursion without a limit: options in options, and long paths.
+//! Rejects input that would make the compiler recurse without a limit: deeply nested options, and long paths.
 
 use crate::Error;
 use prost_reflect::{DynamicMessage, Value};
 
-/// Levels of brackets, and parts of a name. `protoc` permits as many levels of messages.
+/// The maximum depth of brackets, and the maximum number of components in a name. `protoc` permits the same depth of
+/// messages.
 const LEVELS_MAX: usize = 32;
-/// Each field and each reference to a type repeats the names around it.
+/// The maximum length of a name. Each field and each type reference repeats the enclosing names.
 const NAME_BYTES_MAX: usize = 512;
-/// The names of all messages around a place together.
+/// The maximum total length of the names of all enclosing messages.
 const SCOPE_BYTES_MAX: usize = 768;
 
 fn too_deep() -> Error {
@@ -18,7 +19,7 @@ fn too_deep() -> Error {
 }
 
 pub fn check(source: &str) -> Result<(), Error> {
-    // For each open bracket, the bytes of the names before it and before those around it.
+    // For each open bracket, `scopes` holds the total length of the names before it and before its enclosing brackets.
     let (mut rest, mut scopes, mut parts, mut name_bytes) = (source.as_bytes(), Vec::new(), 0, 0);
     while let [first, tail @ ..] = rest {
         rest = tail;
@@ -35,7 +36,7 @@ pub fn check(source: &str) -> Result<(), Error> {
         if b";=,:{}[]".contains(first) {
             (parts, name_bytes) = (0, 0);
         }
-        // White space may stand between the parts of a name.
+        // White space may appear between the components of a name.
         name_bytes += usize::from(first.is_ascii_alphanumeric() || b"_.".contains(first));
         if scopes.len().max(parts) > LEVELS_MAX
             || name_bytes > NAME_BYTES_MAX
@@ -51,7 +52,7 @@ fn after<'t>(text: &'t [u8], end: &[u8]) -> &'t [u8] {
     text.windows(end.len()).position(|it| it == end).map_or(&[], |at| &text[at + end.len()..])
 }
 
-/// The compiler's comments nest.
+/// Skips the rest of a block comment. The compiler allows block comments to nest.
 fn after_comment(mut text: &[u8]) -> &[u8] {
     let mut open = 1;
     while open > 0 {
@@ -76,7 +77,8 @@ fn after_string(mut text: &[u8], quote: u8) -> &[u8] {
     }
 }
 
-/// A descriptor's own depth was limited when it was decoded.
+/// Checks the name lengths in a descriptor, and rejects unresolved options. The descriptor's depth was already limited
+/// when it was decoded.
 pub fn check_descriptor(message: &DynamicMessage, mut scope_bytes: usize) -> Result<(), Error> {
     scope_bytes +=
         message.get_field_by_name("name").map_or(0, |it| it.as_str().map_or(0, str::len));

@@ -1,4 +1,4 @@
-//! Writes a compiled file as source, in one spelling. Messages keep their order: records name them by index.
+//! Prints a compiled file as normalized source. Messages keep their order, because records refer to them by index.
 
 use prost_reflect::prost_types::field_descriptor_proto::Label;
 use prost_reflect::prost_types::{DescriptorProto, FieldDescriptorProto};
@@ -170,7 +170,8 @@ impl Printer {
         }
     }
 
-    /// A `map<K, V>` field or a group declares a message too. This prints the messages that come before that one.
+    /// Prints the nested messages that precede the one which `field` declares implicitly, as a `map<K, V>` field or a
+    /// group does.
     fn nested_before(
         &mut self,
         field: &FieldDescriptor,
@@ -231,7 +232,7 @@ impl Printer {
                 self.line(&format!("map<{key}, {value}> {} {rest};", field.name()));
             }
             Kind::Message(group) if field.is_group() => {
-                // A descriptor may call any message a group, also the one around it.
+                // A descriptor may mark any message as a group, even the enclosing one.
                 let is_own = group.parent_message().as_ref() == Some(field.parent_message());
                 let is_named = group.name().to_ascii_lowercase() == field.name();
                 self.block(&format!("{label}group {} {rest}", group.name()), |printer| {
@@ -330,7 +331,7 @@ fn number_and_options(
 ) -> String {
     let default = proto.default_value.as_deref().map(|value| match kind {
         Kind::String => format!("default = {}", quoted(value)),
-        // A descriptor has them escaped.
+        // A descriptor already stores bytes defaults in escaped form.
         Kind::Bytes => format!("default = \"{value}\""),
         _ => format!("default = {value}"),
     });
@@ -362,7 +363,8 @@ fn entries(message: &DynamicMessage, of_extension: fn(&str) -> String, sign: &st
     fields.chain(extensions).flat_map(entry).collect()
 }
 
-/// One for each item of a list or map. The library would write a map in a random order.
+/// Returns the literal for a value, or one literal for each item of a list or map. The library would print a map in
+/// random order.
 fn literals(value: &Value, kind: &Kind) -> Vec<String> {
     match (value, kind) {
         (Value::List(items), _) => items.iter().flat_map(|item| literals(item, kind)).collect(),

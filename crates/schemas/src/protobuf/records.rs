@@ -1,4 +1,4 @@
-//! Converts Protobuf's records. Each begins with the indexes of its message in the file.
+//! Converts Protobuf records to and from JSON. Each record begins with the indexes of its message in the file.
 
 use super::indexes::Counting;
 use super::{Protobuf, floats};
@@ -9,7 +9,8 @@ use prost_reflect::{
 };
 use serde::{Serialize, Serializer};
 
-/// The library takes up to 200 bytes of memory for each byte of many small messages.
+/// The maximum size of a decoded record. For many small messages, the library needs up to 200 bytes of memory per input
+/// byte.
 const RECORD_BYTES_MAX: usize = 1 << 20;
 
 /// A message that a record's indexes name, and the bytes after them.

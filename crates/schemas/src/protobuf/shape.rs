@@ -1,4 +1,4 @@
-//! The JSON that the chosen message takes, for input that is not quite JSON.
+//! Determines which JSON types the chosen message accepts, for interpreting bare strings and CSV cells.
 
 use super::Protobuf;
 use crate::TopLevel;

@@ -11,7 +11,8 @@ const SEEDS: u64 = 2_000;
 const PRIMITIVES: [&str; 8] =
     ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
 
-/// Two runs with the same `shape` give the same schema, but for the choices that `change` makes.
+/// Generates random schemas. Two runs with the same `shape` give the same schema, except for the choices that `change`
+/// makes.
 struct Generator {
     shape: Chance,
     change: Option<Chance>,

@@ -10,7 +10,7 @@ fn body(format: Format, short: &str, json: &str) -> Result<Vec<u8>, String> {
 const DECIMAL: &str = "{'type':'bytes','logicalType':'decimal','precision':5,'scale':2}";
 const EVENTS: &str = "['null',R(a='int'),{'type':'map','values':'int'}]";
 
-/// The bytes follow from the specifications.
+/// The expected bytes are derived from the specifications.
 #[test]
 fn json_and_bytes_stand_for_each_other() {
     let table: &[(Format, &str, &str, &[u8])] = &[
