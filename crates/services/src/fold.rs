@@ -1,5 +1,5 @@
-//! A service's state as a function of its partition's committed records. Each record holds the whole state
-//! of one key, so the newest record of each key is all that has to be kept of the log.
+//! The `Service` trait: a service's state is a function of its partition's committed records. Each record holds the
+//! whole state of one key, so only the newest record of each key has to be kept.
 
 use bytes::Bytes;
 use duramen_model::{Offset, Record, Timestamp};
@@ -9,33 +9,34 @@ use std::hash::RandomState;
 use std::hash::{BuildHasher, Hash};
 use std::time::Duration;
 
-/// The log is kept at most this many times as long as the number of live keys. A queue that is worked off in order
-/// has a removal in its log for each live message, so with 2 nearly every message would be moved.
+/// The maximum ratio of log length to live keys. A queue that is consumed in order has one removal record for each live
+/// message, so with a ratio of 2 nearly every message would be rewritten.
 const LOG_PER_LIVE: u64 = 4;
-/// The log may be longer by this many records. Beyond that, the oldest live records are appended again.
+/// The number of records by which the log may exceed that ratio. Beyond that, the oldest live records are appended
+/// again.
 const LOG_SLACK: u64 = 1_000;
 
 /// The new state of one key; `None` removes the key. It becomes one record.
 ///
-/// A change with an empty key adds to the state of other keys. It is kept as long as their records before it.
+/// A change with an empty key amends the state of other keys. It is retained as long as their preceding records are.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
     pub key: Bytes,
-    /// Its state, encoded.
+    /// The key's encoded state.
     pub value: Option<Bytes>,
 }
 
-/// Identifies a request until it is answered.
+/// Identifies a request until its response is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Ticket(pub u64);
 
-/// What handling a request or a timer led to.
+/// The result of handling a request or a timer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step<A> {
-    /// Changes to store. The service has already made them in its own memory.
+    /// Changes to store. The service has already applied them to its in-memory state.
     pub changes: Vec<Change>,
-    /// Answers to this request and to earlier ones. They are sent once the changes of this step, and of all
-    /// steps before, are committed. If they cannot be stored, the clients are asked to try again instead.
+    /// Responses to this request and to earlier ones. They are sent once the changes of this step, and of all earlier
+    /// steps, are committed. If the changes cannot be stored, the clients are told to retry instead.
     pub answers: Vec<(Ticket, A)>,
 }
 
@@ -45,8 +46,8 @@ impl<A> Default for Step<A> {
     }
 }
 
-/// A replicated service on one partition: plain code without I/O. Every replica folds the log;
-/// the leader's also handles requests.
+/// A replicated state machine on one partition, which does no I/O. Every replica applies the log; the leader also
+/// handles requests.
 pub trait Service: Send + Sync + 'static {
     type Request: Send + 'static;
     type Answer: Send + 'static;
@@ -56,36 +57,37 @@ pub trait Service: Send + Sync + 'static {
     /// Applies a committed record. Called with the log's records in order, never while this replica leads.
     fn apply(&mut self, key: &[u8], value: Option<&[u8]>);
 
-    /// The current state of a key, encoded as for a [`Change`]; `None` if there is no such key. `stored`: the value
-    /// of its newest record.
+    /// Returns the current state of a key, encoded as for a [`Change`], or `None` if there is no such key. `stored` is
+    /// the value of the key's newest record.
     fn encoded(&self, key: &[u8], stored: &Bytes) -> Option<Bytes>;
 
-    /// This replica begins to lead, and has applied everything that was committed before. What is not
-    /// in the log (sessions, waiting requests) starts anew now.
+    /// Called when this replica becomes the leader and has applied all previously committed records. State that is not
+    /// in the log (sessions, waiting requests) starts afresh.
     fn lead(&mut self, now: Moment);
 
-    /// Handles a request. It may be answered by a later step.
+    /// Handles a request. Its response may come in a later step.
     fn handle(&mut self, ticket: Ticket, request: Self::Request, now: Moment)
     -> Step<Self::Answer>;
 
-    /// When [`Service::tick`] is next needed (monotonic time); `None`: not before the next request.
+    /// Returns the monotonic time at which [`Service::tick`] is next needed, or `None` if it is not needed before the
+    /// next request.
     fn next_tick(&self) -> Option<Duration>;
 
-    /// Does what is due at `now`.
+    /// Performs the work that is due at `now`.
     fn tick(&mut self, now: Moment) -> Step<Self::Answer>;
 
-    /// The name of a request in taps, and whom it concerns. `None` for one that only polls.
+    /// Returns a request's name and subject for taps, or `None` for a request that only polls.
     fn describe(_request: &Self::Request) -> Option<(&'static str, &str)> {
         Some(("Request", ""))
     }
 
-    /// Whether an answer is only a hint for a task of this node, so that it needs no confirmation of the leader.
-    /// Else a task that polls would keep the partition's Raft group from becoming quiet.
+    /// Returns whether a response is only a hint for a task on this node, and so needs no leadership confirmation.
+    /// Without this exemption, a polling task would keep the partition's Raft group from becoming idle.
     fn is_hint(_answer: &Self::Answer) -> bool {
         false
     }
 
-    /// Takes back an answer whose client no longer waits for it.
+    /// Takes back a response whose client has stopped waiting for it.
     fn take_back(&mut self, _answer: Self::Answer, _now: Moment) -> Step<Self::Answer> {
         Step::default()
     }
@@ -96,18 +98,18 @@ pub trait Service: Send + Sync + 'static {
 pub struct Moment {
     /// Monotonic time of this node, for sessions and timeouts.
     pub monotonic: Duration,
-    /// The wall clock, for what is stored.
+    /// The wall-clock time, for stored timestamps.
     pub wall: Timestamp,
 }
 
-/// Where the newest record of each key is in the log, and so how much of the log is needed.
+/// Tracks the offset of each key's newest record, and therefore how much of the log is still needed.
 #[derive(Debug)]
 pub(crate) struct LiveRecords<K> {
-    /// In the order of their offsets. The first one is live; outdated ones stay until there are too many.
+    /// The records in offset order. The first is always live; outdated ones stay until there are too many.
     places: VecDeque<LiveRecord<K>>,
-    /// The number of the first place. Numbers wrap around.
+    /// The sequence number of the first entry in `places`. Sequence numbers wrap around.
     first: u32,
-    /// The numbers of the live places.
+    /// The sequence numbers of the live entries, hashed by key.
     by_key: HashTable<u32>,
     hasher: RandomState,
     next: Offset,
@@ -116,11 +118,11 @@ pub(crate) struct LiveRecords<K> {
 #[derive(Debug)]
 struct LiveRecord<K> {
     key: K,
-    /// As bytes, which need no padding.
+    /// The offset, stored as bytes to avoid alignment padding.
     offset: [u8; 8],
 }
 
-/// In place of an offset: the key has a newer record.
+/// The sentinel offset of a record whose key has a newer record.
 const OUTDATED: [u8; 8] = [0xff; 8];
 
 impl<K> LiveRecord<K> {
@@ -130,7 +132,7 @@ impl<K> LiveRecord<K> {
 }
 
 impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LiveRecords<K> {
-    /// Of an empty log that begins at this offset.
+    /// Creates the tracker for an empty log that begins at `start`.
     pub fn from(start: Offset) -> Self {
         let (places, first, by_key, hasher) = Default::default();
         Self { places, first, by_key, hasher, next: start }
@@ -141,24 +143,24 @@ impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LiveRecords<K> {
         self.next
     }
 
-    /// The log is needed from here on.
+    /// Returns the offset from which the log is still needed.
     pub fn needed_from(&self) -> Offset {
         self.places.front().map_or(self.next, LiveRecord::offset)
     }
 
-    /// Where the newest record of a key is.
+    /// Returns the offset of a key's newest record.
     pub fn offset_of(&self, key: &K) -> Option<Offset> {
         let place = |number: &u32| &self.places[number.wrapping_sub(self.first) as usize];
         let number = self.by_key.find(self.hasher.hash_one(key), |at| place(at).key == *key)?;
         Some(place(number).offset())
     }
 
-    /// Notes that no further record lies before this offset.
+    /// Advances past a gap: there are no further records before `next`.
     pub fn skip_to(&mut self, next: Offset) {
         self.next = self.next.max(next);
     }
 
-    /// Notes the record at this offset, which is the newest one so far.
+    /// Tracks the record at `offset`, which must be the newest so far.
     pub fn note(&mut self, offset: Offset, key: &[u8], is_removed: bool) {
         self.next = offset.plus(1);
         if key.is_empty() {
@@ -185,13 +187,13 @@ impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LiveRecords<K> {
             places.pop_front();
             *first = first.wrapping_add(1);
         }
-        // Many keys were removed, and their memory is given back.
+        // Release memory after many keys have been removed.
         if places.capacity() as u64 > 8 * (places.len() as u64 + LOG_SLACK) {
             places.shrink_to(2 * places.len());
             let hash_of = |at: &u32| hasher.hash_one(&places[at.wrapping_sub(*first) as usize].key);
             by_key.shrink_to(2 * by_key.len(), hash_of);
         }
-        // Rare: as a rule the leader has moved the oldest records before there are so many.
+        // This is rare: the leader normally rewrites the oldest records before so many outdated entries accumulate.
         if places.len() as u64 > by_key.len() as u64 * LOG_PER_LIVE + 2 * LOG_SLACK {
             places.retain(|place| place.offset != OUTDATED);
             (*first, *by_key) = (0, HashTable::with_capacity(places.len()));
@@ -202,8 +204,8 @@ impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LiveRecords<K> {
         }
     }
 
-    /// Whether the log is so long that its oldest live records are to be appended again, so that the log before
-    /// the others can be removed.
+    /// Returns whether the log is so long that its oldest live records should be appended again, so that its start can
+    /// be removed.
     pub fn is_long(&self) -> bool {
         let live = self.by_key.len() as u64;
         self.next.0 - self.needed_from().0 > live * LOG_PER_LIVE + LOG_SLACK
@@ -211,7 +213,7 @@ impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LiveRecords<K> {
 }
 
 impl Change {
-    /// The record that stores it.
+    /// Returns the record that stores this change.
     pub fn record(&self, at: Timestamp) -> Record {
         let (key, value) = (Some(self.key.clone().into()), self.value.clone().map(Into::into));
         Record { key, value, timestamp: at, headers: Vec::new() }
@@ -222,7 +224,7 @@ impl Change {
 mod tests {
     use super::*;
 
-    /// Notes records of these keys, one after another; a key in capitals is removed.
+    /// Tracks one record for each key, in order. An upper-case key stands for a removal.
     fn note(live: &mut LiveRecords<Box<[u8]>>, keys: &[&str]) {
         for key in keys {
             let is_removed = !key.is_empty() && key.chars().all(char::is_uppercase);
@@ -264,7 +266,7 @@ mod tests {
         live.first = u32::MAX - 100;
         let mut plain = std::collections::BTreeMap::new();
         for offset in (0..20_000).map(Offset) {
-            // Half of the keys rest for a long time, so that outdated places pile up behind them.
+            // Half of the keys stay unchanged for a long time, so that outdated entries pile up behind them.
             let key = [chance.below(if offset.0 % 10_000 < 2_000 { 40 } else { 20 }) as u8];
             let is_removed = chance.below(3) == 0;
             live.note(offset, &key, is_removed);

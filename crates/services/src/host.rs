@@ -1,10 +1,10 @@
-//! Runs a service on one partition. Each replica folds the log; the leader's also answers requests.
+//! Runs a service on one partition. Every replica applies the log; the leader also serves requests.
 //!
-//! The leader works in rounds: it handles all requests that wait, stores their changes with one append, and
-//! answers when that is committed. So each request sees the changes of those before it, and no answer shows
-//! a change that could still be lost. A round without changes is answered when a majority has confirmed the leader.
+//! The leader works in rounds: it handles all queued requests, stores their changes with one append, and responds when
+//! that is committed. Each request therefore sees the changes of earlier ones, and no response reveals a change that
+//! could still be lost. A round without changes sends its responses once a majority has confirmed the leader.
 //!
-//! Requests, and the rounds that store something, are messages in the recorder of the actor that runs this.
+//! Requests, and rounds that store something, appear as messages in the recorder of the actor that runs the service.
 
 use super::fold::{Change, LiveRecords, Moment, Service, Step, Ticket};
 use bytes::Bytes;
@@ -18,42 +18,42 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// Requests that may wait for one service.
+/// The maximum number of queued requests for one service.
 const WAITING_MAX: usize = 10_000;
-/// A round accepts no further request beyond this many …
+/// The maximum number of requests in one round.
 const ROUND_REQUESTS_MAX: usize = 1_000;
-/// … or once its changes have this many bytes.
+/// The size of changes at which a round stops accepting requests.
 const ROUND_BYTES_MAX: usize = 1 << 20;
-/// Records read at a time while folding the log.
+/// The maximum number of records in one read while applying the log.
 const READ_RECORDS_MAX: usize = 1_000;
-/// About how many bytes are read at a time.
+/// The approximate maximum size of one read.
 const READ_BYTES_MAX: usize = 1 << 20;
-/// When to retry a failed read, if the error does not say.
+/// The delay before retrying a failed read, if the error does not specify one.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// Records looked at at least when old ones are moved.
+/// The number of old records that are examined for rewriting in one round. A round with many changes examines more.
 const MOVED_MAX: usize = 500;
-/// About how many bytes are moved at a time.
+/// The approximate maximum size of the old records that one round rewrites.
 const MOVED_BYTES_MAX: usize = 4 << 20;
-/// How often an idle leader checks whether it still leads.
+/// The interval at which an idle leader checks whether it still leads.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Why a service did not answer. Nothing that the request would have changed is known to be stored.
+/// The reason why a service did not respond. None of the request's changes are known to be stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NotServed {
-    /// This replica does not lead, or stopped leading before the answer.
+    /// This replica is not the leader, or lost leadership before it could respond.
     #[error("this node does not lead the service: ask the node that does, or ask again")]
     NotLeader,
-    /// Too many requests wait.
+    /// The request queue is full.
     #[error("{WAITING_MAX} requests wait for this service: ask again in a moment")]
     Busy,
 }
 
 enum Request<S: Service> {
-    /// For the service.
+    /// A request for the service.
     Ask(S::Request, Stamp, oneshot::Sender<S::Answer>),
-    /// For the service, and the answer needs no confirmation of the leader.
+    /// A request for the service, whose response needs no leadership confirmation.
     Hint(S::Request, Stamp, oneshot::Sender<S::Answer>),
-    /// For the host: where the newest record of each key is.
+    /// A request to the host for the offset of each key's newest record.
     Locate(Vec<S::Key>, oneshot::Sender<Vec<Option<Offset>>>),
 }
 
@@ -73,7 +73,7 @@ impl<S: Service> PartialEq for ServiceHandle<S> {
 }
 
 impl<S: Service> ServiceHandle<S> {
-    /// Asks the service, and waits for the answer.
+    /// Sends a request to the service, and waits for the response.
     ///
     /// # Errors
     /// [`NotServed`].
@@ -83,8 +83,8 @@ impl<S: Service> ServiceHandle<S> {
         answered.await.map_err(|_| NotServed::NotLeader)
     }
 
-    /// As [`ServiceHandle::ask`], but an answer that is given at once needs no confirmation of the leader: a deposed
-    /// leader may give an old one. For metrics, whose polling would otherwise wake the partition's Raft group.
+    /// Like [`ServiceHandle::ask`], but an immediate response needs no leadership confirmation, so a deposed leader may
+    /// return a stale one. This is meant for metrics, whose polling would otherwise wake the partition's Raft group.
     ///
     /// # Errors
     /// [`NotServed`].
@@ -94,8 +94,8 @@ impl<S: Service> ServiceHandle<S> {
         answered.await.map_err(|_| NotServed::NotLeader)
     }
 
-    /// The offset of the newest record of each key, for services that do not keep all of their state in memory.
-    /// An offset holds until the record is moved or removed.
+    /// Returns the offset of the newest record of each key, for services that do not keep all of their state in memory.
+    /// An offset is valid until the record is moved or removed.
     ///
     /// # Errors
     /// [`NotServed`].
@@ -116,7 +116,7 @@ impl<S: Service> ServiceHandle<S> {
 /// The receiving end of a [`ServiceHandle`].
 pub struct Requests<S: Service>(mpsc::Receiver<Request<S>>, Recording);
 
-/// Connects front ends with a service.
+/// Creates the channel that connects front ends with a service.
 #[must_use]
 pub fn channel<S: Service>(recorder: Option<Arc<Recorder>>) -> (ServiceHandle<S>, Requests<S>) {
     let (sender, receiver) = mpsc::channel(WAITING_MAX);
@@ -124,8 +124,8 @@ pub fn channel<S: Service>(recorder: Option<Arc<Recorder>>) -> (ServiceHandle<S>
     (ServiceHandle(sender, recording.clone()), Requests(receiver, recording))
 }
 
-/// Runs a service until its partition leaves this node or all handles are dropped. `create` makes an empty one:
-/// at the start, and whenever its state must be read from the log again.
+/// Runs a service until its partition leaves this node or all handles are dropped. `create` makes an empty service,
+/// both at the start and whenever the state must be rebuilt from the log.
 pub async fn run<S: Service>(
     partition: Partition,
     create: impl Fn() -> S,
@@ -147,7 +147,8 @@ pub async fn run<S: Service>(
         match replica.follow(&mut requests, first.take()).await {
             Followed::ToLead(term, request) => {
                 replica.lead(term, request, &mut requests).await;
-                // A full disk, for example, would make it read its log again for every request.
+                // Without this pause, a persistent failure such as a full disk would make every request trigger a
+                // replay of the log.
                 tokio::time::sleep(RETRY_AFTER).await;
             }
             Followed::Overtaken(request) => first = request,
@@ -156,24 +157,24 @@ pub async fn run<S: Service>(
     }
 }
 
-/// Why a replica stopped following.
+/// The reason why a replica stopped following the log.
 enum Followed<S: Service> {
-    /// A request came, and this replica leads.
+    /// A request arrived, and this replica is the leader.
     ToLead(Term, Request<S>),
-    /// The log no longer has the record that would be next: the state has to be read again.
+    /// The next record is no longer in the log, so the state must be rebuilt.
     Overtaken(Option<Request<S>>),
-    /// The partition left this node, or nobody can ask any more.
+    /// The partition left this node, or all handles were dropped.
     Gone,
 }
 
-/// How far folding the log came.
+/// The outcome of applying records from the log.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Folded {
-    /// All records that were wanted.
+    /// All requested records were applied.
     Done,
     /// The log no longer has the next record.
     Overtaken,
-    /// It cannot be read now; try again after this time.
+    /// The log cannot be read now. Retry after this delay.
     Failed(Duration),
 }
 
@@ -181,17 +182,17 @@ struct Replica<S: Service> {
     partition: Partition,
     service: S,
     live: LiveRecords<S::Key>,
-    /// Shows the service among the partition's readers, and notices when the partition is gone.
+    /// Lists the service among the partition's readers, and detects when the partition is gone.
     reader: Option<Reader>,
     committed: watch::Receiver<Offset>,
     clock: Arc<dyn Clock>,
     recording: Recording,
-    /// The round whose answers are not sent yet, if it has stored anything.
+    /// The receipt of the round whose responses are not sent yet, if that round stored anything.
     round: Option<Receipt>,
 }
 
 impl<S: Service> Replica<S> {
-    /// Folds the log as it grows, until a request comes that this replica can serve.
+    /// Applies the log as it grows, until a request arrives that this replica can serve.
     async fn follow(
         &mut self,
         requests: &mut Requests<S>,
@@ -206,7 +207,7 @@ impl<S: Service> Replica<S> {
             if folded == Folded::Done
                 && let Some(request) = next.take()
             {
-                // Dropping the request answers its client that this replica does not lead.
+                // Dropping the request tells its client that this replica is not the leader.
                 let Some(term) = self.partition.leads() else { continue };
                 let Ok(end) = confirm_leadership(&self.partition, term).await else { continue };
                 folded = self.fold_up_to(end).await;
@@ -219,7 +220,7 @@ impl<S: Service> Replica<S> {
                 Folded::Done => {}
                 Folded::Overtaken => return Followed::Overtaken(next),
                 Folded::Failed(pause) => {
-                    // Clients are asked to try again: this can last.
+                    // The failure may last a while, so drop the queued requests, which makes their clients retry.
                     next = None;
                     while requests.0.try_recv().is_ok() {}
                     tokio::time::sleep(pause.max(Duration::from_millis(1))).await;
@@ -236,8 +237,8 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Whether the state in memory is the current one. Waits for as long as this replica leads: a leader without
-    /// a majority steps down soon, and a slow one need not read its log again.
+    /// Returns whether the in-memory state is current. Keeps waiting for confirmation while this replica leads: a
+    /// leader without a majority steps down soon, and a merely slow one should not have to replay its log.
     async fn is_current(&self, term: Term) -> bool {
         loop {
             match confirm_leadership(&self.partition, term).await {
@@ -248,7 +249,7 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Folds the records before `end`.
+    /// Applies the records before `end`.
     async fn fold_up_to(&mut self, end: Offset) -> Folded {
         while self.live.next() < end {
             let next = self.live.next();
@@ -268,7 +269,7 @@ impl<S: Service> Replica<S> {
                     return Folded::Failed(RETRY_AFTER);
                 }
             }
-            // Records in the page cache are read without a wait, and others share this thread.
+            // Reads from the page cache never wait, so yield to the other tasks on this thread.
             tokio::task::yield_now().await;
         }
         self.partition.release_before(self.live.needed_from());
@@ -281,8 +282,8 @@ impl<S: Service> Replica<S> {
         self.live.note(offset, &key, value.is_none());
     }
 
-    /// Serves requests in rounds until this replica no longer leads or a round cannot be stored. Requests that
-    /// are not answered by then are dropped, and their clients are asked to try again.
+    /// Serves requests in rounds until this replica loses leadership or a round cannot be stored. Requests without a
+    /// response by then are dropped, and their clients are told to retry.
     async fn lead(&mut self, term: Term, first: Request<S>, requests: &mut Requests<S>) {
         self.service.lead(self.now());
         let mut waiting =
@@ -304,7 +305,7 @@ impl<S: Service> Replica<S> {
                     }
                     Request::Locate(keys, answer) => {
                         let offsets = keys.iter().map(|key| self.live.offset_of(key));
-                        // A client that has gone needs no answer.
+                        // The client may have stopped waiting for the response.
                         let _ = answer.send(offsets.collect());
                     }
                 }
@@ -315,7 +316,7 @@ impl<S: Service> Replica<S> {
             }
             let now = self.now();
             let is_due = self.service.next_tick().is_some_and(|due| due <= now.monotonic);
-            // After a full round the timers get a round of their own.
+            // After a full round, the timers get a separate round.
             let is_tick_deferred = is_due && bytes >= ROUND_BYTES_MAX;
             if is_due && !is_tick_deferred {
                 round.add(self.service.tick(now));
@@ -343,7 +344,7 @@ impl<S: Service> Replica<S> {
                     None => return,
                 },
                 () = timer => {}
-                // Another leader writes, or the partition is gone.
+                // Another leader has written to the log, or the partition is gone.
                 _ = self.committed.changed() => {}
             }
         }
@@ -369,7 +370,7 @@ impl<S: Service> Replica<S> {
         Moment { monotonic: self.clock.monotonic(), wall: self.clock.wall() }
     }
 
-    /// Stores the changes of a round, or confirms leadership if there are none. Returns whether the round's answers
+    /// Stores the changes of a round, or confirms leadership if there are none. Returns whether the round's responses
     /// may be sent.
     async fn finish(&mut self, term: Term, changes: Vec<Change>, has_claims: bool) -> bool {
         if self.partition.leads() != Some(term) {
@@ -383,7 +384,8 @@ impl<S: Service> Replica<S> {
     async fn store(&mut self, mut changes: Vec<Change>) -> bool {
         if self.live.is_long() {
             let wanted = MOVED_MAX.max(2 * changes.len());
-            // Together they could exceed the limit of an append.
+            // Append large changes separately, because together with the moved records they could exceed the size limit
+            // of an append.
             let is_large = changes.iter().map(Change::bytes).sum::<usize>() >= ROUND_BYTES_MAX;
             if is_large && !self.append(std::mem::take(&mut changes)).await {
                 return false;
@@ -432,8 +434,8 @@ impl<S: Service> Replica<S> {
         true
     }
 
-    /// Adds the oldest live records to the changes, with the current state of their keys. Looks at `wanted` records:
-    /// more than the round appends, so that the log becomes shorter.
+    /// Adds the oldest live records to `changes`, with the current state of their keys. Examines `wanted` records,
+    /// which must be more than the round appends, so that the log shrinks.
     async fn add_moved(&mut self, changes: &mut Vec<Change>, wanted: usize) -> bool {
         let changed: HashSet<Bytes> = changes.iter().map(|change| change.key.clone()).collect();
         let (mut next, mut left) = (self.live.needed_from(), wanted);
@@ -476,7 +478,7 @@ impl Change {
     }
 }
 
-/// Where the messages of a service are recorded, if anywhere.
+/// The recorder for a service's messages, if there is one.
 #[derive(Clone)]
 struct Recording(Option<Arc<Recorder>>);
 
@@ -505,7 +507,7 @@ impl Recording {
     }
 }
 
-/// Requests that a service has seen and not answered yet.
+/// The requests that a service has received but not yet responded to.
 struct Waiting<A> {
     next: u64,
     answers: HashMap<Ticket, (oneshot::Sender<A>, Option<Receipt>)>,
@@ -519,7 +521,7 @@ impl<A> Waiting<A> {
         Ticket(self.next)
     }
 
-    /// Sends the answers. Returns those whose clients have gone.
+    /// Sends the responses, and returns those whose clients have stopped waiting.
     fn answer(&mut self, answers: Vec<(Ticket, A)>, round: Option<Receipt>) -> Vec<A> {
         let receipts = answers.iter().filter_map(|(ticket, _)| self.answers.get(ticket)?.1);
         if let Some((recorder, first)) = self.recording.0.as_ref().zip(receipts.clone().next()) {

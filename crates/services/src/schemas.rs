@@ -1,4 +1,5 @@
-//! The schema registry as a service. Front ends decide what to change; this stores it, as `docs/formats/schemas.md` says.
+//! The schema registry's storage as a replicated service. The front ends decide what to change, and `Schemas` stores it
+//! in the format of `docs/formats/schemas.md`.
 
 use super::fold::{Change, Moment, Service, Step, Ticket};
 use bytes::Bytes;
@@ -12,7 +13,7 @@ use std::time::Duration;
 #[derive(Debug)]
 pub enum Request {
     Read,
-    /// Makes the edits if the registry is still this snapshot.
+    /// Applies the edits if this snapshot is still the current registry.
     Write(Arc<Registry>, Vec<Edit>),
 }
 
@@ -23,7 +24,8 @@ pub enum Answer {
     Conflict,
 }
 
-/// An edit copies the registry while anybody has a snapshot. So a snapshot is current if it is the same allocation.
+/// The registry's state. An edit copies the registry while any snapshot exists, so a snapshot is current exactly if it
+/// is the same allocation.
 #[derive(Debug, Default)]
 pub struct Schemas(Arc<Registry>);
 
@@ -114,7 +116,7 @@ mod tests {
 
     const NOW: Moment = Moment { monotonic: Duration::ZERO, wall: Timestamp(0) };
 
-    /// Later versions must read these.
+    /// Stored records that later versions must still be able to read.
     const RECORDS: [(&str, &str); 4] = [
         (
             "schema/7",

@@ -1,5 +1,6 @@
-//! The services of users as a replicated service. The key of a record is `NAME IP:PORT`, its value the end of the
-//! registration (milliseconds since 1970, 8 bytes, the highest first).
+//! The service directory, a replicated service that stores the addresses of user services. Start with `Directory`. The
+//! key of a record is `NAME IP:PORT`, and its value is the registration's expiry time (milliseconds since 1970, 8
+//! bytes, big-endian).
 
 use super::fold::{Change, Moment, Service, Step, Ticket};
 use bytes::Bytes;
@@ -13,15 +14,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often the leader removes registrations that have ended.
+/// The interval at which the leader removes expired registrations.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// The registrations that a node knows, by key, with their ends. Clones share them.
+/// The registrations that a node knows, as a map from key to expiry time. Clones share the map.
 #[derive(Debug, Clone, Default)]
 pub struct Registrations(Arc<RwLock<BTreeMap<String, Timestamp>>>);
 
 impl Registrations {
-    /// The addresses of a service whose registration has not ended.
+    /// Returns the unexpired addresses of a service.
     pub fn find(&self, service: &str, now: Timestamp) -> Vec<SocketAddr> {
         let first = format!("{service} ");
         let known = self.read();
@@ -31,7 +32,7 @@ impl Registrations {
         live.filter_map(|(key, _)| key[first.len()..].parse().ok()).collect()
     }
 
-    /// The registrations that have not ended, of one service or of all.
+    /// Returns the unexpired registrations of one service, or of all services.
     pub fn list(&self, service: Option<&str>, now: Timestamp) -> Vec<Registration> {
         let first = service.map(|service| format!("{service} ")).unwrap_or_default();
         let known = self.read();
@@ -60,7 +61,7 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Forgets what is known: it is read from the log again.
+    /// Creates the service and clears `known`, which is then rebuilt from the log.
     pub fn new(known: Registrations) -> Self {
         known.write().clear();
         Self { known, looked_at: Duration::ZERO }

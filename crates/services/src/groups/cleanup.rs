@@ -1,5 +1,5 @@
-//! Removes positions that nobody needs any more: those that have expired, and those of deleted topics. It goes through
-//! the groups in steps of limited size.
+//! Removes committed offsets that have expired or that belong to deleted topics. The cleanup iterates over the groups
+//! in steps of limited size.
 
 use super::Groups;
 use super::turn::GroupStep;
@@ -7,19 +7,19 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Time between two rounds through all groups.
+/// The interval between two cleanup rounds over all groups.
 const EVERY: Duration = Duration::from_secs(10 * 60);
-/// A step goes through so many groups …
+/// The maximum number of groups that one step visits.
 const GROUPS_MAX: usize = 1_000;
-/// … unless it has so many changes before.
+/// The number of changes at which a step stops early.
 const CHANGES_MAX: usize = 1_000;
 
-/// What is left to do.
+/// The progress of the periodic cleanup.
 #[derive(Debug, Default)]
 pub(super) struct Cleanup {
-    /// When the next round begins (monotonic).
+    /// The monotonic time at which the next round begins.
     pub due: Duration,
-    /// Where the round in progress goes on.
+    /// The group at which the current round resumes, or `None` between rounds.
     next: Option<Bound<Arc<str>>>,
 }
 
@@ -34,7 +34,7 @@ impl Cleanup {
 }
 
 impl Groups {
-    /// Does a step of what is due.
+    /// Runs one cleanup step, if a round is due or in progress.
     pub(super) fn clean(&mut self, turn: &mut GroupStep) {
         if self.cleanup.next.is_none() && self.cleanup.due <= turn.now.monotonic {
             self.cleanup =

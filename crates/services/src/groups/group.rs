@@ -1,4 +1,4 @@
-//! One group: its members, its generation, and the state that it is in.
+//! One consumer group: its members, its generation and its state.
 
 use super::consumer::Consumers;
 use super::member::Member;
@@ -17,13 +17,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A client's reason is cut to this length.
+/// The length at which a client's reason for joining or leaving is truncated.
 const REASON_CHARS_MAX: usize = 255;
 /// Part of the reason with which Java's client leaves when its application has stopped polling.
 const POLL_TIMEOUT_REASON: &str = "poll timeout";
 
-/// A group with its positions. Members and generation are stored when the leader has assigned the partitions
-/// and when the last member leaves; in between a change of coordinator restores the generation before.
+/// A group with its committed offsets. The members and the generation are stored when the leader has assigned the
+/// partitions, and when the last member leaves. A coordinator change in between restores the previous generation.
 #[derive(Debug, Default)]
 pub(super) struct Group {
     pub id: Arc<str>,
@@ -32,49 +32,49 @@ pub(super) struct Group {
     pub protocol: String,
     pub leader: String,
     pub members: BTreeMap<String, Member>,
-    /// When the record was made.
+    /// The time at which `record` was written.
     pub stored_at: Timestamp,
-    /// The newest record of all the above.
+    /// The newest record, which holds all of the fields above.
     pub record: Option<Bytes>,
     /// Set if the coordinator assigns the partitions. `members` is empty then.
     pub consumers: Option<Box<Consumers>>,
-    /// The records of such members by their ids, until this replica leads.
+    /// The stored records of KIP-848 members by member id, kept until this replica becomes the leader.
     pub member_records: BTreeMap<String, Bytes>,
     pub positions: BTreeMap<TopicPartition, Committed>,
-    /// The state of the catalogue that the positions were last compared with, and whether it was confirmed.
+    /// The catalogue version that the committed offsets were last checked against, and whether it was confirmed.
     pub reconciled: Option<(TopicsVersion, bool)>,
     pub phase: Phase,
-    /// Ids that were given to members that have yet to join, and how long they are kept (monotonic).
+    /// The ids given to members that have not joined yet, with their monotonic expiry times.
     pub promised: BTreeMap<String, Duration>,
-    /// Since when members join or wait for their assignments (monotonic).
+    /// The monotonic time since which members have been joining or waiting for their assignments.
     pub unsettled_since: Option<Duration>,
-    /// Members that have not asked for their assignment by then are removed (monotonic).
+    /// The monotonic deadline after which members that have not requested their assignment are removed.
     pub sync_due: Option<Duration>,
-    /// Why it last rebalanced.
+    /// The cause of the last rebalance.
     pub cause: String,
     pub last_exit: Option<MemberExit>,
-    /// Something of it was stored by a newer program. It is left as it is.
+    /// Whether a newer release wrote one of the group's records. Such a group is left untouched.
     pub is_unreadable: bool,
-    /// When [`Group::tick`] is planned (monotonic).
+    /// The monotonic time for which [`Group::tick`] is scheduled.
     pub wakes: Option<Duration>,
 }
 
-/// Where a group is between two generations.
+/// The rebalance phase of a classic group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Phase {
-    /// Without members.
+    /// The group has no members.
     #[default]
     Empty,
     /// Members are joining.
     Preparing {
-        /// Since when (monotonic).
+        /// The monotonic time at which the phase began.
         since: Duration,
-        /// A group that was empty waits until then for further members, and for nobody after that.
+        /// If the group was empty, the time until which it waits for further members, and no longer.
         gathers_until: Option<Duration>,
     },
     /// The leader is assigning partitions.
     Completing,
-    /// All members have their assignments, or can have them.
+    /// All members have their assignments, or can fetch them.
     Stable,
 }
 
@@ -83,7 +83,7 @@ impl Group {
         Self { id: id.into(), ..Self::default() }
     }
 
-    /// Begins anew from what is stored. Each member has a full session timeout from now on.
+    /// Rebuilds the group from its stored records. Every member's session timeout restarts at `now`.
     pub fn restore(&mut self, now: Duration) -> Result<(), Unreadable> {
         match self.restore_consumers(now) {
             Ok(true) => return Ok(()),
@@ -113,7 +113,7 @@ impl Group {
         turn.change(stored::group_key(&self.id), Some(record));
     }
 
-    /// Whether nothing is known of it: it need not be kept.
+    /// Returns whether the group has no state, so that it need not be kept.
     pub fn is_nothing(&self) -> bool {
         self.record.is_none()
             && self.positions.is_empty()
@@ -123,12 +123,12 @@ impl Group {
             && !self.is_unreadable
     }
 
-    /// Whether it has members of either type.
+    /// Returns whether the group has members of either protocol.
     pub fn has_members(&self) -> bool {
         !self.members.is_empty() || self.consumers.as_ref().is_some_and(|all| all.has_members())
     }
 
-    /// Whether this is a member, in its own name.
+    /// Checks that `member` belongs to the group, and that it holds `instance` if one is given.
     pub fn check(&self, member: &str, instance: Option<&str>) -> Result<(), GroupError> {
         let is_same = |known: &Member| instance.is_none() || known.instance.as_deref() == instance;
         if self.members.get(member).is_some_and(is_same) {
@@ -138,7 +138,7 @@ impl Group {
         Err(if is_taken { GroupError::FencedInstance } else { GroupError::UnknownMember })
     }
 
-    /// As [`Group::check`], and its generation must be the current one.
+    /// Like [`Group::check`], but also requires the current generation.
     pub fn check_generation(&self, by: &Membership) -> Result<(), GroupError> {
         self.check(&by.member, by.instance.as_deref())?;
         if by.generation == self.generation { Ok(()) } else { Err(GroupError::IllegalGeneration) }
@@ -165,7 +165,7 @@ impl Group {
         }
     }
 
-    /// The member has shown life.
+    /// Renews a member's session.
     pub fn renew(&mut self, member: &str, turn: &GroupStep) {
         if let Some(member) = self.members.get_mut(member) {
             member.renew(turn.now.monotonic);
@@ -199,7 +199,7 @@ impl Group {
         GroupAnswer::Left(left)
     }
 
-    /// The member that is meant; `None` if that had only got an id, which is now void.
+    /// Resolves the member that leaves. Returns `None` if it had only been given an id, which is now discarded.
     fn leaving(
         &mut self,
         member: String,
@@ -222,7 +222,8 @@ impl Group {
         }
     }
 
-    /// The others share what removed members had. If none was removed, a rebalance may still wait for one member less.
+    /// Starts a rebalance if members were removed. Otherwise tries to complete the current rebalance, which may now
+    /// have one member fewer to wait for.
     fn after_removal(&mut self, cause: Option<String>, turn: &mut GroupStep) {
         match cause {
             Some(cause) => self.rebalance(cause, turn),
@@ -230,7 +231,7 @@ impl Group {
         }
     }
 
-    /// Removes members whose time is up, and ends a rebalance that has waited long enough.
+    /// Removes members that have timed out, and completes a rebalance that has waited long enough.
     pub fn tick(&mut self, turn: &mut GroupStep) {
         if self.consumers.is_some() {
             return self.tick_consumers(turn);
@@ -293,7 +294,7 @@ impl Group {
         (listed, GroupType::Classic)
     }
 
-    /// Describes it as it is at `now` (monotonic).
+    /// Describes the group as of `now` (monotonic).
     pub fn described(&self, now: Duration) -> DescribedGroup {
         if let Some(consumers) = &self.consumers {
             return consumers.described(now);
@@ -325,7 +326,7 @@ impl Group {
     }
 }
 
-/// What happened, with the reason that the client gave.
+/// Formats the cause of a rebalance, followed by the client's reason if it gave one.
 pub(super) fn because(what: String, reason: Option<&str>) -> String {
     let reason: String = reason.unwrap_or_default().chars().take(REASON_CHARS_MAX).collect();
     if reason.is_empty() { what } else { format!("{what}: {reason}") }

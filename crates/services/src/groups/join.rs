@@ -1,5 +1,5 @@
-//! How members get into a group: with a new id, with the one that they were given, or in the place that
-//! their instance id keeps for them.
+//! Handles `JoinGroup`. A member joins with a new id, with an id that it was given earlier, or by replacing the static
+//! member that has its instance id.
 
 use super::group::{Group, Phase, because};
 use super::member::{Member, Waits, bytes_of};
@@ -7,11 +7,11 @@ use super::turn::GroupStep;
 use crate::fold::Ticket;
 use duramen_api::groups::{GROUP_BYTES_MAX, GroupAnswer, GroupError, JoinGroup, MEMBERS_MAX};
 
-/// A member's id begins with so much of its client's name.
+/// The maximum number of characters of the client's name at the start of a member id.
 const ID_CLIENT_CHARS_MAX: usize = 100;
 
 impl Group {
-    /// Answers with the member's place in the generation, later if that has yet to begin.
+    /// Handles a join request. Returns `None` if the response is deferred until the next generation begins.
     pub fn join(
         &mut self,
         ticket: Ticket,
@@ -34,7 +34,7 @@ impl Group {
         let is_repeated = match self.phase {
             Phase::Empty | Phase::Preparing { .. } => false,
             Phase::Completing => is_unchanged,
-            // The leader joins again to have partitions assigned anew, for example those of a new topic.
+            // The leader rejoins to trigger a new assignment, for example for the partitions of a new topic.
             Phase::Stable => is_unchanged && id != self.leader,
         };
         if is_repeated {
@@ -90,8 +90,7 @@ impl Group {
         Ok(None)
     }
 
-    /// A client has restarted and takes the place of the member with its instance id. The group rebalances
-    /// only if it has to.
+    /// Lets a restarted client replace the static member with its instance id. The group rebalances only if it has to.
     fn take_over(
         &mut self,
         old: &str,
@@ -129,8 +128,8 @@ impl Group {
         if was_leader && may_skip_assignment {
             joined.skips_assignment = true;
         } else if was_leader {
-            // Older clients would assign partitions, and no member would learn of it. Under its old
-            // id the leader considers another member to be the leader.
+            // An older client would compute an assignment that no member would receive. Reporting its old id as the
+            // leader makes it believe that another member leads.
             old.clone_into(&mut joined.leader);
             joined.members.clear();
         }

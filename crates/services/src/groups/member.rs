@@ -1,4 +1,4 @@
-//! A member of a group: what it said of itself, what it was assigned, and what it waits for.
+//! A member of a classic group: its metadata, its assignment and its pending request.
 
 use super::super::fold::Ticket;
 use super::permission::Owner;
@@ -18,23 +18,23 @@ pub(super) struct Member {
     pub session_timeout: Duration,
     pub rebalance_timeout: Duration,
     pub protocols: Vec<Protocol>,
-    /// What `protocols` say, if the group is one of consumers.
+    /// The subscription parsed from `protocols`. Meaningful only in a group of consumers.
     pub subscription: Subscription,
-    /// `None` if it joined at an earlier coordinator, or without access control.
+    /// The client that the member joined as. `None` if it joined at an earlier coordinator, or without access control.
     pub owner: Option<Owner>,
     pub assignment: Payload,
-    /// When its session ends, unless it shows life before (monotonic).
+    /// The monotonic time at which the session expires unless it is renewed.
     pub expires: Duration,
-    /// The request of it that is not answered yet. Meanwhile its session does not end.
+    /// The member's pending request. The session does not expire while there is one.
     pub waits: Option<Waits>,
-    /// Whether it has asked for its assignment of this generation.
+    /// Whether the member has requested its assignment for this generation.
     pub has_synced: bool,
 }
 
 /// The topics that a consumer reads.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Subscription {
-    /// Sorted, each once.
+    /// The topic names, sorted and deduplicated.
     pub topics: Vec<TopicName>,
     /// False if some of the metadata cannot be read: the member may read further topics.
     pub is_whole: bool,
@@ -55,9 +55,9 @@ impl Subscription {
 /// A request that waits for other members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Waits {
-    /// For the next generation.
+    /// A `JoinGroup` that waits for the next generation.
     ToJoin(Ticket),
-    /// For the leader's assignments.
+    /// A `SyncGroup` that waits for the leader's assignments.
     ToSync(Ticket),
 }
 
@@ -77,7 +77,7 @@ impl Member {
             client: join.client,
             host: join.host,
             session_timeout: join.session_timeout,
-            // A rebalance that ends at once would never see anybody join.
+            // With a timeout of zero, a rebalance would complete before any member could join.
             rebalance_timeout: rebalance_timeout(join.rebalance_timeout),
             subscription: Subscription::of(&join.protocols),
             protocols: join.protocols,
@@ -88,12 +88,12 @@ impl Member {
         }
     }
 
-    /// The member has shown life.
+    /// Renews the member's session.
     pub fn renew(&mut self, now: Duration) {
         self.expires = now + self.session_timeout;
     }
 
-    /// How long ago it showed life, as of `now`. While it waits for an answer it need not.
+    /// Returns the time since the session was last renewed, or zero while the member waits for a response.
     pub fn silent_for(&self, now: Duration) -> Duration {
         match self.waits {
             Some(_) => Duration::ZERO,
@@ -101,12 +101,12 @@ impl Member {
         }
     }
 
-    /// When the member is removed; `None` while it waits for an answer.
+    /// Returns the time at which the member is removed, or `None` while it waits for a response.
     pub fn removed_at(&self) -> Option<Duration> {
         self.waits.is_none().then_some(self.expires)
     }
 
-    /// Whether it takes part in the next generation.
+    /// Returns whether the member has joined the next generation.
     pub fn has_joined(&self) -> bool {
         matches!(self.waits, Some(Waits::ToJoin(_)))
     }
@@ -120,25 +120,25 @@ impl Member {
         found.map(|known| known.metadata.clone()).unwrap_or_default()
     }
 
-    /// About how much it adds to the group's record, without its assignment.
+    /// Returns the approximate size that the member adds to the group's record, excluding its assignment.
     pub fn bytes(&self) -> usize {
         let instance = self.instance.as_ref().map_or(0, String::len);
         instance + self.client.len() + self.host.len() + bytes_of(&self.protocols)
     }
 }
 
-/// The size of names and metadata.
+/// Returns the total size of the protocols' names and metadata.
 pub(super) fn bytes_of(protocols: &[Protocol]) -> usize {
     protocols.iter().map(|protocol| protocol.name.len() + protocol.metadata.len()).sum()
 }
 
-/// The rebalance timeout of a member that has asked for this one. Zero means that the client gave none, and would remove
+/// Returns the effective rebalance timeout for a requested one. Zero means that the client gave none, and would remove
 /// the member before it could send its next request.
 pub(super) fn rebalance_timeout(asked: Duration) -> Duration {
     if asked.is_zero() { SESSION_TIMEOUT_MIN } else { asked }
 }
 
-/// Checks what can be judged without the group.
+/// Validates the parts of a join request that do not depend on the group's state.
 pub(super) fn check(join: &JoinGroup) -> Result<(), GroupError> {
     if !(SESSION_TIMEOUT_MIN..=SESSION_TIMEOUT_MAX).contains(&join.session_timeout) {
         return Err(GroupError::InvalidSessionTimeout);

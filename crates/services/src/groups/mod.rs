@@ -1,8 +1,9 @@
-//! The coordinator of consumer groups: a pure state machine on one partition of an internal topic. Groups whose
-//! coordinator assigns the partitions are in `consumer/`, share groups in `share/`; what follows is about classic ones.
+//! The group coordinator: a pure state machine on one partition of an internal topic. Start with `Groups`. KIP-848
+//! groups are in `consumer/`, and share groups in `share/`. The rest of this page describes classic groups.
 //!
-//! Stored are positions, and once per rebalance a group's generation, members and assignments (`stored.rs`).
-//! Heartbeats and waiting requests are memory: a new coordinator gives every stored member a full session timeout.
+//! The coordinator stores committed offsets and, once per rebalance, a group's generation, members and assignments
+//! (`stored.rs`). Heartbeats and pending requests exist only in memory, so a new coordinator gives every stored member
+//! a full session timeout.
 //!
 //! ```text
 //!          a member joins            all have joined          the leader has assigned
@@ -60,19 +61,19 @@ use std::time::Duration;
 use stored::Key;
 use turn::GroupStep;
 
-/// Names for the internal topic. Users may own the first one, which Kafka's tools know.
+/// The candidate names of the internal topic. Kafka's tools know the first, but a user's topic may already have it.
 pub const NAMES: [&str; 2] = ["__consumer_offsets", "__duramen_groups"];
-/// Marks the internal topic as the one of consumer groups.
+/// The service name that marks the internal topic of consumer groups.
 pub const SERVICE: &str = duramen_metadata::cluster::GROUPS_SERVICE;
-/// Partitions of the internal topic. They decide which group belongs where, so their number never changes.
+/// The number of partitions of the internal topic. It determines the partition of each group, so it must never change.
 pub const PARTITIONS: u32 = 8;
-/// Groups whose timers are handled at a time, so that requests in between do not wait for long.
+/// The maximum number of groups whose timers one tick handles, so that requests do not wait for long.
 const TICKED_MAX: usize = 1_000;
 
 /// A request to a coordinator.
 #[derive(Debug, Clone)]
 pub enum Request {
-    /// From a client, to one group.
+    /// A client's request to one group.
     Group {
         /// The group's name.
         group: String,
@@ -80,7 +81,7 @@ pub enum Request {
         /// The client's permissions.
         by: CallerPermissions,
     },
-    /// The same, for the requests that came with groups whose coordinator assigns the partitions.
+    /// A client's request in the KIP-848 consumer protocol.
     Consumer {
         /// The group's name.
         group: String,
@@ -88,36 +89,36 @@ pub enum Request {
         /// The client's permissions.
         by: CallerPermissions,
     },
-    /// From a client, to the share group with this name.
+    /// A client's request to the named share group.
     Share(String, ShareRequest, CallerPermissions),
-    /// From any node, to the share group with this name.
+    /// A request that any node relays to the named share group.
     Relayed(String, Relayed),
-    /// From a transaction, to the group with this name.
+    /// A transaction's request to the named group.
     Transactional(String, PositionsRequest, CallerPermissions),
-    /// From a restore, to the group with this name. Answered with [`Answer::Group`].
+    /// Restores committed offsets into the named group. The response is an [`Answer::Group`].
     Restore(String, RestoredPositions),
-    /// For all groups of this partition.
+    /// Lists all groups of this partition.
     List,
-    /// The controller has just confirmed this node's catalogue: all groups are compared with it now.
+    /// Checks all groups against this node's catalogue, which the controller has just confirmed.
     CleanUp,
 }
 
-/// The answer to a [`Request`].
+/// The response to a [`Request`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// To [`Request::Group`].
+    /// The response to [`Request::Group`].
     Group(Result<GroupAnswer, GroupError>),
-    /// To [`Request::Consumer`].
+    /// The response to [`Request::Consumer`].
     Consumer(Result<ConsumerAnswer, ConsumerError>),
-    /// To [`Request::Share`].
+    /// The response to [`Request::Share`].
     Share(Result<ShareAnswer, ShareError>),
-    /// To [`Request::Relayed`].
+    /// The response to [`Request::Relayed`].
     Relayed(Result<RelayedAnswer, RelayError>),
-    /// To [`Request::Transactional`].
+    /// The response to [`Request::Transactional`].
     Transactional(Result<Vec<TopicPartition>, GroupError>),
-    /// To [`Request::List`].
+    /// The response to [`Request::List`].
     Groups(Vec<(ListedGroup, GroupType)>),
-    /// To [`Request::CleanUp`]: it has begun.
+    /// The response to [`Request::CleanUp`]: the cleanup has begun.
     CleaningUp,
 }
 
@@ -126,27 +127,27 @@ pub enum Answer {
 pub struct Groups {
     options: Options,
     topics: Arc<dyn Topics>,
-    /// The same as a list, once a group needs it.
+    /// A snapshot of `topics`, created once a group needs it.
     topic_list: Option<Arc<TopicList>>,
-    /// Whether [`Request::CleanUp`] has come since this replica began to lead.
+    /// Whether a [`Request::CleanUp`] has arrived since this replica became the leader.
     are_topics_confirmed: bool,
     chance: Chance,
     groups: BTreeMap<Arc<str>, Group>,
-    /// When each group has something to do.
+    /// The time of each group's next tick.
     timers: BTreeSet<(Duration, Arc<str>)>,
     cleanup: Cleanup,
-    /// Positions inside transactions.
+    /// The offsets committed within open transactions.
     pending: pending::Pending,
     shares: share::Shares,
-    /// Records of a newer program. They are kept as they are, and the groups that they belong to are not touched.
+    /// Records written by a newer release. They are kept unchanged, and their groups are not touched.
     unreadable: BTreeMap<Bytes, Bytes>,
-    /// Generations that began.
+    /// Counts the generations that have begun.
     rebalances: Arc<Counter>,
 }
 
 impl Groups {
-    /// Without groups. Every coordinator needs a seed of its own, so that no two members get the same id.
-    /// Each rebalance is counted in `rebalances`.
+    /// Creates a coordinator without groups. Every coordinator needs its own seed, so that no two members get the same
+    /// id. Each rebalance is counted in `rebalances`.
     pub fn new(
         options: Options,
         topics: Arc<dyn Topics>,
@@ -215,7 +216,7 @@ impl Groups {
                 let mut group = Group::new(id);
                 let answer = ask(&mut group, &mut self.pending, ticket, request, by, turn);
                 if self.groups.len() >= GROUPS_MAX && !group.is_nothing() {
-                    // Nothing of it is stored or answered.
+                    // Discard the new group's changes and responses.
                     turn.step = Step::default();
                     Err(GroupError::TooManyGroups)
                 } else {
@@ -248,7 +249,7 @@ impl Groups {
     }
 }
 
-/// Handles a request to a group; `None` if it is answered later.
+/// Handles a request to a group. Returns `None` if the response is deferred.
 fn ask(
     group: &mut Group,
     pending: &mut pending::Pending,
@@ -450,7 +451,8 @@ impl Service for Groups {
         self.finish(turn)
     }
 
-    /// Idle members of share groups fetch twice a second, and an answer without records promises nothing.
+    /// Idle members of share groups fetch twice a second, and a response without records makes no claim that needs
+    /// confirmation.
     fn is_hint(answer: &Answer) -> bool {
         match answer {
             Answer::Relayed(Ok(RelayedAnswer::Woken)) => true,

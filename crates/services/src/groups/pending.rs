@@ -1,5 +1,6 @@
-//! Positions inside transactions. They wait in one record for each group and producer until the marker comes. The record
-//! then keeps the marker's number for a while, so that a late commit cannot leave positions that nothing ends.
+//! Offsets committed within transactions. They wait in one record for each group and producer until the transaction
+//! marker arrives. The record then keeps the transaction's number for a while, so that a delayed commit cannot create
+//! pending offsets that no marker will resolve.
 
 use super::group::Group;
 use super::permission::check_all;
@@ -17,16 +18,17 @@ use duramen_model::{Timestamp, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The kind of these records' keys.
+/// The first key byte of these records.
 pub(super) const KIND: u8 = 3;
 const VERSION: u8 = 1;
-/// Records that one partition of the internal topic holds. Beyond that, new producers' commits are rejected.
+/// The maximum number of these records in one partition of the internal topic. Beyond that, commits from new producers
+/// are rejected.
 const RECORDS_MAX: usize = 200_000;
 /// How long the number of a producer's last marker is kept.
 const ENDED_KEPT_MS: i64 = 60 * 60 * 1_000;
-/// Time between two searches for those that are older …
+/// The interval between scans for expired marker numbers.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10 * 60);
-/// … and how many are removed in a step.
+/// The maximum number of expired marker numbers that one step removes.
 const EXPIRED_MAX: usize = 1_000;
 
 /// A group and a producer id.
@@ -36,11 +38,11 @@ type Positions = BTreeMap<TopicPartition, Committed>;
 /// The transactions of all groups on one partition of the internal topic. A key is in at most one of the maps.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
-    /// The number of each open transaction, and its positions.
+    /// The number and the pending offsets of each open transaction.
     open: BTreeMap<Key, (u32, Positions)>,
-    /// The number of each last marker, and when it came.
+    /// The transaction number and arrival time of each producer's last marker.
     ended: BTreeMap<Key, (u32, Timestamp)>,
-    /// Monotonic.
+    /// The monotonic time of the next expiry scan.
     expiry_due: Duration,
 }
 
@@ -74,7 +76,7 @@ impl Pending {
         Some(())
     }
 
-    /// The value of a record of this kind.
+    /// Returns the encoded value for `key`, if it is a key of this kind.
     pub fn encoded(&self, key: &[u8]) -> Option<Bytes> {
         self.value(&read_key(key)?)
     }
@@ -108,18 +110,18 @@ impl Pending {
             || self.open.get(key).is_some_and(|(open, _)| number < *open)
     }
 
-    /// The partitions in which open transactions set a position of this group.
+    /// Returns the partitions for which open transactions have pending offsets in this group.
     fn partitions(&self, id: &str) -> Vec<TopicPartition> {
         let open = self.open.range((id.into(), i64::MIN)..=(id.into(), i64::MAX));
         open.flat_map(|(_, (_, all))| all.keys().cloned()).collect()
     }
 
-    /// Whether an open transaction sets a position of this group.
+    /// Returns whether an open transaction has pending offsets in this group.
     pub fn has(&self, id: &str) -> bool {
         !self.partitions(id).is_empty()
     }
 
-    /// Deletes a group, and the positions of open transactions: their commit would bring it back.
+    /// Deletes a group together with its pending offsets, whose commit would otherwise recreate it.
     pub fn delete_group(
         &mut self,
         group: &mut Group,
@@ -137,7 +139,7 @@ impl Pending {
         Ok(GroupAnswer::Done)
     }
 
-    /// Deletes positions of a group, also those of open transactions.
+    /// Deletes a group's committed offsets, and the matching pending offsets of open transactions.
     pub fn delete_positions(
         &mut self,
         group: &mut Group,
@@ -155,7 +157,7 @@ impl Pending {
         Ok(GroupAnswer::Kept(kept.into_iter().map(|at| at.topic).collect()))
     }
 
-    /// The transactions stay open.
+    /// Removes pending offsets. Their transactions stay open.
     fn remove_positions(
         &mut self,
         id: &str,
@@ -176,7 +178,7 @@ impl Pending {
         (!self.ended.is_empty()).then_some(self.expiry_due)
     }
 
-    /// Removes some of the old markers' numbers, if that is due.
+    /// Removes a batch of expired marker numbers, if a scan is due.
     pub fn tick(&mut self, turn: &mut GroupStep) {
         if turn.now.monotonic < self.expiry_due {
             return;
@@ -205,7 +207,8 @@ fn field<'v>(rest: &mut &'v [u8]) -> Option<&'v [u8]> {
 }
 
 impl Groups {
-    /// Answers [`PositionsRequest::Pending`] with partitions, and the other requests with none.
+    /// Handles a transaction's request. Returns partitions for [`PositionsRequest::Pending`], and an empty list
+    /// otherwise.
     pub(super) fn ask_transactional(
         &mut self,
         id: &str,
@@ -262,19 +265,19 @@ impl Groups {
         // A producer that names no member is fenced by its transactional id alone.
         if commit.by.is_some() {
             match group.check_committer(&commit, turn) {
-                // Its generation is current. The next reader waits for the marker.
+                // The member's generation is current. The partition's next owner waits for the marker.
                 Ok(()) | Err(GroupError::RebalanceInProgress) => {}
                 Err(error) => return Err(error),
             }
         }
         if pending.has_ended(&key, number) {
-            // The client asks again, and the transaction's coordinator then says what became of it.
+            // The client retries, and then learns the transaction's outcome from the transaction coordinator.
             return Err(GroupError::Loading);
         }
         let open = pending.open.get(&key).filter(|(open, _)| *open == number);
         let mut positions = open.map(|(_, positions)| positions.clone()).unwrap_or_default();
         for (at, position) in commit.positions {
-            // The topic was deleted since the front end found it, and its positions go with it.
+            // The topic was deleted after the front end looked it up, so its offsets are dropped.
             let topic @ Some(_) = turn.topics.number(&at.topic) else { continue };
             let committed = Committed { position, at: turn.now.wall, topic, stores_topic: true };
             positions.insert(at, committed);
@@ -297,7 +300,7 @@ impl Groups {
         {
             let id = key.0.as_str();
             let group = self.groups.entry(id.into()).or_insert_with(|| Group::new(id));
-            // Its next request removes the positions of topics that were deleted meanwhile.
+            // The group's next request removes the offsets of topics that were deleted in the meantime.
             group.reconciled = None;
             for (at, committed) in positions {
                 if group.positions.get(&at).is_some_and(|known| known.topic > committed.topic) {

@@ -1,7 +1,8 @@
-//! Which permissions a request to a group needs. Every protocol passes here, so all judge alike.
+//! Authorizes requests to a group. Requests of every protocol pass through here, so the same rules apply to all.
 //!
-//! A position belongs to the clients that may consume its topic. A member is disturbed only by clients that may consume
-//! what it reads. Its subscription can name more, as a pattern matches every topic that the client may know of.
+//! A committed offset belongs to the clients that may consume its topic. Only clients that may consume what a member
+//! reads can affect that member. Its subscription can name more topics, because a pattern matches every topic that the
+//! client may know of.
 
 use super::group::Group;
 use super::member::{Member, Subscription};
@@ -14,13 +15,13 @@ use std::collections::BTreeSet;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Owner {
     name: String,
-    /// The topics of the subscription that it was permitted to consume.
+    /// The subscribed topics that the client was permitted to consume.
     reads: Vec<TopicName>,
 }
 
 impl Group {
-    /// Checks that the client may make this request; front ends leave out of the answers what it may not see. Returns
-    /// the owner of the member, if the request is to join.
+    /// Checks that the client may make this request. The front ends remove from the response whatever the client may
+    /// not see. For a join request, returns the owner of the new member.
     pub fn authorize(
         &self,
         request: &GroupRequest,
@@ -53,7 +54,7 @@ impl Group {
         Ok(None)
     }
 
-    /// Checks that the client may disturb these members.
+    /// Checks that the client may affect these members.
     fn check_members<'m>(
         &self,
         members: impl IntoIterator<Item = &'m Member>,
@@ -64,17 +65,17 @@ impl Group {
         if all.is_empty() {
             return client.check_consume(None);
         }
-        // As a rule all members are alike.
+        // Usually all members have the same owner and subscription.
         all.dedup();
         all.into_iter().try_for_each(|(owner, subscribed)| match owner {
             Some(owner) if owner.name != client.name() => check_all(&owner.reads, client),
             Some(_) => check_own(subscribed, client),
-            // It joined at an earlier coordinator.
+            // The member joined at an earlier coordinator.
             None => check_one(subscribed, client),
         })
     }
 
-    /// The topics that members subscribe to, as far as that can be read.
+    /// Returns the topics that members subscribe to, as far as their metadata can be parsed.
     pub fn subscribed(&self) -> BTreeSet<&TopicName> {
         let members = self.members.values().filter(|_| self.protocol_type == PROTOCOL_TYPE);
         members.flat_map(|member| &member.subscription.topics).collect()
@@ -108,7 +109,8 @@ pub(super) fn check_all<'t>(
     topics.into_iter().try_for_each(|topic| client.check_consume(Some(topic)))
 }
 
-/// As [`check_one`], for the client's own subscription. A denial is then one of these topics, not of the group.
+/// Like [`check_one`], for the client's own subscription. A denial is then reported for the topics rather than for the
+/// group.
 pub(super) fn check_own(topics: &[TopicName], client: &dyn Permissions) -> Result<(), GroupError> {
     let checked = check_one(topics, client);
     if topics.is_empty() { checked } else { checked.map_err(GroupError::for_subscription) }

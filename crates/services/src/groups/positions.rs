@@ -1,4 +1,5 @@
-//! The positions of a group: one record each, kept while members read its topic and for some time after.
+//! A group's committed offsets. Each has its own record, which is kept while members read its topic and for a retention
+//! period afterwards.
 
 use super::group::{Group, Phase};
 use super::stored;
@@ -11,17 +12,17 @@ use duramen_api::groups::{
 use duramen_model::{Timestamp, TopicId, TopicName};
 use std::collections::BTreeSet;
 
-/// A position that members commit again unchanged is stored again after so long, so that it does not expire.
+/// The interval at which an unchanged offset is stored again when members recommit it, so that it does not expire.
 const RENEWED_AFTER_MS: i64 = 60 * 60 * 1_000;
 
-/// A stored position.
+/// A stored committed offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Committed {
     pub position: Position,
     pub at: Timestamp,
-    /// The number of its topic; `None` until [`Group::reconcile`] if the record has none.
+    /// The id of the topic. If the record has none, this is `None` until [`Group::reconcile`] runs.
     pub topic: Option<TopicId>,
-    /// Whether the record has that number.
+    /// Whether the record includes the topic id.
     pub stores_topic: bool,
 }
 
@@ -37,12 +38,12 @@ impl Group {
         let stores_topic = turn.topics.version().stores_numbers;
         let recent = Timestamp(turn.now.wall.0.saturating_sub(RENEWED_AFTER_MS));
         for (partition, position) in commit.positions {
-            // Consumers commit every few seconds, also what they have committed before: that costs no write.
+            // Consumers commit every few seconds even if their offsets are unchanged, so skip the write in that case.
             let known = self.positions.get(&partition).filter(|known| known.at > recent);
             if has_members && known.is_some_and(|known| known.position == position) {
                 continue;
             }
-            // The topic was deleted since the front end found it, and its positions go with it.
+            // The topic was deleted after the front end looked it up, so its offsets are dropped.
             let topic @ Some(_) = turn.topics.number(&partition.topic) else { continue };
             let committed = Committed { position, at: turn.now.wall, topic, stores_topic };
             let key = stored::position_key(&self.id, &partition);
@@ -104,7 +105,7 @@ impl Group {
         GroupAnswer::Positions(found.collect())
     }
 
-    /// Removes what is stored of a group without members.
+    /// Deletes all records of a group without members.
     pub fn delete(&mut self, turn: &mut GroupStep) -> Result<GroupAnswer, GroupError> {
         self.check_empty()?;
         self.remove_positions(|_, _| true, turn);
@@ -131,15 +132,16 @@ impl Group {
         }
     }
 
-    /// Removes positions that were not committed for the whole retention time: of topics that no member reads, or all
-    /// if the group had no members during that time. When none is left, such a group goes too.
+    /// Removes offsets that were not committed during the whole retention period: those of topics that no member reads,
+    /// or all of them if the group had no members in that period. Such a group is removed too once it has no offsets
+    /// left.
     pub fn expire(&mut self, turn: &mut GroupStep) {
         let retention = i64::try_from(turn.options.retention.as_millis()).unwrap_or(i64::MAX);
         let oldest = Timestamp(turn.now.wall.0.saturating_sub(retention));
         if self.has_members() {
             let is_stable = self.phase == Phase::Stable || self.consumers.is_some();
             if let Some(read) = self.topics_read().filter(|_| is_stable) {
-                // The time of a record without a number may be that of the last change, not of the last commit.
+                // In a record without a topic id, the time may be that of the last change rather than the last commit.
                 let is_old = |known: &Committed| known.stores_topic && known.at <= oldest;
                 self.remove_positions(|at, known| is_old(known) && !read.contains(&at.topic), turn);
             }

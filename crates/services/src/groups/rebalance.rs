@@ -1,4 +1,4 @@
-//! From one generation to the next: all members join, the leader assigns, each gets its assignment.
+//! Classic rebalancing: all members join, the leader assigns the partitions, and each member fetches its assignment.
 
 use super::group::{Group, Phase};
 use super::member::{Member, Waits};
@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 impl Group {
-    /// Has all members join again, unless they already are.
+    /// Starts a rebalance in which all members must rejoin, unless they are already joining.
     pub fn rebalance(&mut self, cause: String, turn: &mut GroupStep) {
         let since = turn.now.monotonic;
         if !matches!(self.phase, Phase::Preparing { .. }) {
@@ -33,10 +33,10 @@ impl Group {
         self.try_complete(turn);
     }
 
-    /// When the next generation begins even if members are missing.
+    /// Returns the time at which the next generation begins even if members are missing.
     pub fn joining_ends(&self) -> Option<Duration> {
         let Phase::Preparing { since, gathers_until } = self.phase else { return None };
-        // A group of only absent static members starts its wait again and again, so that wait must not be tiny.
+        // A group with only absent static members restarts its wait repeatedly, so the wait needs a lower bound.
         let is_absent = |member: &Member| member.instance.is_some() && !member.has_joined();
         let least = if self.members.values().all(is_absent) && !self.members.is_empty() {
             SESSION_TIMEOUT_MIN
@@ -47,12 +47,12 @@ impl Group {
         Some(gathers_until.map_or(latest, |until| until.min(latest)))
     }
 
-    /// The largest one of its members.
+    /// Returns the largest rebalance timeout of any member.
     fn rebalance_timeout(&self) -> Duration {
         self.members.values().map(|member| member.rebalance_timeout).max().unwrap_or_default()
     }
 
-    /// Begins the next generation if all members have joined, or the time for it is up.
+    /// Begins the next generation if all members have joined, or if the join deadline has passed.
     pub fn try_complete(&mut self, turn: &mut GroupStep) {
         let Phase::Preparing { gathers_until, .. } = self.phase else { return };
         let has_all = self.promised.is_empty() && self.members.values().all(Member::has_joined);
@@ -62,7 +62,7 @@ impl Group {
         }
     }
 
-    /// Goes on with the members that have joined. Of the others only those with an instance id stay.
+    /// Begins the next generation with the members that have joined. Of the others, only static members stay.
     fn next_generation(&mut self, turn: &mut GroupStep) {
         let members_before = self.members.len();
         self.members.retain(|_, member| member.has_joined() || member.instance.is_some());
@@ -84,7 +84,7 @@ impl Group {
         let mut waiting = Vec::new();
         for (id, member) in &mut self.members {
             let waits = member.waits.take();
-            // A member that is away until it restarts need not ask: its session decides how long it is kept.
+            // An absent static member need not sync: its session timeout decides how long it is kept.
             member.has_synced = waits.is_none();
             if let Some(waits) = waits {
                 member.renew(turn.now.monotonic);
@@ -96,8 +96,8 @@ impl Group {
         }
     }
 
-    /// Nobody has joined. If members are left that may come back, the group waits until one does, or until
-    /// the sessions of all have ended.
+    /// Handles a rebalance that no member joined. If static members remain, the group waits until one of them returns,
+    /// or until all their sessions have expired.
     fn without_joined(&mut self, turn: &mut GroupStep) {
         if !self.members.is_empty() {
             self.phase = Phase::Preparing { since: turn.now.monotonic, gathers_until: None };
@@ -111,7 +111,7 @@ impl Group {
         self.store(turn);
     }
 
-    /// Of the protocols that all members support, the one that most like best.
+    /// Returns the protocol that most members prefer, among those that all members support.
     pub fn chosen_protocol(&self) -> String {
         let is_common = |name: &str| self.members.values().all(|member| member.supports(name));
         let mut votes = BTreeMap::new();
@@ -127,7 +127,7 @@ impl Group {
             .unwrap_or_default()
     }
 
-    /// A member's place in the current generation. Only the leader gets the list of members.
+    /// Builds a member's join response for the current generation. Only the leader gets the list of members.
     pub fn joined(&self, id: &str) -> Joined {
         let listed = if id == self.leader { Some(&self.members) } else { None };
         let members = listed.into_iter().flatten().map(|(id, member)| JoinedMember {
@@ -146,7 +146,7 @@ impl Group {
         }
     }
 
-    /// Answers with the member's assignment, later if the leader has not made it yet.
+    /// Handles a sync request. Returns `None` if the response is deferred until the leader's assignments are stored.
     pub fn sync(
         &mut self,
         ticket: Ticket,
@@ -186,7 +186,7 @@ impl Group {
         }
     }
 
-    /// Takes the leader's assignments. Members that it left out get an empty one.
+    /// Applies the leader's assignments. Members that the leader left out get an empty assignment.
     fn assign(&mut self, assignments: Vec<(String, Payload)>) -> Result<(), GroupError> {
         let mut assigned: HashMap<String, Payload> = assignments.into_iter().collect();
         assigned.retain(|id, _| self.members.contains_key(id));
@@ -199,7 +199,7 @@ impl Group {
         Ok(())
     }
 
-    /// Stores the assignments, and answers the members that wait for them.
+    /// Stores the assignments, and responds to the members that wait for them.
     fn stabilize(&mut self, turn: &mut GroupStep) {
         self.phase = Phase::Stable;
         self.unsettled_since = None;

@@ -1,4 +1,4 @@
-//! What must change in the records of groups when they are restored into a new cluster.
+//! The corrections that group records need when they are restored into a new cluster.
 
 use super::stored::{self, Key};
 use super::{pending, share};
@@ -6,29 +6,31 @@ use bytes::Bytes;
 use duramen_api::groups::TopicPartition;
 use duramen_model::{Offset, Timestamp, TopicId, TopicName};
 
-/// An older position counts as committed at the restore. Otherwise those of an old backup would expire at once.
+/// An offset older than this counts as committed at the time of the restore. Otherwise the offsets of an old backup
+/// would expire immediately.
 const RENEWED_AFTER_MS: i64 = 24 * 60 * 60 * 1_000;
 
-/// The record that must follow the newest one of a key.
+/// The record to append after the newest record of a key.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Correction {
-    /// `None` removes the key.
+    /// The corrected value. `None` removes the key.
     pub value: Option<Bytes>,
-    /// The group, partition, old and new offset of a position that lay beyond its partition's end.
+    /// The group, partition, old value and new value of a committed offset that was beyond its partition's end.
     pub lowered: Option<(String, TopicPartition, i64, Offset)>,
 }
 
-/// Gives the number of a topic and the end of one of its partitions.
+/// Looks up the id of a topic and the end offset of one of its partitions.
 pub type EndOf<'e> = &'e dyn Fn(&TopicName, u32) -> Option<(TopicId, Offset)>;
 
-/// The correction that a record needs, if any. The coordinator itself removes positions of topics that are gone.
+/// Returns the correction that a record needs, if any. The coordinator itself removes the offsets of topics that no
+/// longer exist.
 pub fn correction(
     key: &[u8],
     value: &[u8],
     end_of: EndOf<'_>,
     now: Timestamp,
 ) -> Option<Correction> {
-    // The marker of its transaction will never come.
+    // Drop pending offsets, because their transaction's marker will never arrive.
     if key.first() == Some(&pending::KIND) {
         return Some(Correction { value: None, lowered: None });
     }

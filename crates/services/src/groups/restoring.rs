@@ -1,4 +1,4 @@
-//! Positions on their way into and out of backups, and into topics that are being restored.
+//! Converts committed offsets for backups, and sets them in topics that are being restored.
 
 use super::group::Group;
 use super::positions::Committed;
@@ -16,20 +16,20 @@ pub fn partition_of_group(group: &str, partitions: u32) -> u32 {
     crc32c::crc32c(group.as_bytes()) % partitions
 }
 
-/// What a record of the internal topic says about a position.
+/// A committed offset, as read from a record of the internal topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredPosition {
     pub group: String,
-    /// For a share group the position is its first record that is not settled.
+    /// Whether the group is a share group, in which case the offset is that of its first unsettled record.
     pub is_share: bool,
     pub at: TopicPartition,
-    /// The number of the topic; older records have none.
+    /// The id of the topic. Older records have none.
     pub topic: Option<TopicId>,
     pub position: Position,
 }
 
 impl StoredPosition {
-    /// `None` for a record of another kind.
+    /// Decodes a record. Returns `None` if the record does not hold a committed offset.
     pub fn read(key: &[u8], value: &[u8]) -> Option<Self> {
         if let Ok(Key::Position(group, at)) = stored::read_key(key) {
             let Committed { position, topic, .. } = stored::read_position(value).ok()?;
@@ -38,7 +38,7 @@ impl StoredPosition {
         share::stored_position(key, value)
     }
 
-    /// The record of a consumer group that has committed it at this time.
+    /// Returns the record that a consumer group would store if it committed this offset at time `at`.
     pub fn into_change(self, at: Timestamp) -> Change {
         let Self { position, topic, .. } = self;
         let committed = Committed { position, at, topic, stores_topic: topic.is_some() };
@@ -48,7 +48,8 @@ impl StoredPosition {
 }
 
 impl Groups {
-    /// No position is replaced: this may be a late copy of a request, and the topic in use by now.
+    /// Restores committed offsets. Existing offsets are never replaced, because this may be a delayed duplicate
+    /// request, and the topic may be in use by now.
     pub(super) fn restore(
         &mut self,
         id: &str,

@@ -1,5 +1,5 @@
-//! The records of groups; `docs/formats/groups.md` has them byte by byte. A key begins with its kind, a value with its
-//! version. Whatever this program does not know is an error: a change of any field takes the next version.
+//! The stored records of groups. `docs/formats/groups.md` specifies the byte layout. A key begins with its kind, and a
+//! value with its version. Anything unknown is an error, so a change to any field needs a new version.
 
 use super::group::Group;
 use super::member::{Member, Subscription};
@@ -13,12 +13,12 @@ use std::time::Duration;
 const GROUP: u8 = 1;
 const POSITION: u8 = 2;
 const MEMBER: u8 = 4;
-/// The version of groups, and of positions without the number of their topic.
+/// The version of group records, and of offset records without a topic id.
 const VERSION: u8 = 1;
-/// The version of positions with that number.
+/// The version of offset records with a topic id.
 const NUMBERED: u8 = 2;
 
-/// A newer program has written this, or it is damaged.
+/// The error for a record that was written by a newer release, or is damaged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Unreadable;
 
@@ -34,12 +34,12 @@ impl From<FromUtf8Error> for Unreadable {
     }
 }
 
-/// What a record is about.
+/// The decoded key of a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Key {
     /// A group's generation and members.
     Group(String),
-    /// One of a group's positions.
+    /// One of a group's committed offsets.
     Position(String, TopicPartition),
     /// A member of a group whose coordinator assigns the partitions: the group's name and the member's id.
     Member(String, String),
@@ -131,7 +131,7 @@ pub(super) fn group(group: &Group) -> Bytes {
     value.into()
 }
 
-/// Reads what [`group`] has written; everything else of the group is as in an empty one.
+/// Decodes a record written by [`group`]. All other fields of the group get their default values.
 pub(super) fn read_group(value: Bytes) -> Result<Group, Unreadable> {
     let mut reader = Reader::new(value, VERSION)?;
     let mut group = Group {
@@ -162,7 +162,7 @@ pub(super) fn put(value: &mut Vec<u8>, bytes: &[u8]) {
     value.put_slice(bytes);
 }
 
-/// Reads a value from its start. What it returns shares the value's memory.
+/// A cursor over a record's value. The bytes that it returns share the value's memory.
 pub(super) struct Reader(pub Bytes);
 
 impl Reader {
@@ -211,7 +211,7 @@ impl Reader {
         })
     }
 
-    /// The value must end here.
+    /// Returns `read` if the whole value has been consumed, and an error otherwise.
     pub fn end<T>(self, read: T) -> Result<T, Unreadable> {
         if self.0.is_empty() { Ok(read) } else { Err(Unreadable) }
     }

@@ -1,5 +1,5 @@
-//! Keeps positions with their topic. A topic that is created again under the same name has another number, so a position
-//! holds that number, and is removed once the catalogue shows that its topic is gone.
+//! Ties committed offsets to their topic. A topic that is recreated under the same name has a new id, so each offset
+//! stores the topic id, and is removed once the catalogue shows that its topic is gone.
 
 use super::TopicList;
 use super::group::Group;
@@ -10,34 +10,35 @@ use duramen_model::{TopicId, TopicName};
 use std::fmt;
 use std::sync::Arc;
 
-/// The topics of the cluster, as far as this node has read the catalogue.
+/// The cluster's topics, as far as this node has applied the catalogue.
 pub trait Topics: Send + Sync + fmt::Debug {
-    /// The number of the topic that has this name.
+    /// Returns the id of the topic with this name.
     fn number(&self, name: &TopicName) -> Option<TopicId>;
 
-    /// Differs after every change that concerns positions.
+    /// Returns a version that differs after every change that affects committed offsets.
     fn version(&self) -> TopicsVersion;
 
-    /// All topics; `None` if they are as in `known`.
+    /// Returns all topics, or `None` if `known` is still current.
     fn list(&self, known: &TopicList) -> Option<TopicList>;
 }
 
-/// A state of the catalogue.
+/// A version of the catalogue, for detecting changes to its topics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TopicsVersion {
-    /// The number of the newest topic, deleted or not.
+    /// The id of the newest topic, even if it has been deleted.
     pub newest: TopicId,
-    /// How many topics were deleted.
+    /// The number of deleted topics.
     pub deleted: usize,
-    /// Whether all nodes can read positions with the number of their topic.
+    /// Whether all nodes can read offset records that include a topic id.
     pub stores_numbers: bool,
-    /// Whether all nodes can read members with the epoch of each partition.
+    /// Whether all nodes can read member records that include the epoch of each partition.
     pub stores_epochs: bool,
 }
 
 impl Group {
-    /// Removes the positions of deleted topics. One that was stored without a number is taken to belong to the topic
-    /// that has its name, once the catalogue is confirmed: an older one may lack that topic.
+    /// Removes the committed offsets of deleted topics. An offset that was stored without a topic id is attributed to
+    /// the current topic of that name, but only once the catalogue is confirmed, because a stale catalogue may lack
+    /// that topic.
     pub fn reconcile(&mut self, turn: &mut GroupStep) {
         self.update_topic_list(turn);
         let topics = Arc::clone(&turn.topics);
@@ -47,7 +48,7 @@ impl Group {
             return;
         }
         self.remove_positions(
-            // An earlier coordinator may have known topics that this node has yet to read of.
+            // An earlier coordinator may have known topics that this node has not learned of yet.
             |at, committed| match (committed.topic, topics.number(&at.topic)) {
                 (Some(own), Some(now)) => own < now && !is_injected(InjectedBug::PositionsByName),
                 (Some(own), None) => own <= version.newest,
@@ -60,7 +61,7 @@ impl Group {
         }
     }
 
-    /// Stores up to `count` older positions again, with the number of their topic. Returns whether none is left.
+    /// Rewrites up to `count` old offset records to include their topic id. Returns whether none are left.
     pub fn store_numbers(&mut self, count: usize, turn: &mut GroupStep) -> bool {
         if !turn.topics.version().stores_numbers {
             return true;
@@ -69,7 +70,7 @@ impl Group {
         let mut left = all.filter(|(_, known)| !known.stores_topic && known.topic.is_some());
         for (at, committed) in left.by_ref().take(count) {
             committed.stores_topic = true;
-            // Older versions did not renew the time of a position that members committed again and again.
+            // Older releases did not refresh the timestamp of an offset that members kept recommitting.
             if !self.members.is_empty() {
                 committed.at = turn.now.wall;
             }

@@ -1,4 +1,4 @@
-//! The handling of one request or timer: what it may use, and what it leads to.
+//! The context for handling one request or timer: its inputs, and the changes and responses that it produces.
 
 use super::permission::Owner;
 use super::{Answer, TopicList, Topics};
@@ -9,18 +9,19 @@ use duramen_api::groups::{GroupAnswer, GroupError};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Changes after which share groups leave the rest of their work to another turn (unit: bytes). They are one append.
+/// The size of changes, in bytes, after which share groups defer their remaining work to another step. A step's changes
+/// form one append.
 const CHANGED_BYTES_MAX: usize = 4 << 20;
 
-/// How a coordinator of groups behaves.
+/// The settings of a group coordinator.
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
-    /// A group that was empty waits for further members until none has come for so long. It spares the
-    /// first ones a rebalance each.
+    /// The initial rebalance delay: a group that was empty waits until no further member has joined for this long. This
+    /// avoids a rebalance for each of the first members.
     pub gather: Duration,
-    /// Positions that no member reads are kept for so long.
+    /// The retention period of committed offsets in topics that no member reads.
     pub retention: Duration,
-    /// Where the coordinator assigns the partitions, a member is removed after so long without a heartbeat.
+    /// The time without a heartbeat after which a member of a KIP-848 group is removed.
     pub session_timeout: Duration,
 }
 
@@ -34,24 +35,24 @@ impl Default for Options {
     }
 }
 
-/// One request or timer.
+/// The inputs and outputs of handling one request or timer.
 #[derive(Debug)]
 pub(super) struct GroupStep {
     pub now: Moment,
     pub options: Options,
     pub topics: Arc<dyn Topics>,
-    /// The same as a list; empty until the coordinator has to assign partitions.
+    /// A snapshot of `topics`. Empty until the coordinator has to assign partitions.
     pub topic_list: Arc<TopicList>,
-    /// Whether these include all topics that earlier coordinators knew.
+    /// Whether `topics` includes all topics that earlier coordinators knew.
     pub are_topics_confirmed: bool,
-    /// The client that asks to join.
+    /// The client that sent the join request being handled.
     pub joiner: Option<Owner>,
-    /// Random: for the id of a new member.
+    /// Random bits for the id of a new member.
     pub fresh: u128,
-    /// How many generations began.
+    /// The number of generations that began in this step.
     pub generations: u64,
     pub step: Step<Answer>,
-    /// Of the values that it has changed.
+    /// The total size of the values that this step has changed.
     pub changed_bytes: usize,
 }
 

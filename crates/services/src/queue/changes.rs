@@ -1,4 +1,4 @@
-//! Makes the records that store what a shard has done.
+//! Builds the records that store a shard's state changes.
 
 use super::stored::{Event, Head, Note, StoredMessage, StoredState as State};
 use super::{Answer, after};
@@ -8,12 +8,12 @@ use duramen_api::queue::{ATTEMPTS_DEFAULT, NewMessage, Xid};
 use prost::Message;
 use std::time::Duration;
 
-/// The key of the seal. No message has such an id before the year 2106.
+/// The key of the seal record. No message has such an id before the year 2106.
 pub(super) const SEAL: &[u8; 12] = &[0xff; 12];
-/// Room for the id and the numbers of a message (unit: bytes).
+/// The space reserved for a message's id and numeric fields, in bytes.
 const HEAD_BYTES: usize = 96;
 
-/// A new message as it is stored. `ready`: when it can be delivered, unless it has a delay.
+/// Converts a new message to its stored form. `ready` is the time at which it can be delivered, unless it has a delay.
 pub(super) fn stored(message: NewMessage, now: i64, ready: i64) -> StoredMessage {
     let (at, state) = match message.delay {
         Duration::ZERO => (ready, State::Ready),
@@ -40,7 +40,7 @@ pub(super) fn stored(message: NewMessage, now: i64, ready: i64) -> StoredMessage
     StoredMessage { head: Some(head), payload, metadata, trace: message.trace, result: None }
 }
 
-/// About how many bytes a message takes in a record.
+/// Returns the approximate size of a message's record, in bytes.
 pub(super) fn room(message: &NewMessage) -> usize {
     let NewMessage { queue, payload, metadata, unique_key, fairness_key, trace, .. } = message;
     let texts = [queue, unique_key, fairness_key, trace];
@@ -52,7 +52,7 @@ pub(super) fn removal(id: Xid) -> Change {
     Change { key: Bytes::copy_from_slice(&id.0), value: None }
 }
 
-/// Notes what happened to some messages, if there are any.
+/// Stores a note that `event` happened to these messages, if there are any.
 pub(super) fn note(
     event: Event,
     at: i64,

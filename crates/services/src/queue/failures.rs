@@ -1,21 +1,21 @@
-//! Why the last delivery of messages failed. A message without a failure has no entry.
+//! The last delivery failure of each message. A message without a failure has no entry.
 
 use super::stored::StoredFailure;
 use duramen_api::queue::{ERROR_BYTES_MAX, Failure, LEASE_ENDED};
 use duramen_model::Timestamp;
 use std::collections::HashMap;
 
-/// The errors of one request together, so that their note fits into a record (unit: bytes).
+/// The maximum total size of the errors in one request, in bytes, so that their note fits into a record.
 const REQUEST_ERRORS_MAX: usize = 1 << 20;
-/// While a shard's errors take this much memory, new ones are cut to [`SHORT_BYTES`] (unit: bytes).
+/// The memory for a shard's errors, in bytes, beyond which new errors are truncated to [`SHORT_BYTES`].
 const SHARD_ERRORS_MAX: usize = 256 << 20;
 const SHORT_BYTES: usize = 100;
-/// What a failure takes in an answer beside its error (unit: bytes).
+/// The size of a failure in a response, excluding its error text, in bytes.
 const ANSWER_BYTES: usize = 32;
-/// Stands for the middle of an error that is too long.
+/// The text that replaces the middle of a truncated error.
 const GAP: &str = " … ";
 
-/// Messages are named by their place.
+/// The failures of a shard's messages, keyed by each message's slab index.
 #[derive(Debug, Default)]
 pub(super) struct Failures {
     by_message: HashMap<u32, StoredFailure>,
@@ -41,12 +41,12 @@ impl Failures {
         }
     }
 
-    /// What the failure of a message adds to an answer (unit: bytes).
+    /// Returns the bytes that a message's failure adds to a response.
     pub fn answer_bytes(&self, at: u32) -> usize {
         self.get(at).map_or(0, |failure| failure.text().len() + ANSWER_BYTES)
     }
 
-    /// How long each error of a request with so many of them may be (unit: bytes).
+    /// Returns the maximum length in bytes of each error in a request that has `errors` errors.
     pub fn room(&self, errors: usize) -> usize {
         if self.error_bytes >= SHARD_ERRORS_MAX {
             return SHORT_BYTES;
@@ -68,14 +68,14 @@ impl StoredFailure {
         if self.lease_ended { LEASE_ENDED } else { &self.error }
     }
 
-    /// As clients see it.
+    /// Converts the failure to the form that clients see.
     pub fn shown(&self, is_dead: bool) -> Failure {
         let (attempts, time) = (self.attempts, Timestamp(self.at / 1_000));
         Failure { attempts, error: self.text().to_owned(), time, is_dead }
     }
 }
 
-/// The beginning and the end of a long error: some languages name the cause first, others last.
+/// Truncates a long error to its beginning and its end, because some languages name the cause first and others last.
 pub(super) fn shortened(error: &str, bytes_max: usize) -> String {
     if error.len() <= bytes_max {
         return error.to_owned();

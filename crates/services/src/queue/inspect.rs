@@ -4,13 +4,13 @@ use super::stored::StoredState as State;
 use super::{Answer, Leased, QueueShard};
 use duramen_api::queue::{ANSWER_BYTES_MAX, ListCursor, ListRequest, MessageRef, QueueError};
 
-/// Timers that a list looks at in one step: those of all queues lie among each other.
+/// The maximum number of timers that one listing step scans. The timers of all queues are interleaved.
 const STEP_TIMERS_MAX: usize = 50_000;
-/// Room in an answer for the position at which the list continues (unit: bytes).
+/// The space reserved in a response for the continuation cursor, in bytes.
 const CURSOR_BYTES: usize = 64;
 
 impl QueueShard {
-    /// The message in this place, to be read from the log.
+    /// Describes the message at slab index `at`. Its content must be read from the log.
     pub(super) fn shown(&self, at: u32) -> Leased {
         let (message, status) = (self.messages.get(at), self.messages.status(at));
         Leased { id: self.id(message.id), attempt: message.attempts, stored: None, status }
@@ -33,11 +33,11 @@ impl QueueShard {
         Answer::Shown(self.place_of(message).map(shown))
     }
 
-    /// One step of a list, in the order of the messages' timers.
+    /// Returns one page of a listing, in the order of the messages' timers.
     pub(super) fn list(&self, ListRequest { queue, leased, limit, from }: &ListRequest) -> Answer {
         let state = if *leased { State::Leased } else { State::Delayed };
         let leader = self.own.iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
-        // Under another leader, messages with the same time are listed again rather than skipped.
+        // After a leader change, messages with the same time are listed again rather than skipped.
         let first = (from.due, if from.leader == leader { from.place } else { 0 });
         let (all, mut listed, mut bytes) =
             (self.messages.count(queue, state), Vec::new(), CURSOR_BYTES);

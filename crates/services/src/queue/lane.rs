@@ -1,4 +1,4 @@
-//! The lanes of a queue, one for each fairness key, and whose turn it is.
+//! The lanes of a queue, one for each fairness key, and their round-robin order.
 
 use super::state::Message;
 use slab::Slab;
@@ -12,9 +12,9 @@ pub(super) struct Lane {
     pub queue: u32,
     pub key: Box<str>,
     pub messages: usize,
-    /// By rank. An entry whose message has another rank or state by now does not count.
+    /// The ready messages by rank. An entry is stale, and ignored, if its message's rank or state has changed since.
     pub ready: BinaryHeap<Reverse<Ranked>>,
-    /// Its position in [`Turns`], if it is listed there.
+    /// The lane's position in [`Turns`], if it is listed there.
     position: Option<u64>,
 }
 
@@ -31,7 +31,7 @@ impl Lane {
         Self { queue, key: key.into(), messages: 0, ready: BinaryHeap::new(), position: None }
     }
 
-    /// Takes the next entry that counts out of the heap. `number` is the lane's own.
+    /// Pops the next valid entry from the heap, discarding stale ones. `number` is the lane's own index.
     pub fn pop(&mut self, number: u32, messages: &Slab<Message>, now: i64) -> Option<Ranked> {
         let next = from_fn(|| self.ready.pop()).map(|Reverse(next)| next).find(|next| {
             let message = messages.get(next.at as usize);
@@ -47,7 +47,7 @@ impl Lane {
     }
 }
 
-/// The lanes of a queue that may have something to deliver, in the order of their turns.
+/// The lanes of a queue that may have a message to deliver, in round-robin order.
 #[derive(Debug, Default)]
 pub(super) struct Turns {
     lanes: BTreeMap<u64, u32>,
@@ -55,7 +55,7 @@ pub(super) struct Turns {
 }
 
 impl Turns {
-    /// The position and the number of the first lane from this position on.
+    /// Returns the position and index of the first lane at or after `position`.
     pub fn first_from(&self, position: u64) -> Option<(u64, u32)> {
         self.lanes.range(position..).next().map(|(position, lane)| (*position, *lane))
     }
@@ -68,7 +68,7 @@ impl Turns {
         self.lanes.values().copied()
     }
 
-    /// Lists a lane as the last one, unless it is listed.
+    /// Appends a lane, unless it is already listed.
     pub fn add(&mut self, number: u32, lane: &mut Lane) {
         if lane.position.is_none() {
             self.last += 1;
@@ -83,7 +83,7 @@ impl Turns {
         }
     }
 
-    /// A lane has had its turn.
+    /// Moves a lane to the end after it has had its turn.
     pub fn move_to_end(&mut self, number: u32, lane: &mut Lane) {
         if self.lanes.len() > 1 {
             self.remove(lane);

@@ -1,4 +1,5 @@
-//! One shard of the work queue: a pure state machine on a partition of the namespace's topic.
+//! One shard of the work queue: a pure state machine on a partition of the namespace's topic. Start with `QueueShard`,
+//! and see `state.rs` for the delivery order.
 //!
 //! ```text
 //!            its time has come            a worker leases it
@@ -7,8 +8,8 @@
 //!     └── returned with a delay ────┴── returned, or lease ended ┘   (too often: to the dead-letter queue)
 //! ```
 //!
-//! A lease is stored before the message is delivered, so a new leader knows it. That a lease or a delay ends is not
-//! stored: it follows from the time.
+//! A lease is stored before the message is delivered, so a new leader knows about it. The expiry of a lease or a delay
+//! is not stored, because it follows from the time.
 
 mod changes;
 mod failures;
@@ -47,29 +48,30 @@ use state::Messages;
 use std::time::Duration;
 use stored::{Event, Note, StoredHead, StoredMessage, StoredState as State};
 
-/// A message behind so many others is not delivered soon, so its payload is not kept in memory.
+/// The maximum backlog at which a new message's payload is still cached in memory. A message behind more than this will
+/// not be delivered soon.
 const BACKLOG_KEPT_MAX: usize = 10_000;
-/// Messages that become due, or are swept, in one step.
+/// The maximum number of messages that become due, or are swept, in one step.
 const STEP_MESSAGES_MAX: usize = 10_000;
 
 #[derive(Debug)]
 pub struct QueueShard {
     number: u32,
     messages: Messages,
-    /// Each with its limit and its lease.
+    /// The waiting dequeue requests, each with its message limit and lease duration.
     polls: Polls<(usize, Duration)>,
-    /// Each with its limit and the number of its workers.
+    /// The waiting offer requests, each with its message limit and number of workers.
     looks: Polls<(usize, usize)>,
     /// See [`Request::Seal`].
     sealed: u64,
     recent: Recent,
     outbox: Outbox,
-    /// The random part of ids, and the number of the last one.
+    /// The random component of this leader's message ids. `last` is the counter of the last id.
     own: [u8; 5],
     last: u32,
-    /// When the last message became ready. Messages of the same millisecond keep their order.
+    /// The time at which the last message became ready, which keeps messages of the same millisecond in order.
     last_ready: i64,
-    /// When this shard last did anything: it converts between its two clocks.
+    /// The time of this shard's last activity, used to convert between wall-clock and monotonic time.
     seen: Moment,
 }
 
@@ -82,7 +84,7 @@ fn after(now: i64, time: Duration) -> i64 {
 }
 
 impl QueueShard {
-    /// An empty shard; `number` is as in [`MessageId::shard`]. Every leader needs a seed of its own, so that no two
+    /// Creates an empty shard; `number` is as in [`MessageId::shard`]. Every leader needs its own seed, so that no two
     /// messages get the same id.
     pub fn new(number: u32, seed: u64) -> Self {
         let mut own = [0; 5];
@@ -116,8 +118,8 @@ impl QueueShard {
         MessageId { shard: self.number, xid }
     }
 
-    /// The time for so many messages that become ready now, one after another. After the clock was set back, it stays
-    /// ahead of the clock until the shard is empty, which keeps the order.
+    /// Allocates consecutive ready times for `messages` messages, and returns the first. If the clock was set back, the
+    /// times stay ahead of it until the shard is empty, which preserves the order.
     fn ready_now(&mut self, now: i64, messages: usize) -> i64 {
         let first = if self.messages.len() == 0 { now } else { now.max(self.last_ready + 1) };
         self.last_ready = first + messages as i64;
@@ -163,7 +165,7 @@ impl QueueShard {
         Ok(enqueued)
     }
 
-    /// Leases messages of a queue, and notes it.
+    /// Leases messages of a queue, and stores a note about the leases.
     fn lease(
         &mut self,
         queue: &str,
@@ -184,7 +186,7 @@ impl QueueShard {
         leased
     }
 
-    /// Delivers messages to the requests that wait for one.
+    /// Delivers messages to the requests that are waiting on a queue.
     fn serve(&mut self, queue: &str, now: i64, step: &mut Step<Answer>) {
         while let Some(poll) = self.polls.first(queue) {
             let leased = self.lease(queue, poll.asked, now, step);
@@ -204,7 +206,7 @@ impl QueueShard {
         }
     }
 
-    /// Does what has become due to messages: delays and leases end, and messages expire.
+    /// Processes the timers that are due: delays elapse, and leases and messages expire.
     fn pass(&mut self, now: i64, step: &mut Step<Answer>) {
         let mut queues = Vec::new();
         for _ in 0..STEP_MESSAGES_MAX {
@@ -257,7 +259,7 @@ impl QueueShard {
             match event {
                 Event::Unknown => {}
                 Event::Leased => {
-                    // The lease before this one has ended, perhaps with the last attempt.
+                    // The previous lease has expired, and may have been the last attempt.
                     if self.messages.get(at).state == State::Leased {
                         self.messages.end_lease(at);
                     }
@@ -307,7 +309,7 @@ impl Service for QueueShard {
             }
             return;
         }
-        // A record that a newer program wrote stays in the log, and is left to it.
+        // A record written by a newer release is skipped, and stays in the log for that release.
         let Ok(StoredHead { head, result }) = StoredHead::decode(value) else { return };
         let id = Xid::from(key);
         if let Some(at) = self.messages.find(id) {
@@ -399,7 +401,7 @@ impl Service for QueueShard {
 
     fn next_tick(&self) -> Option<Duration> {
         let message = self.messages.first_timer().map(|due| {
-            // A millisecond more, as the wall clock counts no parts of it.
+            // Add a millisecond, because the wall clock has only millisecond resolution.
             let left = (due - micros(self.seen.wall)).max(0) / 1_000 + 1;
             self.seen.monotonic + Duration::from_millis(left.unsigned_abs())
         });

@@ -1,12 +1,12 @@
-//! Results of finished messages that are yet to be appended to their topics.
+//! The results of finished messages that have not been appended to their topics yet.
 //!
-//! A result is stored in place of its message, so a message is finished and has a result, or neither. The leader appends
-//! results as an idempotent producer: the numbers are stored with them, so one that is sent again after a crash is
-//! recognised. Each result is a batch of its own, and few are under way, because partitions remember only the last
-//! batches of a producer.
+//! A result replaces its message's record, so finishing a message and storing its result are atomic. The leader appends
+//! results as an idempotent producer. The sequence numbers are stored with the results, so a result that is resent
+//! after a crash is recognised as a duplicate. Each result is a separate batch, and only a few are in flight, because
+//! partitions remember only a producer's last batches.
 //!
-//! When a partition expects another number, because a result was dropped or the partition has lost its end or forgotten
-//! the producer, a new epoch begins with the first result that waits.
+//! A partition expects a different sequence number if a result was dropped, or if the partition has lost its tail or
+//! forgotten the producer. A new epoch then begins with the first pending result.
 
 use super::changes::removal;
 use super::stored::{StoredMessage, StoredNumbers, StoredResult};
@@ -19,76 +19,78 @@ use std::collections::{BTreeMap, HashMap};
 use std::iter::successors;
 use std::ops::Bound;
 
-/// Results for a partition that are under way at a time: so many batches of a producer are remembered.
+/// The maximum number of in-flight results for a partition, which is the number of batches that it remembers for each
+/// producer.
 const UNDER_WAY_MAX: usize = 5;
-/// Results for a deleted topic that are removed in one step.
+/// The maximum number of results for a deleted topic that one step removes.
 const DROPPED_MAX: usize = 1_000;
-/// What the key of a partition's numbers begins with. No message has such an id before the year 2106.
+/// The key prefix of the record with a partition's sequence numbers. No message has such an id before the year 2106.
 const NUMBERS: [u8; 4] = [0xff; 4];
-/// After the largest sequence number comes 0.
+/// The number of sequence numbers, after which they wrap to 0.
 const SEQUENCES: u64 = 1 << 31;
-/// Epochs of one producer. After them another producer takes over.
+/// The number of epochs of one producer. After that, another producer takes over.
 const EPOCHS: u32 = 1 << 15;
-/// About what a result takes in memory beside its key, value and client (unit: bytes).
+/// The approximate memory of a result, excluding its key, value and client name, in bytes.
 const OVERHEAD_BYTES: usize = 256;
-/// The most that [`Outbox::rewrite`] stores in its one step, well below the largest batch (unit: bytes).
+/// The maximum size in bytes that [`Outbox::rewrite`] stores in its single step. It is well below the maximum batch
+/// size.
 const REWRITTEN_BYTES_MAX: usize = 10 << 20;
 
-/// The numbers of a topic and a partition.
+/// A topic id and a partition index.
 pub type Target = (u32, u32);
 
 /// A result to append.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outgoing {
-    /// The message that it is the result of.
+    /// The id of the message that produced the result.
     pub id: MessageId,
-    /// What to append, and where.
+    /// The record to append, and its destination.
     pub produce: ToProduce,
-    /// When the message was finished.
+    /// The time at which the message was finished.
     pub at: Timestamp,
-    /// Counts the epochs of all producers that the shard has used for the partition.
+    /// The epoch, counted across all producers that the shard has used for the partition.
     pub epoch: u32,
-    /// Its sequence number in that epoch.
+    /// The result's sequence number in that epoch.
     pub sequence: i32,
 }
 
 impl Outgoing {
-    /// Which of the shard's producers sends it, and in which of its epochs.
+    /// Returns the index of the shard's producer that sends the result, and that producer's epoch.
     pub fn producer(&self) -> (u32, i16) {
         (self.epoch / EPOCHS, (self.epoch % EPOCHS) as i16)
     }
 }
 
-/// What became of the results that were sent to a partition.
+/// The outcome of the results that were sent to a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Progress {
     /// The partition.
     pub target: Target,
-    /// The results of these messages are stored there.
+    /// The messages whose results the partition has stored.
     pub appended: Vec<Xid>,
-    /// The first result that waits is not accepted as it is.
+    /// The partition's refusal of the first pending result, if it refused it.
     pub refused: Option<Refused>,
-    /// Whether all nodes can read an epoch that begins at another number than 0.
+    /// Whether all nodes can read an epoch that begins at a number other than 0.
     pub is_upgraded: bool,
 }
 
 /// A result that its partition does not accept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Refused {
-    /// Its message.
+    /// The id of the result's message.
     pub id: Xid,
-    /// The epoch in which it was sent.
+    /// The epoch in which the result was sent.
     pub epoch: u32,
-    /// Why.
+    /// The reason for the refusal.
     pub cause: Cause,
 }
 
-/// See [`Refused`].
+/// The reason why a result is [`Refused`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cause {
-    /// It will never be accepted, and is dropped.
+    /// The result will never be accepted, and is dropped.
     Rejected,
-    /// Its topic was deleted: it is dropped, and so are those behind it.
+    /// The topic was deleted, so this result and all later ones are dropped.
     Deleted,
     /// The partition expects another sequence number.
     OutOfSequence,
@@ -105,7 +107,7 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
-    /// Whether it accepts no more results.
+    /// Returns whether the outbox is too large to accept more results.
     pub fn is_full(&self) -> bool {
         self.bytes >= RESULT_BYTES_MAX
     }
@@ -141,7 +143,7 @@ impl Outbox {
         changes.push(Change { key: key.freeze(), value: Some(numbers.encode_to_vec().into()) });
     }
 
-    /// Adds a result that is stored.
+    /// Adds a result to the in-memory state, without producing a change.
     pub fn insert(&mut self, id: Xid, result: StoredResult) {
         self.remove(id);
         let place = ((result.topic, result.partition), result.number);
@@ -150,14 +152,14 @@ impl Outbox {
         self.results.insert(place, (id, result));
     }
 
-    /// Removes a result; false if there is none of this message.
+    /// Removes a message's result. Returns false if it has none.
     pub fn remove(&mut self, id: Xid) -> bool {
         let place = self.places.remove(&id);
         let removed = place.and_then(|place| self.results.remove(&place));
         removed.inspect(|(_, result)| self.bytes -= bytes(result)).is_some()
     }
 
-    /// Applies a record with the numbers of a partition; false if it is another one.
+    /// Applies a record with a partition's sequence numbers. Returns false if the record is of another kind.
     pub fn apply(&mut self, key: &[u8], value: &[u8]) -> bool {
         let Some(target) = key.strip_prefix(&NUMBERS) else { return false };
         let numbers = StoredNumbers::decode(value);
@@ -170,7 +172,7 @@ impl Outbox {
         true
     }
 
-    /// The partitions that results wait for.
+    /// Returns the partitions that have pending results.
     pub fn targets(&self) -> Vec<Target> {
         let first = self.results.keys().next().map(|(target, _)| *target);
         let after = |target: &Target| {
@@ -184,7 +186,7 @@ impl Outbox {
         self.results.range((target, 0)..=(target, u64::MAX)).map(|(_, known)| known)
     }
 
-    /// The results to append to a partition now, in order. `shard`: that of their messages.
+    /// Returns the results to append to a partition next, in order. `shard` is the shard of their messages.
     pub fn next(&self, target: Target, shard: u32) -> Vec<Outgoing> {
         let StoredNumbers { epoch, first, .. } = self.numbers(target);
         let next = self.waiting(target).take(UNDER_WAY_MAX).map(|(id, result)| {
@@ -208,7 +210,7 @@ impl Outbox {
         changes.extend(appended.map(|id| removal(*id)));
         let (target, numbers) = (progress.target, self.numbers(progress.target));
         let Some(Refused { id, epoch, cause }) = progress.refused else { return };
-        // Another leader may have gone on since. Results that it has sent must keep their numbers.
+        // Another leader may have made progress since, and the results that it sent must keep their sequence numbers.
         let first = self.waiting(target).next().filter(|(first, _)| *first == id);
         let Some((_, first)) = first.filter(|_| epoch == numbers.epoch) else { return };
         let first = first.number;
@@ -219,7 +221,7 @@ impl Outbox {
         let last = match cause {
             Cause::Deleted => return self.drop_some(target, changes),
             _ if !progress.is_upgraded => return self.rewrite(target, changes),
-            // Those behind it may be stored already. If they are not, the next one is out of sequence.
+            // Later results may already be stored. If they are not, the next one will be refused as out of sequence.
             Cause::Rejected => return,
             Cause::OutOfSequence => epoch,
             Cause::Fenced => epoch | (EPOCHS - 1),
@@ -228,7 +230,7 @@ impl Outbox {
         self.set_numbers(target, numbers, changes);
     }
 
-    /// Removes the first results of a partition that is gone. The others need no new numbers: they are never sent.
+    /// Removes the first results of a deleted partition. The rest need no renumbering, because they are never sent.
     fn drop_some(&mut self, target: Target, changes: &mut Vec<Change>) {
         let ids: Vec<Xid> = self.waiting(target).take(DROPPED_MAX).map(|(id, _)| *id).collect();
         for id in ids {
@@ -237,8 +239,8 @@ impl Outbox {
         }
     }
 
-    /// Begins a new epoch as cluster protocol 6 needs it: all results of the partition are stored again, numbered from 0.
-    /// Does nothing if they are too many for one step.
+    /// Begins a new epoch in the way that cluster protocol 6 requires: all results of the partition are stored again,
+    /// numbered from 0. Does nothing if they are too large for one step.
     fn rewrite(&mut self, target: Target, changes: &mut Vec<Change>) {
         let mut sum = 0;
         let is_too_much = self.waiting(target).any(|(_, result)| {

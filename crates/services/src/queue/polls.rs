@@ -1,15 +1,15 @@
-//! Requests that wait for a message, in the order in which they came.
+//! Long-polling requests that wait for a message, in arrival order.
 
 use crate::fold::Ticket;
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-/// A request that waits.
+/// A waiting request.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Poll<A> {
     pub ticket: Ticket,
     pub asked: A,
-    /// It is answered by then (monotonic time).
+    /// The monotonic time at which the request times out.
     pub until: Duration,
 }
 
@@ -41,17 +41,17 @@ impl<A: Copy> Polls<A> {
         }
     }
 
-    /// What the requests that wait at a queue have asked for.
+    /// Returns the parameters of the requests that are waiting on a queue.
     pub fn asked(&self, queue: &str) -> impl Iterator<Item = A> {
         self.by_queue.get(queue).into_iter().flat_map(BTreeMap::values).map(|poll| poll.asked)
     }
 
-    /// When the next request has waited long enough.
+    /// Returns the time at which the next request times out.
     pub fn next_end(&self) -> Option<Duration> {
         self.ends.first_key_value().map(|((until, _), _)| *until)
     }
 
-    /// Removes the requests that have waited long enough.
+    /// Removes and returns the requests that have timed out.
     pub fn ended(&mut self, now: Duration) -> Vec<Ticket> {
         let mut ended = Vec::new();
         while let Some(entry) = self.ends.first_entry().filter(|entry| entry.key().0 <= now) {

@@ -1,13 +1,13 @@
-//! Messages as they are stored, which were enqueued or read lately, so that most deliveries need not read the log.
+//! A cache of recently enqueued or read messages in their stored form, so that most deliveries need not read the log.
 
 use bytes::Bytes;
 use duramen_api::queue::Xid;
 use std::collections::HashMap;
 use std::collections::VecDeque;
 
-/// What they may hold together (unit: bytes).
+/// The capacity of the cache, in bytes.
 const BYTES_MAX: usize = 8 << 20;
-/// Ids of messages that are gone are kept in `order` up to this many and as many as there are messages.
+/// `order` may keep the ids of removed messages: at most this many, plus one for each cached message.
 const GONE_MAX: usize = 1_000;
 
 #[derive(Debug, Default)]
@@ -18,7 +18,7 @@ pub struct Recent {
 }
 
 impl Recent {
-    /// Adds a message; the oldest ones go when there is no room.
+    /// Adds a message, evicting the oldest ones if there is no room.
     pub fn add(&mut self, id: Xid, message: Bytes) {
         self.take(id);
         self.bytes += message.len();

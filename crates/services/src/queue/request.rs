@@ -1,4 +1,4 @@
-//! What a shard is asked, and what it answers.
+//! The requests and responses of a shard.
 
 use super::stored::{Head, StoredMessage};
 use super::{Outgoing, Progress, SweepCursor, Target};
@@ -13,66 +13,68 @@ use prost::Message;
 /// A request to a shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
-    /// With a generation of the namespace's shards in which this one accepts messages. Answered with
-    /// [`Answer::Enqueued`].
+    /// Adds messages. The number is a generation of the namespace's shards in which this shard accepts messages. The
+    /// response is [`Answer::Enqueued`].
     Enqueue(Vec<NewMessage>, u64),
-    /// If the shard is empty, it refuses messages of earlier generations from now on. So a node whose catalogue is
-    /// behind cannot store a message where no worker looks any more. Answered with [`Answer::Sealed`].
+    /// If the shard is empty, makes it refuse messages of earlier generations from now on. A node with a stale
+    /// catalogue then cannot store a message in a shard that no worker polls any more. The response is
+    /// [`Answer::Sealed`].
     Seal(u64),
-    /// Answered with [`Answer::Offered`], at the latest when the time to wait is over.
+    /// Reports what a queue would deliver next. The response is [`Answer::Offered`], sent at the latest when the wait
+    /// times out.
     Look(OfferRequest),
-    /// Answered with [`Answer::Leased`], at the latest when the time to wait is over.
+    /// Leases messages. The response is [`Answer::Leased`], sent at the latest when the wait times out.
     Dequeue(Dequeue),
-    /// Answered with [`Answer::Settled`].
+    /// Applies workers' verdicts on leased messages. The response is [`Answer::Settled`].
     Settle(Vec<Settle>),
-    /// These messages were leased, and could not be delivered. Answered with [`Answer::Noted`].
+    /// Releases messages that were leased but could not be delivered. The response is [`Answer::Noted`].
     Undelivered(Vec<Xid>),
-    /// Answered with [`Answer::Queues`].
+    /// Lists the shard's queues. The response is [`Answer::Queues`].
     Queues,
-    /// For the partitions that results wait for. Answered with [`Answer::Targets`].
+    /// Lists the partitions that have pending results. The response is [`Answer::Targets`].
     Targets,
-    /// What became of results for a partition. Answered with [`Answer::Outgoing`].
+    /// Reports the outcome of the results sent to a partition. The response is [`Answer::Outgoing`].
     Appended(Progress),
-    /// For the next messages of a queue. Answered with [`Answer::Peeked`].
+    /// Returns the next messages of a queue without leasing them. The response is [`Answer::Peeked`].
     Peek(String, usize),
-    /// One step of a sweep. Answered with [`Answer::Swept`].
+    /// Performs one step of a purge or redrive. The response is [`Answer::Swept`].
     Sweep(String, Sweep, SweepCursor),
-    /// Answered with [`Answer::Shown`].
+    /// Looks up one message. The response is [`Answer::Shown`].
     Show(MessageRef),
-    /// One step of a list. Answered with [`Answer::Listed`].
+    /// Returns one page of a listing. The response is [`Answer::Listed`].
     List(ListRequest),
-    /// Answered with [`Answer::MessageSwept`].
+    /// Removes or redrives one message. The response is [`Answer::MessageSwept`].
     SweepMessage(MessageRef, Sweep),
 }
 
-/// The answer to a [`Request`].
+/// The response to a [`Request`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     /// One entry for each message.
     Enqueued(Result<Vec<Enqueued>, QueueError>),
-    /// The messages; none if there was none in time.
+    /// The leased messages. Empty if none became ready in time.
     Leased(Vec<Leased>),
     /// Whether each verdict had any effect.
     Settled(Result<Vec<bool>, QueueError>),
     /// The queues that are not empty.
     Queues(Vec<QueueStatus>),
-    /// The shard's number, as in [`MessageId::shard`], and the partitions.
+    /// The shard's number, as in [`MessageId::shard`], and the partitions that have pending results.
     Targets(u32, Vec<Target>),
     /// The next results to append to the partition, in order.
     Outgoing(Vec<Outgoing>),
     /// Whether the shard was empty.
     Sealed(bool),
-    /// What would be delivered next.
+    /// The ranks of the messages that would be delivered next.
     Offered(Offer),
-    /// It is stored.
+    /// The change is stored.
     Noted,
-    /// The messages, which are not leased.
+    /// The next messages, which have not been leased.
     Peeked(Vec<Leased>),
-    /// How many messages were removed or moved, and where to go on if more may be left.
+    /// The number of removed or moved messages, and the cursor to continue from if more may be left.
     Swept(usize, Option<SweepCursor>),
     /// The message, and the queue that it is in.
     Shown(Result<(Leased, String), QueueError>),
-    /// The messages, and where to go on if there may be more.
+    /// The messages, and the cursor to continue from if there may be more.
     Listed(Vec<Leased>, Option<ListCursor>),
     /// The message was removed or moved.
     MessageSwept(Result<(), QueueError>),
@@ -82,15 +84,15 @@ pub enum Answer {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leased {
     pub id: MessageId,
-    /// How often it has been delivered.
+    /// The number of times that the message has been delivered.
     pub attempt: u16,
-    /// The message as it is stored; `None`: it must be read from the log.
+    /// The message in its stored form, or `None` if it must be read from the log.
     pub stored: Option<Bytes>,
     pub status: MessageStatus,
 }
 
 impl Leased {
-    /// The delivery, from the message as it is stored. `None`: a newer program has stored it.
+    /// Builds the delivery from the message's stored form. Returns `None` if a newer release stored it.
     pub fn delivery(&self, stored: Bytes) -> Option<Delivery> {
         let StoredMessage { head, payload, metadata, trace, result: _ } =
             StoredMessage::decode(stored).ok()?;

@@ -1,4 +1,4 @@
-//! What workers do with leased messages: finish, return, release or keep them.
+//! Applies workers' verdicts on leased messages: finishing, returning or releasing them, or extending their lease.
 
 use super::changes::{add, note, removal};
 use super::failures::shortened;
@@ -69,7 +69,7 @@ impl QueueShard {
         Ok(done)
     }
 
-    /// Makes messages ready again whose delivery does not count.
+    /// Makes messages ready again without counting their delivery as an attempt.
     pub(super) fn release(&mut self, ids: Vec<Xid>, now: i64, step: &mut Step<Answer>) {
         self.give_back(
             ids,
@@ -79,7 +79,8 @@ impl QueueShard {
         );
     }
 
-    /// Returns a message as a note says, in which it has this index. Leaders and followers both come here.
+    /// Puts a message back as `note` describes, where `index` is the message's position in the note. Both leaders and
+    /// followers use this function.
     pub(super) fn return_message(&mut self, at: u32, note: &Note, index: usize) {
         let error = note.errors.get(index).map_or("", String::as_str);
         self.messages.fail(at, StoredFailure::returned(note.returned, error));
@@ -87,7 +88,7 @@ impl QueueShard {
         self.messages.give_back(at, state, note.at + index as i64);
     }
 
-    /// Makes messages ready again at once, and delivers them to requests that wait.
+    /// Makes messages ready again immediately, and delivers them to waiting requests.
     fn give_back(&mut self, ids: Vec<Xid>, note: Note, now: i64, step: &mut Step<Answer>) {
         let note = Note { at: self.ready_now(now, ids.len()), is_ready: true, ..note };
         let mut queues = Vec::new();

@@ -1,6 +1,6 @@
-//! How much of an answer a message takes, so that a shard leases no more than a worker can receive.
+//! Estimates the size of a message in a response, so that a shard leases no more than a worker can receive.
 
-/// What a delivery has beside the stored message: its id as text, its attempt, the end of its lease, and framing (unit: bytes).
+/// The bytes that a delivery adds to the stored message: its id as text, its attempt, its lease expiry, and framing.
 const DELIVERY_BYTES: usize = 64;
 
 /// The size of a delivery in one byte: three bits of mantissa and five of exponent, rounded up.
@@ -8,7 +8,7 @@ const DELIVERY_BYTES: usize = 64;
 pub(super) struct Size(u8);
 
 impl Size {
-    /// For a message whose record has this length.
+    /// Returns the size of a message whose record has this length.
     pub fn of(stored_bytes: usize) -> Self {
         let bytes = stored_bytes + DELIVERY_BYTES;
         let exponent = bytes.ilog2() as usize - 3;
@@ -16,7 +16,7 @@ impl Size {
         Self(u8::try_from(code).unwrap_or(u8::MAX))
     }
 
-    /// At most an eighth too many.
+    /// Returns the size in bytes, overestimated by at most an eighth.
     pub fn bytes(self) -> usize {
         (8 + usize::from(self.0 % 8)) << (self.0 / 8)
     }

@@ -1,7 +1,8 @@
 //! The messages of a shard in memory, and the order in which they are delivered.
 //!
-//! Each queue has a lane for each fairness key. The lanes take turns; within a lane messages are delivered by the time
-//! when they became ready, and each step of priority counts as much as [`AGEING`]. So no message waits for ever.
+//! Each queue has a lane for each fairness key, and the lanes take turns. Within a lane, messages are delivered in the
+//! order in which they became ready, with each priority level counting as much as [`AGEING`]. No message therefore
+//! starves.
 
 use super::failures::Failures;
 use super::lane::{Lane, Ranked, Turns};
@@ -21,12 +22,13 @@ use std::iter::from_fn;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// A message is delivered before those of the next better priority that are this much younger (unit: µs).
+/// The waiting time that equals one priority level, in microseconds. A message overtakes those of the next better
+/// priority that are this much younger.
 pub(super) const AGEING: i64 = 60_000_000;
 
-/// Entries of a lane's heap that may be out of date, beside as many as there are messages.
+/// The number of stale entries allowed in a lane's heap, in addition to one for each message.
 const STALE_MAX: usize = 1_000;
-/// Timers, and lanes of a queue, that a description looks at, so that it takes no long time.
+/// The maximum number of timers, and of a queue's lanes, that a status report scans, so that it stays fast.
 const LOOKED_AT_MAX: usize = 10_000;
 
 /// A message. All times are in microseconds since 1970.
@@ -36,18 +38,18 @@ pub(super) struct Message {
     lane: u32,
     /// As in [`Head::at`].
     pub at: i64,
-    /// In milliseconds, little-endian; 0: never. Six bytes, so that a message takes 40.
+    /// The expiry time in milliseconds, little-endian, or 0 for never. It has six bytes so that a message takes 40.
     expires_ms: [u8; 6],
     priority: i32,
     pub attempts: u16,
-    /// 0: no limit.
+    /// The maximum number of attempts, or 0 for no limit.
     attempts_max: u16,
     pub state: State,
     size: Size,
 }
 
 impl Message {
-    /// The latest time, if it never expires.
+    /// Returns the expiry time, or `i64::MAX` if the message never expires.
     pub fn expires(&self) -> i64 {
         let mut bytes = [0; 8];
         bytes[..6].copy_from_slice(&self.expires_ms);
@@ -61,17 +63,17 @@ impl Message {
         self.attempts_max == 0 || self.attempts < self.attempts_max
     }
 
-    /// Lower numbers are delivered first.
+    /// Returns the sort key for delivery. Lower ranks are delivered first.
     fn rank(&self) -> i64 {
         self.at + i64::from(self.priority) * AGEING
     }
 
-    /// Whether an entry with this rank in the lane's heap still counts.
+    /// Returns whether an entry with this rank in the lane's heap is still valid.
     pub fn is_ready(&self, lane: u32, rank: i64) -> bool {
         self.state == State::Ready && self.lane == lane && self.rank() == rank
     }
 
-    /// When something happens to the message by itself.
+    /// Returns the time of the message's next timed transition, if it has one.
     fn due(&self) -> Option<i64> {
         match self.state {
             State::Ready => (self.expires() < i64::MAX).then_some(self.expires()),
@@ -90,7 +92,8 @@ struct Queue {
     counts: [usize; 3],
 }
 
-/// Messages are named by their place, which is only valid until they are removed.
+/// All messages of a shard. A message is identified by its slab index, which is valid only until the message is
+/// removed.
 #[derive(Debug, Default)]
 pub(super) struct Messages {
     messages: Slab<Message>,
@@ -99,7 +102,7 @@ pub(super) struct Messages {
     lanes: Slab<Lane>,
     queues: Slab<Queue>,
     by_name: HashMap<Arc<str>, u32>,
-    /// When something happens to a message by itself.
+    /// The time of each message's next timed transition, with the message's index.
     timers: BTreeSet<(i64, u32)>,
     unique: UniqueKeys,
     pub failures: Failures,
@@ -151,7 +154,6 @@ impl Messages {
         at
     }
 
-    /// Removes a message.
     pub fn remove(&mut self, at: u32) -> Xid {
         self.leave(at);
         self.unique.remove(at);
@@ -173,7 +175,7 @@ impl Messages {
         self.enter(at);
     }
 
-    /// Counts a delivery, or takes it back.
+    /// Counts a delivery attempt or, if `counts` is false, undoes one.
     pub fn count_attempt(&mut self, at: u32, counts: bool) {
         let attempts = &mut self.messages[at as usize].attempts;
         *attempts = if counts { attempts.saturating_add(1) } else { attempts.saturating_sub(1) };
@@ -190,27 +192,28 @@ impl Messages {
                 self.failures.set(at, StoredFailure { attempts, ..failure });
             }
         } else if failure.at == 0 || (failure.text().is_empty() && message.has_attempts_left()) {
-            // Nothing is known of this failure, and the one before is no longer the last.
+            // Nothing is known about this failure, and the previous failure is no longer the latest.
             self.failures.remove(at);
         } else {
             self.failures.set(at, StoredFailure { attempts, ..failure });
         }
     }
 
-    /// Returns a message whose lease has ended.
+    /// Puts back a message whose lease has expired.
     pub fn end_lease(&mut self, at: u32) {
         let time = self.get(at).at;
         self.fail(at, StoredFailure::lease_ended(time));
         self.give_back(at, State::Ready, time);
     }
 
-    /// Sends a dead letter back, as if it had never been delivered.
+    /// Moves a dead letter back to `queue`, as if it had never been delivered.
     pub fn redrive(&mut self, at: u32, queue: &str, time: i64) {
         self.failures.remove(at);
         self.transfer(at, queue, time);
     }
 
-    /// Returns a message after a delivery that failed: to its queue, or to the dead-letter queue, where no limit counts.
+    /// Puts back a message after a failed delivery: into its queue, or into the dead-letter queue if it has no attempts
+    /// left. The attempt limit does not apply within a dead-letter queue.
     pub fn give_back(&mut self, at: u32, state: State, time: i64) {
         if self.get(at).has_attempts_left() || self.is_dead(at) {
             return self.set(at, state, time);
@@ -232,7 +235,8 @@ impl Messages {
         self.prune(before);
     }
 
-    /// Leases the next messages of a queue, as many as fit into an answer. Each further lease ends a microsecond later.
+    /// Leases as many of a queue's next messages as fit into a response. Each lease expires a microsecond after the
+    /// previous one.
     pub fn lease(&mut self, queue: &str, limit: usize, now: i64, until: i64) -> Vec<u32> {
         let Some(queue) = self.by_name.get(queue).copied() else { return Vec::new() };
         let (mut leased, mut bytes) = (Vec::new(), 0);
@@ -258,7 +262,7 @@ impl Messages {
         leased
     }
 
-    /// The messages that [`Messages::lease`] would take. No lane loses its turn.
+    /// Returns the messages that [`Messages::lease`] would take. No lane loses its turn.
     pub fn peek(&mut self, queue: &str, limit: usize, now: i64) -> Vec<u32> {
         let Some(queue) = self.by_name.get(queue) else { return Vec::new() };
         let (mut turns, mut again) = (self.queues[*queue as usize].turns.iter(), VecDeque::new());
@@ -281,7 +285,7 @@ impl Messages {
         taken.into_iter().map(|(_, next)| next.at).collect()
     }
 
-    /// What a queue would deliver next. No lane loses its turn.
+    /// Returns what a queue would deliver next. No lane loses its turn.
     pub fn offer(&mut self, queue: &str, limit: usize, now: i64) -> Offer {
         let mut offer = Offer::default();
         let Some(queue) = self.by_name.get(queue) else { return offer };
@@ -305,12 +309,12 @@ impl Messages {
         offer
     }
 
-    /// About how many messages are ready in the lane of this one.
+    /// Returns the approximate number of ready messages in this message's lane.
     pub fn backlog(&self, at: u32) -> usize {
         self.lanes[self.get(at).lane as usize].ready.len()
     }
 
-    /// The next message to which something happens by itself, if that is before `now`.
+    /// Returns the next message whose timer is due at `now`, if any.
     pub fn next_due(&self, now: i64) -> Option<u32> {
         self.timers.first().filter(|(due, _)| *due <= now).map(|(_, at)| *at)
     }
@@ -336,12 +340,12 @@ impl Messages {
         MessageStatus { lease_ends: ends(State::Leased), delay_ends: ends(State::Delayed), failure }
     }
 
-    /// What a message takes in an answer (unit: bytes).
+    /// Returns the size of a message in a response, in bytes.
     pub fn answer_bytes(&self, at: u32) -> usize {
         self.get(at).size.bytes() + self.failures.answer_bytes(at)
     }
 
-    /// The timers from this one on, each with its time and the place of its message.
+    /// Returns the timers from `first` on, each as its time and its message's index.
     pub fn timers_from(&self, first: (i64, u32)) -> impl Iterator<Item = (i64, u32)> {
         self.timers.range(first..).copied()
     }
@@ -370,7 +374,7 @@ impl Messages {
         self.queues.iter().map(|(_, queue)| (&queue.name, queue.counts))
     }
 
-    /// Since when a queue's next message has been ready.
+    /// Returns the time since which a queue's next message has been ready.
     pub fn ready_since(&self, queue: &str) -> Option<i64> {
         let queue = &self.queues[*self.by_name.get(queue)? as usize];
         let next = |lane: u32| {
@@ -380,7 +384,8 @@ impl Messages {
         queue.turns.iter().take(LOOKED_AT_MAX).filter_map(next).min()
     }
 
-    /// When the next message of each queue becomes ready by itself, where that is among the next things to happen.
+    /// Returns, for each queue, the time at which its next delay or lease expires. Only the earliest `LOOKED_AT_MAX`
+    /// timers are considered.
     pub fn next_in(&self) -> HashMap<&Arc<str>, i64> {
         let mut next = HashMap::new();
         for (due, at) in self.timers.iter().take(LOOKED_AT_MAX) {
@@ -393,7 +398,7 @@ impl Messages {
         next
     }
 
-    /// The places of all messages are below this number.
+    /// Returns an exclusive upper bound on all message indexes.
     pub fn places(&self) -> usize {
         self.messages.capacity()
     }
@@ -409,7 +414,7 @@ impl Messages {
         self.by_name.contains_key(queue)
     }
 
-    /// The messages of a queue in these places that are not leased.
+    /// Returns the messages of a queue within this index range that are not leased.
     pub fn waiting(&self, queue: &str, places: Range<usize>) -> impl Iterator<Item = u32> {
         let queue = self.by_name.get(queue).copied();
         let is_waiting = move |message: &Message| {
@@ -439,7 +444,7 @@ impl Messages {
         lane
     }
 
-    /// Lists a message where its state belongs.
+    /// Adds a message to the timers, counters and heap that correspond to its state.
     fn enter(&mut self, at: u32) {
         let message = &self.messages[at as usize];
         self.timers.extend(message.due().map(|due| (due, at)));
@@ -449,7 +454,7 @@ impl Messages {
         queue.counts[message.state as usize] += 1;
         if message.state == State::Ready {
             lane.ready.push(Reverse(Ranked { rank: message.rank(), at }));
-            // Only deliveries take entries out, and a follower makes none.
+            // Only deliveries pop entries, and a follower delivers nothing, so stale entries must be pruned here.
             if lane.ready.len() > 2 * lane.messages + STALE_MAX {
                 let (messages, number) = (&self.messages, message.lane);
                 lane.ready.retain(|&Reverse(Ranked { rank, at })| {

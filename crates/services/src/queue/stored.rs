@@ -1,5 +1,5 @@
-//! The records of a shard; `docs/formats/queue.md` describes them. A message is a record of its own, with its id as the
-//! key. What happens to messages later is in notes, which have no key: they add to the messages before them.
+//! The stored records of a shard, which `docs/formats/queue.md` specifies. Each message is one record, with its id as
+//! the key. Later events are stored as notes, which have no key and amend the preceding messages.
 
 use bytes::Bytes;
 use duramen_api::queue::Xid;
@@ -16,12 +16,12 @@ pub(super) struct StoredMessage {
     pub metadata: Bytes,
     #[prost(string, tag = "4")]
     pub trace: String,
-    /// The message is finished, and this is yet to be appended to a topic. Nothing else is set then.
+    /// The result of a finished message that has not been appended to its topic yet. No other field is set then.
     #[prost(message, optional, tag = "5")]
     pub result: Option<StoredResult>,
 }
 
-/// A message without what only workers need.
+/// A message without the fields that only workers need.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct StoredHead {
     #[prost(message, optional, tag = "1")]
@@ -51,7 +51,7 @@ pub(super) struct StoredResult {
     pub on_behalf_of: String,
 }
 
-/// How the results for a partition are numbered.
+/// The epoch and sequence numbering of the results for one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(super) struct StoredNumbers {
     #[prost(uint32, tag = "1")]
@@ -63,7 +63,7 @@ pub(super) struct StoredNumbers {
     pub first: u64,
 }
 
-/// What decides when a message is delivered. Times are in microseconds since 1970.
+/// The fields that determine when a message is delivered. Times are in microseconds since 1970.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Head {
     #[prost(string, tag = "1")]
@@ -72,12 +72,12 @@ pub(super) struct Head {
     pub priority: i32,
     #[prost(int64, tag = "3")]
     pub enqueued: i64,
-    /// When it was or becomes ready, or when its lease ends.
+    /// The time at which the message became or becomes ready, or at which its lease expires.
     #[prost(int64, tag = "4")]
     pub at: i64,
     #[prost(enumeration = "StoredState", tag = "5")]
     pub state: i32,
-    /// 0: never.
+    /// The expiry time, or 0 for never.
     #[prost(int64, tag = "6")]
     pub expires: i64,
     #[prost(uint32, tag = "7")]
@@ -92,52 +92,53 @@ pub(super) struct Head {
     pub failure: Option<StoredFailure>,
 }
 
-/// The last delivery of a message that failed.
+/// A message's last failed delivery.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(super) struct StoredFailure {
     #[prost(uint32, tag = "1")]
     pub attempts: u32,
     #[prost(int64, tag = "2")]
     pub at: i64,
-    /// What the worker said.
+    /// The error that the worker reported.
     #[prost(string, tag = "3")]
     pub error: String,
     #[prost(bool, tag = "4")]
     pub lease_ended: bool,
 }
 
-/// What a message waits for.
+/// The state of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 pub(super) enum StoredState {
-    /// For a worker.
+    /// Waiting for a worker.
     Ready = 0,
-    /// For its time.
+    /// Waiting for its delay to elapse.
     Delayed = 1,
-    /// For the worker that has leased it.
+    /// Waiting for the worker that has leased it.
     Leased = 2,
 }
 
-/// What happened to some messages at once.
+/// An event that happened to several messages at once.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Note {
     #[prost(enumeration = "Event", tag = "1")]
     pub event: i32,
-    /// The new time of the first message (see [`Head::at`]); that of each further one is a microsecond later.
+    /// The new time of the first message (see [`Head::at`]). Each further message is a microsecond later.
     #[prost(int64, tag = "2")]
     pub at: i64,
-    /// Their ids, one after another.
+    /// The concatenated ids of the messages.
     #[prost(bytes = "bytes", tag = "3")]
     pub ids: Bytes,
-    /// The queue that they go to, if it is another one.
+    /// The queue that the messages move to, if they change queues.
     #[prost(string, tag = "4")]
     pub queue: String,
-    /// Returned messages are ready at once. Their time only orders them, and may be ahead of the clock.
+    /// Whether returned messages are ready immediately. Their time then only orders them, and may be ahead of the
+    /// clock.
     #[prost(bool, tag = "5")]
     pub is_ready: bool,
-    /// When the messages were returned. 0: an earlier release wrote the note.
+    /// The time at which the messages were returned, or 0 if an earlier release wrote the note.
     #[prost(int64, tag = "6")]
     pub returned: i64,
-    /// Why they were returned: one text for each message, or none at all.
+    /// The errors with which the messages were returned: either one for each message, or none at all.
     #[prost(string, repeated, tag = "7")]
     pub errors: Vec<String>,
 }
@@ -145,11 +146,11 @@ pub(super) struct Note {
 /// The event of a [`Note`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 pub(super) enum Event {
-    /// Written by a newer program.
+    /// Written by a newer release.
     Unknown = 0,
-    /// Delivered until the lease ends.
+    /// Leased to a worker.
     Leased = 1,
-    /// The lease is longer.
+    /// The lease was extended.
     Extended = 2,
     /// Returned by a worker.
     Returned = 3,

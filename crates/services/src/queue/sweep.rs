@@ -1,4 +1,4 @@
-//! Emptying: purges and redrives a queue in steps, so that other requests do not wait for long, and seals an empty shard.
+//! Purges and redrives a queue in steps, so that other requests do not wait for long. Also seals an empty shard.
 
 use super::changes::{note, removal, seal};
 use super::stored::{Event, StoredState as State};
@@ -7,13 +7,13 @@ use crate::fold::Step;
 use duramen_api::queue::{DEAD_SUFFIX, MessageRef, QueueError, Sweep};
 use duramen_model::released_texts::{HAS_LEASED_MESSAGE, MESSAGE};
 
-/// Places that a step looks at: the messages of all queues lie among each other.
+/// The maximum number of slab indexes that one step scans. The messages of all queues are interleaved.
 const STEP_PLACES_MAX: usize = 200_000;
 
-/// Where a sweep goes on. The default is the beginning.
+/// The point at which a sweep continues. The default is the beginning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SweepCursor {
-    /// Each leader has the messages in other places.
+    /// The leader that issued the cursor, because each leader stores the messages at different indexes.
     leader: [u8; 5],
     place: usize,
 }
@@ -22,14 +22,15 @@ impl QueueShard {
     pub(super) fn seal(&mut self, generation: u64, step: &mut Step<Answer>) -> bool {
         let is_empty = self.messages.len() == 0;
         if is_empty {
-            // Stored each time: only a commit proves that this replica still leads, and knows all messages.
+            // The seal is stored every time, because only a commit proves that this replica still leads and knows all
+            // messages.
             self.sealed = self.sealed.max(generation);
             step.changes.push(seal(self.sealed));
         }
         is_empty
     }
 
-    /// One step. Answers how many messages it touched, and where to go on.
+    /// Performs one step of a sweep. The response has the number of affected messages, and the cursor to continue from.
     pub(super) fn sweep(
         &mut self,
         queue: &str,
@@ -56,7 +57,7 @@ impl QueueShard {
         Answer::Swept(waiting.len(), has_more.then_some(SweepCursor { leader: self.own, place }))
     }
 
-    /// Removes one message, or sends one dead letter back.
+    /// Removes one message, or redrives one dead letter.
     pub(super) fn sweep_message(
         &mut self,
         (message, sweep): (&MessageRef, Sweep),

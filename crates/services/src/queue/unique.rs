@@ -9,7 +9,7 @@ use std::sync::Arc;
 /// A queue and the key that a message has there.
 type Key = Arc<(Box<str>, Box<str>)>;
 
-/// Messages are named by their place.
+/// The unique keys in use. Messages are identified by their slab index.
 #[derive(Debug, Default)]
 pub(super) struct UniqueKeys {
     by_message: HashMap<u32, Key>,
@@ -61,7 +61,7 @@ impl UniqueKeys {
         }
     }
 
-    /// A message goes to another queue.
+    /// Moves a message's key to another queue.
     pub fn transfer(&mut self, at: u32, queue: &str) {
         if let Some(key) = self.by_message.get(&at).cloned() {
             self.remove(at);

@@ -1,4 +1,5 @@
-//! One transactional id: its producer, and its open or last transaction. A request that is refused changes nothing.
+//! The state of one transactional id: its producer, and its open or last transaction. A refused request changes
+//! nothing.
 
 use super::{Delivery, stored};
 use crate::fold::Change;
@@ -14,46 +15,47 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The highest number that a marker can carry.
+/// The highest transaction number that a marker can carry.
 const NUMBER_MAX: u32 = i32::MAX as u32;
-/// From this number on, a new epoch comes with a new producer id, whose transactions count from 1.
+/// From this transaction number on, a new epoch also gets a new producer id, whose transactions are numbered from 1.
 const NUMBER_RENEWED_FROM: u32 = 1 << 30;
-/// A client's name for itself is cut to this length.
+/// The length at which a client id is truncated.
 const CLIENT_CHARS_MAX: usize = 255;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Entry {
     pub producer: Producer,
-    /// What the same client was before its epoch was raised. It may have missed that, until it opens a transaction.
+    /// The client's producer before its epoch was raised. Until the client opens a transaction, it may not know about
+    /// the new epoch.
     pub previous: Option<Producer>,
     /// The producer in the markers of the open or last transaction.
     pub marked_as: Producer,
-    /// The number of that transaction, among those of that producer id.
+    /// The number of the open or last transaction, counted for each producer id.
     pub number: u32,
     pub phase: Phase,
-    /// The transaction is being aborted for a new producer, which begins with [`Phase::Empty`].
+    /// Whether the transaction is being aborted for a new producer, which then starts in [`Phase::Empty`].
     pub is_replaced: bool,
     pub timeout: Duration,
     pub began: Timestamp,
-    /// When the record was made.
+    /// The time at which the record was written.
     pub changed: Timestamp,
     pub participants: BTreeSet<Participant>,
     pub owner: String,
     pub client: String,
     pub host: String,
-    /// Its timer (monotonic). It is not stored.
+    /// The monotonic time of the entry's timer. Not stored.
     pub wakes: Option<Duration>,
-    /// Since when this coordinator knows that the transaction is open (monotonic). It is not stored.
+    /// The monotonic time since which this coordinator has known that the transaction is open. Not stored.
     pub open_since: Duration,
 }
 
-/// What a request did.
+/// The effect of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Effect {
     Changed,
-    /// It was done before.
+    /// The request had already been applied.
     Repeated,
-    /// Nothing: the markers of the last transaction come first.
+    /// Nothing changed, because the last transaction's markers must be delivered first.
     Blocked,
 }
 
@@ -91,7 +93,8 @@ impl Entry {
         if is_free || self.owner == by.subject { Ok(()) } else { Err(TransactionError::NotOwner) }
     }
 
-    /// `fresh`, here and below, is a producer id in case the epochs of the present one are used up.
+    /// Initializes a producer. Here and in the other methods, `fresh` is the producer id to use if the current one has
+    /// run out of epochs.
     pub fn init(
         &mut self,
         timeout: Duration,
@@ -135,7 +138,7 @@ impl Entry {
         if !is_open {
             let last = if self.marked_as.id == producer.id { self.number } else { 0 };
             if last >= NUMBER_MAX {
-                // Clients answer this by asking for a new epoch.
+                // Clients respond to this error by requesting a new epoch.
                 return Err(TransactionError::UnknownProducer);
             }
             (self.number, self.marked_as, self.previous) = (last + 1, producer, None);
@@ -153,7 +156,7 @@ impl Entry {
             Phase::Empty | Phase::Open => None,
         };
         if Some(producer) == self.previous {
-            // A client that gets no new epoch must learn from the abort that its own is over.
+            // A client that gets no new epoch must learn from the abort that its epoch has been fenced.
             let may_repeat = is_commit || guard == EndGuard::NewEpoch;
             return match outcome {
                 Some(true) if !is_commit => Err(TransactionError::NotOpen),
@@ -171,7 +174,7 @@ impl Entry {
             _ if keeps_epoch && outcome == Some(is_commit) => return Ok(Effect::Repeated),
             _ if keeps_epoch => return Err(TransactionError::NotOpen),
             Phase::Committing | Phase::Aborting => return Ok(Effect::Blocked),
-            // The transaction of this epoch is aborted, so the commit is not that of an empty one.
+            // This epoch's transaction was aborted, so the commit must not be treated as that of an empty transaction.
             Phase::Aborted if is_commit && self.previous.is_none() => {
                 return Err(TransactionError::NotOpen);
             }
@@ -198,7 +201,7 @@ impl Entry {
         }
     }
 
-    /// Aborts the transaction without its producer, whose later requests for it are fenced.
+    /// Aborts the transaction without involving its producer, whose later requests for it are fenced.
     pub fn abort(&mut self, number: Option<u32>, fresh: i64) -> Outcome {
         match self.phase {
             _ if number.is_some_and(|number| number != self.number) => {
@@ -214,7 +217,7 @@ impl Entry {
         }
     }
 
-    /// All participants have this marker. Returns whether that ends the transaction.
+    /// Records that all participants have stored this marker. Returns whether that completes the transaction.
     pub fn finish(&mut self, marker: Marker) -> bool {
         let is_its = self.marker() == Some(marker);
         if is_its {
@@ -238,7 +241,7 @@ impl Entry {
         }
     }
 
-    /// Raises the epoch, also in the markers of an open transaction. The last epoch is left for those.
+    /// Raises the epoch, also in the markers of an open transaction. The highest epoch is reserved for such markers.
     fn raise(&mut self, fresh: i64) {
         let raised = Producer { epoch: self.producer.epoch.saturating_add(1), ..self.producer };
         if self.phase == Phase::Open {
@@ -256,20 +259,21 @@ impl Entry {
         self.phase.is_ending().then_some(Marker { producer_id, epoch, number, is_commit })
     }
 
-    /// The markers that are to be delivered.
+    /// Returns the markers that must be delivered, if the transaction is ending.
     pub fn delivery(&self, id: &Arc<str>) -> Option<Delivery> {
         let marker = self.marker()?;
         let participants = self.participants.iter().cloned().collect();
         Some(Delivery { id: Arc::clone(id), marker, participants })
     }
 
-    /// Its record.
+    /// Updates the modification time, and returns the change that stores the entry.
     pub fn change(&mut self, id: &str, now: Timestamp) -> Change {
         self.changed = now;
         Change { key: stored::key(id), value: Some(stored::value(self)) }
     }
 
-    /// How long ago its transaction began. Only the wall clock is shared with earlier coordinators.
+    /// Returns the time since the transaction began. This uses the wall clock, because only that is shared with earlier
+    /// coordinators.
     pub fn age(&self, now: Timestamp) -> Duration {
         Duration::from_millis(u64::try_from(now.0.saturating_sub(self.began.0)).unwrap_or(0))
     }

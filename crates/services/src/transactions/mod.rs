@@ -1,5 +1,5 @@
-//! The coordinator of transactions: a pure state machine on one partition of an internal topic, with one record for
-//! each transactional id (`stored.rs`).
+//! The transaction coordinator: a pure state machine on one partition of an internal topic, with one record for each
+//! transactional id (`stored.rs`). Start with `Transactions`; the state transitions are in `entry.rs`.
 //!
 //! ```text
 //!              enlist         commit                  all markers are committed
@@ -8,8 +8,8 @@
 //!                         abort, timeout, a new producer
 //! ```
 //!
-//! The node delivers the markers. That they are all there is stored later, or with the next transaction: a new
-//! coordinator that does not know it delivers them again, and participants ignore a marker that they have.
+//! The node delivers the markers. Their completion is stored after a delay, or with the next transaction. A new
+//! coordinator that does not know of the completion delivers the markers again, and participants ignore duplicates.
 
 mod entry;
 mod stored;
@@ -34,45 +34,46 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Marks the internal topic.
+/// The service name that marks the internal topic of transactions.
 pub const SERVICE: &str = duramen_metadata::cluster::TRANSACTIONS_SERVICE;
 
 /// Replaces [`IDLE_MAX`] while more than half of [`IDS_MAX`] are in use.
 const CROWDED_IDLE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
-/// Time between two searches for expired ids.
+/// The interval between scans for expired ids.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10 * 60);
-/// When the end of a transaction is stored, unless the next one begins before.
+/// The delay before a transaction's completion is stored, unless the next transaction begins first.
 const SAVED_AFTER: Duration = Duration::from_secs(1);
-/// The request that ends a transaction delivers its markers. After this time the node's task does too.
+/// The delay after which the node's background task also delivers a transaction's markers. Normally the request that
+/// ends the transaction delivers them.
 const OVERDUE_AFTER: Duration = Duration::from_secs(1);
-/// Changes in one step of timers …
+/// The maximum number of changes in one tick.
 const TICK_CHANGES_MAX: usize = 1_000;
-/// … and about how many bytes they have.
+/// The approximate maximum size of the changes in one tick.
 const TICK_BYTES_MAX: usize = 1 << 20;
 
 /// A request to a coordinator.
 #[derive(Debug, Clone)]
 pub enum Request {
-    /// About one transactional id.
+    /// A request about one transactional id.
     Id(String, TransactionRequest, Requester),
-    /// All participants have this marker.
+    /// Reports that all participants have stored this marker.
     Marked(Arc<str>, Marker),
     List(Filter),
-    /// For the markers that are overdue, and for metrics.
+    /// Polls for overdue markers and for metrics.
     Poll,
 }
 
-/// The answer to a [`Request`].
+/// The response to a [`Request`].
 #[derive(Debug)]
 pub enum Answer {
-    /// The client's answer. It may be given once the markers, if any, are delivered.
+    /// The response for the client. It may be sent once the markers, if any, are delivered.
     Granted(Granted, Option<Delivery>),
-    /// The request can be repeated once these markers are delivered.
+    /// The request can be retried once these markers are delivered.
     After(Delivery),
     Refused(TransactionError),
     Listed(Vec<Described>),
     Polled(Vec<Delivery>, Summary),
-    /// To [`Request::Marked`].
+    /// The response to [`Request::Marked`].
     Noted,
 }
 
@@ -84,7 +85,7 @@ pub struct Delivery {
     pub participants: Vec<Participant>,
 }
 
-/// What a coordinator holds.
+/// A summary of a coordinator's state, for metrics.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Summary {
     pub ids: usize,
@@ -93,11 +94,11 @@ pub struct Summary {
     pub oldest: Duration,
 }
 
-/// Transactions that were decided, by outcome.
+/// Counts the decided transactions by outcome.
 #[derive(Debug, Default)]
 pub struct Outcomes {
     pub committed: Counter,
-    /// By their producer, or by an operator.
+    /// Aborted by their producer, or by an operator.
     pub aborted: Counter,
     pub timed_out: Counter,
     /// Aborted for a new producer.
@@ -109,19 +110,19 @@ pub struct Outcomes {
 pub struct Transactions {
     chance: Chance,
     entries: BTreeMap<Arc<str>, Entry>,
-    /// When open transactions time out, and when the ends of finished ones are stored (monotonic).
+    /// The monotonic times at which open transactions time out, and at which the completion of finished ones is stored.
     timers: BTreeSet<(Duration, Arc<str>)>,
-    /// The ids with an unfinished transaction, and from when on its markers are overdue (monotonic).
+    /// The ids with an unfinished transaction, and the monotonic time at which its markers become overdue.
     unfinished: BTreeMap<Arc<str>, Duration>,
-    /// When expired ids are next looked for (monotonic).
+    /// The monotonic time of the next scan for expired ids.
     expiry_due: Duration,
-    /// Records of a newer program. They are kept as they are.
+    /// Records written by a newer release. They are kept unchanged.
     unreadable: BTreeMap<Bytes, Bytes>,
     outcomes: Arc<Outcomes>,
 }
 
 impl Transactions {
-    /// Without ids. Every coordinator needs a seed of its own: producer ids are drawn from it.
+    /// Creates a coordinator without ids. Every coordinator needs its own seed, because producer ids are drawn from it.
     pub fn new(seed: u64, outcomes: Arc<Outcomes>) -> Self {
         let (entries, timers, unfinished, unreadable) = Default::default();
         let (chance, expiry_due) = (Chance::new(seed), Duration::ZERO);
@@ -175,7 +176,7 @@ impl Transactions {
         Ok(answer)
     }
 
-    /// The key of an id, and whether it was added now. Only a valid request for a producer adds one.
+    /// Returns the shared key of an id, and whether the id was just added. Only a valid `Init` request adds an id.
     fn find_or_add(
         &mut self,
         id: &str,
@@ -205,7 +206,7 @@ impl Transactions {
         }
     }
 
-    /// 63 random bits, as for idempotent producers: no two ever get the same.
+    /// Returns 63 random bits, as for idempotent producers, so that in practice no two producers get the same id.
     fn fresh_producer_id(&mut self) -> i64 {
         (self.chance.next_u64() >> 1).cast_signed()
     }
@@ -290,7 +291,8 @@ impl Service for Transactions {
     type Answer = Answer;
     type Key = Box<[u8]>;
 
-    /// Without the id: taps need only the permission `observe`, which lists no transactions.
+    /// Omits the transactional id, because taps need only the permission `observe`, which does not allow listing
+    /// transactions.
     fn describe(request: &Request) -> Option<(&'static str, &str)> {
         let name = match request {
             Request::Id(_, TransactionRequest::Init { .. }, _) => "InitProducer",
@@ -376,7 +378,7 @@ impl Service for Transactions {
         Step { changes, answers: Vec::new() }
     }
 
-    /// Markers are delivered only for decisions that are committed, and those hold whoever leads.
+    /// Markers are delivered only for committed decisions, which remain valid regardless of who leads.
     fn is_hint(answer: &Answer) -> bool {
         matches!(answer, Answer::Polled(..) | Answer::Noted | Answer::After(_))
     }

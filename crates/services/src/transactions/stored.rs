@@ -1,5 +1,5 @@
-//! The record of a transactional id; `docs/formats/transactions.md` has it byte by byte. A key begins with its kind, a
-//! value with its version. A change of any field takes the next version.
+//! The stored record of a transactional id. `docs/formats/transactions.md` specifies the byte layout. A key begins with
+//! its kind, and a value with its version. A change to any field needs a new version.
 
 use super::entry::Entry;
 use bytes::{Buf, BufMut, Bytes};
@@ -52,7 +52,7 @@ pub(super) fn value(entry: &Entry) -> Bytes {
     value.into()
 }
 
-/// `None`: a newer program has written this, or it is damaged.
+/// Decodes an entry. Returns `None` if a newer release wrote it, or if it is damaged.
 pub(super) fn read(value: &[u8]) -> Option<Entry> {
     let ([VERSION, phase, is_replaced @ (0 | 1)], mut rest) = value.split_first_chunk()? else {
         return None;
@@ -85,7 +85,7 @@ pub(super) fn read(value: &[u8]) -> Option<Entry> {
     Some(entry)
 }
 
-/// A value as it is written again after it was read; `None` if it cannot be read. For the fuzz target.
+/// Decodes and re-encodes a value, for fuzzing. Returns `None` if the value is unreadable.
 #[doc(hidden)]
 pub fn reencode(stored: &[u8]) -> Option<Bytes> {
     read(stored).as_ref().map(value)

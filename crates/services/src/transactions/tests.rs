@@ -1,4 +1,4 @@
-//! The coordinator with its log and a clock that is moved by hand.
+//! Tests of the coordinator with its log and a manual clock.
 
 use super::*;
 use TransactionError::{Fenced, NotOpen, Unconfirmed, UnknownProducer};
@@ -53,7 +53,7 @@ impl World {
         self.send(Request::Marked(delivery.id, delivery.marker));
     }
 
-    /// Asks as the node does.
+    /// Sends a request and delivers its markers, as the node does.
     fn ask_as(&mut self, id: &str, request: TransactionRequest, by: &Requester) -> Asked {
         loop {
             match self.send(Request::Id(id.into(), request.clone(), by.clone())) {
@@ -290,20 +290,20 @@ fn a_damaged_record_is_read_consistently_and_a_newer_one_is_kept() {
     assert_eq!(world.service.encoded(&key, &Bytes::new()).as_deref(), Some(&[2][..]));
 }
 
-/// A producer id and a number.
+/// A producer id and a transaction number.
 type Transaction = (i64, u32);
 
-/// What clients have done and seen.
+/// The requests that clients have made, and the responses that they have seen.
 #[derive(Default)]
 struct History {
     enlisted: BTreeMap<Transaction, BTreeSet<Participant>>,
-    /// The outcome that its client asked for, and whether that was answered with success.
+    /// For each transaction, the outcome that its client requested, and whether that request succeeded.
     ends: BTreeMap<Transaction, (bool, bool)>,
-    /// Ends that may arrive once more, at any time.
+    /// The end requests that may be delivered again at any time.
     sent: Vec<TransactionRequest>,
 }
 
-/// A client of the one id. It repeats a request until it is answered.
+/// A client of the single transactional id. It retries a request until it gets a response.
 #[derive(Default, Clone, Copy)]
 struct Client {
     producer: Option<Producer>,
@@ -311,7 +311,7 @@ struct Client {
     ends_with: Option<bool>,
 }
 
-/// Asks while the coordinator may fail before it stores, or before it answers.
+/// Sends a request while the coordinator may fail before it stores the change, or before it responds.
 fn ask_unreliably(
     world: &mut World,
     chance: &mut Chance,
@@ -321,7 +321,7 @@ fn ask_unreliably(
     match chance.below(12) {
         0 => drop(world.service.handle(Ticket(1), request, world.moment())),
         1 => drop(world.send(request)),
-        // Its markers are left to the task of the node.
+        // The markers are left to the node's background task.
         2 => {
             world.send(request);
             return None;

@@ -1,10 +1,10 @@
-//! Which member is to read which partition. Pure.
+//! The server-side assignors, which compute each member's target partitions as a pure function.
 
 use duramen_api::groups::assigned::Partitions;
 use duramen_model::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// `uniform` goes through all topics at most so often. Members with the same topics need one round.
+/// The maximum number of balancing rounds in `uniform`. Members with identical subscriptions need only one round.
 const ROUNDS_MAX: usize = 10;
 
 type Partition = (TopicId, u32);
@@ -12,17 +12,17 @@ type Partition = (TopicId, u32);
 /// A way to assign partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Assignor {
-    /// Members get about as many partitions each, and keep what they have as far as possible.
+    /// Gives each member about the same number of partitions, and preserves existing assignments as far as possible.
     #[default]
     Uniform,
-    /// Each topic is cut into one range for each of its members. Topics with as many partitions are cut alike.
+    /// Splits each topic into one range for each subscriber. Topics with equal partition counts are split identically.
     Range,
 }
 
-/// What an assignor knows of a member.
+/// A member as the assignor sees it.
 #[derive(Clone, Copy)]
 pub(super) struct Reader<'m> {
-    /// Sorted.
+    /// The subscribed topics, sorted by id.
     pub topics: &'m [TopicId],
     pub assigned: &'m Partitions,
 }
@@ -39,7 +39,7 @@ impl Assignor {
         }
     }
 
-    /// The target of each reader, given how many partitions each topic has.
+    /// Returns the target assignment of each member. `counts` has the number of partitions of each topic.
     pub fn assign(self, readers: &[Reader], counts: &BTreeMap<TopicId, u32>) -> Vec<Partitions> {
         let mut subscribers: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
         for (number, reader) in readers.iter().enumerate() {
@@ -55,7 +55,7 @@ impl Assignor {
     }
 }
 
-/// A topic, how many partitions it has, and the numbers of its readers.
+/// A topic, its partition count, and the indexes of its subscribers.
 type Subscribed = (TopicId, u32, Vec<usize>);
 
 fn range(readers: usize, topics: Vec<Subscribed>) -> Vec<Partitions> {
@@ -71,10 +71,10 @@ fn range(readers: usize, topics: Vec<Subscribed>) -> Vec<Partitions> {
     targets
 }
 
-/// The partitions of topics that have the same readers. Any of these can take any of them.
+/// The partitions of all topics that have the same subscribers. Any of the subscribers can take any of the partitions.
 #[derive(Default)]
 struct Pool {
-    /// What each reader has; the last is given away first.
+    /// The partitions of each member. The last one in a list is given away first.
     taken: BTreeMap<usize, Vec<Partition>>,
     free: Vec<Partition>,
 }
@@ -87,7 +87,7 @@ fn uniform(readers: &[Reader], topics: Vec<Subscribed>) -> Vec<Partitions> {
     }
     let (mut pools, mut loads) = (BTreeMap::<_, Pool>::new(), vec![0; readers.len()]);
     for (topic, count, subscribers) in topics {
-        // Pools with few readers come first: they have the least choice.
+        // Pools with few subscribers come first, because they have the least choice.
         let pool = pools.entry((subscribers.len(), subscribers)).or_default();
         for at in (0..count).map(|partition| (topic, partition)) {
             match owners.get(&at) {
@@ -100,7 +100,7 @@ fn uniform(readers: &[Reader], topics: Vec<Subscribed>) -> Vec<Partitions> {
         }
     }
     for taken in pools.values_mut().flat_map(|pool| pool.taken.values_mut()) {
-        // So a reader gives away some of each topic, and not all of one.
+        // With this order, a member gives away some partitions of each topic, rather than all of one topic.
         taken.sort_unstable_by_key(|&(topic, partition)| (partition, topic));
     }
     for ((_, subscribers), pool) in &mut pools {
@@ -123,7 +123,7 @@ fn uniform(readers: &[Reader], topics: Vec<Subscribed>) -> Vec<Partitions> {
 }
 
 impl Pool {
-    /// Gives each free partition to the reader that has the fewest.
+    /// Assigns each free partition to the member that has the fewest.
     fn deal(&mut self, subscribers: &[usize], loads: &mut [usize]) {
         let mut takers = by_load(subscribers, loads);
         for at in std::mem::take(&mut self.free) {
@@ -134,7 +134,7 @@ impl Pool {
         }
     }
 
-    /// Moves partitions to readers that have at least two fewer than their owners. Returns whether it moved any.
+    /// Moves partitions to members that have at least two fewer than the current owner. Returns whether it moved any.
     fn balance(&mut self, subscribers: &[usize], loads: &mut [usize]) -> bool {
         let mut takers = by_load(subscribers, loads);
         let (mut givers, mut has_moved) = (takers.clone(), false);

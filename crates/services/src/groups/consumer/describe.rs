@@ -1,4 +1,4 @@
-//! What people and tools see of these groups.
+//! Describes KIP-848 consumer groups for operators and tools.
 
 use super::Consumers;
 use super::member::Member;
@@ -31,11 +31,12 @@ impl Consumers {
         names.cloned().collect()
     }
 
-    /// Describes it like a classic group, as it is at `now` (monotonic), so that lag and findings are computed alike.
+    /// Describes the group at `now` (monotonic) in the form of a classic group, so that lag and diagnoses are computed
+    /// the same way for both.
     pub fn described(&self, now: Duration) -> DescribedGroup {
         let list = &*self.list;
         let members = self.members.iter().map(|(id, member)| {
-            // A free partition counts for the member that gets it with its next heartbeat.
+            // A free partition is attributed to the member that gets it with its next heartbeat.
             let coming = member.target.iter().filter(|at| !self.held.contains(at));
             let reads = member.assigned.iter().chain(&member.revoking).chain(coming);
             let reads = by_topic(&reads.copied().collect(), list);
@@ -66,7 +67,7 @@ impl Consumers {
         }
     }
 
-    /// What [`Consumers::described`] has no place for.
+    /// Returns the details that [`Consumers::described`] cannot express.
     pub(super) fn details(&self) -> ConsumerGroup {
         let list = &*self.list;
         let member = |member: &Member| ConsumerMember {
@@ -81,7 +82,7 @@ impl Consumers {
     }
 }
 
-/// Without deleted topics.
+/// Groups partitions by topic, omitting deleted topics.
 fn by_topic(partitions: &Partitions, list: &TopicList) -> Vec<TopicPartitions> {
     let mut topics: Vec<TopicPartitions> = Vec::new();
     for &(id, partition) in partitions {

@@ -1,4 +1,4 @@
-//! How members join, stay and leave.
+//! Handles heartbeats, with which members join, stay in and leave a group.
 
 use super::Consumers;
 use super::assignors::Assignor;
@@ -13,14 +13,14 @@ use duramen_api::groups::{
 };
 use std::time::Duration;
 
-/// Heartbeats in one session timeout …
+/// The number of heartbeats per session timeout.
 const HEARTBEATS_PER_SESSION: u32 = 9;
-/// … and the longest time between two.
+/// The maximum heartbeat interval.
 const INTERVAL_MAX: Duration = Duration::from_secs(5);
-/// The same for a member that has not reached its target.
+/// The maximum heartbeat interval for a member that has not reached its target assignment.
 const UNSETTLED_INTERVAL_MAX: Duration = Duration::from_millis(500);
 
-/// Checks what can be judged without the group.
+/// Validates the parts of a heartbeat that do not depend on the group's state.
 pub(super) fn check(beat: &Heartbeat) -> Result<(), ConsumerError> {
     let optional = [&beat.instance, &beat.rack].into_iter().flatten();
     let mut texts = [&beat.member, &beat.client, &beat.host].into_iter().chain(optional);
@@ -87,7 +87,7 @@ impl Consumers {
         if member.owner.is_none() {
             member.owner = client.map(|client| client.name().to_owned());
         }
-        // With the previous epoch it has missed an answer, or this request is a late one. It gets that answer again.
+        // A heartbeat with the previous epoch is delayed, or its sender missed a response. It gets that response again.
         if beat.epoch == JOINS || beat.epoch == member.epoch {
             changed = changed.max(self.reconcile(&mut member, beat.owned.as_ref(), turn));
         }
@@ -103,7 +103,7 @@ impl Consumers {
         Ok(answer)
     }
 
-    /// The id under which the group knows the sender; `None` if it joins for the first time.
+    /// Returns the id under which the group knows the sender, or `None` if the sender joins for the first time.
     fn sender(&self, beat: &Heartbeat) -> Result<Option<String>, ConsumerError> {
         let member = self.members.get(&beat.member);
         let is_same = |member: &Member| beat.instance.is_none() || member.instance == beat.instance;
@@ -133,7 +133,8 @@ impl Consumers {
         self.members.iter().find(|(_, member)| member.instance.as_deref() == Some(instance))
     }
 
-    /// Adds a member. If it was known, as `before`, it reads nothing now and is given the same partitions again.
+    /// Adds a member. If it was already known under the id `before`, it owns no partitions now, and is assigned its
+    /// previous ones again.
     fn join(&mut self, id: &str, before: Option<&str>, beat: &Heartbeat, turn: &mut GroupStep) {
         let now = turn.now.monotonic;
         let mut member = before.and_then(|id| self.members.remove(id)).unwrap_or_else(|| {
@@ -159,7 +160,7 @@ impl Consumers {
         self.members.insert(id.to_owned(), member);
     }
 
-    /// Takes over what the member says of itself.
+    /// Updates a member with the subscription and settings from its heartbeat.
     fn update(
         &mut self,
         id: &str,
@@ -171,7 +172,7 @@ impl Consumers {
         let kept = member.assignor.filter(|_| beat.epoch != JOINS);
         let assignor = beat.assignor.as_deref().and_then(Assignor::named).or(kept);
         let is_resolved = subscription.is_some();
-        // Its target may have a new topic that it turns out not to be permitted.
+        // The target may contain a new topic that the member turns out not to be authorized for.
         let has_other_topics = subscription.as_ref().is_some_and(|new| {
             new.topics != member.subscription.topics
                 || !member.target.iter().all(|at| new.has(at.0))
@@ -193,7 +194,7 @@ impl Consumers {
             member.subscription = new;
         }
         if is_resolved {
-            // New targets may take a moment.
+            // Drop unsubscribed topics right away, because computing new targets may be delayed.
             member.target.retain(|at| member.subscription.has(at.0));
         }
         if let Some(timeout) = beat.rebalance_timeout.map(rebalance_timeout) {
@@ -209,7 +210,7 @@ impl Consumers {
     fn answer(&self, id: String, member: &Member, beat: &Heartbeat, turn: &GroupStep) -> Assigned {
         let is_settled = !self.is_outdated && member.is_settled();
         let longest = if is_settled { INTERVAL_MAX } else { UNSETTLED_INTERVAL_MAX };
-        // After an error clients send all that they know, and expect the same.
+        // After an error, clients send their full state, and expect the full assignment in return.
         let is_full = beat.names.is_some() || beat.pattern.is_some();
         let is_told = beat.epoch != member.epoch
             || beat.owned.as_ref().is_some_and(|owned| is_full || *owned != member.assigned);
@@ -233,7 +234,7 @@ impl Consumers {
         }
     }
 
-    /// Removes members at an operator's request, which is the classic one for leaving.
+    /// Removes members at an operator's request, which arrives as the classic protocol's `LeaveGroup`.
     pub(super) fn expel(
         &mut self,
         members: Vec<LeavingMember>,

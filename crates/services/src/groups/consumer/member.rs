@@ -1,4 +1,4 @@
-//! A member: what it said of itself, what it reads, and how far it is from its target.
+//! The state of a member: its metadata, its current assignment, and its progress towards its target.
 
 use super::assignors::Assignor;
 use super::subscription::Subscription;
@@ -8,8 +8,8 @@ use duramen_model::TopicId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A partition is revoked only after its member has reported that it reads it, or after so long. Until then a report
-/// that lacks the partition may mean that the member is about to begin with it.
+/// The maximum time to wait for a member to report a newly assigned partition before the partition can be revoked.
+/// Until then, a report that lacks the partition may mean that the member is about to start reading it.
 pub(super) const CONFIRMATION_WAIT: Duration = Duration::from_secs(15);
 
 /// A member of a group. The fields up to `assigned_in` are stored.
@@ -23,32 +23,35 @@ pub(super) struct Member {
     pub assignor: Option<Assignor>,
     pub subscription: Subscription,
     pub epoch: i32,
-    /// The epoch that it still has if the last answer was lost.
+    /// The epoch that the member still uses if the last response was lost.
     pub previous_epoch: i32,
-    /// It has lost no partition since this epoch, so commits with this one or a later one cannot undo another member's.
+    /// The epoch since which the member has lost no partition. Commits with this or a later epoch cannot overwrite
+    /// another member's.
     pub commits_from: i32,
-    /// Its client has stopped, and one with the same instance id is expected.
+    /// Whether the member's client has stopped, and a replacement with the same instance id is expected.
     pub is_paused: bool,
-    /// What it was told to read.
+    /// The partitions that the member was told to read.
     pub assigned: Partitions,
-    /// What it was told to release, and may still read.
+    /// The partitions that the member was told to release, but may still be reading.
     pub revoking: Partitions,
-    /// The epoch in which it was given each of both. It has held the partition ever since.
+    /// For each assigned or revoking partition, the epoch since which the member has held it without interruption.
     pub assigned_in: BTreeMap<(TopicId, u32), i32>,
-    /// Whether its record has those epochs. If not, a new coordinator takes `commits_from` for them.
+    /// Whether the member's record includes `assigned_in`. If not, a new coordinator uses `commits_from` for every
+    /// partition.
     pub stores_epochs: bool,
     pub target: Partitions,
-    /// The name that its client has proved; `None` without access control, and until a new coordinator hears of it.
+    /// The authenticated name of the member's client. `None` without access control, and until a new coordinator hears
+    /// from the member.
     pub owner: Option<String>,
-    /// When its last heartbeat came (monotonic).
+    /// The monotonic time of the last heartbeat.
     pub heard_at: Duration,
-    /// When it is removed unless `revoking` is empty (monotonic).
+    /// The monotonic time at which the member is removed unless `revoking` is empty.
     pub release_due: Duration,
-    /// Until then nothing is revoked from it (monotonic); see [`CONFIRMATION_WAIT`].
+    /// The monotonic time before which no partition is revoked from the member; see [`CONFIRMATION_WAIT`].
     pub unconfirmed_until: Duration,
-    /// The list in which its topics were last looked up, and when (monotonic).
+    /// The stamp of the topic list against which the subscription was last resolved, and the monotonic time of that.
     pub resolved: Option<(Stamp, Duration)>,
-    /// Its subscription is yet to be compared with the topics after this number.
+    /// The id of the newest topic that the subscription has been checked against.
     pub newest_topic: u32,
 }
 
@@ -57,13 +60,15 @@ impl Member {
         self.revoking.is_empty() && self.assigned == self.target
     }
 
-    /// When it is removed unless it is heard of, and releases what it must.
+    /// Returns the time at which the member is removed, unless it sends a heartbeat and releases its revoked
+    /// partitions.
     pub fn removed_at(&self, session_timeout: Duration) -> Duration {
         let session_ends = self.heard_at + session_timeout;
         if self.revoking.is_empty() { session_ends } else { session_ends.min(self.release_due) }
     }
 
-    /// Begins its next epoch. `has_released`: commits of earlier epochs count only for the partitions that it keeps.
+    /// Advances the member to its next epoch. With `has_released`, commits from earlier epochs are valid only for the
+    /// partitions that it keeps.
     pub fn advance(&mut self, generation: i32, has_released: bool) {
         self.previous_epoch = self.epoch;
         self.epoch = self.epoch.saturating_add(1).max(generation);
@@ -75,7 +80,8 @@ impl Member {
         self.assigned_in = held.map(|at| (*at, since(at))).collect();
     }
 
-    /// Whether it has held a partition since this epoch, so that no other member has committed for it.
+    /// Returns whether the member has held a partition since `epoch`, in which case no other member has committed for
+    /// it since.
     pub fn holds_since(&self, at: (TopicId, u32), epoch: i32) -> bool {
         let is_held = self.assigned.contains(&at) || self.revoking.contains(&at);
         is_held

@@ -1,15 +1,17 @@
-//! Groups whose coordinator assigns the partitions (KIP-848). `docs/adr/009-consumer-groups.md` has the reasons.
+//! Consumer groups whose coordinator assigns the partitions (KIP-848). `docs/adr/009-consumer-groups.md` explains the
+//! design.
 //!
-//! An assignor computes each member's *target*. Each member approaches its target in its own heartbeats, while the
-//! others go on reading:
+//! An assignor computes each member's *target* assignment. Each member converges on its target through its own
+//! heartbeats, while the others keep reading:
 //!
 //! ```text
 //!         in its target, and free            not in its target               the member reports it gone
 //!  free ──────────────────────────▶ assigned ─────────────────▶ revoking ─────────────────────────────▶ free
 //! ```
 //!
-//! Every arrow raises the member's epoch, and is stored in its record before any later answer is sent. So no partition
-//! has two owners, whichever coordinator answers. Targets are not stored: they follow from what is.
+//! Every transition raises the member's epoch, and is stored in the member's record before any later response is sent.
+//! No partition therefore has two owners, whichever coordinator responds. Targets are not stored: they are recomputed
+//! from the stored state.
 
 mod assignors;
 mod describe;
@@ -40,40 +42,41 @@ use std::sync::Arc;
 use std::time::Duration;
 use subscription::Matches;
 
-/// Targets are computed at most so often: members that join together cost one computation.
+/// The minimum interval between target computations, so that members that join together cost only one.
 const ASSIGN_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The members of a group, and who reads what.
+/// The members of a KIP-848 group and their assignments.
 #[derive(Debug, Default)]
 pub(super) struct Consumers {
     group: Arc<str>,
-    /// The topics, as of the request or timer in hand.
+    /// The cluster's topics, as of the request or timer being handled.
     list: Arc<TopicList>,
-    /// Rises when targets change. Kafka calls it the group's epoch.
+    /// The group epoch, in Kafka's terms. It increases when targets change.
     generation: i32,
-    /// The highest epoch of any member that was removed. New members begin above it, so that a late request of a
-    /// member's earlier life is rejected.
+    /// The highest epoch of any removed member. New members start above it, so that a delayed request from a member's
+    /// earlier incarnation is rejected.
     retired_epoch: i32,
-    /// One of these two has changed, and the group's record is yet to be stored.
+    /// Whether `generation` or `retired_epoch` has changed, so that the group's record must be stored.
     is_record_due: bool,
     members: BTreeMap<String, Member>,
     /// The partitions that are assigned to a member, or being revoked from one.
     held: Partitions,
     assignor: Assignor,
-    /// Whether targets have to be computed anew …
+    /// Whether the targets must be recomputed.
     is_outdated: bool,
-    /// … and when that may be done (monotonic).
+    /// The earliest monotonic time at which the targets may be recomputed.
     assigns_at: Duration,
-    /// The numbers of partitions that the targets were computed for, and the list that they were last compared with.
+    /// The partition counts that the targets were computed for, and the stamp of the topic list that they were last
+    /// checked against.
     counts: (BTreeMap<TopicId, u32>, topic_list::Stamp),
-    /// The number of the newest topic that members know of.
+    /// The id of the newest topic that any member knows of.
     newest_topic: u32,
-    /// By pattern.
+    /// The cached matches of each subscription pattern.
     matches: BTreeMap<String, Matches>,
-    /// Why it last rebalanced, and since when (monotonic).
+    /// The cause of the last rebalance, and the monotonic time at which it began.
     cause: (String, Duration),
     last_exit: Option<MemberExit>,
-    /// No member's time is up before then (monotonic).
+    /// The monotonic time before which no member can time out.
     checks_at: Option<Duration>,
 }
 
@@ -120,7 +123,7 @@ impl Consumers {
         self.checks_at.into_iter().chain(self.is_outdated.then_some(self.assigns_at)).min()
     }
 
-    /// Removes members whose time is up, and computes targets if that is due.
+    /// Removes members that have timed out, and recomputes the targets if that is due.
     fn tick(&mut self, turn: &mut GroupStep) {
         let (now, session) = (turn.now.monotonic, turn.options.session_timeout);
         if self.checks_at.is_some_and(|at| at <= now) {
@@ -143,12 +146,12 @@ impl Consumers {
         self.assign_if_due(turn);
     }
 
-    /// A member's time may be up then.
+    /// Schedules a check for timed-out members no later than `at`.
     fn check_at(&mut self, at: Duration) {
         self.checks_at = Some(self.checks_at.map_or(at, |known| known.min(at)));
     }
 
-    /// Has the targets computed anew. Called before the change that makes it necessary.
+    /// Marks the targets for recomputation. Must be called before the change that makes it necessary.
     fn outdate(&mut self, cause: String, now: Duration) {
         let goes_on = self.is_outdated || !self.members.values().all(Member::is_settled);
         self.cause = (cause, if goes_on { self.cause.1 } else { now });

@@ -1,14 +1,15 @@
-//! Patterns of topics, in the syntax of RE2 as Kafka has it (RE2/J). They are translated for the crate `regex`, which
-//! reads classes, braces, escapes and flags differently.
+//! Topic patterns in Kafka's RE2 syntax (RE2/J). They are translated for the `regex` crate, which interprets classes,
+//! braces, escapes and flags differently.
 //!
-//! A pattern matches whole names, and these are ASCII without line breaks. So of all flags only `i` has an effect, groups
-//! capture nothing, no repetition needs to be lazy, and one byte that no name has stands for all other characters.
+//! A pattern matches whole topic names, which are ASCII without line breaks. Therefore only the flag `i` has an effect,
+//! groups need not capture, repetitions need not be lazy, and one byte that never occurs in a name can stand for all
+//! non-ASCII characters.
 
 use duramen_api::groups::assigned::{ConsumerError, PATTERN_BYTES_MAX};
 use regex::bytes::{Regex, RegexBuilder};
 use std::collections::BTreeMap;
 
-/// The memory of a compiled pattern, which also bounds the time of a match (unit: bytes).
+/// The maximum size of a compiled pattern in bytes, which also bounds the time of a match.
 const COMPILED_BYTES_MAX: usize = 256 << 10;
 /// Stands for every character outside ASCII.
 const OTHER: &str = r"\xff";
@@ -36,16 +37,16 @@ pub fn compile_pattern(pattern: &str) -> Result<Regex, ConsumerError> {
     if let Some(Ok(regex)) = translated.map(|it| build(&format!("^(?:{it})$"))) {
         return Ok(regex);
     }
-    // Members may have stored a pattern that only the crate's syntax has. Alone first: `a)|(b` would be valid between
-    // the parentheses.
+    // Members may have stored a pattern that is valid only in the `regex` crate's syntax. Compile it on its own first,
+    // because `a)|(b` would be valid inside the parentheses.
     build(pattern)?;
     build(&format!("^(?:{pattern})$"))
 }
 
-/// Its methods return `None` where the pattern is not RE2's.
+/// Translates an RE2 pattern to the syntax of `regex`. Its methods return `None` if the pattern is not valid RE2.
 struct Translator<'p> {
     rest: &'p str,
-    /// The characters of each Unicode class that was named.
+    /// The cached characters of each Unicode class that the pattern names.
     unicode: BTreeMap<&'p str, String>,
 }
 
@@ -87,7 +88,7 @@ impl<'p> Translator<'p> {
         outer.is_empty().then_some(out)
     }
 
-    /// A brace that begins no count is a character.
+    /// Parses a repetition operator. A brace that does not begin a valid count is a literal character.
     fn repetition(&mut self) -> Option<&'p str> {
         if self.eat("?") {
             // After another repetition and flags, `?` would be read as "lazy".
@@ -109,7 +110,7 @@ impl<'p> Translator<'p> {
         })
     }
 
-    /// Reads on after `(`. Returns whether a group begins, and whether case is ignored from here on.
+    /// Parses what follows `(`. Returns whether a group begins, and whether case is ignored from here on.
     fn group(&mut self, mut folds: bool) -> Option<(bool, bool)> {
         if self.one_of(&["?P<", "?<"]).is_some() {
             return self.until(">").filter(|name| is_name(name)).map(|_| (true, folds));
@@ -129,7 +130,7 @@ impl<'p> Translator<'p> {
         }
     }
 
-    /// A character, or a class of them.
+    /// Parses a character or a character class.
     fn atom(&mut self) -> Option<String> {
         if self.is_at_named_class() {
             return self.named_class();
@@ -163,7 +164,7 @@ impl<'p> Translator<'p> {
         escaped.is_some_and(|it| it.starts_with(['d', 'D', 's', 'S', 'w', 'W', 'p', 'P']))
     }
 
-    /// Such as `\d`, `\pL` or `\P{^Latin}`.
+    /// Parses a named class such as `\d`, `\pL` or `\P{^Latin}`.
     fn named_class(&mut self) -> Option<String> {
         let escape = self.take(2)?;
         if !escape.eq_ignore_ascii_case(r"\p") {
@@ -178,13 +179,13 @@ impl<'p> Translator<'p> {
         Some([start, self.unicode.get(name)?, OTHER, "]"].concat())
     }
 
-    /// The number of a character, which may be escaped.
+    /// Parses a possibly escaped character, and returns its code point.
     fn character(&mut self) -> Option<u32> {
         if !self.eat("\\") {
             return self.next().map(u32::from);
         }
         let digits = self.rest.bytes().take(3).take_while(|it| matches!(it, b'0'..=b'7')).count();
-        // One digit alone would refer to a group.
+        // A single nonzero digit would be a backreference.
         if digits > 1 || self.rest.starts_with('0') {
             return u32::from_str_radix(self.take(digits)?, 8).ok();
         }
@@ -223,7 +224,7 @@ impl<'p> Translator<'p> {
         Some(taken)
     }
 
-    /// The text before `end`; reading goes on after it.
+    /// Returns the text before `end`, and advances past `end`.
     fn until(&mut self, end: &str) -> Option<&'p str> {
         let before;
         (before, self.rest) = self.rest.split_once(end)?;
@@ -246,7 +247,7 @@ fn is_name(text: &str) -> bool {
 
 /// The ASCII characters of a general category or a script, as the items of a class.
 fn unicode_class(name: &str) -> Option<String> {
-    // The crate has no class of surrogates.
+    // The `regex` crate has no class of surrogates.
     if name == "Cs" {
         return Some(String::new());
     }

@@ -1,4 +1,4 @@
-//! The permissions of `../permission.rs`, for these members.
+//! Applies the permission rules of `../permission.rs` to the members of KIP-848 groups.
 
 use super::Consumers;
 use super::member::Member;
@@ -8,7 +8,8 @@ use duramen_api::groups::assigned::{Heartbeat, JOINS};
 use duramen_api::groups::{GroupError, GroupRequest, Permissions};
 
 impl Consumers {
-    /// Joining, leaving and changing a subscription move the partitions of all members.
+    /// Authorizes a heartbeat. Joining, leaving and changing a subscription move the partitions of all members, so they
+    /// are checked against all members.
     pub(super) fn authorize_heartbeat(
         &self,
         beat: &Heartbeat,
@@ -24,7 +25,7 @@ impl Consumers {
         if beat.epoch > JOINS && !is_changed {
             return check_members(member, client, list);
         }
-        // A pattern finds only topics that the client may consume.
+        // A pattern matches only topics that the client may consume.
         let has_pattern = beat.pattern.as_ref().is_some_and(|pattern| !pattern.is_empty());
         match beat.names.as_deref() {
             Some(names) if !has_pattern => check_own(names, client)?,
@@ -33,7 +34,7 @@ impl Consumers {
         check_members(self.members.values(), client, list)
     }
 
-    /// Checks what a request of the classic protocol does to these members.
+    /// Authorizes a classic-protocol request that affects this group's members.
     pub fn authorize(
         &self,
         request: &GroupRequest,
@@ -51,14 +52,14 @@ impl Consumers {
     }
 }
 
-/// Checks that the client may disturb these members.
+/// Checks that the client may affect these members.
 fn check_members<'m>(
     members: impl IntoIterator<Item = &'m Member>,
     client: &dyn Permissions,
     list: &TopicList,
 ) -> Result<(), GroupError> {
     let mut all: Vec<_> = members.into_iter().collect();
-    // As a rule all members are alike.
+    // Usually all members have the same owner and subscription.
     all.dedup_by(|a, b| a.owner == b.owner && a.subscription.topics == b.subscription.topics);
     all.into_iter().try_for_each(|member| {
         let reads = member.subscription.found(list);

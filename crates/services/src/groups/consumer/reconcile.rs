@@ -1,4 +1,4 @@
-//! Computes targets, and moves one member towards its own.
+//! Computes target assignments, and moves individual members towards their targets.
 
 use super::assignors::{Assignor, Reader};
 use super::member::{CONFIRMATION_WAIT, Member};
@@ -9,27 +9,28 @@ use duramen_model::TopicId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// One heartbeat takes partitions from at most so many paused members, whose records are stored with it.
+/// The maximum number of paused members that one heartbeat takes partitions from. Their records are stored in the same
+/// step.
 const PAUSED_CHANGED_MAX: usize = 4;
 
-/// What a heartbeat has changed for its member, the most consequential last.
+/// The effect of a heartbeat on its member, ordered from least to most significant.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Changed {
     Nothing,
-    /// Only what it says of itself.
+    /// Only the member's metadata changed.
     Record,
-    /// What it may read.
+    /// The member's assignment changed.
     Assignment,
-    /// It has stopped reading partitions that others may get.
+    /// The member has stopped reading partitions that other members may get.
     Released,
 }
 
 impl Consumers {
-    /// Computes the targets if members or topics have changed, unless that was done a moment ago.
+    /// Recomputes the targets if members or topics have changed, at most once per `ASSIGN_INTERVAL`.
     pub(super) fn assign_if_due(&mut self, turn: &mut GroupStep) {
         let (list, now) = (Arc::clone(&self.list), turn.now.monotonic);
         if list.newest() < self.newest_topic {
-            // An earlier coordinator knew topics that this node would take for deleted.
+            // An earlier coordinator knew topics that this node would mistake for deleted ones.
             self.assigns_at = now + ASSIGN_INTERVAL;
             return;
         }
@@ -56,14 +57,14 @@ impl Consumers {
         }
     }
 
-    /// Sets all targets. Returns whether one has changed.
+    /// Sets all targets, and returns whether any of them changed.
     fn assign(&mut self) -> bool {
         let votes = |wanted| self.members.values().filter(|m| m.assignor == Some(wanted)).count();
         let is_range = votes(Assignor::Range) > votes(Assignor::Uniform);
         self.assignor = if is_range { Assignor::Range } else { Assignor::Uniform };
         let mut counts: BTreeMap<TopicId, u32> = self.counts.0.clone();
         for (topic, partition) in &self.held {
-            // An earlier coordinator may have known partitions that this node has yet to read of.
+            // An earlier coordinator may have known partitions that this node has not learned of yet.
             if let Some(count) = counts.get_mut(topic).filter(|count| **count > 0) {
                 *count = (*count).max(partition.saturating_add(1));
             }
@@ -83,7 +84,8 @@ impl Consumers {
         is_changed
     }
 
-    /// Takes the next step for a member that knows its current assignment. `owned`: what it has just reported.
+    /// Moves a member that knows its current assignment one step towards its target. `owned` has the partitions that it
+    /// has just reported.
     pub(super) fn reconcile(
         &mut self,
         member: &mut Member,
@@ -130,7 +132,7 @@ impl Consumers {
         changed
     }
 
-    /// Frees what was being revoked from a member. Returns whether there was anything.
+    /// Frees the partitions that were being revoked from a member. Returns whether there were any.
     pub(super) fn release(&mut self, member: &mut Member) -> bool {
         let released = std::mem::take(&mut member.revoking);
         for at in &released {
@@ -139,7 +141,8 @@ impl Consumers {
         !released.is_empty()
     }
 
-    /// A paused member reads nothing, so the partitions that it must give up need not wait for it.
+    /// Frees the partitions in `taker`'s target that paused members hold. A paused member reads nothing, so it need not
+    /// confirm their release.
     fn take_from_paused(&mut self, taker: &Member, turn: &mut GroupStep) {
         let paused = self.members.iter_mut().filter(|(_, member)| member.is_paused);
         let givers = paused.filter(|(_, member)| !member.assigned.is_disjoint(&taker.target));

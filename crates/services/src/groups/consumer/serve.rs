@@ -1,4 +1,4 @@
-//! Where these groups meet the rest of the coordinator: requests, timers, records, and changes of a group's type.
+//! Connects KIP-848 groups to the rest of the coordinator: requests, timers, records, and changes of a group's type.
 
 use super::member::CONFIRMATION_WAIT;
 use super::{Consumers, heartbeat, stored};
@@ -110,7 +110,8 @@ impl Group {
         Ok(answer)
     }
 
-    /// Makes it a classic group, unless it has members of the other type. Its record follows with the first generation.
+    /// Converts the group to a classic group, unless it has KIP-848 members. The group's record is stored with the
+    /// first generation.
     pub fn become_classic(&mut self) -> Result<(), GroupError> {
         if self.consumers.as_ref().is_some_and(|consumers| consumers.has_members()) {
             return Err(GroupError::InconsistentProtocol);
@@ -131,7 +132,7 @@ impl Group {
         answer
     }
 
-    /// Gives it the current topics.
+    /// Gives the group the current topic list.
     pub fn update_topic_list(&mut self, turn: &GroupStep) {
         self.consumers.iter_mut().for_each(|all| all.list = Arc::clone(&turn.topic_list));
     }
@@ -153,7 +154,7 @@ impl Group {
         turn.change(group_key(&self.id), self.record.clone());
     }
 
-    /// Notes a committed record of a member.
+    /// Applies a committed member record.
     pub fn apply_member(&mut self, id: &str, value: Option<&[u8]>) {
         match value {
             Some(value) => self.member_records.insert(id.into(), Bytes::copy_from_slice(value)),
@@ -167,8 +168,8 @@ impl Group {
         member.map(stored::member).or_else(|| self.member_records.get(id).cloned())
     }
 
-    /// Begins anew from what is stored, if that is a group of this type; returns whether it is. Each member has its full
-    /// timeouts from now on.
+    /// Rebuilds the group from its stored records if it is a KIP-848 group, and returns whether it is one. Every
+    /// member's timeouts restart at `now`.
     pub fn restore_consumers(&mut self, now: Duration) -> Result<bool, Unreadable> {
         let is_of_type = |record: &Bytes| record.first() == Some(&stored::GROUP_VERSION);
         let Some(record) = self.record.clone().filter(is_of_type) else {

@@ -1,4 +1,4 @@
-//! The records of these groups and their members; `docs/formats/groups.md` has them byte by byte.
+//! The stored records of KIP-848 groups and their members. `docs/formats/groups.md` specifies the byte layout.
 
 use super::Consumers;
 use super::assignors::Assignor;
@@ -11,7 +11,7 @@ use duramen_model::{Timestamp, TopicId, TopicName};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The version of a group's record that makes it one of this type.
+/// The version of a group record that marks the group as a KIP-848 group.
 pub(super) const GROUP_VERSION: u8 = 2;
 const MEMBER_VERSION: u8 = 1;
 /// The version of a member's record that ends with the epoch of each partition.
@@ -25,7 +25,7 @@ pub(super) fn group(consumers: &Consumers, at: Timestamp) -> Bytes {
     value.into()
 }
 
-/// The group without its members, and when it was stored.
+/// Decodes a group without its members, and the time at which it was stored.
 pub(super) fn read_group(value: Bytes) -> Result<(Consumers, Timestamp), Unreadable> {
     let mut reader = Reader::new(value, GROUP_VERSION)?;
     let (generation, at) = (reader.0.try_get_i32()?, Timestamp(reader.0.try_get_i64()?));
@@ -103,7 +103,7 @@ pub(super) fn read_member(value: Bytes) -> Result<Member, Unreadable> {
     reader.end(member)
 }
 
-/// A member's record as this program writes it, if it can be read. For fuzzing.
+/// Decodes and re-encodes a member record, for fuzzing. Returns `None` if the record is unreadable.
 #[doc(hidden)]
 pub fn reencode_member(stored: &[u8]) -> Option<Bytes> {
     read_member(Bytes::copy_from_slice(stored)).ok().as_ref().map(member)

@@ -1,4 +1,4 @@
-//! What a member subscribes to, and the topics that this finds.
+//! A member's subscription, and its resolution to topics.
 
 use super::Consumers;
 use super::member::Member;
@@ -14,23 +14,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often a member's topics are compared with its permissions.
+/// The interval at which a member's topics are rechecked against its permissions.
 const PERMISSIONS_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A member's subscription.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Subscription {
-    /// Sorted, each once.
+    /// The subscribed topic names, sorted and deduplicated.
     pub names: Vec<TopicName>,
-    /// Empty: none.
+    /// The subscribed pattern, or empty if there is none.
     pub pattern: String,
-    /// The topics that these found and that the member may consume. Sorted; members with the same share them.
+    /// The matching topics that the member may consume, sorted by id. Members with equal lists share one allocation.
     pub topics: Arc<Vec<TopicId>>,
-    /// About how much all this adds to the member's record.
+    /// The approximate size that the subscription adds to the member's record.
     bytes: usize,
 }
 
-/// What a pattern matches among the topics up to a number. A topic keeps its name, so each is tried once.
+/// The topics that a pattern matches, among those with ids up to `tried_up_to`. A topic never changes its name, so each
+/// is tested only once.
 #[derive(Debug, Default)]
 pub(super) struct Matches {
     tried_up_to: u32,
@@ -54,7 +55,8 @@ impl Subscription {
 }
 
 impl Consumers {
-    /// The subscription of this member after its heartbeat; `None` if nothing that it depends on has changed.
+    /// Resolves the member's subscription after this heartbeat. Returns `None` if nothing that it depends on has
+    /// changed.
     pub(super) fn resolve(
         &mut self,
         id: Option<&str>,
@@ -104,8 +106,9 @@ impl Consumers {
         Ok(Some(new))
     }
 
-    /// The topics of each member, with the new ones that another member has found, and that it will find with its next
-    /// heartbeat. Else the first to find a topic would get all of it, and then have to give most of it up.
+    /// Returns each member's topics, plus the new topics that another member has resolved and that this member will
+    /// resolve with its next heartbeat. Otherwise the first member to see a topic would get all of its partitions, and
+    /// then have to give most of them up.
     pub(super) fn expected_topics(&mut self) -> Vec<Arc<Vec<TopicId>>> {
         let list = &*Arc::clone(&self.list);
         let newest = self.counts.0.last_key_value().map_or(0, |(topic, _)| topic.0);

@@ -1,4 +1,4 @@
-//! The topics of the cluster at one moment, by name and by number. All groups of a coordinator share one list.
+//! A snapshot of the cluster's topics, by name and by id. All groups of a coordinator share one list.
 
 use duramen_api::queue;
 use duramen_metadata::cluster::Catalogue;
@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::{Arc, Weak};
 
-/// Differs after a topic was created, deleted or given more partitions.
+/// A fingerprint of a topic list, which changes when a topic is created, deleted or given more partitions.
 pub(super) type Stamp = (u32, usize, u64);
 
 /// A topic in a [`TopicList`].
@@ -16,7 +16,8 @@ pub struct ListedTopic {
     pub id: TopicId,
     pub name: TopicName,
     pub partitions: u32,
-    /// A namespace of the work queue. Kafka's clients do not see it in the list of all topics, so no pattern matches it.
+    /// Whether the topic is a namespace of the work queue. Kafka clients do not see such topics when they list all
+    /// topics, so no pattern matches them.
     pub is_namespace: bool,
 }
 
@@ -30,7 +31,7 @@ pub struct TopicList {
 }
 
 impl TopicList {
-    /// The list of this catalogue; `None` if this is that list.
+    /// Builds the list for `catalogue`, or returns `None` if this list was already built from it.
     #[must_use]
     pub fn renewed(&self, catalogue: &Arc<Catalogue>) -> Option<Self> {
         if self.source.as_ptr() == Arc::as_ptr(catalogue) {
@@ -39,7 +40,8 @@ impl TopicList {
         let topics = catalogue.topics.iter().map(|(name, topic)| ListedTopic {
             id: topic.id,
             name: name.clone(),
-            // Subscriptions find topics in the order of their numbers, so a hidden one is listed from the start.
+            // Subscriptions discover topics in id order, so a topic that is hidden during its restore is listed from
+            // the start, without partitions.
             partitions: topic.settings.restoring().map_or(topic.partitions.len() as u32, |_| 0),
             is_namespace: topic.internal() == Some(queue::SERVICE),
         });
@@ -47,7 +49,7 @@ impl TopicList {
         Some(Self { source: Arc::downgrade(catalogue), ..list })
     }
 
-    /// `newest`: the number of the newest topic, deleted or not.
+    /// Creates a list. `newest` is the id of the newest topic, even if it has been deleted.
     #[must_use]
     pub fn new(newest: u32, topics: Vec<ListedTopic>) -> Self {
         let mut list = Self { stamp: (newest, topics.len(), 0), ..Self::default() };
@@ -71,12 +73,12 @@ impl TopicList {
         self.by_name.get(name).copied()
     }
 
-    /// How many partitions a topic has; 0 if it is not listed.
+    /// Returns a topic's partition count, or 0 if it is not listed.
     pub(crate) fn partitions(&self, id: TopicId) -> u32 {
         self.get(id).map_or(0, |topic| topic.partitions)
     }
 
-    /// The topics that were created after the one with this number.
+    /// Returns the topics that were created after the topic with the id `number`.
     pub(super) fn after(&self, number: u32) -> impl Iterator<Item = &ListedTopic> {
         let later = self.by_number.range((Bound::Excluded(TopicId(number)), Bound::Unbounded));
         later.map(|(_, topic)| topic)

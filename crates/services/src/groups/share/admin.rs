@@ -1,4 +1,4 @@
-//! What operators ask a share group: its description, its offsets, its settings, and its deletion.
+//! Administrative operations on a share group: describing it, changing its offsets and settings, and deleting it.
 
 use super::Share;
 use super::deliveries::{Deliveries, Run};
@@ -115,7 +115,7 @@ impl Share {
         all.into_values().collect()
     }
 
-    /// Those that it has read, or that members subscribe to.
+    /// Returns the topics that the group has read or that its members subscribe to, sorted by name.
     pub(super) fn topics(&self) -> Vec<TopicName> {
         let read = self.partitions.values().map(|known| &known.topic);
         let all: BTreeSet<_> = read.chain(self.members.values().flat_map(|it| &it.names)).collect();
@@ -157,7 +157,7 @@ impl Share {
     ) -> Result<(), ShareError> {
         self.check_idle(starts.iter().map(|(at, _)| &at.topic), client)?;
         self.check_new_topics(starts.iter().map(|(at, _)| &at.topic), client)?;
-        // The topic may have been deleted since the front end found it.
+        // The topic may have been deleted after the front end looked it up.
         let numbered = starts.into_iter().filter_map(|(at, start)| {
             Some(((turn.topics.number(&at.topic)?, at.partition), (at.topic, start)))
         });
@@ -176,8 +176,8 @@ impl Share {
         Ok(())
     }
 
-    /// Sets the starts that it lacks in a topic that is being restored. No member reads there yet. A new group gets its
-    /// settings too: with the defaults it would skip the partitions that it had not begun.
+    /// Sets the group's missing start offsets in a topic that is being restored, which no member reads yet. A new group
+    /// also gets its settings, because with the defaults it would skip the partitions that it had not started to read.
     pub(super) fn restore_starts(
         &mut self,
         RestoredPositions { topic: (name, number), mut positions, settings, .. }: RestoredPositions,
@@ -221,7 +221,7 @@ impl Share {
         Ok(self.remove_partitions(|_, name, _| topics.contains(name), turn))
     }
 
-    /// As in Kafka, its settings stay.
+    /// Deletes the group. As in Kafka, its settings are kept.
     pub(super) fn delete(
         &mut self,
         client: Option<&dyn Permissions>,
@@ -234,7 +234,7 @@ impl Share {
         Ok(())
     }
 
-    /// Returns the topics concerned.
+    /// Removes the state of the matching partitions, and returns the names of their topics.
     pub(super) fn remove_partitions(
         &mut self,
         is_removed: impl Fn(TopicId, &TopicName, &GroupStep) -> bool,

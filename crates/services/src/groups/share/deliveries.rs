@@ -1,5 +1,5 @@
-//! A share group in one partition. Only unsettled records are remembered, so one that stays locked or keeps coming back
-//! neither holds the others up nor lets the state grow.
+//! The delivery state of a share group in one partition. Only unsettled records are tracked, so a record that stays
+//! locked or is redelivered repeatedly neither blocks the others nor makes the state grow.
 //!
 //! ```text
 //!                  lock              accept, reject
@@ -14,7 +14,7 @@ use duramen_model::TopicName;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Ranges of dropped records that are remembered.
+/// The maximum number of remembered ranges of dropped records.
 pub(super) const LAST_DROPPED_MAX: usize = 16;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,15 +24,15 @@ pub(super) struct Deliveries {
     pub next: u64,
     /// The highest term of a leader that has offered records.
     pub term: u64,
-    /// The unsettled records before it, in order.
+    /// The unsettled records before `next`, in offset order.
     pub runs: Vec<Run>,
     pub redelivered: u64,
     pub dropped: u64,
     pub last_dropped: Vec<Offsets>,
-    /// The times are monotonic, and not stored.
+    /// The time of the last dropped record. This and `active_at` are monotonic, and not stored.
     pub dropped_at: Option<Duration>,
     pub active_at: Duration,
-    /// What is stored has changed.
+    /// Whether the stored fields have changed since they were last written.
     pub is_changed: bool,
 }
 
@@ -42,19 +42,20 @@ pub(super) struct Run {
     pub offsets: Offsets,
     pub count: u16,
     pub lock: Option<Lock>,
-    /// The number of records in their first delivery. Not stored, so a new coordinator does not know it.
+    /// The number of records in the run's first delivery. Not stored, so a new coordinator does not know it.
     pub first_delivery_len: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Lock {
     pub by: Arc<Fetcher>,
-    /// Not stored: a new coordinator gives every lock its full duration.
+    /// The time at which the lock was taken. Lock times are not stored: a new coordinator gives every lock its full
+    /// duration.
     pub since: Duration,
     pub until: Duration,
 }
 
-/// The group's settings, and the time.
+/// The group's settings and the current time.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct At<'t> {
     pub terms: &'t Terms,
@@ -80,9 +81,9 @@ impl Run {
         self.lock.as_ref().is_some_and(|lock| *lock.by == *by)
     }
 
-    /// How many of these waiting records one fetch may take, if they have failed so often that one of them may be the
-    /// cause. As in Kafka, the size of their first delivery halves with each attempt, and the last attempt is for one
-    /// record alone.
+    /// Returns how many of these waiting records one fetch may take, if they have failed so often that one of them may
+    /// be the cause. As in Kafka, the size of their first delivery is halved with each attempt, and the last attempt
+    /// delivers a single record.
     fn suspect_max(&self, terms: &Terms) -> Option<u64> {
         let attempts = self.count.checked_sub(terms.deliveries_max.div_ceil(2).max(2))?;
         let is_last = self.count + 1 >= terms.deliveries_max;
@@ -112,7 +113,7 @@ impl Deliveries {
         u64::from(terms.locks_max).saturating_sub(self.runs.iter().map(Run::len).sum())
     }
 
-    /// Whether a fetch would get a record from a partition that ends here.
+    /// Returns whether a fetch would get a record from a partition that ends at `end`.
     pub fn has_records(&self, end: u64, terms: &Terms) -> bool {
         self.next_delivery(end, terms).is_some()
     }
@@ -127,12 +128,13 @@ impl Deliveries {
         (first < end).then_some(first)
     }
 
-    /// When the first lock ends.
+    /// Returns the time at which the first lock expires.
     pub fn next_due(&self) -> Option<Duration> {
         self.runs.iter().filter_map(|run| Some(run.lock.as_ref()?.until)).min()
     }
 
-    /// Makes a run begin at this offset, if one holds it. Returns the index of the first run from there on.
+    /// Splits the run that contains `offset`, if any, so that a run begins there. Returns the index of the first run at
+    /// or after `offset`.
     fn split(&mut self, offset: u64) -> usize {
         let index = self.runs.partition_point(|run| run.offsets.end <= offset);
         let Some(run) = self.runs.get_mut(index).filter(|run| run.offsets.start < offset) else {
@@ -144,7 +146,7 @@ impl Deliveries {
         index + 1
     }
 
-    /// The indexes of the runs that hold these offsets, and no others.
+    /// Splits runs at the bounds of `offsets`, and returns the indexes of the runs within them.
     fn isolate(&mut self, offsets: &Offsets) -> std::ops::Range<usize> {
         self.split(offsets.start)..self.split(offsets.end.max(offsets.start))
     }
@@ -154,7 +156,7 @@ impl Deliveries {
         self.is_changed |= self.runs.drain(indexes).len() > 0;
     }
 
-    /// Drops the waiting records that have had all their deliveries, and joins equal neighbours.
+    /// Drops waiting records that have reached the delivery limit, and merges adjacent runs with equal state.
     pub fn tidy(&mut self, at: At<'_>) {
         let is_spent = |run: &mut Run| run.lock.is_none() && run.count >= at.terms.deliveries_max;
         for run in self.runs.extract_if(.., is_spent) {
@@ -177,7 +179,7 @@ impl Deliveries {
         });
     }
 
-    /// Ends these locks.
+    /// Releases the locks for which `is_ended` returns true.
     pub fn release(&mut self, is_ended: impl Fn(&Lock) -> bool, at: At<'_>) {
         for run in &mut self.runs {
             self.is_changed |= run.lock.take_if(|lock| is_ended(lock)).is_some();
@@ -185,8 +187,8 @@ impl Deliveries {
         self.tidy(at);
     }
 
-    /// Ends the locks that a member has from an earlier session. Clients do not acknowledge these at a new leader, and a
-    /// leader that has failed cannot end its sessions.
+    /// Releases the locks that a member holds from an earlier session. Clients do not acknowledge those records at a
+    /// new leader, and a failed leader cannot close its sessions.
     pub fn take_over(&mut self, term: u64, by: &Fetcher, at: At<'_>) {
         if term >= self.term {
             self.is_changed |= std::mem::replace(&mut self.term, term) < term;
@@ -225,7 +227,7 @@ impl Deliveries {
             return Err(AckError::NotDelivered);
         }
         let start = self.runs.first().map_or(self.next, |first| first.offsets.start);
-        // A client may report a gap that the node has found itself.
+        // A client may report a gap that the node has already detected and settled.
         let (mut covered, may_be_settled) = (offsets.start.max(start), *kind == AckKind::Gap);
         let first = self.runs.partition_point(|run| run.offsets.end <= offsets.start);
         for run in self.runs[first..].iter().take_while(|run| run.offsets.start < offsets.end) {
@@ -239,7 +241,7 @@ impl Deliveries {
         if covered >= offsets.end || may_be_settled { Ok(()) } else { Err(AckError::NotLocked) }
     }
 
-    /// Passes offsets without records, however many they are.
+    /// Skips a range of offsets that has no records, regardless of its length.
     pub fn pass(&mut self, hole: &Offsets) {
         self.remove(hole);
         if hole.contains(&self.next) {
@@ -247,7 +249,7 @@ impl Deliveries {
         }
     }
 
-    /// Undoes the deliveries of this request from an offset on.
+    /// Undoes this request's deliveries, starting at the offset `from`.
     pub fn take_back(&mut self, from: u64, by: &Fetcher) {
         let first = self.split(from);
         for run in self.runs[first..].iter_mut().filter(|run| run.is_of_request(by)) {
@@ -265,14 +267,14 @@ impl Deliveries {
         }
     }
 
-    /// What this request has locked.
+    /// Returns the ranges that this request has locked.
     pub fn locked_by(&self, by: &Fetcher) -> Vec<Acquired> {
         let own = self.runs.iter().filter(|run| run.is_of_request(by));
         own.map(|run| Acquired(run.offsets.clone(), run.count)).collect()
     }
 
-    /// Locks at most `left` records within `readable`, the oldest first, and lowers `left`. Suspect records are delivered
-    /// without others, so only if `is_first`.
+    /// Locks at most `left` records within `readable`, oldest first, and decrements `left`. Records that have failed
+    /// repeatedly are delivered on their own, and therefore only if `is_first`.
     pub fn acquire(
         &mut self,
         readable: Offsets,
@@ -305,7 +307,7 @@ impl Deliveries {
         }
     }
 
-    /// Locks records that were never delivered, up to `end` and the limit. Returns how many.
+    /// Locks records that were never delivered, up to `end` and the lock limit. Returns their number.
     pub fn lock_new(&mut self, end: u64, by: &Arc<Fetcher>, at: At<'_>) -> u64 {
         let taken = end.saturating_sub(self.next).min(self.room(at.terms));
         if taken > 0 {
@@ -318,13 +320,13 @@ impl Deliveries {
         taken
     }
 
-    /// Fits it to a restored partition that ends here, in a cluster without members.
+    /// Adjusts the state to a restored partition that ends at `end`, in a cluster where the group has no members.
     pub fn restore(&mut self, end: u64) {
         self.remove(&(end..u64::MAX));
         self.last_dropped.retain(|offsets| offsets.end <= end);
         (self.next, self.term) = (self.next.min(end), 0);
         for run in &mut self.runs {
-            // The delivery was cut short by the end of the cluster, so it is not to be the last.
+            // The delivery was interrupted by the end of the old cluster, so it must not count as the last attempt.
             run.count = run.count.saturating_sub(run.lock.take().is_some().into());
         }
     }

@@ -1,4 +1,4 @@
-//! What partitions' leaders ask: acknowledgements, locks, and waiting for records.
+//! Handles the requests of partition leaders: acknowledging records, locking records, and waiting for records.
 
 use super::Share;
 use super::deliveries::{At, Deliveries};
@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Longest wait.
+/// The maximum time that a fetch waits for records.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// A fetch that waits for records to be released, or for room below the limit of locks.
@@ -24,7 +24,7 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 pub(super) struct Waiter {
     ticket: Ticket,
     pub until: Duration,
-    /// Its partitions, with their ends.
+    /// The fetch's partitions, with their end offsets.
     ends: BTreeMap<(TopicId, u32), u64>,
 }
 
@@ -38,14 +38,14 @@ impl Share {
     pub(super) fn exchange(&mut self, asked: Exchange, turn: &mut GroupStep) -> Exchanged {
         let (terms, by) = (self.terms, Arc::new(asked.by));
         let at = At { terms: &terms, now: turn.now.monotonic };
-        // A request that is repeated gets what it has locked, and no more.
+        // A retried request gets the records that it has already locked, and no more.
         let known =
             asked.partitions.iter().filter_map(|it| self.partitions.get(&(it.topic, it.partition)));
         let is_repeated = { known }.any(|known| !known.locked_by(&by).is_empty());
         let wanted = if is_repeated { 0 } else { u64::from(asked.records_max) };
         let (mut left, mut partitions) = (wanted, Vec::with_capacity(asked.partitions.len()));
         for one in asked.partitions {
-            // Unsent records are always taken back. Their locks did fit into one step.
+            // Unsent records are taken back even if the step is full, because their locks did fit into one step.
             if turn.is_full() && one.unsent_from.is_none() {
                 let acked = (!one.acks.is_empty()).then_some(Err(AckError::TooMany));
                 partitions.push(PartitionOutcome { acked, ..Default::default() });
@@ -128,7 +128,8 @@ impl Share {
         self.waiters.extract_if(.., is_due).for_each(|(_, waiter)| waiter.wake(turn));
     }
 
-    /// Answers now or later. A session has one waiter: an earlier one has lost its caller.
+    /// Responds as soon as records are available. A session has at most one waiter, because an earlier one has lost its
+    /// caller.
     pub(super) fn wait(&mut self, ticket: Ticket, wait: Wait, turn: &mut GroupStep) {
         let Wait { by, partitions, at_most } = wait;
         let names = self.members.get(&by.member).map(|member| &member.names);
@@ -154,7 +155,7 @@ impl Share {
         self.expire(turn);
     }
 
-    /// Ends the locks and the waits whose time is over. What does not fit into the turn stays due.
+    /// Releases expired locks and wakes expired waiters. Work that does not fit into this step stays due.
     pub(super) fn expire(&mut self, turn: &mut GroupStep) {
         let (terms, now) = (self.terms, turn.now.monotonic);
         let due =

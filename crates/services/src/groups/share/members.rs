@@ -15,21 +15,21 @@ use std::time::Duration;
 
 /// The default of Kafka's `max.poll.interval.ms`. Members of share groups do not send theirs.
 const POLL_INTERVAL_USUAL: Duration = Duration::from_secs(300);
-/// Longest id of a member (unit: bytes). Clients use a UUID, and each lock is stored with it.
+/// The maximum length of a member id, in bytes. Clients use a UUID, and the id is stored with each lock.
 const MEMBER_ID_BYTES_MAX: usize = 64;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Member {
-    /// The group's epoch when its assignment last changed.
+    /// The group's epoch when the member's assignment last changed.
     pub epoch: i32,
-    /// Empty: none.
+    /// The member's rack, or empty if it has none.
     pub rack: String,
     pub client: String,
     pub host: String,
     pub names: BTreeSet<TopicName>,
-    /// Topics, and how many partitions each has.
+    /// The assigned topics, with their partition counts.
     pub assigned: Vec<(TopicId, u32)>,
-    /// Monotonic, and not stored.
+    /// The monotonic time of the last heartbeat. Not stored.
     pub heard_at: Duration,
 }
 
@@ -60,7 +60,7 @@ impl Share {
         check(&beat)?;
         let known = self.members.get(&beat.member);
         if let Some(client) = client {
-            // Knowing a member's id does not let a client speak for it in other topics.
+            // Check the member's current topics too: knowing its id must not let a client act for it in other topics.
             let names = beat.names.iter().flatten().chain(known.iter().flat_map(|it| &it.names));
             check_all(names, client).map_err(GroupError::for_subscription)?;
         }
@@ -97,7 +97,7 @@ impl Share {
         if beat.epoch == JOINS || assigned != member.assigned {
             member.epoch = self.next_epoch(turn);
         }
-        // An older epoch means that an answer was lost.
+        // An older epoch means that a response was lost.
         let partitions = (is_subscribing || beat.epoch != member.epoch).then(|| all.collect());
         member.assigned = assigned;
         if self.members.get(&beat.member) != Some(&member) {
@@ -121,7 +121,8 @@ impl Share {
         epoch
     }
 
-    /// Its locks stay: a client leaves while its last acknowledgements are on their way.
+    /// Removes a member but keeps its locks, because a client leaves while its last acknowledgements are still in
+    /// flight.
     pub(super) fn remove_member(&mut self, id: &str, exit: MemberExit, turn: &mut GroupStep) {
         self.last_exit = Some(exit);
         self.members.remove(id);

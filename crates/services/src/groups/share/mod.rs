@@ -1,5 +1,5 @@
-//! Share groups. A name belongs to a share group or to a consumer group, never to both; it can have settings without
-//! either.
+//! Share groups. A name belongs either to a share group or to a consumer group, never to both. A name can also have
+//! settings without any group.
 //!
 //! ```text
 //! members.rs     heartbeats and assignments
@@ -40,32 +40,33 @@ use stored::Part;
 #[derive(Debug, Default)]
 pub(super) struct Shares {
     all: BTreeMap<Arc<str>, Share>,
-    /// When each has something to do.
+    /// The time of each group's next tick.
     timers: BTreeSet<(Duration, Arc<str>)>,
 }
 
 #[derive(Debug, Default)]
 struct Share {
     id: Arc<str>,
-    /// `None`: there is no group, only settings.
+    /// The group's epoch, or `None` if the name has only settings and no group.
     epoch: Option<i32>,
     members: BTreeMap<String, Member>,
     partitions: BTreeMap<(TopicId, u32), Deliveries>,
     settings: ShareSettings,
     terms: Terms,
-    /// By session.
+    /// The waiting fetches, by session.
     waiters: BTreeMap<u64, Waiter>,
-    /// Since when it has had members at this coordinator.
+    /// The time since which the group has had members at this coordinator.
     read_since: Duration,
     last_exit: Option<MemberExit>,
-    /// The catalogue that its partitions were last compared with.
+    /// The catalogue version that the group's partitions were last checked against.
     reconciled: Option<TopicsVersion>,
     wakes: Option<Duration>,
-    /// A newer program has stored one of its records.
+    /// Whether a newer release wrote one of the group's records.
     is_unreadable: bool,
 }
 
-/// An earlier coordinator, or a partition's leader, may know topics that this node has yet to read of.
+/// Returns whether a topic is known to be deleted. A newer topic is not: an earlier coordinator or a partition's leader
+/// may know topics that this node has not learned of yet.
 fn is_deleted(topic: TopicId, name: &TopicName, turn: &GroupStep) -> bool {
     let newest = turn.topics.version().newest;
     topic <= newest && turn.topics.number(name) != Some(topic)
@@ -110,7 +111,7 @@ impl Share {
         self.expire(turn);
     }
 
-    /// Sets a part, or with `None` removes it.
+    /// Applies one of the group's records. A value of `None` removes that state.
     fn apply(&mut self, part: Part<'_>, value: Option<&[u8]>) -> Result<(), Unreadable> {
         match (part, value) {
             (Part::Group, value) => self.epoch = value.map(stored::read_group).transpose()?,
@@ -163,7 +164,7 @@ impl Shares {
         is_read
     }
 
-    /// The value of a record of these kinds.
+    /// Returns the encoded value for `key`, if it is a share group's key.
     pub fn encoded(&self, key: &[u8]) -> Option<Bytes> {
         let (id, part) = stored::read_key(key)?;
         let share = self.all.get(id)?;
@@ -179,7 +180,7 @@ impl Shares {
         }
     }
 
-    /// Gives every member and every lock its full time from now on.
+    /// Restarts the timeout of every member and every lock at `now`.
     pub fn lead<'k>(&mut self, now: Duration, unreadable: impl Iterator<Item = &'k Bytes>) {
         for (id, _) in unreadable.filter_map(|key| stored::read_key(key)) {
             self.entry(id).is_unreadable = true;
@@ -197,7 +198,7 @@ impl Shares {
         self.reconcile_soon();
     }
 
-    /// Has all groups compared with the catalogue, in the next ticks.
+    /// Schedules all groups to be checked against the catalogue in the next ticks.
     pub fn reconcile_soon(&mut self) {
         for id in self.all.keys().cloned().collect::<Vec<_>>() {
             self.entry(&id).reconciled = None;
@@ -236,10 +237,12 @@ impl Shares {
     }
 }
 
-/// A change that a restored record needs: its new value, and the old and new `next` of a group that was ahead.
+/// The correction of a restored record: its new value, and the old and new `next` if the group was ahead of the
+/// partition's end.
 pub(super) type Restored<'k> = (Option<Bytes>, Option<(&'k str, TopicName, u32, u64, Offset)>);
 
-/// Removes members, releases locks, and lowers deliveries to their partition's end. `None`: the record stays as it is.
+/// Corrects a restored record: removes members, releases locks, and truncates deliveries at their partition's end.
+/// Returns `None` if the record needs no change.
 pub(super) fn restored<'k>(
     key: &'k [u8],
     value: &[u8],
@@ -259,7 +262,7 @@ pub(super) fn restored<'k>(
     }
 }
 
-/// The position that a record of deliveries amounts to.
+/// Returns the committed offset that is equivalent to a deliveries record.
 pub(super) fn stored_position(key: &[u8], value: &[u8]) -> Option<super::StoredPosition> {
     use duramen_api::groups::{Position, TopicPartition};
     let (group, Part::Deliveries(topic, partition)) = stored::read_key(key)? else { return None };
@@ -274,7 +277,7 @@ pub(super) fn stored_position(key: &[u8], value: &[u8]) -> Option<super::StoredP
     })
 }
 
-/// The group and its settings, if a record of the internal topic has them.
+/// Returns the group name and the settings, if the record is a share group's settings record.
 pub fn stored_share_settings(key: &[u8], value: &[u8]) -> Option<(String, ShareSettings)> {
     let (group, Part::Settings) = stored::read_key(key)? else { return None };
     Some((group.into(), stored::read_settings(value).ok()?))

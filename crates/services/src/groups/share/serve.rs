@@ -1,4 +1,4 @@
-//! Requests to share groups, and to a name that one of them has.
+//! Dispatches share group requests, and other requests that use the name of a share group.
 
 use super::Share;
 use crate::fold::Ticket;
@@ -13,7 +13,8 @@ use duramen_api::groups::{
 };
 
 impl Groups {
-    /// Lets a share group act, which may not exist yet. `creates`: the request can make something of it.
+    /// Runs `act` on a share group, which may not exist yet. `creates` says whether the request can create state for
+    /// the group.
     fn with_share<A, E: From<GroupError>>(
         &mut self,
         id: &str,
@@ -76,7 +77,7 @@ impl Groups {
         self.with_share(id, true, turn, |share, turn| share.restore_starts(restored, turn))
     }
 
-    /// `None` if it is answered later.
+    /// Handles a relayed request. Returns `None` if the response is deferred.
     pub(in crate::groups) fn ask_relayed(
         &mut self,
         ticket: Ticket,
@@ -115,7 +116,7 @@ impl Groups {
         })
     }
 
-    /// Answers a request of the classic protocol to a share group's name.
+    /// Handles a classic-protocol request that names a share group.
     pub(in crate::groups) fn ask_as_classic(
         &mut self,
         id: &str,

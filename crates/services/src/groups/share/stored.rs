@@ -1,4 +1,4 @@
-//! The records of share groups; `docs/formats/groups.md` has them byte by byte.
+//! The stored records of share groups. `docs/formats/groups.md` specifies the byte layout.
 
 use super::deliveries::{Deliveries, Lock, Run};
 use super::members::Member;
@@ -16,7 +16,7 @@ const DELIVERIES: u8 = 7;
 const SETTINGS: u8 = 8;
 const VERSION: u8 = 1;
 
-/// Which of a group's records is meant.
+/// Identifies one of a share group's records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Part<'k> {
     Group,
@@ -38,7 +38,7 @@ pub(super) fn key(group: &str, part: Part<'_>) -> Bytes {
     [&[kind, length], group.as_bytes(), &rest].concat().into()
 }
 
-/// The group's name, and the part; `None` for other kinds of keys.
+/// Decodes a key into the group's name and the record that it identifies. Returns `None` for other kinds of keys.
 pub(super) fn read_key(key: &[u8]) -> Option<(&str, Part<'_>)> {
     let ([kind @ GROUP..=SETTINGS, length], rest) = key.split_first_chunk()? else { return None };
     let (group, mut rest) = rest.split_at_checked(usize::from(*length))?;
@@ -56,7 +56,7 @@ fn reader(value: &[u8]) -> Result<Reader, Unreadable> {
     Reader::new(Bytes::copy_from_slice(value), VERSION)
 }
 
-/// Reads a list. It grows with its items, so a wrong length takes no memory.
+/// Reads a list without preallocating, so that a corrupt length cannot cause a large allocation.
 fn list<T, C: FromIterator<T>>(
     reader: &mut Reader,
     mut item: impl FnMut(&mut Reader) -> Result<T, Unreadable>,
@@ -182,7 +182,7 @@ pub(super) fn read_deliveries(value: &[u8]) -> Result<Deliveries, Unreadable> {
     if bounds.chain([all.next]).is_sorted() { reader.end(all) } else { Err(Unreadable) }
 }
 
-/// Reads a value of any of these kinds, and writes it again. For fuzzing.
+/// Decodes and re-encodes a share group's value, for fuzzing.
 pub fn reencode_share(value: &[u8]) -> Option<Bytes> {
     let of_deliveries = read_deliveries(value).map(|read| deliveries(&read));
     let of_settings =

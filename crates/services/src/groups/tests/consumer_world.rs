@@ -10,7 +10,7 @@ use std::time::Duration;
 /// A client that begins and stops reading as soon as it is told to.
 #[derive(Debug, Clone)]
 pub struct Consumer {
-    /// What it joins with.
+    /// The heartbeat with which the client joins.
     pub join: Heartbeat,
     pub epoch: i32,
     pub owned: Partitions,
@@ -22,7 +22,7 @@ pub fn names(topics: &[&str]) -> Option<Vec<TopicName>> {
 }
 
 impl Consumer {
-    /// It subscribes to `t`.
+    /// Creates a client that subscribes to `t`.
     pub fn new(id: &str) -> Self {
         let (member, rebalance_timeout) = (id.into(), Some(seconds(60)));
         let join =
@@ -36,7 +36,7 @@ impl Consumer {
         new
     }
 
-    /// A heartbeat with all that it knows.
+    /// Returns a heartbeat with the client's full state.
     pub fn full(&self) -> Heartbeat {
         Heartbeat { epoch: self.epoch, owned: Some(self.owned.clone()), ..self.join.clone() }
     }
@@ -55,7 +55,7 @@ impl Consumer {
         })
     }
 
-    /// Sends a heartbeat, and follows the answer.
+    /// Sends a heartbeat, and applies the response.
     pub fn beat(&mut self, world: &mut World) -> Result<(), ConsumerError> {
         let beat = match self.epoch {
             JOINS => self.full(),
@@ -74,7 +74,7 @@ impl Consumer {
 }
 
 impl World {
-    /// Asks the group `g`; `None` if the coordinator fails before it answers.
+    /// Sends a request to the group `g`. Returns `None` if the coordinator fails before it responds.
     pub fn ask_consumer(
         &mut self,
         request: ConsumerRequest,
@@ -109,7 +109,7 @@ impl World {
         members.map(|member| member.owned.len())
     }
 
-    /// `None` for a classic group.
+    /// Returns the group's KIP-848 details, or `None` for a classic group.
     pub fn details(&mut self) -> Option<ConsumerGroup> {
         match self.ask_consumer(ConsumerRequest::Describe, &None) {
             Some(Ok(ConsumerAnswer::Described(described))) => described.1,

@@ -1,5 +1,5 @@
-//! Members that are slow, stop and restart, with lost answers, late requests and failing coordinators: no partition
-//! ever has two owners, and in the end each has one.
+//! Random tests with slow, stopping and restarting members, lost responses, delayed requests and failing coordinators.
+//! No partition may ever have two owners, and in the end each must have one.
 
 use super::consumer_world::*;
 use super::world::*;
@@ -8,16 +8,16 @@ use duramen_api::groups::{GroupError, GroupState};
 use duramen_model::{Chance, TopicId};
 use std::time::Duration;
 
-/// A client that needs time to follow an answer, and reports only what has changed.
+/// A client that takes time to apply a response, and reports only what has changed.
 struct Client {
     consumer: Consumer,
-    /// The assignment that it has yet to follow.
+    /// The assignment that the client has not applied yet.
     told: Option<Partitions>,
-    /// Its next heartbeat says all that it knows.
+    /// Whether the next heartbeat carries the client's full state.
     is_full: bool,
-    /// Its next heartbeat says what it owns.
+    /// Whether the next heartbeat reports the owned partitions.
     has_followed: bool,
-    /// A heartbeat that is still on its way.
+    /// A heartbeat that is still in flight.
     late: Option<Heartbeat>,
 }
 
@@ -45,7 +45,7 @@ impl Client {
                 consumer.epoch = assigned.epoch;
                 self.told = assigned.partitions.or(self.told.take());
             }
-            // A member that was killed keeps its instance id until its session ends.
+            // A member that was killed keeps its instance id until its session expires.
             None | Some(Err(ConsumerError::UnreleasedInstance)) => {}
             Some(Err(error)) => panic!("{error}"),
         }
@@ -101,7 +101,7 @@ impl Scene {
         }
     }
 
-    /// All that clients read, or were told to.
+    /// Checks that no partition has two owners, and returns all partitions that clients read or were assigned.
     fn check(&self, seed: u64) -> Partitions {
         let mut all = Partitions::new();
         for client in &self.clients {
@@ -113,7 +113,7 @@ impl Scene {
         all
     }
 
-    /// Lets all clients work for so many seconds.
+    /// Runs all clients without faults for `time` seconds.
     fn calm(&mut self, time: u64, seed: u64) {
         for _ in 0..time {
             for number in 0..self.clients.len() {

@@ -1,4 +1,4 @@
-//! Positions inside transactions.
+//! Tests of offsets committed within transactions.
 
 use super::world::*;
 use crate::groups::{Answer, Request};
@@ -6,7 +6,7 @@ use duramen_api::groups::*;
 use duramen_api::transactions::PositionsRequest;
 use duramen_model::batch::Marker;
 
-/// Returns how many positions are pending, if that was asked.
+/// Sends a request, and returns the number of pending offsets that the response lists.
 fn ask(world: &mut World, request: PositionsRequest) -> Result<usize, GroupError> {
     let ticket = world.send(Request::Transactional("g".into(), request, None));
     let Some(Answer::Transactional(answer)) = world.any_answer(ticket) else { panic!() };
@@ -28,7 +28,7 @@ fn mark(world: &mut World, number: u32, is_commit: bool) {
     ask(world, PositionsRequest::Mark(marker)).unwrap();
 }
 
-/// The offsets of the group's positions, and how many are pending.
+/// Returns the group's committed offsets, and the number of pending ones.
 fn state(world: &mut World) -> (Vec<i64>, usize) {
     let offsets = world.positions().into_iter().map(|(_, _, offset)| offset).collect();
     (offsets, ask(world, PositionsRequest::Pending).unwrap())

@@ -1,4 +1,4 @@
-//! Which clients may change a group.
+//! Tests of which clients may change a group.
 
 use super::world::*;
 use crate::groups::Request;
@@ -88,7 +88,7 @@ fn neither_a_forbidden_topic_in_its_subscription_nor_a_position_there_locks_a_cl
     assert!(is_denied(&mut world, &["t"], join(reader(&["u"]))));
     assert_eq!(ask(&mut world, &["u"], commit(None, "u", 1)), Some(Ok(GroupAnswer::Done)));
     let place = joined(ask(&mut world, &["t", "v"], join(reader(&["t", "u", "v"]))).unwrap());
-    // Its permission for `v` is revoked.
+    // The client's permission for `v` is revoked.
     for request in [sync(&place, &[]), heartbeat(&place), commit(Some(by(&place)), "t", 1)] {
         assert!(matches!(ask(&mut world, &["t"], request), Some(Ok(_))));
     }

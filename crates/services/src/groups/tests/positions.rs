@@ -1,4 +1,4 @@
-//! Positions: who may commit, and how long they are kept.
+//! Tests of committed offsets: who may commit, and how long offsets are kept.
 
 use super::world::*;
 use crate::fold::Service;

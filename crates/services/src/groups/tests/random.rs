@@ -1,5 +1,5 @@
-//! Clients that join, read, commit, leave, crash and restart, while coordinators change: whatever
-//! happens, the answers that they get are consistent.
+//! Random tests with clients that join, read, commit, leave, crash and restart, while coordinators change. The
+//! responses that the clients get must always be consistent.
 
 use super::world::*;
 use crate::fold::{Service, Ticket};
@@ -17,21 +17,22 @@ struct Client {
     number: usize,
     member: String,
     place: Option<Joined>,
-    /// What it was assigned in this generation.
+    /// The client's assignment in this generation.
     assigned: Option<String>,
     asked: Option<(Ticket, GroupRequest)>,
 }
 
-/// The answers that the clients got, to find contradictions.
+/// Records the clients' responses, to detect contradictions.
 #[derive(Default)]
 struct Checker {
-    /// The leader of a generation, for each coordinator: one that is not stored may be begun again by the next one.
+    /// The leader of each generation, for each coordinator, because the next coordinator may reuse a generation that
+    /// was not stored.
     leaders: BTreeMap<(u32, i32), usize>,
-    /// Whose assignments hold in a generation.
+    /// The assignment plan that is in effect in each generation.
     plans: BTreeMap<i32, String>,
     coordinator: u32,
     plan: u32,
-    /// The newest position that was acknowledged, for each partition.
+    /// The newest acknowledged offset of each partition.
     committed: [i64; PARTITIONS as usize],
     offset: i64,
     syncs: u32,
@@ -53,7 +54,7 @@ impl Client {
         Membership { instance: self.join().instance, ..by(place) }
     }
 
-    /// What a consumer does next: join, fetch its assignment, then read and commit.
+    /// Returns the consumer's next request: it joins, fetches its assignment, and then reads and commits.
     fn next(&mut self, checker: &mut Checker, chance: &mut Chance) -> GroupRequest {
         let Some(place) = &self.place else { return join(self.join()) };
         if self.assigned.is_none() {
@@ -169,7 +170,7 @@ fn run(seed: u64) -> u32 {
                     world.load();
                 }
                 checker.coordinator += 1;
-                // Their requests are answered by nobody: they ask again.
+                // Pending requests get no response, so the clients retry.
                 clients.iter_mut().for_each(|client| client.asked = None);
                 check_positions(&mut world, &checker);
             }
@@ -183,7 +184,7 @@ fn run(seed: u64) -> u32 {
     checker.syncs
 }
 
-/// Without further trouble all clients end in one generation, and no request is left without an answer.
+/// Checks that without further faults all clients reach the same generation, and every request gets a response.
 fn settle(world: &mut World, clients: &mut [Client], checker: &mut Checker, chance: &mut Chance) {
     for _ in 0..400 {
         for client in &mut *clients {

@@ -1,4 +1,4 @@
-//! What is stored: it can be read again, and what cannot be read is kept and left alone.
+//! Tests that stored records can be read back, and that unreadable records are kept unchanged.
 
 use super::world::*;
 use crate::fold::{Change, Service};

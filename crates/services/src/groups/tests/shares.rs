@@ -67,7 +67,7 @@ impl Shared {
         answer
     }
 
-    /// A new request of a member, in its only session.
+    /// Returns the identity of a member's next request, in its only session.
     fn by(&mut self, member: &str) -> Fetcher {
         self.stamp += 1;
         Fetcher { member: member.into(), session: member.as_bytes()[0].into(), stamp: self.stamp }
@@ -421,7 +421,7 @@ fn one_record_that_is_never_settled_lets_nothing_grow() {
         let (mut sizes, mut stuck) = (Vec::new(), it.fetch("a", 1).remove(0).0);
         for round in 1..=2_000 {
             let kind = if stays_locked { Renew } else { Release };
-            // Released once in 100,000 records, so that it does not reach the limit.
+            // Release the record only once per 100,000 records, so that it does not reach the delivery limit.
             if stays_locked || round % 200 == 0 {
                 it.ack("a", &[Ack(stuck.clone(), kind)]).unwrap();
                 stuck = if stays_locked { stuck } else { it.fetch("a", 1).remove(0).0 };
@@ -511,12 +511,12 @@ fn a_record_of_a_newer_program_is_kept_and_its_group_is_not_served() {
     assert_eq!(it.beat("a", 1), Err(GroupError::Newer.into()));
 }
 
-/// Compares each delivery with a list that has one entry for each record.
+/// Compares each delivery with a model that has one entry for each record.
 #[test]
 fn random_requests_and_failovers_agree_with_a_plain_model() {
     for seed in 0..200 {
         let (mut it, mut chance) = (Shared::new(60, &[]), Chance::new(seed));
-        // The count of deliveries, the holder, and whether it is settled.
+        // For each record: its delivery count, its lock holder, and whether it is settled.
         let mut model: Vec<(u16, Option<&str>, bool)> = vec![(0, None, false); 60];
         for _ in 0..150 {
             let (member, first) = (["a", "b"][chance.below(2) as usize], chance.below(58));

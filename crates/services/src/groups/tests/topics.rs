@@ -1,4 +1,4 @@
-//! Positions belong to one topic, not to its name.
+//! Tests that committed offsets belong to a specific topic, not to its name.
 
 use super::world::*;
 use crate::fold::Change;

@@ -1,4 +1,4 @@
-//! A coordinator with its log, a clock that is moved by hand, and clients that remember their requests.
+//! A test harness: a coordinator with its log, a manual clock, and clients that remember their requests.
 
 use crate::fold::{Change, Moment, Service, Step, Ticket};
 use crate::groups::{
@@ -14,14 +14,14 @@ use std::time::Duration;
 
 pub type Answered = Result<GroupAnswer, GroupError>;
 
-/// What becomes of a coordinator's next step.
+/// The outcome of the coordinator's next step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
-    /// Its changes are stored, and its answers sent.
+    /// The changes are stored, and the responses are sent.
     Done,
-    /// Its changes are stored, but the coordinator ends before it answers.
+    /// The changes are stored, but the coordinator fails before it responds.
     Unanswered,
-    /// The coordinator ends before anything is stored.
+    /// The coordinator fails before anything is stored.
     Lost,
 }
 
@@ -30,7 +30,7 @@ pub enum Fate {
 pub struct Catalogue {
     numbers: BTreeMap<TopicName, TopicId>,
     newest: u32,
-    /// Topics that are not listed here have four partitions.
+    /// The partition counts. Topics that are not listed here have four partitions.
     pub partitions: BTreeMap<TopicId, u32>,
     pub stores_numbers: bool,
     pub stores_epochs: bool,
@@ -42,7 +42,7 @@ impl Catalogue {
         self.numbers.insert(TopicName::new(name).unwrap(), TopicId(self.newest));
     }
 
-    /// Goes back to before the first topic was created.
+    /// Resets the catalogue to its state before the first topic was created.
     pub fn rewind(&mut self) {
         self.numbers.clear();
         self.newest = 0;
@@ -82,16 +82,16 @@ impl Topics for Mutex<Catalogue> {
 }
 
 pub struct World {
-    /// At first with the topics `t` and `u`.
+    /// The catalogue, which initially has the topics `t` and `u`.
     pub catalogue: Arc<Mutex<Catalogue>>,
     pub groups: Groups,
     pub now: Duration,
     pub log: Vec<Change>,
-    /// Requests that are not answered yet.
+    /// The requests that have no response yet.
     pub waiting: BTreeSet<Ticket>,
     answers: BTreeMap<Ticket, Answer>,
     pub fate: Fate,
-    /// The most changes that one step had.
+    /// The largest number of changes in any step so far.
     pub largest_step: usize,
     asked: u64,
     seed: u64,
@@ -122,7 +122,7 @@ impl World {
         Moment { monotonic: self.now, wall }
     }
 
-    /// Commits what a step has changed, and sends its answers.
+    /// Commits a step's changes, and sends its responses.
     fn finish(&mut self, step: Step<Answer>) {
         self.largest_step = self.largest_step.max(step.changes.len());
         if self.fate != Fate::Lost {
@@ -146,7 +146,7 @@ impl World {
         ticket
     }
 
-    /// Asks the group `g`, and returns before the answer.
+    /// Sends a request to the group `g` without waiting for the response.
     pub fn begin(&mut self, request: GroupRequest) -> Ticket {
         self.send(Request::Group { group: "g".into(), request, by: None })
     }
@@ -155,7 +155,7 @@ impl World {
         self.answers.remove(&ticket)
     }
 
-    /// A group's answer, if it has come.
+    /// Returns a group's response, if it has arrived.
     pub fn answer(&mut self, ticket: Ticket) -> Option<Answered> {
         match self.any_answer(ticket)? {
             Answer::Group(answer) => Some(answer),
@@ -163,13 +163,13 @@ impl World {
         }
     }
 
-    /// Asks for something that is answered at once.
+    /// Sends a request that must get an immediate response.
     pub fn ask(&mut self, request: GroupRequest) -> Answered {
         let ticket = self.begin(request);
         self.answer(ticket).expect("an answer at once")
     }
 
-    /// Lets time pass, and has the coordinator do all that is due meanwhile.
+    /// Advances the clock, running all ticks that become due.
     pub fn pass(&mut self, time: Duration) {
         let end = self.now + time;
         while let Some(due) = self.groups.next_tick().filter(|due| *due <= end) {
@@ -180,7 +180,7 @@ impl World {
         self.now = end;
     }
 
-    /// Another node takes over. Nobody is answered by the old one any more.
+    /// Fails over to a new coordinator. The old one sends no further responses.
     pub fn change_coordinator(&mut self) {
         let empty = self.without_groups();
         let before = std::mem::replace(&mut self.groups, empty);
@@ -198,7 +198,7 @@ impl World {
         Groups::new(Options::default(), Arc::clone(&self.catalogue) as _, self.seed, Arc::default())
     }
 
-    /// Begins anew with what the log holds.
+    /// Creates a new coordinator from the log.
     pub fn load(&mut self) {
         self.seed += 1;
         self.groups = self.without_groups();
@@ -210,14 +210,14 @@ impl World {
         self.fate = Fate::Done;
     }
 
-    /// Joins, waits until the group has gathered its members, and returns the place in the generation.
+    /// Joins, waits for the initial rebalance delay, and returns the join response.
     pub fn joined(&mut self, client: JoinGroup) -> Joined {
         let ticket = self.begin(join(client));
         self.pass(Options::default().gather);
         joined(self.answer(ticket).expect("a generation begins"))
     }
 
-    /// A group of one member, with its assignment.
+    /// Forms a stable group of one member, with its assignment.
     pub fn stable(&mut self, join: JoinGroup) -> Joined {
         let joined = self.joined(join);
         let everything = [(joined.member.as_str(), "all")];
@@ -236,7 +236,7 @@ impl World {
         }
     }
 
-    /// All positions of the group: topic, partition, offset.
+    /// Returns all committed offsets of the group as topic, partition and offset.
     pub fn positions(&mut self) -> Vec<(String, u32, i64)> {
         let Ok(GroupAnswer::Positions(found)) = self.ask(GroupRequest::Fetch(None)) else {
             panic!()
@@ -248,7 +248,7 @@ impl World {
     }
 }
 
-/// A client that joins without the round for an id.
+/// Returns the join request of a client that skips the round trip for a member id.
 pub fn client(name: &str) -> JoinGroup {
     JoinGroup {
         member: String::new(),
@@ -265,7 +265,7 @@ pub fn client(name: &str) -> JoinGroup {
     }
 }
 
-/// A consumer of these topics, with the longest session.
+/// Returns the join request of a consumer of these topics, with the maximum session timeout.
 pub fn reader(topics: &[&str]) -> JoinGroup {
     let topics: Vec<_> = topics.iter().map(|topic| TopicName::new(topic).unwrap()).collect();
     let protocols =

@@ -27,7 +27,7 @@ fn shown(world: &mut World, id: MessageId) -> Result<(MessageStatus, String), Qu
     }
 }
 
-/// Attempts, error, and whether it is a dead letter.
+/// Returns a message's last failure: its attempts, its error, and whether it is a dead letter.
 fn failure(world: &mut World, id: MessageId) -> Option<(u32, String, bool)> {
     let failure = shown(world, id).unwrap().0.failure?;
     Some((failure.attempts, failure.error, failure.is_dead))

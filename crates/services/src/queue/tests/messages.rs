@@ -1,4 +1,4 @@
-//! What producers and workers rely on, one rule at a time.
+//! Tests of the guarantees that producers and workers rely on.
 
 use super::world::*;
 use crate::fold::Service;
@@ -138,7 +138,7 @@ fn a_worker_that_waits_gets_the_next_message_and_one_that_left_loses_none() {
     world.add(message("q", "a"));
     let Some(Answer::Leased(leased)) = world.answers.remove(&first) else { panic!("no answer") };
     assert_eq!(world.payload(&leased[0]), "a");
-    // Its client has gone: the next one gets the message, and the attempt does not count.
+    // The first client has stopped waiting, so the next one gets the message, and the attempt does not count.
     let moment = world.moment();
     let step = world.shard.take_back(Answer::Leased(leased), moment);
     world.store(step);
@@ -247,7 +247,7 @@ fn a_peek_shows_what_is_delivered_next_and_takes_no_turn() {
     assert_eq!(world.lease("q", 9).iter().map(|one| one.id).collect::<Vec<_>>(), expected);
 }
 
-/// Takes minutes if each key that ends goes through the others.
+/// This test would take minutes if removing a fairness key scanned all other keys.
 #[test]
 fn a_fairness_key_for_each_message_is_no_more_work_for_a_longer_queue() {
     const MESSAGES: usize = 150_000;

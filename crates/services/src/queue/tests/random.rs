@@ -1,5 +1,5 @@
-//! Random work against a plain model: no message that was acknowledged comes back, none is lost, none has two
-//! workers, and of each fairness key the best priority comes first.
+//! Random operations, checked against a simple model: no acknowledged message is redelivered, none is lost, none is
+//! leased to two workers, and within each fairness key the best priority comes first.
 
 use super::world::*;
 use crate::fold::{Service, Ticket};
@@ -15,7 +15,7 @@ struct Known {
     queue: &'static str,
     key: &'static str,
     priority: i32,
-    /// When it can be delivered; for a leased one, when its lease ends.
+    /// The time at which the message can be delivered. For a leased message, this is its lease expiry.
     from: Duration,
     expires: Option<Duration>,
     is_leased: bool,
@@ -23,7 +23,7 @@ struct Known {
 
 const QUEUES: [&str; 3] = ["a", "b", "c"];
 const KEYS: [&str; 2] = ["", "tenant"];
-/// Both clocks count milliseconds, and a timer may come one later.
+/// Both clocks count milliseconds, and a timer may fire one millisecond late.
 const SLACK: Duration = Duration::from_millis(2);
 
 struct Play {
@@ -43,7 +43,7 @@ impl Play {
         let mut added = Vec::new();
         for _ in 0..=self.chance.below(5) {
             let (queue, key) = (self.pick(&QUEUES), self.pick(&KEYS));
-            // So far apart that waiting does not make up for it.
+            // The priorities are so far apart that waiting time cannot outweigh them.
             let priority = self.pick(&[-1_000_000, 0, 1_000_000]);
             let delay = seconds(self.pick(&[0, 0, 0, 5, 100]));
             let lifetime = self.pick(&[None, None, Some(seconds(20))]);
@@ -107,7 +107,7 @@ impl Play {
         let (now, is_done) = (self.world.now, self.chance.below(3) > 0);
         let is_held = self.known[&id].from > now + SLACK;
         let verdict = if is_done { Verdict::Done } else { Verdict::Return(delay) };
-        // Before the message can be delivered to somebody who waits.
+        // Update the model first, because the message may be delivered to a waiting worker immediately.
         if !is_done && is_held {
             let known = self.known.get_mut(&id).unwrap();
             (known.is_leased, known.from) = (false, now + delay);
@@ -154,7 +154,7 @@ impl Play {
         }
     }
 
-    /// Leases that ended in the model.
+    /// Releases the model's expired leases.
     fn free_ended(&mut self) {
         for known in self.known.values_mut().filter(|known| known.from <= self.world.now) {
             known.is_leased = false;
@@ -186,6 +186,6 @@ fn random_work_loses_repeats_and_doubles_nothing() {
 
 #[test]
 fn a_shard_needs_little_memory_for_a_message_beside_its_key() {
-    // The message, its place in the tables, and its turn; see also `duramen bench queue`.
+    // This excludes the message's entries in the tables and heaps; see also `duramen bench queue`.
     assert!(size_of::<Message>() <= 40);
 }

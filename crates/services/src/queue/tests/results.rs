@@ -1,4 +1,4 @@
-//! The results of finished messages on their way to topics.
+//! Tests of appending the results of finished messages to topics.
 
 use super::world::*;
 use crate::queue::{Answer, Cause, Outgoing, Progress, Refused, Request, Target};
@@ -17,7 +17,7 @@ fn payload(bytes: usize) -> Payload {
     vec![7; bytes].into()
 }
 
-/// A shard in which so many results of this size wait.
+/// Returns a shard with `count` pending results of `bytes` bytes each.
 fn with_results(count: usize, bytes: usize) -> (World, Vec<MessageId>) {
     let (mut world, value) = (World::new(), payload(bytes));
     let ids: Vec<_> = (0..count).map(|_| world.add(message("q", "a"))).collect();

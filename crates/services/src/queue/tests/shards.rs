@@ -1,4 +1,4 @@
-//! What a shard does as one of several.
+//! Tests of a shard's behaviour as one of several in a namespace.
 
 use super::world::{World, message, seconds};
 use crate::queue::{Answer, Request};

@@ -69,7 +69,7 @@ impl World {
         self.answers.extend(step.answers);
     }
 
-    /// Asks; the answer may come later.
+    /// Sends a request without waiting for the response.
     pub fn begin(&mut self, request: Request) -> Ticket {
         self.asked += 1;
         let ticket = Ticket(self.asked);
@@ -101,7 +101,7 @@ impl World {
         }
     }
 
-    /// The payloads of the next messages, which are done then.
+    /// Leases and finishes the next messages, and returns their payloads.
     pub fn work(&mut self, queue: &str, limit: usize) -> Vec<String> {
         let leased = self.lease(queue, limit);
         let payloads = leased.iter().map(|leased| self.payload(leased)).collect();
@@ -153,7 +153,7 @@ impl World {
         swept
     }
 
-    /// Lets time pass, and what is due happen.
+    /// Advances the clock, running all ticks that become due.
     pub fn pass(&mut self, time: Duration) {
         let end = self.now + time;
         while let Some(due) = self.shard.next_tick().filter(|due| *due <= end) {
@@ -164,7 +164,7 @@ impl World {
         self.now = end;
     }
 
-    /// Another replica begins to lead, with what the log holds.
+    /// Fails over to a new leader, which rebuilds its state from the log.
     pub fn change_leader(&mut self) {
         self.asked += 1;
         self.shard = QueueShard::new(NUMBER, self.asked);
@@ -180,7 +180,7 @@ pub fn dequeue(queue: &str, limit: usize, wait: Duration) -> Request {
     Request::Dequeue(Dequeue { queue: queue.into(), limit, wait, lease: LEASE_DEFAULT })
 }
 
-/// The message is in the log only.
+/// Returns a copy without the cached content, as if the message were only in the log.
 pub fn forgotten(leased: &Leased) -> Leased {
     Leased { stored: None::<Bytes>, ..leased.clone() }
 }
