@@ -12,7 +12,7 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-/// How often to check whether a new topic has its leaders.
+/// The interval between checks of whether all partitions of a new topic have a leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The client of `duramen.v1.Admin`. It shares the connection of
@@ -24,14 +24,14 @@ pub struct Admin {
 }
 
 impl Client {
-    /// A client for administration, on the same connection.
+    /// Returns an admin client that shares this connection.
     pub fn admin(&self) -> Admin {
         let grpc = AdminClient::new(self.channel.clone())
             .max_decoding_message_size(self.message_bytes_max);
         Admin { client: self.clone(), grpc }
     }
 
-    /// Whether the node is ready, as the standard health service says.
+    /// Returns whether the node is ready, according to the standard gRPC health service.
     ///
     /// # Errors
     /// The node cannot be reached.
@@ -41,7 +41,7 @@ impl Client {
         Ok(self.read(checked)?.status() == ServingStatus::Serving)
     }
 
-    /// Lists the cluster's servers with the call that the book's clients use.
+    /// Lists the cluster's servers with `GetServers`, the call that proglog clients use.
     ///
     /// # Errors
     /// The node cannot be reached.
@@ -62,35 +62,35 @@ calls! {
     delete_topic(DeleteTopicRequest) -> DeleteTopicResponse;
     /// Describes a topic, with the nodes of its replicas.
     describe_topic(DescribeTopicRequest) -> TopicDescription;
-    /// Closes the open segments of a topic and requests a pass of compaction on each replica; does not wait for it.
+    /// Closes the open segments of a topic and requests a compaction run on each replica. Does not wait for the runs.
     compact_topic(CompactTopicRequest) -> TopicCompaction;
-    /// The state of compaction on each replica of a topic.
+    /// Returns the compaction status of each replica of a topic.
     describe_compaction(DescribeCompactionRequest) -> TopicCompaction;
     /// Lists all topics.
     list_topics(ListTopicsRequest) -> ListTopicsResponse;
-    /// The status of the whole cluster, as the answering node knows it.
+    /// Returns the status of the whole cluster, as seen by the responding node.
     cluster_status(ClusterStatusRequest) -> ClusterStatus;
-    /// Starts to take a node out of the cluster.
+    /// Starts decommissioning a node.
     leave_node(LeaveNodeRequest) -> NodeActionResponse;
-    /// Gives the replicas of a dead node to another node.
+    /// Reassigns the replicas of a dead node to another node.
     replace_node(ReplaceNodeRequest) -> NodeActionResponse;
     /// Removes a dead node at once.
     remove_node(RemoveNodeRequest) -> NodeActionResponse;
     /// Transfers the leadership of a partition.
     transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse;
-    /// The damage that is known in the files of replicas; can start a check, and does not wait for it.
+    /// Returns the known damage in replicas' files. Can also start a check, but does not wait for it.
     check_replicas(CheckReplicasRequest) -> ReplicaChecks;
-    /// Starts to replace a replica by a copy of the others.
+    /// Starts replacing a replica with a copy from the other replicas.
     repair_replica(RepairReplicaRequest) -> RepairReplicaResponse;
-    /// Raises the cluster's protocol to the newest that all its nodes speak.
+    /// Raises the cluster's protocol version to the newest one that all nodes support.
     finish_upgrade(FinishUpgradeRequest) -> FinishUpgradeResponse;
-    /// The state of access control.
+    /// Returns the state of access control.
     get_access(GetAccessRequest) -> AccessState;
     /// Changes access control.
     change_access(ChangeAccessRequest) -> AccessState;
-    /// Asks what the answering node would decide about a request.
+    /// Returns the access decision that the responding node would make for a request.
     test_access(TestAccessRequest) -> TestAccessResponse;
-    /// Creates a user, or gives it another password.
+    /// Creates a user, or changes an existing user's password.
     set_user(SetUserRequest) -> SetUserResponse;
     /// Deletes a user.
     delete_user(DeleteUserRequest) -> DeleteUserResponse;
@@ -104,18 +104,18 @@ calls! {
     list_quotas(ListQuotasRequest) -> ListQuotasResponse;
     /// Registers an address of a service for a limited time.
     register_service(RegisterServiceRequest) -> RegisterServiceResponse;
-    /// Ends the registration of an address of a service, or of all its addresses.
+    /// Deregisters one address of a service, or all its addresses.
     deregister_service(DeregisterServiceRequest) -> ServiceRegistrations;
     /// Lists the registered addresses of a service, or of all services.
     list_services(ListServicesRequest) -> ServiceRegistrations;
 }
 
 impl Admin {
-    /// Creates a topic, then waits up to `leaders_within` for all its
-    /// partitions to have leaders. The answer shows the leaders known by then.
+    /// Creates a topic, then waits up to `leaders_within` for all its partitions to have leaders. The returned
+    /// description shows the leaders known by then.
     ///
     /// # Errors
-    /// As [`Admin::create_topic`]: the topic was not created, or that is unknown.
+    /// Fails like [`Admin::create_topic`]: the topic was not created, or the outcome is unknown.
     pub async fn create_led_topic(
         &mut self,
         request: pb::CreateTopicRequest,
@@ -127,7 +127,7 @@ impl Admin {
             while made.partitions.iter().any(|partition| partition.leader == 0) {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 let asked = pb::DescribeTopicRequest { name: name.clone() };
-                // The topic exists. That it cannot be described now is not an error.
+                // The topic has been created, so a failure to describe it is not an error.
                 let Ok(topic) = self.describe_topic(asked).await else { return };
                 made = topic;
             }

@@ -7,18 +7,18 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-/// A call of `Admin.Hold`. Dropping it ends the hold.
+/// An open `Admin.Hold` call. Dropping it releases the hold.
 #[derive(Debug)]
 pub struct Hold {
     address: String,
     steps: mpsc::Sender<pb::HoldRequest>,
     answers: Streaming<pb::HoldResponse>,
-    /// Steps that were sent, and whose answer was not read.
+    /// The number of steps whose response has not been read yet.
     unanswered: usize,
 }
 
 impl Admin {
-    /// Makes the node keep all its records, for as long as the call lasts.
+    /// Makes the node retain all its records while the call stays open.
     ///
     /// # Errors
     /// The node refused the request, or cannot be reached.
@@ -43,12 +43,12 @@ impl Admin {
 }
 
 impl Hold {
-    /// Takes a step. The future may be dropped: the next step skips its answer.
+    /// Sends a step and returns its response. If the future is dropped, the next call skips the abandoned response.
     ///
     /// # Errors
     /// The hold has ended.
     pub async fn step(&mut self, step: pb::HoldRequest) -> Result<pb::HoldResponse, ClientError> {
-        // If the call has ended, its answers say why.
+        // If the call has ended, the response stream reports the reason.
         let _ = self.steps.send(step).await;
         self.unanswered += 1;
         loop {

@@ -11,7 +11,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-/// A token, a name with its password, or none. `Debug` does not show it.
+/// A client's credentials: a token, a user name and password, or none. `Debug` does not show them.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Bearer {
     header: Option<AsciiMetadataValue>,
@@ -33,7 +33,7 @@ impl Bearer {
         Self::of_header(&format!("Basic {encoded}")).filter(|_| !name.contains(':'))
     }
 
-    /// The same, and asks the node to record this client's appends in its audit log.
+    /// Returns these credentials with a flag that makes the node record this client's appends in its audit log.
     #[must_use]
     pub fn audited(self) -> Self {
         Self { is_audited: true, ..self }

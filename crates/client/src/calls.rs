@@ -1,11 +1,11 @@
-//! What the clients of all gRPC services share: the trace context of requests, and the errors of responses.
+//! Helpers shared by all gRPC clients: adding the trace context to requests, and converting response errors.
 
 use super::{Client, ClientError};
 use crate::wire::convert::RELAY_TO_KEY;
 use tonic::{Request, Response, Status};
 
 impl Client {
-    /// Makes a request with the trace context.
+    /// Wraps a message in a request that carries the trace context and the relay target, if they are set.
     pub(crate) fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         if let Some(traceparent) = &self.traceparent {
@@ -17,13 +17,13 @@ impl Client {
         request
     }
 
-    /// The message of a response, or an error that names this node.
+    /// Returns the message of a response, or converts its status into an error that names this node.
     pub(crate) fn read<T>(&self, answered: Result<Response<T>, Status>) -> Result<T, ClientError> {
         answered.map(Response::into_inner).map_err(|status| ClientError::of(status, &self.address))
     }
 }
 
-/// Gives a type with the fields `client` and `grpc` one method for each gRPC call of the same name.
+/// Generates one method for each listed gRPC call, on a type that has the fields `client` and `grpc`.
 macro_rules! calls {
     ($service:ident: $($(#[$doc:meta])* $name:ident($request:ident) -> $response:ident;)*) => {
         impl $service {$(

@@ -1,4 +1,4 @@
-//! What can go wrong between a client and its node.
+//! The client's error types.
 
 use crate::wire::convert::leader_keys;
 use crate::wire::pb::duramen::v1 as pb;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use tonic::{Code, Status};
 use tonic_types::StatusExt;
 
-/// What can go wrong between a client and its node.
+/// An error in a request from a client to a node.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// The address is invalid.
@@ -28,7 +28,7 @@ pub enum ClientError {
         /// The cause.
         source: Box<dyn Error + Send + Sync>,
     },
-    /// The connection broke. The outcome of unanswered requests is unknown.
+    /// The connection broke. The outcome of in-flight requests is unknown.
     #[error("the connection to {} was lost", if address.is_empty() { "the cluster" } else { address.as_str() })]
     Lost {
         /// The node's address; empty if the error is not about one node.
@@ -65,9 +65,9 @@ pub enum ClientError {
 pub struct Refusal {
     /// A canonical gRPC status code.
     pub code: Code,
-    /// The reason, for people.
+    /// The human-readable reason.
     pub message: String,
-    /// How long to wait before the same request may succeed, if it may.
+    /// The delay after which a retry may succeed, if the node gave one.
     pub retry_after: Option<Duration>,
     /// True: nothing of the request was or will be stored. False: the outcome is unknown.
     pub definite: bool,
@@ -75,14 +75,14 @@ pub struct Refusal {
     pub leader: Option<LeaderHint>,
 }
 
-/// The leader of a partition, as another node names it.
+/// The leader of a partition, as reported by another node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaderHint {
-    /// The node's number.
+    /// The leader's node id.
     pub node: u32,
-    /// Its address.
+    /// The leader's address.
     pub address: String,
-    /// The term in which it leads.
+    /// The leader's term.
     pub term: u64,
 }
 
@@ -95,11 +95,11 @@ impl LeaderHint {
 }
 
 impl Refusal {
-    /// What a node's message says when records wait for the object store.
+    /// The text in a node's error message that indicates that records are waiting for the object store.
     #[doc(hidden)]
     pub const IN_STORE: &str = released_texts::IN_OBJECT_STORE;
 
-    /// Whether the node gave this reason, as a code or, if it is an older node, by its message.
+    /// Returns whether the node gave this reason, either as a code or, for an older node, in its message.
     #[doc(hidden)]
     pub fn has_reason(&self, reason: DetailedReason) -> bool {
         released_texts::indicates(&self.message, reason)
@@ -111,7 +111,8 @@ impl Refusal {
         !self.definite && matches!(self.code, Code::Unknown | Code::DeadlineExceeded)
     }
 
-    /// Whether the node may have begun the request. Messages do not call that "refused".
+    /// Returns whether the node may have started to process the request. Error messages call that "failed" instead of
+    /// "refused".
     #[doc(hidden)]
     pub fn may_be_interrupted(&self) -> bool {
         !self.definite && self.code == Code::Unavailable
@@ -130,13 +131,14 @@ impl fmt::Display for Refusal {
 }
 
 impl ClientError {
-    /// Converts a call's status. The node sent it, or the transport made it up because the connection broke.
+    /// Converts a call's status, which was either sent by the node or created by the transport when the connection
+    /// broke.
     pub(crate) fn of(status: Status, address: &str) -> Self {
         if let Some(source) = status.source() {
             if let Some(turned_away) = TlsRejection::found_in(source) {
                 return Self::Lost { address: address.into(), source: Box::new(turned_away) };
             }
-            // The errors around it say the same in more words.
+            // Keep only the root cause, because the wrapping errors add no information.
             let mut innermost = source;
             while let Some(below) = innermost.source() {
                 innermost = below;
@@ -199,7 +201,7 @@ impl ClientError {
         }
     }
 
-    /// Whether a node has answered, but cannot get the records from its object store now.
+    /// Returns whether the node responded, but currently cannot get the records from its object store.
     #[doc(hidden)]
     pub fn waits_for_store(&self) -> bool {
         self.has_reason(DetailedReason::InObjectStore)
@@ -216,7 +218,7 @@ impl ClientError {
         matches!(self, Self::Refused(Refusal { code: Code::OutOfRange, .. }))
     }
 
-    /// Who must act: always the caller.
+    /// Returns who must act on this error, which is always the caller.
     pub fn disposition(&self) -> Disposition {
         match self {
             Self::Address { .. }
@@ -229,7 +231,7 @@ impl ClientError {
     }
 }
 
-/// For calls that change nothing, and for appends that are stored once, however often they are sent.
+/// This classification is only valid for read-only calls and idempotent appends.
 impl Classify for ClientError {
     fn class(&self) -> ErrorClass {
         match self {

@@ -1,4 +1,4 @@
-//! A stream of reads: stored batches, checked to leave nothing out.
+//! Streaming reads of stored batches. The client checks that consecutive chunks leave no gap.
 
 use super::{Client, ClientError, Target};
 use crate::wire::convert::MESSAGE_BYTES_MAX_KEY;
@@ -9,12 +9,12 @@ use duramen_model::{Offset, Timestamp};
 use pb::fetch_request::Position as WirePosition;
 use tonic::{Request, Streaming};
 
-/// Where a read begins.
+/// The position at which a read begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Position {
     /// The oldest record.
     Start,
-    /// Behind the newest record that can be read.
+    /// The offset after the newest readable record.
     End,
     /// This offset.
     Offset(Offset),
@@ -24,40 +24,41 @@ pub enum Position {
     Time(Timestamp),
 }
 
-/// What to read.
+/// The options of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FetchOptions {
-    /// Where to begin; the first batch may contain earlier records.
+    /// The start position. The first batch may contain earlier records.
     pub position: Position,
-    /// Largest chunk (unit: bytes); 0: the node's default.
+    /// The maximum size of a chunk in bytes, or 0 for the node's default.
     pub chunk_bytes_max: u32,
-    /// End after this many records, or a few more, as batches are returned whole; `None`: no limit.
+    /// The number of records after which the read completes, or `None` for no limit. A few more may be returned,
+    /// because batches are returned whole.
     pub records_max: Option<u64>,
-    /// At the log's end, wait for more records.
+    /// Whether the read waits for more records at the end of the log.
     pub follow: bool,
-    /// Which records the read is guaranteed to see.
+    /// The consistency level of the read.
     pub consistency: Consistency,
 }
 
-/// Which records a node sends. The default is all that are committed.
+/// A filter for the records that a node sends. The default selects all committed records.
 #[doc(hidden)]
 #[derive(Debug, Clone, Default)]
 pub struct Selection {
-    /// Also markers, and open and aborted transactions.
+    /// Whether to include transaction markers and the records of open and aborted transactions.
     pub is_uncommitted: bool,
-    /// If there are any: the node may leave out records with other keys. Older nodes do not.
+    /// If not empty, the node may omit records with other keys. Older nodes ignore this filter.
     pub keys: Vec<Bytes>,
-    /// It keeps those whose key may be in Confluent's wire format.
+    /// Whether the key filter also keeps records whose key may be in Confluent's wire format.
     pub has_encoded_keys: bool,
 }
 
-/// Which records a read is guaranteed to see.
+/// The consistency level, which determines the records that a read is guaranteed to see.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Consistency {
-    /// Those that the answering replica knows to be committed; a follower may lag a moment behind.
+    /// The records that the serving replica knows to be committed. A follower may lag slightly behind.
     #[default]
     Committed,
-    /// All that were acknowledged before the request.
+    /// All records that were acknowledged before the request.
     Linearizable,
 }
 
@@ -67,9 +68,9 @@ pub enum Consistency {
 /// [`crate::batch::records`]. A chunk that covers only such offsets has no batches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chunk {
-    /// The first offset that it covers.
+    /// The first offset that the chunk covers.
     pub base: Offset,
-    /// Where the next chunk begins.
+    /// The offset at which the next chunk begins.
     pub next: Offset,
     /// One past the newest committed record, or where the oldest open transaction begins.
     pub high_watermark: Offset,
@@ -77,7 +78,7 @@ pub struct Chunk {
     pub batches: Bytes,
 }
 
-/// Chunks in the order of the log.
+/// A stream of chunks, in log order.
 #[derive(Debug)]
 pub struct Chunks {
     address: String,
@@ -90,7 +91,7 @@ pub struct Chunks {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Located {
     pub offset: Offset,
-    /// The topic's number; 0 if the node is too old to send it.
+    /// The topic id, or 0 if the node is too old to send it.
     pub topic_id: u32,
 }
 
@@ -115,7 +116,7 @@ impl From<Consistency> for pb::Consistency {
     }
 }
 
-/// A request that states the largest message that this client accepts.
+/// Builds a request whose metadata states the largest message that this client accepts.
 fn request(client: &Client, message: pb::FetchRequest) -> Request<pb::FetchRequest> {
     let mut request = client.request(message);
     let bytes_max = client.message_bytes_max as u64;
@@ -123,8 +124,8 @@ fn request(client: &Client, message: pb::FetchRequest) -> Request<pb::FetchReque
     request
 }
 
-/// `topic_id`: the topic of the earlier read that this one continues,
-/// so that a new topic of the same name is not read; else 0.
+/// Opens a read. If it resumes an earlier read, `topic_id` is that read's topic, which prevents reading a recreated
+/// topic of the same name. Otherwise `topic_id` is 0.
 pub(super) async fn open(
     client: &mut Client,
     target: &Target,
@@ -178,8 +179,8 @@ pub(super) async fn locate(
 }
 
 impl Chunk {
-    /// Removes the records before `from`, which lies inside the chunk. Replicas compact at different times, so
-    /// `from` may also lie inside a batch: the rest of that one is built anew.
+    /// Removes the records before `from`, which must lie inside the chunk. Replicas compact at different times, so
+    /// `from` may also lie inside a batch. The rest of that batch is then re-encoded.
     pub(super) fn starting_at(self, from: Offset) -> Result<Self, ClientError> {
         let broken = |error: BatchError| ClientError::Protocol { what: error.to_string() };
         let (mut rebuilt, mut dropped) = (Vec::new(), 0);
@@ -202,7 +203,8 @@ impl Chunk {
     }
 }
 
-/// The records of a batch from `from` on, each in a batch of its own, because they may have holes between them.
+/// Re-encodes the records of a batch from offset `from` on. Each record gets its own batch, because their offsets may
+/// have gaps.
 fn rest_of(whole: Bytes, from: Offset) -> Result<Vec<u8>, BatchError> {
     let limits = BatchLimits::STORED;
     let epoch = batch::verify_crc(&whole)?.leader_epoch;
@@ -219,7 +221,7 @@ fn rest_of(whole: Bytes, from: Offset) -> Result<Vec<u8>, BatchError> {
 }
 
 impl Chunks {
-    /// The chunks of a read that must begin at `from`.
+    /// Wraps the responses of a read that must begin at `from`.
     pub(super) fn starting(
         address: String,
         responses: Streaming<pb::FetchResponse>,
@@ -228,12 +230,12 @@ impl Chunks {
         Self { address, responses, next: Some(from), topic_id: 0 }
     }
 
-    /// The number of the topic; 0 until a node has sent it.
+    /// Returns the topic id, or 0 until a node has sent it.
     pub(super) fn topic_id(&self) -> u32 {
         self.topic_id
     }
 
-    /// The next chunk; `None` at the end of a read that does not follow.
+    /// Returns the next chunk, or `None` at the end of a read that does not follow the log.
     ///
     /// # Errors
     /// The read was refused or interrupted, or the chunks are not contiguous.

@@ -17,7 +17,7 @@ pub struct Groups {
 }
 
 impl Client {
-    /// A client for the groups that the node coordinates, on the same connection.
+    /// Returns a client for the groups that the node coordinates, which shares this connection.
     pub fn groups(&self) -> Groups {
         let grpc = GroupsClient::new(self.channel.clone())
             .max_decoding_message_size(self.message_bytes_max);
@@ -26,7 +26,7 @@ impl Client {
 }
 
 impl Groups {
-    /// The groups that the node coordinates.
+    /// Lists the groups that the node coordinates.
     ///
     /// # Errors
     /// The node cannot be reached.
@@ -43,7 +43,7 @@ impl Groups {
         }
     }
 
-    /// Describes a group with its members and positions.
+    /// Describes a group with its members and committed offsets.
     ///
     /// # Errors
     /// There is no such group, another node coordinates it, or the node cannot be reached.
@@ -53,7 +53,7 @@ impl Groups {
         self.client.read(answered)
     }
 
-    /// Sets positions of a group without members.
+    /// Sets the committed offsets of a group that has no members.
     ///
     /// # Errors
     /// The group has members, another node coordinates it, or the node cannot be reached.
@@ -67,10 +67,10 @@ impl Groups {
         self.client.read(answered).map(drop)
     }
 
-    /// Deletes a group without members, with its positions.
+    /// Deletes a group that has no members, including its committed offsets.
     ///
     /// # Errors
-    /// As [`Groups::commit`], or there is no such group.
+    /// Fails like [`Groups::commit`], or if the group does not exist.
     pub async fn delete(&mut self, group: &str) -> Result<(), ClientError> {
         let answered = self
             .grpc
@@ -79,7 +79,7 @@ impl Groups {
         self.client.read(answered).map(drop)
     }
 
-    /// Takes part in a group. The first of `requests` names it.
+    /// Joins a group. The first message of `requests` names the group.
     pub(super) async fn join(
         &mut self,
         requests: mpsc::Receiver<pb::MemberRequest>,

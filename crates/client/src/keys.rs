@@ -6,7 +6,7 @@ use super::{Client, ClientError};
 use crate::wire::pb::duramen::v1 as pb;
 use pb::keys_client::KeysClient;
 
-/// The most keys in one request.
+/// The maximum number of keys in one request.
 pub const KEYS_MAX: usize = 1000;
 
 /// The client of `duramen.v1.Keys`. It shares the connection of the client that it was made from.
@@ -17,7 +17,7 @@ pub struct Keys {
 }
 
 impl Client {
-    /// A client for reads and writes by key, on the same connection.
+    /// Returns a client for reads and writes by key, which shares this connection.
     pub fn keys(&self) -> Keys {
         let grpc =
             KeysClient::new(self.channel.clone()).max_decoding_message_size(self.message_bytes_max);

@@ -65,7 +65,7 @@ use wire::pb::duramen::v1::{
 };
 pub use wire::tls_rejection::TlsRejection;
 
-// Names in earlier releases.
+// Aliases for the names that earlier releases used.
 #[doc(hidden)]
 pub use BreakerListener as WayTold;
 #[doc(hidden)]
@@ -73,24 +73,24 @@ pub use Partitioning as Place;
 #[doc(hidden)]
 pub use TlsRejection as TurnedAway;
 
-/// HTTP/2 flow-control window of a stream (unit: bytes).
+/// The HTTP/2 flow-control window of a stream, in bytes.
 const STREAM_WINDOW: u32 = 4 << 20;
-/// HTTP/2 flow-control window of a connection (unit: bytes).
+/// The HTTP/2 flow-control window of a connection, in bytes.
 const CONNECTION_WINDOW: u32 = 16 << 20;
-/// Largest HTTP/2 frame read (unit: bytes).
+/// The maximum size of a received HTTP/2 frame, in bytes.
 const FRAME_BYTES_MAX: u32 = 256 << 10;
-/// A connection with calls under way ends if the node is silent for so long, pings included. Over a slow link, an
-/// answer may wait behind megabytes of records.
+/// A connection with open calls is closed if the node sends nothing for this long, not even a ping response. The
+/// timeout is long because, on a slow link, a response may be queued behind megabytes of records.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 
-/// How a client connects.
+/// The connection options of a client.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ClientOptions {
-    /// How long connecting may take.
+    /// The timeout for establishing a connection.
     pub connect_timeout: Duration,
-    /// Largest message read or sent (unit: bytes); at least as large as what the server sends.
+    /// The maximum size of a sent or received message, in bytes. It must be at least as large as the server's messages.
     pub message_bytes_max: usize,
-    /// TLS for the connections; `None`: plain text.
+    /// The TLS configuration, or `None` for plaintext connections.
     pub tls: Option<ClientTls>,
     /// The token, or the name and password, sent with each call.
     pub token: Bearer,
@@ -117,7 +117,7 @@ pub struct Target {
 }
 
 impl Target {
-    /// Partition 0 of a topic.
+    /// Returns the target for partition 0 of a topic.
     pub fn topic(name: impl Into<String>) -> Self {
         Self { topic: name.into(), partition: 0 }
     }
@@ -136,7 +136,7 @@ pub struct Client {
     relay_to: Option<u32>,
 }
 
-/// Sets flow-control windows that have room for large messages to this client.
+/// Configures flow-control windows that are large enough to receive large messages.
 #[doc(hidden)]
 pub fn with_large_windows(endpoint: Endpoint) -> Endpoint {
     endpoint
@@ -192,8 +192,8 @@ impl Client {
         self
     }
 
-    /// Has the node relay further requests to the member with this number. Nodes relay only a few methods, and
-    /// those of earlier releases respond themselves.
+    /// Makes the node relay further requests to the member with this id. Nodes relay only a few methods, and nodes of
+    /// earlier releases respond themselves.
     #[doc(hidden)]
     #[must_use]
     pub fn through(mut self, member: u32) -> Self {
@@ -206,8 +206,8 @@ impl Client {
         &self.address
     }
 
-    /// Opens a stream of appends with at most `outstanding_max` unanswered requests.
-    /// Both halves must be driven: if the answers are not read, the sink waits for ever.
+    /// Opens a stream of appends with at most `outstanding_max` requests in flight. Both halves must be driven: if the
+    /// responses are not read, the sink blocks forever.
     ///
     /// # Errors
     /// The stream could not be opened.
@@ -259,11 +259,11 @@ impl Client {
         fetch::open(self, target, options, 0, &Selection::default()).await
     }
 
-    /// Resolves a position to its current offset. The end, a time and "so many before the
-    /// end" may mean another offset later: resolve them first if the read must be resumable.
+    /// Resolves a position to its current offset. The log end, a timestamp and a distance from the end may resolve to a
+    /// different offset later, so resolve them first if the read must be resumable.
     ///
     /// # Errors
-    /// As [`Client::fetch`].
+    /// Fails like [`Client::fetch`].
     pub async fn offset_of(
         &mut self,
         target: &Target,
@@ -273,24 +273,24 @@ impl Client {
         Ok(fetch::locate(self, target, position, consistency).await?.offset)
     }
 
-    /// Asks for topics and their leaders; an empty list means all topics.
+    /// Fetches the metadata of topics and their leaders. An empty list requests all topics.
     ///
     /// # Errors
-    /// The node cannot answer now, or cannot be reached.
+    /// The node cannot serve the request now, or cannot be reached.
     pub async fn metadata(&mut self, topics: Vec<String>) -> Result<MetadataResponse, ClientError> {
         let request = self.request(MetadataRequest { topics, probe: false });
         let answered = self.grpc.metadata(request).await;
         self.read(answered)
     }
 
-    /// Asks whether the node can serve requests now.
+    /// Checks whether the node can serve requests now.
     async fn probe(&mut self) -> Result<MetadataResponse, ClientError> {
         let request = self.request(MetadataRequest { topics: Vec::new(), probe: true });
         let response = self.grpc.metadata(request).await;
         self.read(response)
     }
 
-    /// Asks for the state of a topic's partitions.
+    /// Returns the state of a topic's partitions.
     ///
     /// # Errors
     /// The topic does not exist, or the node cannot be reached.

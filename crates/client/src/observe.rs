@@ -1,4 +1,4 @@
-//! Looks inside a node: the client of `duramen.v1.Observe`.
+//! The client of `duramen.v1.Observe`, which inspects and controls a running node.
 
 use super::bearer::AuthChannel;
 use super::{Client, ClientError};
@@ -13,7 +13,7 @@ pub struct Observer {
     grpc: ObserveClient<AuthChannel>,
 }
 
-/// The messages of a tap, as they happen.
+/// The live stream of the actor messages that a tap captures.
 #[derive(Debug)]
 pub struct Tapped {
     address: String,
@@ -21,7 +21,7 @@ pub struct Tapped {
 }
 
 impl Client {
-    /// A client for looking inside the node, on the same connection.
+    /// Returns a client for inspecting the node, which shares this connection.
     pub fn observer(&self) -> Observer {
         let grpc = ObserveClient::new(self.channel.clone())
             .max_decoding_message_size(self.message_bytes_max);
@@ -35,7 +35,7 @@ impl Observer {
         self.client.address()
     }
 
-    /// The parts of the node that match a pattern; all of them if it is empty.
+    /// Returns the node's actors that match a pattern, or all actors if the pattern is empty.
     ///
     /// # Errors
     /// Nothing matches the pattern, or the node cannot be reached.
@@ -54,7 +54,7 @@ impl Observer {
         Ok(Tapped { address: self.client.address.clone(), responses: self.client.read(answered)? })
     }
 
-    /// Asks why something waits.
+    /// Requests an explanation of why the subject is waiting.
     ///
     /// # Errors
     /// The subject does not exist, or the node cannot be reached.
@@ -69,10 +69,10 @@ impl Observer {
         self.client.read(answered)
     }
 
-    /// Acts on a part of the node.
+    /// Performs an action on the actor at `path`.
     ///
     /// # Errors
-    /// The part does not exist, the action is not possible now, or the node cannot be reached.
+    /// The actor does not exist, the action is not possible now, or the node cannot be reached.
     pub async fn act(
         &mut self,
         action: pb::Action,
@@ -85,7 +85,7 @@ impl Observer {
         self.client.read(answered)
     }
 
-    /// Asks for the log levels in force.
+    /// Returns the current log levels.
     ///
     /// # Errors
     /// The node does not control its logger, or cannot be reached.
@@ -107,7 +107,7 @@ impl Observer {
         self.client.read(answered)
     }
 
-    /// The rules that spoil answers of the node's DNS port.
+    /// Lists the fault injection rules of the node's DNS port.
     ///
     /// # Errors
     /// The node has no such port, or cannot be reached.
@@ -117,7 +117,7 @@ impl Observer {
         self.client.read(answered)
     }
 
-    /// Adds a rule.
+    /// Adds a DNS fault injection rule.
     ///
     /// # Errors
     /// The rule is invalid, the node has no DNS port, or it cannot be reached.
@@ -129,7 +129,7 @@ impl Observer {
         self.client.read(answered)
     }
 
-    /// Deletes all rules.
+    /// Deletes all DNS fault injection rules.
     ///
     /// # Errors
     /// The node has no DNS port, or cannot be reached.
@@ -139,7 +139,7 @@ impl Observer {
         self.client.read(answered)
     }
 
-    /// The faults for requests of Kafka's clients, spent ones too.
+    /// Lists the faults that are injected into Kafka requests, including exhausted ones.
     ///
     /// # Errors
     /// The node accepts no faults, or cannot be reached.
@@ -149,7 +149,7 @@ impl Observer {
         self.client.read(answered)
     }
 
-    /// Adds a fault, and returns all.
+    /// Adds a Kafka fault, and returns all faults.
     ///
     /// # Errors
     /// The fault is invalid, the node accepts none, or it cannot be reached.
@@ -161,7 +161,7 @@ impl Observer {
         self.client.read(answered)
     }
 
-    /// Removes all faults.
+    /// Removes all Kafka faults.
     ///
     /// # Errors
     /// The node accepts no faults, or cannot be reached.
@@ -171,7 +171,7 @@ impl Observer {
         self.client.read(answered)
     }
 
-    /// The node's alerts.
+    /// Returns the node's alerts.
     ///
     /// # Errors
     /// The node cannot be reached.
@@ -180,7 +180,7 @@ impl Observer {
         self.client.read(answered)
     }
 
-    /// The node's plugins.
+    /// Lists the node's plugins.
     ///
     /// # Errors
     /// The node cannot be reached.
@@ -205,10 +205,10 @@ impl Observer {
         self.client.read(answered)
     }
 
-    /// The documentation of a plugin.
+    /// Returns the documentation of a plugin.
     ///
     /// # Errors
-    /// As [`Observer::call_plugin`].
+    /// Fails like [`Observer::call_plugin`].
     pub async fn plugin_docs(&mut self, name: String) -> Result<pb::PluginText, ClientError> {
         let answered =
             self.grpc.plugin_docs(self.client.request(pb::PluginDocsRequest { name })).await;
@@ -217,7 +217,7 @@ impl Observer {
 }
 
 impl Tapped {
-    /// The next message; `None` when the node ends the tap.
+    /// Returns the next message, or `None` when the node closes the tap.
     ///
     /// # Errors
     /// The tap was interrupted.

@@ -1,4 +1,4 @@
-//! A stream of appends: requests are sent without waiting for answers, up to a limit.
+//! A pipelined stream of appends, with a limit on the number of requests in flight.
 
 use super::{Client, ClientError, LeaderHint, Refusal, Target};
 use crate::wire::convert::durability_from_wire;
@@ -16,22 +16,22 @@ use tonic::{Code, Streaming};
 pub struct Ack {
     /// The request's correlation id.
     pub correlation_id: u64,
-    /// The offset of its first record.
+    /// The offset of the request's first record.
     pub base_offset: Offset,
-    /// How many records it held.
+    /// The number of records in the request.
     pub record_count: u32,
-    /// The largest timestamp among them, as stored.
+    /// The largest stored timestamp of these records.
     pub timestamp: Timestamp,
-    /// How safe the records were when the node answered.
+    /// The durability level that the records had reached when the node responded.
     pub durability: Durability,
 }
 
-/// The node's answer to one request of a stream.
+/// The node's response to one request of a stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     /// The records are stored.
     Ack(Ack),
-    /// The records are not stored, or that is unknown. The stream continues.
+    /// The records were not stored, or the outcome is unknown. The stream stays open.
     Refused {
         /// The request's correlation id.
         correlation_id: u64,
@@ -79,7 +79,7 @@ pub struct ProducerSink {
     no_forward: bool,
 }
 
-/// The half of a stream that receives answers, in the order of the requests.
+/// The half of a stream that receives responses, in the order of the requests.
 #[derive(Debug)]
 pub struct Acks {
     address: String,
@@ -95,7 +95,7 @@ pub(super) async fn open(
     outstanding_max: usize,
 ) -> Result<(ProducerSink, Acks), ClientError> {
     assert!(outstanding_max > 0, "a stream without room carries nothing");
-    // As large as the limit, so that a sink with room never waits for the network.
+    // The channel is as large as the in-flight limit, so a sink that has a permit never waits for the network.
     let (requests, outgoing) = mpsc::channel(outstanding_max);
     let address = client.address.clone();
     let outgoing = client.request(ReceiverStream::new(outgoing));
@@ -120,8 +120,8 @@ impl ProducerSink {
         Self { no_forward, ..self }
     }
 
-    /// Sends whole encoded batches as one request, once there is room for it. Returns its
-    /// correlation id: 0, 1, 2 … If the future is dropped before it ends, nothing is sent.
+    /// Sends whole encoded batches as one request, waiting for the in-flight limit if necessary. Returns the request's
+    /// correlation id, which counts up from 0. If the future is dropped before it completes, nothing is sent.
     ///
     /// # Errors
     /// [`ClientError::Lost`]: the stream has ended; [`Acks::next`] reports the reason.
@@ -138,7 +138,7 @@ impl ProducerSink {
             on_behalf_of: String::new(),
         };
         self.requests.send(request).await.map_err(|_| self.over())?;
-        // Released when the answer arrives.
+        // The permit is returned when the response arrives.
         permit.forget();
         self.next_id += 1;
         Ok(self.next_id - 1)
@@ -151,15 +151,15 @@ impl ProducerSink {
 }
 
 impl Acks {
-    /// The next answer; `None` when the sink is dropped and every request is answered.
+    /// Returns the next response, or `None` once the sink is dropped and every request has its response.
     ///
     /// # Errors
-    /// The stream has ended. The outcome of unanswered requests is unknown.
+    /// The stream has ended. The outcome of in-flight requests is unknown.
     pub async fn next(&mut self) -> Result<Option<Answer>, ClientError> {
         let answer = self.read().await;
         match &answer {
             Ok(Some(_)) => self.room.add_permits(1),
-            // Otherwise, a sink that waits for room would wait for ever.
+            // Close the semaphore, or a sink that waits for a permit would block forever.
             Ok(None) | Err(_) => self.room.close(),
         }
         answer

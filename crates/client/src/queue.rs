@@ -1,4 +1,4 @@
-//! The client of `duramen.v1.Queue`. Every node answers.
+//! The client of `duramen.v1.Queue`. Every node accepts these calls.
 
 use super::bearer::AuthChannel;
 use super::calls::calls;
@@ -10,7 +10,7 @@ use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-/// Grants of credit that may wait to be sent.
+/// The maximum number of credit grants that wait to be sent.
 const GRANTS_MAX: usize = 64;
 
 /// The work queue at one node. It shares the connection of the client that it was made from.
@@ -21,7 +21,7 @@ pub struct Queue {
 }
 
 impl Client {
-    /// A client for the work queue, on the same connection.
+    /// Returns a client for the work queue, which shares this connection.
     pub fn queue(&self) -> Queue {
         let grpc = QueueClient::new(self.channel.clone())
             .max_decoding_message_size(self.message_bytes_max)
@@ -33,7 +33,7 @@ impl Client {
 // `proto/duramen/v1/queue.proto` describes the requests.
 calls! {
     Queue:
-    /// Creates a namespace, or finds the one of this name.
+    /// Creates a namespace, or returns the existing one with this name.
     create_namespace(CreateNamespaceRequest) -> Namespace;
     /// Adds shards to a namespace, or drains its last ones.
     resize_namespace(ResizeNamespaceRequest) -> Namespace;
@@ -45,7 +45,7 @@ calls! {
     enqueue(EnqueueRequest) -> EnqueueResponse;
     /// Leases messages.
     dequeue(DequeueRequest) -> DequeueResponse;
-    /// Finishes, returns or keeps leased messages.
+    /// Completes or returns leased messages, or extends their leases.
     settle(SettleRequest) -> SettleResponse;
     /// Describes the queues of a namespace.
     describe_queues(DescribeQueuesRequest) -> DescribeQueuesResponse;
@@ -53,11 +53,11 @@ calls! {
     peek_queue(PeekQueueRequest) -> DequeueResponse;
     /// Removes the waiting messages of a queue.
     purge_queue(SweepQueueRequest) -> SweepQueueResponse;
-    /// Sends the messages of a dead-letter queue back.
+    /// Moves the messages of a dead-letter queue back to their original queue.
     redrive_queue(SweepQueueRequest) -> SweepQueueResponse;
     /// Shows one message, without a lease.
     get_message(MessageRequest) -> DeliveredMessage;
-    /// Sends one dead letter back.
+    /// Moves one dead letter back to its original queue.
     redrive_message(MessageRequest) -> SweepQueueResponse;
     /// Removes one message.
     delete_message(MessageRequest) -> SweepQueueResponse;
@@ -66,7 +66,7 @@ calls! {
 }
 
 impl Queue {
-    /// Opens a stream of leased messages, with the credit that the request gives.
+    /// Opens a stream of leased messages, with the initial credit given in the request.
     ///
     /// # Errors
     /// The call was refused, or the node cannot be reached.
@@ -85,7 +85,8 @@ impl Queue {
     }
 }
 
-/// Leased messages as they become ready; see [`Queue::dequeue_stream`]. Dropping it ends the stream, but no lease.
+/// A stream of messages that are leased as they become ready; see [`Queue::dequeue_stream`]. Dropping it closes the
+/// stream, but releases no lease.
 #[derive(Debug)]
 pub struct DequeueStream {
     grants: mpsc::Sender<pb::DequeueStreamRequest>,
@@ -94,13 +95,13 @@ pub struct DequeueStream {
 }
 
 impl DequeueStream {
-    /// Lets the node deliver so many more messages.
+    /// Allows the node to deliver `credit` more messages.
     pub async fn grant(&mut self, credit: u32) {
-        // If the stream has ended, `next` says why.
+        // If the stream has ended, `next` reports the reason.
         let _ = self.grants.send(pb::DequeueStreamRequest { credit, ..Default::default() }).await;
     }
 
-    /// The next messages. Waits while there is none, or no credit.
+    /// Returns the next messages. Waits while no message is ready or no credit is left.
     ///
     /// # Errors
     /// The stream has ended.

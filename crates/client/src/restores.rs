@@ -14,7 +14,7 @@ pub struct Restores {
 }
 
 impl Client {
-    /// A client for the steps of a restore, on the same connection.
+    /// Returns a client for the steps of a restore, which shares this connection.
     #[doc(hidden)]
     pub fn restores(&self) -> Restores {
         Restores { client: self.clone(), grpc: RestoresClient::new(self.channel.clone()) }
@@ -22,16 +22,16 @@ impl Client {
 }
 
 calls! { Restores:
-    /// Lists the nodes, and says how far topics are.
+    /// Lists the nodes, and reports the progress of the topics.
     describe_restore(DescribeRestoreRequest) -> RestoreState;
     /// Creates a hidden topic.
     begin_restore(BeginRestoreRequest) -> RestoreStepDone;
-    /// Starts a partition on this node, or learns which files it lacks.
+    /// Starts a partition on this node, or reports which files it still lacks.
     fill_partition(FillPartitionRequest) -> FillPartitionResponse;
     /// Uploads a part of a file.
     upload_part(UploadPartRequest) -> RestoreStepDone;
-    /// Stores a group's positions in a hidden topic.
+    /// Stores a group's committed offsets for a hidden topic.
     restore_positions(RestorePositionsRequest) -> RestoreStepDone;
-    /// Shows topics to clients.
+    /// Makes the restored topics visible to clients.
     finish_restore(FinishRestoreRequest) -> RestoreStepDone;
 }

@@ -5,7 +5,8 @@ use crate::wire::pb::duramen::v1 as pb;
 use pb::schemas_client::SchemasClient;
 
 impl Client {
-    /// Makes a request of the schema registry's HTTP API. The registry's own errors are responses.
+    /// Sends a request to the schema registry's HTTP API, over gRPC. The registry's own errors are returned as
+    /// responses.
     ///
     /// # Errors
     /// The client lacks the permission, the registry has no leader, or the node cannot be reached.

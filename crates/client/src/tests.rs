@@ -1,4 +1,4 @@
-//! Tests the client against a server whose answer depends on the bytes of the request.
+//! Tests the client against a server whose response depends on the bytes of the request.
 
 use super::*;
 use crate::wire::pb::duramen::v1 as pb;
@@ -14,8 +14,8 @@ struct Scripted;
 
 type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// `ok`: stored. `no`: refused. `later`: refused, with a time to retry. `swap`:
-/// answered with the id of another request. `cut`: the stream ends with an error.
+/// Returns the scripted response to a request. `ok` is stored, `no` is refused, `later` is refused with a retry delay,
+/// `swap` gets the id of another request, and `cut` ends the stream with an error.
 fn answer(request: &pb::ProduceRequest) -> Result<pb::ProduceResponse, Status> {
     let id = request.correlation_id;
     let stored = pb::ProduceResponse {
@@ -106,7 +106,8 @@ impl Log for Scripted {
     }
 }
 
-/// A port that refuses connections until a listener binds it too. No other test gets it while the socket lives.
+/// Reserves a port that refuses connections until a listener also binds it. No other test can get the port while the
+/// socket exists.
 pub(crate) fn reserved_port() -> (tokio::net::TcpSocket, String) {
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.set_reuseaddr(true).unwrap();
@@ -254,7 +255,7 @@ fn a_node_whose_port_is_closed_is_unavailable() {
 fn a_call_ends_when_its_node_has_vanished_silently() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        // The system accepts the connection, and nobody ever reads from it.
+        // The kernel accepts the connection, but nothing ever reads from it.
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let silence_max = Duration::from_millis(200);

@@ -1,7 +1,7 @@
-//! Chooses, among the addresses that the caller gave, a node that can serve.
+//! Chooses a node that can serve requests from the addresses that the caller gave.
 //!
-//! The choice is made with requests that change nothing, before the caller's own request is sent. So a change goes
-//! to one node only, and is never repeated because that node turned out to be unfit.
+//! Nodes are probed with read-only requests before the caller's own request is sent. A mutating request therefore goes
+//! to one node only, and is never repeated because that node turned out to be unhealthy.
 
 use super::{ClientError, ClusterClient};
 use crate::wire::pb::duramen::v1 as pb;
@@ -11,21 +11,21 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::Code;
 
-/// How long a node has to respond before the next one is probed as well.
+/// The time that a node has to respond before the next one is probed as well.
 const HEAD_START: Duration = Duration::from_millis(500);
-/// How long a probe may take, connecting included.
+/// The timeout of a probe, including the time to connect.
 const PROBE_MAX: Duration = Duration::from_secs(3);
 
-/// How well a node can serve, the best first.
+/// A node's ability to serve requests, ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
     Fit,
     Sick,
     WithoutMajority,
     SickWithoutMajority,
-    /// It rejects the client's credentials, which is the error to show if no node is better.
+    /// The node rejects the client's credentials. That error is reported if no node ranks higher.
     Denies,
-    /// It was removed from its cluster, or knows none yet.
+    /// The node was removed from its cluster, or has not joined one yet.
     Outside,
     Silent,
 }
@@ -38,7 +38,7 @@ impl Rank {
             Err(Some(_)) => return Self::Outside,
             Err(None) => return Self::Silent,
         };
-        // An earlier release ignores the probe, but says whether it knows the controller's leader.
+        // Older releases ignore the probe flag, but report whether they know the controller's leader.
         let fitness = metadata.fitness.unwrap_or(pb::NodeFitness {
             has_majority: !metadata.incomplete && metadata.controller_leader != 0,
             ..pb::NodeFitness::default()
@@ -54,8 +54,8 @@ impl Rank {
 }
 
 impl ClusterClient {
-    /// Probes the given addresses, beginning with number `turn`, and prefers the best node from then on. Returns its
-    /// address, or `None` if no node responds or this client does not choose.
+    /// Probes the seed addresses, starting at index `turn`, and prefers the best node from then on. Returns its
+    /// address, or `None` if no node responds or `chooses_node` is false.
     pub(super) async fn choose_node(&self, turn: usize) -> Option<String> {
         if !self.0.chooses_node {
             return None;
@@ -82,7 +82,8 @@ impl ClusterClient {
         }
         probes.shutdown().await;
         let best = ranks.first().filter(|(rank, _)| *rank != Rank::Silent).map(|(_, place)| *place);
-        // Later requests go to connected nodes first, and a node that hangs may have accepted its connection.
+        // Drop the other connections: later requests prefer connected nodes, and a hung node may have accepted its
+        // connection.
         for (place, address) in addresses.iter().enumerate().take(started) {
             if Some(place) != best {
                 self.lost(address);

@@ -1,7 +1,7 @@
-//! Reads that survive the loss of a replica: they continue at the next offset on another one.
+//! Reads that survive the loss of a replica by resuming at the next offset on another replica.
 //!
-//! The start of a read is resolved only once. The end, a time and "the last N" become an
-//! offset before the first replica is read, so that another replica never starts elsewhere.
+//! The start position of a read is resolved only once. The log end, a timestamp and "the last N" are converted to an
+//! offset before the first replica is read, so a failover never changes where the read starts.
 
 use super::ClusterClient;
 use crate::fetch::{self, Located};
@@ -16,17 +16,18 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tonic::Code;
 
-/// How long a replica may take to start its answer.
+/// The maximum time for a replica to start its response.
 pub(super) const OPEN_MAX: Duration = Duration::from_secs(5);
-/// How long it may then take to show that it is alive.
+/// The timeout of the liveness probe that is sent after `OPEN_MAX` has passed.
 const PROBE_MAX: Duration = Duration::from_secs(1);
-/// How long to ask for the log's newest end. Without a leader it is unknown, and the end of one replica is used.
+/// The maximum time spent requesting the latest log end. Without a leader it is unknown, and one replica's end is used
+/// instead.
 const NEWEST_MAX: Duration = Duration::from_secs(2);
-/// How long replicas may lack records that were read or located on another one.
+/// The maximum time to retry on replicas that lack records which were read or located on another replica.
 const LAG_MAX: Duration = Duration::from_secs(5);
-/// A replica that answered for this long counts as healthy, even if it sent no record.
+/// A replica whose stream stayed open for this long counts as healthy, even if it sent no record.
 const STEADY_MIN: Duration = Duration::from_secs(1);
-/// Retries after an error that only a replica with outdated information returns.
+/// The maximum number of retries after an error that may be caused by a replica's stale state.
 const OLD_NEWS_MAX: u32 = 3;
 
 /// The chunks of a read that continues on another replica when one is lost.
@@ -35,9 +36,9 @@ const OLD_NEWS_MAX: u32 = 3;
 pub struct ClusterChunks {
     cluster: ClusterClient,
     target: Target,
-    /// The position becomes an offset as soon as that is known.
+    /// The fetch options. Their position is replaced by an offset as soon as it is resolved.
     options: FetchOptions,
-    /// The number of the topic; 0 if it is not known yet.
+    /// The topic id, or 0 if it is not known yet.
     topic_id: u32,
     /// The read starts at the end or counts back from it, and only a leader knows the end for certain.
     is_near_end: bool,
@@ -46,20 +47,21 @@ pub struct ClusterChunks {
     selection: Selection,
     /// The read was opened successfully.
     has_begun: bool,
-    /// How long to keep trying without an answer.
+    /// The maximum time to keep retrying without a response.
     patience: Duration,
     chunks: Option<(String, Chunks)>,
     next: Option<Offset>,
     /// Records read so far, counted in whole batches.
     read: u64,
-    /// How many replicas in a row gave no chunk, and since when.
+    /// The number of consecutive attempts that returned no chunk. `since` is the time of the first one.
     fruitless: u32,
     since: Duration,
-    /// The last of these failures that named the object store. It says more than that of a node which is down.
+    /// The latest of those failures that was caused by the object store. It is more informative than the error of an
+    /// unreachable node.
     of_store: Option<Refusal>,
-    /// Chooses the next follower. Each read counts for itself, so that it gets to every one of them.
+    /// The round-robin counter that selects the next follower. Each read has its own, so that it tries every follower.
     turn: usize,
-    /// When the current replica began to answer.
+    /// The time at which the current replica began to respond.
     opened: Duration,
     chance: Chance,
 }
@@ -129,8 +131,8 @@ impl ClusterChunks {
         }
     }
 
-    /// The offset at which the read began; the first chunk may
-    /// contain earlier records. `None`: it began at the start.
+    /// Returns the offset at which the read began, or `None` if it began at the log start. The first chunk may contain
+    /// earlier records.
     pub fn first(&self) -> Option<Offset> {
         match self.options.position {
             Position::Offset(offset) => Some(offset),
@@ -138,13 +140,13 @@ impl ClusterChunks {
         }
     }
 
-    /// Replaces a position that may mean another offset later, and learns the topic's
-    /// number for a read that follows. Returns the offset if a node had to be asked for it.
+    /// Resolves a position whose offset may change over time, and fetches the topic id for a following read. Returns
+    /// the offset if a node had to resolve it.
     async fn locate(&mut self) -> Result<Option<Offset>, ClientError> {
         let position = self.options.position;
         if let Position::Start | Position::Offset(_) = position {
             if self.options.follow {
-                // The end is resolved at once and without records. Only the topic's number is needed.
+                // Resolving the end returns immediately and transfers no records. Only the topic id is needed.
                 let located = self.locate_as(Position::End, self.options.consistency).await?;
                 self.topic_id = located.topic_id;
             }
@@ -183,7 +185,7 @@ impl ClusterChunks {
         located
     }
 
-    /// Resolves a position on any replica that answers.
+    /// Resolves a position on any reachable replica.
     async fn locate_as(
         &mut self,
         position: Position,
@@ -215,7 +217,8 @@ impl ClusterChunks {
         self.heard(&address, answered)
     }
 
-    /// Why a replica has not begun to answer. A healthy one lets a linearizable read wait.
+    /// Returns the error for a replica that has not started to respond. Probes the replica first, because a healthy
+    /// replica may also delay a linearizable read.
     async fn unanswered(&self, mut client: Client, consistency: Consistency) -> ClientError {
         let address = client.address().to_owned();
         let probe = fetch::locate(&mut client, &self.target, Position::End, Consistency::Committed);
@@ -235,15 +238,15 @@ impl ClusterChunks {
         })
     }
 
-    /// The next chunk; `None` at the end of a read that does not follow. Dropping the future loses nothing.
+    /// Returns the next chunk, or `None` at the end of a read that does not follow the log. This method is cancel safe.
     ///
     /// # Errors
-    /// The read was refused permanently, or no replica answered within the read's patience.
+    /// The read was refused permanently, or no replica responded within the read's `patience`.
     pub async fn next(&mut self) -> Result<Option<Chunk>, ClientError> {
         loop {
             self.ensure_open().await?;
             let Some((_, chunks)) = &mut self.chunks else { continue };
-            // Only a read that follows may wait for ever.
+            // Only a following read may wait indefinitely.
             let received = if self.options.follow {
                 chunks.next().await
             } else {
@@ -258,13 +261,13 @@ impl ClusterChunks {
                     }
                 }
                 Ok(None) if !self.options.follow => return Ok(None),
-                // A read that follows never ends by itself, so the replica is stopping.
+                // A following read never completes by itself, so the replica must be shutting down.
                 Ok(None) => {
                     let address = self.drop_replica();
                     let source = "it ended a read that has no end".into();
                     self.on_failure(ClientError::Lost { address, source }).await?;
                 }
-                // The time that the replica has waited for its store does not make it healthy.
+                // Time that the replica spent waiting for its object store does not count towards `STEADY_MIN`.
                 Err(error) if error.waits_for_store() => {
                     self.chunks = None;
                     self.on_failure(error).await?;
@@ -369,7 +372,7 @@ impl ClusterChunks {
         }
     }
 
-    /// Remembers whether a node accepts this client, and returns its answer.
+    /// Records whether a node accepted this client or was lost, and passes its response through.
     fn heard<T>(&self, address: &str, answer: Result<T, ClientError>) -> Result<T, ClientError> {
         match &answer {
             Ok(_) | Err(ClientError::Refused(_)) => self.cluster.let_in(address),
@@ -379,7 +382,7 @@ impl ClusterChunks {
         answer
     }
 
-    /// Decides whether to retry after an error, and pauses.
+    /// Sleeps before the next retry, or returns the error if the read must not be retried.
     async fn on_failure(&mut self, error: ClientError) -> Result<(), ClientError> {
         if self.fruitless == 0 {
             (self.since, self.of_store) = (self.cluster.now(), None);
@@ -394,7 +397,7 @@ impl ClusterChunks {
         let has_others = self.cluster.routes().replicas(&self.target).len() > 1;
         let may_pass = match &error {
             ClientError::Refused(refusal) => self.may_pass(refusal, has_others, waited),
-            // Without another replica, only an open read that follows is retried. Others fail at once.
+            // Without another replica, only an open following read is retried. Other reads fail immediately.
             ClientError::Unavailable { .. } | ClientError::Lost { .. } => {
                 has_others || self.is_under_way()
             }
@@ -404,7 +407,7 @@ impl ClusterChunks {
             return Err(error);
         }
         if let Some(refusal) = self.of_store.take_if(|_| may_pass && waited >= self.patience) {
-            // A caller that asks again gets the whole patience again.
+            // Reset the counter, so that a caller who retries gets the full timeout again.
             self.fruitless = 0;
             return Err(ClientError::Refused(refusal));
         }
@@ -421,7 +424,7 @@ impl ClusterChunks {
         Ok(())
     }
 
-    /// Whether this is an open read that follows the log. It continues when a node stops or restarts.
+    /// Returns whether this is an open read that follows the log. Such a read continues when a node stops or restarts.
     fn is_under_way(&self) -> bool {
         self.has_begun && self.options.follow
     }
@@ -431,7 +434,7 @@ impl ClusterChunks {
         match refusal.code {
             // Another replica had these records; this one lags behind.
             Code::OutOfRange if self.is_located => waited < LAG_MAX,
-            // A follower may lag behind or be new. The leader's answer is final.
+            // A follower may lag behind or be new. The leader's response is final.
             Code::OutOfRange => has_others && may_be_old_news,
             // Another replica may be intact.
             Code::DataLoss => has_others && may_be_old_news,
@@ -439,13 +442,13 @@ impl ClusterChunks {
             // The client is over its quota, or the node is busy.
             Code::ResourceExhausted => refusal.retry_after.is_some(),
             Code::Unavailable => has_others || refusal.retry_after.is_some() || self.is_under_way(),
-            // The replica has moved to another node: the next try asks for the new one.
+            // The replica has moved to another node. The retry looks up its new location.
             Code::FailedPrecondition => may_be_old_news,
             _ => refusal.leader.is_some(),
         }
     }
 
-    /// If a topic existed when the read began and is not found now, it was deleted.
+    /// Reports `NotFound` as a deletion if the topic existed when the read began.
     fn with_deletion(&self, error: ClientError) -> ClientError {
         match error {
             ClientError::Refused(refusal) if self.has_begun && refusal.code == Code::NotFound => {
@@ -457,7 +460,7 @@ impl ClusterChunks {
     }
 }
 
-/// The node is connected, but does not answer.
+/// Returns the error for a node that is connected but does not respond.
 pub(super) fn silent(address: &str) -> ClientError {
     ClientError::Lost { address: address.into(), source: "the node does not answer".into() }
 }

@@ -1,4 +1,4 @@
-//! Finds the node that coordinates a group, and asks it.
+//! Finds the coordinator of a group, and sends requests to it.
 
 use super::super::groups::Groups;
 use super::{Client, ClientError, ClusterClient};
@@ -7,7 +7,7 @@ use duramen_guards::{Classify, ErrorClass};
 use std::time::Duration;
 use tonic::Code;
 
-/// How long a list waits for coordinators that are loading or being elected.
+/// The maximum time that listing groups waits for coordinators that are loading or being elected.
 const LOADING_MAX: Duration = Duration::from_secs(5);
 
 /// The groups of a cluster.
@@ -15,28 +15,29 @@ const LOADING_MAX: Duration = Duration::from_secs(5);
 pub struct GroupList {
     /// The groups, in order of their names.
     pub groups: Vec<pb::GroupSummary>,
-    /// The nodes that did not answer, or did not know their groups yet. Groups that they coordinate are missing.
+    /// The nodes that did not respond, or had not loaded their groups yet. The groups that they coordinate are missing
+    /// from the list.
     pub missing: Vec<String>,
 }
 
 impl ClusterClient {
-    /// Asks all nodes for their groups.
+    /// Lists the groups of all nodes.
     ///
     /// # Errors
-    /// No node answers.
+    /// No node responds.
     pub async fn groups(&self) -> Result<GroupList, ClientError> {
         let since = self.now();
         loop {
             let (listed, retry_after) = self.groups_now().await;
             match retry_after.filter(|_| self.now().saturating_sub(since) < LOADING_MAX) {
-                // All nodes again: the groups may have gone to one that has answered already.
+                // Query all nodes again, because groups may have moved to a node that has already responded.
                 Some(pause) => tokio::time::sleep(pause).await,
                 None => return listed,
             }
         }
     }
 
-    /// Asks each node once. Also returns when to ask again, if a node has said so.
+    /// Queries each node once. Also returns the retry delay, if a node requested one.
     async fn groups_now(&self) -> (Result<GroupList, ClientError>, Option<Duration>) {
         self.refresh().await;
         let mut addresses = self.routes().addresses();
@@ -73,10 +74,10 @@ impl ClusterClient {
         (Ok(list), retry_after)
     }
 
-    /// Asks the node that coordinates a group.
+    /// Sends a request to the coordinator of a group.
     ///
     /// # Errors
-    /// The request was refused permanently, or no coordinator answered within `patience`.
+    /// The request was refused permanently, or no coordinator responded within `patience`.
     pub async fn ask_group<T>(
         &self,
         patience: Duration,
@@ -85,10 +86,10 @@ impl ClusterClient {
         self.ask_any(patience, async |client| question(&mut client.groups()).await).await
     }
 
-    /// Asks any node; if that names another one in its refusal, that one.
+    /// Sends a request to any node, and follows redirects to other nodes.
     ///
     /// # Errors
-    /// The request was refused permanently, or no node answered within `patience`.
+    /// The request was refused permanently, or no node responded within `patience`.
     pub async fn ask_any<T>(
         &self,
         patience: Duration,
@@ -99,8 +100,8 @@ impl ClusterClient {
         NodeFinder::new(self.clone(), patience).ask(asked).await
     }
 
-    /// As [`ClusterClient::ask_any`], for a change that must not be made twice. It is sent again only after an error
-    /// which proves that it had no effect.
+    /// Like [`ClusterClient::ask_any`], but for a change that must not be applied twice. The request is retried only
+    /// after an error which proves that it had no effect.
     #[doc(hidden)]
     pub async fn change_at_any<T>(
         &self,
@@ -121,14 +122,14 @@ impl ClusterClient {
     }
 }
 
-/// Finds the node that answers, such as the coordinator of a group.
+/// Finds the node that is responsible for a request, such as the coordinator of a group.
 #[derive(Debug, Clone)]
 pub(super) struct NodeFinder {
     cluster: ClusterClient,
     patience: Duration,
-    /// The right node, if another one has named it.
+    /// The address of the responsible node, if another node has redirected to it.
     address: Option<String>,
-    /// Failures since the last success, and when the first of them was.
+    /// The number of failures since the last success. `since` is the time of the first one.
     failures: u32,
     since: Duration,
 }
@@ -138,10 +139,10 @@ impl NodeFinder {
         Self { cluster, patience, address: None, failures: 0, since: Duration::ZERO }
     }
 
-    /// Asks until a node answers.
+    /// Retries a request until it succeeds.
     ///
     /// # Errors
-    /// As [`NodeFinder::on_failure`].
+    /// Fails like [`NodeFinder::on_failure`].
     pub async fn ask<T, F: Future<Output = Result<T, ClientError>>>(
         &mut self,
         question: impl Fn(Client) -> F,
@@ -157,7 +158,7 @@ impl NodeFinder {
         }
     }
 
-    /// The connection to the right node; to any node while that is not known.
+    /// Returns a connection to the responsible node, or to any node while that is unknown.
     pub async fn client(&self) -> Result<Client, ClientError> {
         match &self.address {
             Some(address) => self.cluster.node(address).await,
@@ -165,8 +166,8 @@ impl NodeFinder {
         }
     }
 
-    /// As [`NodeFinder::client`], once the node has responded. A change that is sent on a connection which died while
-    /// it was idle would have an unknown outcome.
+    /// Like [`NodeFinder::client`], but first checks that the node responds. A change sent on a connection that died
+    /// while idle would have an unknown outcome.
     async fn responsive_client(&self) -> Result<Client, ClientError> {
         let client = self.client().await?;
         match self.cluster.in_time(client.address(), client.is_ready()).await {
@@ -175,15 +176,15 @@ impl NodeFinder {
         }
     }
 
-    /// The right node has answered.
+    /// Resets the failure count after the responsible node has responded.
     pub fn found(&mut self) {
         self.failures = 0;
     }
 
-    /// After a failure: where to ask next, after a pause.
+    /// Handles a failure: backs off, and chooses the node for the next attempt.
     ///
     /// # Errors
-    /// The failure, if it will not pass or has lasted too long.
+    /// Returns the failure if it is permanent or the retry timeout has expired.
     pub async fn on_failure(&mut self, error: ClientError) -> Result<(), ClientError> {
         let now = self.cluster.now();
         if self.failures == 0 {
@@ -212,7 +213,7 @@ impl NodeFinder {
             let pause = pause.max(error.retry_after().unwrap_or_default());
             tokio::time::sleep(pause.min(self.patience.saturating_sub(waited))).await;
         }
-        // Other errors, such as an exceeded quota, say nothing against the node.
+        // Other errors, such as an exceeded quota, are no reason to switch nodes.
         let is_unavailable = error.code().is_none_or(|code| code == Code::Unavailable);
         if self.address.is_none() && is_unavailable {
             self.address = Box::pin(self.cluster.choose_node(self.failures as usize)).await;

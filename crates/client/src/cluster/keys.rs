@@ -1,4 +1,4 @@
-//! Reads and writes by key, through changes of leaders. Writes are numbered, so that one which is sent again is stored
+//! Reads and writes by key that survive leader changes. Writes carry sequence numbers, so a retried write is stored
 //! once and does not conflict with itself.
 
 use super::fetch::silent;
@@ -11,12 +11,13 @@ use duramen_guards::{Classify, ErrorClass, chance_of_machine};
 use duramen_model::{Offset, Record, Timestamp, partition_of_key};
 use std::time::Duration;
 
-/// After this time without an answer a write is sent again. A node waits up to 5 s for an index or a transaction.
+/// The time after which a write without a response is retried. A node waits up to 5 s for an index or a transaction.
 const WRITE_MAX: Duration = Duration::from_secs(7);
-/// A stale read must not wait for a majority, so it retries rejections only this long: enough to reach another replica.
+/// The maximum time that a stale read retries rejections. It must not wait for a majority, so this is just enough to
+/// reach another replica.
 const STALE_RETRY_MAX: Duration = Duration::from_secs(2);
 
-/// The keys of a topic. Clones share the connections.
+/// A client for reading and writing a topic by key. Clones share the connections.
 #[derive(Debug, Clone)]
 pub struct TopicKeys {
     cluster: ClusterClient,
@@ -28,36 +29,36 @@ pub struct TopicKeys {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Entry {
-    /// It has the key and a value.
+    /// The record, which has both a key and a value.
     pub record: Record,
-    /// Its partition.
+    /// The record's partition.
     pub partition: u32,
-    /// Its offset.
+    /// The record's offset.
     pub offset: Offset,
-    /// Names it in a [`Condition`].
+    /// The version that identifies this record in a [`Condition`].
     pub version: String,
-    /// Other partitions that have a record with the key. Never in a table.
+    /// Other partitions that have a record with the key. Always empty for a table.
     pub other_partitions: Vec<u32>,
 }
 
-/// When a write is stored. All but `Always` need a table.
+/// The precondition of a write. All variants except `Always` require a table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Condition {
-    /// In any case.
+    /// Write unconditionally.
     Always,
-    /// If there is no such key.
+    /// Write only if the key does not exist.
     Absent,
-    /// If there is one.
+    /// Write only if the key exists.
     Present,
-    /// If the key has this version.
+    /// Write only if the key has this version.
     Version(String),
 }
 
-/// What became of a write.
+/// The outcome of a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use = "the condition may not have held"]
 pub enum Written {
-    /// It is stored.
+    /// The record was stored.
     Stored {
         /// The key's new version; `None` if it was deleted.
         version: Option<String>,
@@ -73,17 +74,17 @@ pub enum Written {
     },
 }
 
-/// Limits of one call, within its overall patience.
+/// The limits of one call, which apply within its overall timeout.
 #[derive(Debug, Clone, Copy)]
 struct RetryLimits {
-    /// How long a node may take to respond.
+    /// The timeout of a single attempt.
     attempt_max: Duration,
-    /// How long the call is retried after a node has first rejected it.
+    /// The maximum time to retry after the first rejection.
     rejections_max: Duration,
 }
 
 impl Entry {
-    /// The value.
+    /// Returns the record's value.
     pub fn value(&self) -> &[u8] {
         self.record.value.as_deref().unwrap_or_default()
     }
@@ -98,26 +99,27 @@ impl Entry {
 }
 
 impl ClusterClient {
-    /// Reads and writes the keys of a topic. Each call is retried for up to `patience`.
+    /// Returns a client that reads and writes the keys of a topic. Each call is retried for up to `patience`.
     pub fn keys(&self, topic: &str, patience: Duration) -> TopicKeys {
         TopicKeys { cluster: self.clone(), topic: topic.into(), patience }
     }
 }
 
 impl TopicKeys {
-    /// The newest committed record of a key; `None` if there is no such key. It sees all that was acknowledged before.
+    /// Returns the newest committed record of a key, or `None` if the key does not exist. The read sees all writes that
+    /// were acknowledged before it.
     ///
     /// # Errors
-    /// The read was refused, or no node could answer it in time.
+    /// The read was refused, or no node could serve it in time.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Entry>, ClientError> {
         Ok(self.get_many(vec![key.into()], None, false).await?.pop().flatten())
     }
 
-    /// As [`TopicKeys::get`], for up to [`crate::KEYS_MAX`] keys. `partition`: look only there. `is_stale`: accept what
-    /// one replica has, which may be older.
+    /// Like [`TopicKeys::get`], for up to [`crate::KEYS_MAX`] keys. If `partition` is set, only that partition is
+    /// searched. If `is_stale` is set, a single replica serves the read, and its data may be out of date.
     ///
     /// # Errors
-    /// As there.
+    /// The read was refused, or no node could serve it in time.
     pub async fn get_many(
         &self,
         keys: Vec<Bytes>,
@@ -144,7 +146,7 @@ impl TopicKeys {
         Ok(answer.keys.into_iter().map(Entry::of).collect())
     }
 
-    /// Gives a key a value.
+    /// Sets the value of a key.
     ///
     /// # Errors
     /// [`ClientError::is_definite`] tells whether it is certain that nothing was stored.
@@ -157,10 +159,10 @@ impl TopicKeys {
         self.write(key.into(), Some(value.into()), condition).await
     }
 
-    /// Deletes a key, by a record without a value.
+    /// Deletes a key by appending a tombstone.
     ///
     /// # Errors
-    /// As [`TopicKeys::put`].
+    /// Fails like [`TopicKeys::put`].
     pub async fn delete(
         &self,
         key: impl Into<Bytes>,
@@ -203,7 +205,8 @@ impl TopicKeys {
             Err(error) if is_unknown => return Err(self.unknown(error)),
             answer => answer?,
         };
-        // An attempt that got no answer may still arrive, so its number must not go to another write.
+        // An attempt that got no response may still arrive, so its sequence number must not be reused for another
+        // write.
         if answer.partition == target.partition && (answer.stored || !is_unknown) {
             let next = sequence_after(sequence, answer.stored.into());
             writers.lock().entry(target).or_default().push((id, next));
@@ -244,8 +247,8 @@ impl TopicKeys {
         Target { topic: self.topic.clone(), partition }
     }
 
-    /// Asks the partition's leader until it answers, or the patience is over. Returns the last error then.
-    /// `is_unknown` is set once an attempt may have had its effect.
+    /// Sends a request to the partition's leader, and retries until it succeeds or the timeout expires, in which case
+    /// the last error is returned. Sets `is_unknown` once an attempt may have taken effect.
     async fn retry<A, F: Future<Output = Result<A, ClientError>>>(
         &self,
         target: &Target,
@@ -301,7 +304,7 @@ impl TopicKeys {
         }
     }
 
-    /// Returns whether the error names a new leader.
+    /// Updates the routes after an error. Returns whether the error names a new leader.
     fn learn_from(&self, error: &ClientError, target: &Target) -> bool {
         match error {
             ClientError::Refused(Refusal { leader: Some(leader), .. }) => {

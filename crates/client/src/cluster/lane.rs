@@ -1,5 +1,5 @@
-//! Sends the batches of one partition over a stream to its leader. When the stream ends, it opens
-//! another one, to the next leader. [`Window`] decides about the batches; this module does the I/O.
+//! Sends the batches of one partition over a stream to its leader. When the stream ends, the lane opens a new stream to
+//! the next leader. [`Window`] tracks the state of the batches; this module does the I/O.
 
 use super::producer::{Delivered, ProducerOptions, QuotaListener};
 use super::window::Window;
@@ -12,7 +12,8 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Code;
 
-/// Leaders followed in a row without a pause. If there are more, the nodes disagree.
+/// The maximum number of consecutive leader redirects that are followed without a backoff. More redirects mean that the
+/// nodes disagree.
 const HINTS_MAX: u32 = 3;
 
 type Reply = oneshot::Sender<Result<Delivered, ClientError>>;
@@ -22,17 +23,17 @@ type Reply = oneshot::Sender<Result<Delivered, ClientError>>;
 pub struct Submitted {
     /// One whole batch.
     pub batch: Bytes,
-    /// How many records it holds.
+    /// The number of records in the batch.
     pub records: u32,
     /// Receives the outcome.
     pub reply: Reply,
 }
 
-/// How a stream ended.
+/// The reason that a stream ended.
 enum End {
-    /// It ended without an error.
+    /// The stream ended without an error.
     Answered,
-    /// It broke, could not be opened, or was too slow.
+    /// The stream broke, could not be opened, or timed out.
     Broken(ClientError),
     /// The deadline of the oldest batch passed.
     Expired,
@@ -54,7 +55,7 @@ pub struct Lane {
     is_stopped: bool,
     /// On the current stream, a batch was stored although an older one was refused.
     is_overtaken: bool,
-    /// Streams in a row on which nothing was stored.
+    /// The number of consecutive streams on which nothing was stored.
     fruitless: u32,
     last_error: Option<String>,
 }
@@ -133,12 +134,12 @@ impl Lane {
         }
     }
 
-    /// The time left for the oldest batch.
+    /// Returns the time until the deadline of the oldest batch.
     fn left(&self) -> Option<Duration> {
         Some(self.window.deadline()?.saturating_sub(self.cluster.now()))
     }
 
-    /// The result of `work`; `None` if the deadline of the oldest batch passes first.
+    /// Returns the result of `work`, or `None` if the deadline of the oldest batch passes first.
     async fn in_time<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let left = self.left().unwrap_or(self.options.deadline);
         tokio::time::timeout(left, work).await.ok()
@@ -158,7 +159,7 @@ impl Lane {
         self.converse(sink.no_forward(no_forward), acks, client.address()).await
     }
 
-    /// Sends batches and reads answers until the stream ends or nothing is left. After a refusal it only reads.
+    /// Sends batches and reads responses until the stream ends or no batch is left. After a refusal, it only reads.
     async fn converse(&mut self, sink: ProducerSink, mut acks: Acks, address: &str) -> End {
         let mut sink = Some(sink);
         let mut heard = self.cluster.now();
@@ -167,7 +168,7 @@ impl Lane {
                 && let Some(batch) = self.window.send()
             {
                 if open.send(batch).await.is_err() {
-                    // The answers report the reason.
+                    // The response stream reports the reason.
                     sink = None;
                 }
             }
@@ -203,8 +204,8 @@ impl Lane {
                                 self.allow_for_quota(&refusal);
                             }
                             self.window.refused(refusal);
-                            // No later batch may overtake the refused one:
-                            // read the remaining answers, then send all again.
+                            // No later batch may overtake the refused one, so read the remaining responses and then
+                            // resend everything.
                             sink = None;
                         }
                         Ok(None) => return End::Answered,
@@ -234,7 +235,7 @@ impl Lane {
         self.window.postpone_deadlines(self.cluster.now() + pause + self.options.deadline);
     }
 
-    /// Decides about the oldest batch after a stream has ended. Returns how long to pause.
+    /// Decides whether to retry or fail the oldest batch after a stream has ended. Returns the backoff.
     fn judge(&mut self, asked: &str, end: End) -> Duration {
         self.fruitless = self.fruitless.saturating_add(1);
         let pause = self.cluster.0.options.pauses;
@@ -268,7 +269,7 @@ impl Lane {
         }
         self.last_error = Some(duramen_model::with_causes(&error));
         if self.left().is_some_and(|left| left.is_zero()) {
-            // If every try fails at once, the deadline never passes during a wait, so check it here.
+            // If every attempt fails immediately, the deadline never passes during a wait, so check it here.
             return self.judge(asked, End::Expired);
         }
         match &error {
@@ -293,12 +294,12 @@ impl Lane {
         }
     }
 
-    /// Whether to send the oldest batch again after this error.
+    /// Returns whether the oldest batch may be resent after this error.
     fn may_go_again(&self, error: &ClientError) -> bool {
         let is_safe = self.options.idempotent || !self.window.is_unknown() && !self.is_overtaken;
         let may_pass = match error {
             ClientError::Refused(refusal) if refusal.leader.is_some() => self.options.follow_leader,
-            // A node that refuses without a time to retry may be replaced by another one.
+            // A refusal without a retry delay is retried only if another replica can take over.
             ClientError::Refused(refusal) if refusal.retry_after.is_none() && refusal.definite => {
                 refusal.code == Code::Unavailable
                     && self.options.follow_leader
@@ -343,7 +344,7 @@ impl Lane {
 }
 
 fn respond(reply: Reply, fate: Result<Delivered, ClientError>) {
-    // Fails if the receipt was dropped: then the outcome is not wanted.
+    // Sending fails if the receipt was dropped, in which case nobody needs the outcome.
     let _unwanted = reply.send(fate);
 }
 
@@ -354,12 +355,12 @@ async fn sleep(time: Option<Duration>) {
     }
 }
 
-/// 63 random bits: two producers with the same id are not expected in the life of a cluster.
+/// Returns a producer id of 63 random bits, which makes a collision unlikely within the lifetime of a cluster.
 fn producer_id(chance: &mut Chance) -> i64 {
     (chance.next_u64() >> 1) as i64
 }
 
-/// The node is connected, but does not answer.
+/// Returns the error for a node that is connected but does not respond.
 fn silent(address: &str) -> ClientError {
     ClientError::Lost { address: address.into(), source: "the node does not answer".into() }
 }
@@ -374,7 +375,7 @@ fn stopped() -> ClientError {
     })
 }
 
-/// The error if the runtime of a producer has ended.
+/// Returns the error for a producer whose runtime has shut down.
 pub fn ended() -> ClientError {
     ClientError::Lost { address: String::new(), source: "the producer has ended".into() }
 }

@@ -1,4 +1,4 @@
-//! A member of a consumer group. It keeps its place when the group's coordinator changes.
+//! A consumer group member that keeps its membership when the group's coordinator changes.
 
 use super::fetch::{OPEN_MAX, silent};
 use super::groups::NodeFinder;
@@ -13,20 +13,21 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tonic::Streaming;
 
-/// Requests that the node has yet to read. A client commits now and then, and waits for the answer.
+/// The maximum number of queued requests. It can be small, because a client commits occasionally and waits for the
+/// response.
 const REQUESTS_WAITING_MAX: usize = 16;
-/// How long leaving may take.
+/// The timeout for leaving a group.
 const LEAVE_MAX: Duration = Duration::from_secs(5);
 
-/// What a member of a group has to know.
+/// An event that a group member receives from its coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GroupEvent {
-    /// Read these partitions, each from the group's position on; `None`: the group has none. This may repeat
-    /// an earlier assignment.
+    /// The member must read these partitions, each from its committed offset (`None` if the group has not committed
+    /// one). This may repeat an earlier assignment.
     Assigned(Vec<(Target, Option<Offset>)>),
     /// Stop reading, commit, and call [`GroupMember::release`].
     Revoked,
-    /// The answer to a commit: an error says why some positions were not stored, or none.
+    /// The response to a commit. An error explains why some or all of the offsets were not stored.
     Committed(Result<(), String>),
 }
 
@@ -36,7 +37,7 @@ pub enum GroupEvent {
 pub struct GroupMember {
     finder: NodeFinder,
     asked: JoinAs,
-    /// The attempt to join, if one is under way. It goes on while nobody waits for it.
+    /// The join attempt in progress, if any. It is a task, so it continues if the caller's future is dropped.
     opening: JoinSet<Result<Stream, ClientError>>,
     stream: Option<Stream>,
 }
@@ -49,8 +50,8 @@ struct Stream {
 }
 
 impl ClusterClient {
-    /// A member of a group that reads these topics. It joins with the first call of [`GroupMember::next`], and
-    /// searches for a coordinator for as long as `patience`. `client` is a name that operators see.
+    /// Creates a group member that subscribes to `topics`. It joins on the first call of [`GroupMember::next`], and
+    /// searches for a coordinator for up to `patience`. `client` is the name that operators see.
     pub fn member(
         &self,
         group: &str,
@@ -66,7 +67,7 @@ impl ClusterClient {
 }
 
 impl GroupMember {
-    /// The next event. Dropping the future loses none.
+    /// Returns the next event. This method is cancel safe.
     ///
     /// # Errors
     /// The member was refused permanently, or no coordinator was found in time.
@@ -118,8 +119,8 @@ impl GroupMember {
         }))
     }
 
-    /// Stores positions: of each partition, the next record to read. The answer is an event. Returns false
-    /// while the member has no coordinator: nothing was sent.
+    /// Commits, for each partition, the offset of the next record to read. The response arrives as an event. Returns
+    /// false, and sends nothing, while the member has no coordinator.
     pub async fn commit(&mut self, positions: Vec<(Target, Offset)>) -> bool {
         let positions = positions.into_iter().map(|(at, offset)| pb::PartitionPosition {
             topic: at.topic,
@@ -129,7 +130,7 @@ impl GroupMember {
         self.send(Request::Commit(pb::Positions { positions: positions.collect() })).await
     }
 
-    /// Lets go of all partitions after [`GroupEvent::Revoked`].
+    /// Releases all partitions after [`GroupEvent::Revoked`].
     pub async fn release(&mut self) {
         self.send(Request::Released(Released {})).await;
     }
@@ -139,12 +140,12 @@ impl GroupMember {
         stream.requests.send(pb::MemberRequest { request: Some(request) }).await.is_ok()
     }
 
-    /// Leaves the group, and waits for a moment until the others can have the partitions.
+    /// Leaves the group, and waits briefly until the partitions can be reassigned to other members.
     pub async fn leave(self) {
         let Some(Stream { requests, mut events, .. }) = self.stream else { return };
         drop(requests);
         let ended = async { while let Ok(Some(_)) = events.message().await {} };
-        // If nothing comes, the end of the connection says the same.
+        // If this times out, closing the connection also removes the member.
         let _ = tokio::time::timeout(LEAVE_MAX, ended).await;
     }
 }

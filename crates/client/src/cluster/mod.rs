@@ -1,5 +1,5 @@
-//! A client of a whole cluster. From any address it learns the nodes and the leaders of partitions.
-//! It keeps a connection to each node that it needs, and follows leaders as they change.
+//! A client of a whole cluster. It discovers the nodes and partition leaders from any seed address, keeps a connection
+//! to each node that it needs, and follows leader changes. Start reading at `ClusterClient`.
 
 mod choice;
 mod fetch;
@@ -37,21 +37,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// Nodes remembered. At this limit, all are forgotten but the one that is needed next.
+/// The maximum number of cached nodes. At this limit, all nodes except the requested one are evicted.
 const CONNECTIONS_MAX: usize = 1024;
-/// How long a node may take to send the cluster's metadata.
+/// The timeout of a metadata request.
 const METADATA_MAX: Duration = Duration::from_secs(2);
-/// How long each node may take when several are asked, and the result can do without one.
+/// The timeout for each node when several are queried and a partial result is acceptable.
 const EACH_NODE_MAX: Duration = Duration::from_secs(5);
 
-/// A client of a cluster. Clones share its connections and what it learned.
+/// A client of a cluster. Clones share the connections and the cached metadata.
 #[derive(Debug, Clone)]
 pub struct ClusterClient(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
     seeds: Vec<String>,
-    /// Whether the client probes its seeds for a node that can serve. If so, there are several.
+    /// Whether the client probes its seeds for a node that can serve. Only set if there are several seeds.
     chooses_node: bool,
     /// The seed that was chosen last.
     preferred: Mutex<Option<String>>,
@@ -60,11 +60,11 @@ struct Shared {
     traceparent: Option<String>,
     routes: Mutex<Routes>,
     nodes: Mutex<HashMap<String, Node>>,
-    /// Counts up, to take turns among replicas.
+    /// The round-robin counter for choosing a replica.
     turn: AtomicUsize,
-    /// The same among the nodes that are asked for metadata.
+    /// The round-robin counter for choosing the node to fetch metadata from.
     refreshes: AtomicUsize,
-    /// Producer ids for writes by key that are not in use, each with its next sequence number in the partition.
+    /// The idle producer ids for writes by key, each with its next sequence number in the partition.
     key_writers: Mutex<HashMap<Target, Vec<(i64, i32)>>>,
 }
 
@@ -95,9 +95,9 @@ impl Shared {
 struct Node {
     breaker: Breaker,
     client: Option<Client>,
-    /// The permanent TLS failure in which the last contact with the node ended, if it did.
+    /// The permanent TLS failure of the last contact with the node, if there was one.
     turned_away: Option<TlsRejection>,
-    /// When a connection to the node was last given up.
+    /// The time at which a connection to the node was last dropped.
     lost_at: Option<Duration>,
 }
 
@@ -105,16 +105,16 @@ struct Node {
 #[derive(Debug)]
 struct Destination {
     client: Client,
-    /// Asks the node to refuse requests if it does not lead, so that this client learns the leader.
+    /// Whether the node must refuse requests if it is not the leader, so that this client learns the leader.
     no_forward: bool,
 }
 
 impl ClusterClient {
-    /// Connects to the first of `addresses` (each `host:port`) that answers, and asks it
-    /// for the other nodes. `traceparent` is sent with each request (W3C Trace Context).
+    /// Connects to the first reachable node in `addresses` (each `host:port`), and discovers the other nodes through
+    /// it. `traceparent` is sent with each request (W3C Trace Context).
     ///
     /// # Errors
-    /// The last error, if no node answers or none accepts this client.
+    /// Returns the last error if no node is reachable or none accepts this client.
     pub async fn connect(
         addresses: &[String],
         options: ClusterOptions,
@@ -124,8 +124,8 @@ impl ClusterClient {
             .await
     }
 
-    /// As [`ClusterClient::connect`], but among several addresses it prefers a node that can serve to one that only
-    /// responds. It chooses again when that node becomes unavailable.
+    /// Like [`ClusterClient::connect`], but prefers a node that can serve requests over one that is merely reachable.
+    /// The client chooses again when that node becomes unavailable.
     #[doc(hidden)]
     pub async fn connect_to_fit_node(
         addresses: &[String],
@@ -157,7 +157,7 @@ impl ClusterClient {
         }
     }
 
-    /// A producer for a topic.
+    /// Creates a producer for a topic.
     pub fn producer(&self, topic: &str, options: ProducerOptions) -> ClusterProducer {
         ClusterProducer::new(self.clone(), topic, options)
     }
@@ -165,7 +165,7 @@ impl ClusterClient {
     /// Reads whole batches, from the followers in turn if there are any.
     ///
     /// # Errors
-    /// The read was refused permanently, or no node answered within `patience`.
+    /// The read was refused permanently, or no node responded within `patience`.
     pub async fn fetch(
         &self,
         target: &Target,
@@ -175,7 +175,7 @@ impl ClusterClient {
         self.fetch_selected(target, options, patience, Selection::default()).await
     }
 
-    /// As [`ClusterClient::fetch`], with a choice of what the nodes send.
+    /// Like [`ClusterClient::fetch`], but `selection` controls which records the nodes send.
     #[doc(hidden)]
     pub async fn fetch_selected(
         &self,
@@ -187,7 +187,8 @@ impl ClusterClient {
         ClusterChunks::open(self.clone(), target, options, patience, selection).await
     }
 
-    /// As [`ClusterClient::fetch`], with all that is stored: also markers, and open and aborted transactions.
+    /// Like [`ClusterClient::fetch`], but also returns transaction markers and the records of open and aborted
+    /// transactions.
     #[doc(hidden)]
     pub async fn fetch_uncommitted(
         &self,
@@ -199,11 +200,11 @@ impl ClusterClient {
         self.fetch_selected(target, options, patience, all).await
     }
 
-    /// Resolves a position to an offset, counting all records acknowledged before
-    /// this call. If no leader can be asked, it counts the records of one replica.
+    /// Resolves a position to an offset, counting all records acknowledged before this call. If no leader is reachable,
+    /// it counts the records of one replica.
     ///
     /// # Errors
-    /// As [`ClusterClient::fetch`].
+    /// Fails like [`ClusterClient::fetch`].
     pub async fn offset_of(
         &self,
         target: &Target,
@@ -213,20 +214,20 @@ impl ClusterClient {
         ClusterChunks::offset_of(self.clone(), target, position, patience).await
     }
 
-    /// Whether no node has answered yet, not even with a refusal: the addresses may not be those of nodes.
+    /// Returns whether no node has responded yet, not even with a refusal. In that case the addresses may be wrong.
     #[doc(hidden)]
     pub fn knows_no_node(&self) -> bool {
         let is_connected = self.nodes().values().any(|node| node.client.is_some());
         !is_connected && self.routes().addresses().is_empty()
     }
 
-    /// The names of the members by their numbers, as a node last listed them.
+    /// Returns the names of the members by node id, from the latest metadata.
     #[doc(hidden)]
     pub fn node_names(&self) -> std::collections::BTreeMap<u32, String> {
         self.routes().names.clone()
     }
 
-    /// A connection to any node, for calls that all nodes take.
+    /// Returns a connection to any node, for calls that every node accepts.
     ///
     /// # Errors
     /// The last error, if no node can be reached.
@@ -234,13 +235,13 @@ impl ClusterClient {
         self.any_from(0).await
     }
 
-    /// As [`ClusterClient::any`]; `turn` selects among the nodes that are already connected.
+    /// Like [`ClusterClient::any`]. `turn` selects among the nodes that are already connected.
     async fn any_from(&self, turn: usize) -> Result<Client, ClientError> {
         let mut addresses = self.addresses();
         {
-            // Connected nodes come first, as they answer at once; a lost node may cost a timeout.
-            // Nodes that reject this client come last: they accept connections, but do not answer.
-            // A node that hangs accepts connections too, so the one that was lost last comes after the others.
+            // Connected nodes come first, because they respond immediately, while a lost node may cost a timeout. Nodes
+            // that reject this client come last, because they accept connections but do not respond. A hung node
+            // accepts connections too, so the most recently lost node comes after the other lost ones.
             let nodes = self.nodes();
             let is_connected =
                 |address: &String| nodes.get(address).is_some_and(|node| node.client.is_some());
@@ -262,15 +263,16 @@ impl ClusterClient {
         Err(failed.unwrap_or(ClientError::Address { address: String::new() }))
     }
 
-    /// A client for administration, connected to any node.
+    /// Returns an admin client that is connected to any node.
     ///
     /// # Errors
-    /// As [`ClusterClient::any`].
+    /// Fails like [`ClusterClient::any`].
     pub async fn admin(&self) -> Result<Admin, ClientError> {
         Ok(self.any().await?.admin())
     }
 
-    /// The state of a topic's partitions. Each is described by its leader if that can be asked, else by any node.
+    /// Returns the state of a topic's partitions. Each partition is described by its leader if that is reachable, and
+    /// otherwise by any node.
     ///
     /// # Errors
     /// The topic does not exist, or no node can be reached.
@@ -302,7 +304,7 @@ impl ClusterClient {
         others.sort_unstable();
         others.dedup();
         for address in others {
-            // If a leader cannot be asked, the first node's description of its partitions stays.
+            // If a leader is unreachable, keep the first node's description of its partitions.
             let request = async { self.node(address).await?.describe(topic).await };
             if let Ok(described) = self.in_time(address, request).await {
                 add(described, Some(address));
@@ -313,13 +315,13 @@ impl ClusterClient {
         Ok(described)
     }
 
-    /// Asks a node for the cluster's metadata, another one each time: a node that is cut
-    /// off does not know the current leaders. If none answers, the known metadata stays.
+    /// Refreshes the cluster's metadata. Each call queries a different node, because a partitioned node does not know
+    /// the current leaders. If the request fails, the cached metadata is kept.
     async fn refresh(&self) {
         let _ = self.try_refresh().await;
     }
 
-    /// The same. Returns whether the node knew all topics.
+    /// Like `refresh`, but reports errors. Returns whether the node's metadata was complete.
     async fn try_refresh(&self) -> Result<bool, ClientError> {
         let turn = self.0.refreshes.fetch_add(1, Ordering::Relaxed);
         let mut client = self.any_from(turn).await?;
@@ -351,7 +353,7 @@ impl ClusterClient {
         }
     }
 
-    /// The addresses that the caller gave, the preferred one first.
+    /// Returns the seed addresses, with the preferred one first.
     #[doc(hidden)]
     pub fn given_addresses(&self) -> Vec<String> {
         let preferred = self.0.preferred.lock();
@@ -360,7 +362,8 @@ impl ClusterClient {
         given
     }
 
-    /// Limits the wait for one of several nodes that are asked, so that a node that hangs holds up nothing else.
+    /// Applies a timeout to a request that is one of several to different nodes, so that a hung node does not block the
+    /// others.
     async fn in_time<T>(
         &self,
         address: &str,
@@ -373,7 +376,7 @@ impl ClusterClient {
         })
     }
 
-    /// The known addresses of nodes, those given by the caller first.
+    /// Returns all known node addresses, with the seeds first.
     fn addresses(&self) -> Vec<String> {
         let mut learned = self.routes().addresses();
         learned.retain(|address| !self.0.seeds.contains(address));
@@ -397,8 +400,8 @@ impl ClusterClient {
         }
     }
 
-    /// Remembers a permanent TLS failure, then returns the error of [`ClusterClient::turned_away`],
-    /// if any. A refusal returns `None`: its node accepted this client.
+    /// Records a permanent TLS failure, then returns the error of [`ClusterClient::turned_away`], if any. Returns
+    /// `None` for a refusal, because that node accepted this client.
     fn ends_with(&self, error: &ClientError, is_unknown: bool) -> Option<ClientError> {
         if matches!(error, ClientError::Refused(_)) {
             return None;
@@ -407,8 +410,8 @@ impl ClusterClient {
         self.turned_away(is_unknown)
     }
 
-    /// The error to end with if this client has permanent TLS failures with all known
-    /// nodes, as retries would not help. `is_unknown`: a request was sent and not answered.
+    /// Returns a final error if TLS has failed permanently with every known node, because retries would not help.
+    /// `is_unknown` says that a request was sent and got no response.
     fn turned_away(&self, is_unknown: bool) -> Option<ClientError> {
         let addresses = self.addresses();
         let nodes = self.nodes();
@@ -421,8 +424,8 @@ impl ClusterClient {
         })
     }
 
-    /// Where to send appends: to the leader if it is known, else
-    /// to any node, which may know the leader or forward them.
+    /// Returns the destination for appends: the leader if it is known, or else any node, which may redirect or forward
+    /// them.
     async fn destination_of(&self, target: &Target) -> Result<Destination, ClientError> {
         let mut unreachable = None;
         for is_fresh in [false, true] {
@@ -441,7 +444,8 @@ impl ClusterClient {
         Ok(Destination { client, no_forward: unreachable.is_none() })
     }
 
-    /// Where to send appends without following leaders: to the first address, which refuses them if it does not lead.
+    /// Returns the destination for appends when leaders are not followed: the first seed, which refuses them if it is
+    /// not the leader.
     async fn only_destination(&self) -> Result<Destination, ClientError> {
         let address = self.0.seeds.first().cloned().unwrap_or_default();
         Ok(Destination { client: self.node(&address).await?, no_forward: true })
@@ -460,7 +464,7 @@ impl ClusterClient {
         self.any().await
     }
 
-    /// The connection to a node, or a new one if the node's circuit breaker allows it.
+    /// Returns the cached connection to a node, or connects if the node's circuit breaker allows it.
     async fn node(&self, address: &str) -> Result<Client, ClientError> {
         let (breaker, client) = {
             let mut nodes = self.nodes();
@@ -511,7 +515,7 @@ impl ClusterClient {
         Breaker::on_change(options, clock, move |from, to| listener(&address, from, to))
     }
 
-    /// Forgets a connection that broke, or on which the node does not answer.
+    /// Drops a connection that broke, or on which the node does not respond.
     fn lost(&self, address: &str) {
         if let Some(node) = self.nodes().get_mut(address) {
             node.client = None;
@@ -524,7 +528,7 @@ impl ClusterClient {
         self.routes().leaderless(target);
     }
 
-    /// Remembers the leader of a partition. Returns whether that is news.
+    /// Records the leader of a partition. Returns whether the route changed.
     fn follow(&self, target: &Target, leader: &LeaderHint) -> bool {
         self.routes().follow(target, leader)
     }

@@ -9,12 +9,12 @@ use std::time::Duration;
 /// Options for a client of a cluster.
 #[derive(Debug, Clone)]
 pub struct ClusterOptions {
-    /// How to connect to each node.
+    /// The options for the connection to each node.
     pub client: ClientOptions,
-    /// When to stop trying a node that cannot be reached, and for how long. The pause is shorter
-    /// than a breaker's default: a node that comes back may be the only one that can answer.
+    /// The options of each node's circuit breaker. The breaker stays open for less time than by default, because a node
+    /// that comes back may be the only one that can serve a request.
     pub breaker: BreakerOptions,
-    /// The pauses between retries. Deadlines limit their number; `retries_max` is ignored.
+    /// The backoff between retries. Deadlines limit the number of retries; `retries_max` is ignored.
     pub pauses: RetryPolicy,
     /// Called when a node's circuit breaker changes its state. Default: no callback.
     pub told: Option<BreakerListener>,
@@ -47,7 +47,7 @@ impl Default for ClusterOptions {
             breaker: BreakerOptions { open_for: millis(500), ..BreakerOptions::default() },
             pauses: RetryPolicy {
                 initial: millis(25),
-                // Pauses grow slowly, so that a new leader is found soon even after a long election.
+                // The backoff grows slowly, so that a new leader is found quickly even after a long election.
                 factor: 1.5,
                 pause_max: millis(250),
                 ..RetryPolicy::default()

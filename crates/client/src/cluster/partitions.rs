@@ -7,7 +7,7 @@ use std::time::Duration;
 use tonic::Code;
 
 impl ClusterClient {
-    /// How many partitions a topic has; `None` if no node knows.
+    /// Returns the number of partitions of a topic, or `None` if no node knows it.
     pub async fn partitions(&self, topic: &str) -> Option<u32> {
         if let Some(count) = self.routes().partitions(topic) {
             return Some(count);
@@ -16,17 +16,18 @@ impl ClusterClient {
         self.routes().partitions(topic)
     }
 
-    /// As [`ClusterClient::partitions`], but always asks a node: partitions can be added to a topic.
+    /// Like [`ClusterClient::partitions`], but always refreshes the metadata, because partitions can be added to a
+    /// topic.
     pub async fn partitions_now(&self, topic: &str) -> Option<u32> {
         self.refresh().await;
         self.routes().partitions(topic)
     }
 
-    /// As [`ClusterClient::partitions`], but asks until a node knows. `None`: this client has no such topic, and a
-    /// request for its first partition gets the reason.
+    /// Like [`ClusterClient::partitions`], but retries until a node has complete metadata. Returns `None` if the topic
+    /// is not visible to this client; a request to its first partition then reports the reason.
     ///
     /// # Errors
-    /// No node knew within `patience`.
+    /// No node returned complete metadata within `patience`.
     #[doc(hidden)]
     pub async fn partitions_within(
         &self,
@@ -48,7 +49,7 @@ impl ClusterClient {
             let left = patience.saturating_sub(self.now().saturating_sub(since));
             if left.is_zero() {
                 return Err(match error {
-                    // Only the question was lost: nothing was changed.
+                    // Only a metadata request was lost, so nothing was changed.
                     ClientError::Lost { address, source } => {
                         ClientError::Unavailable { address, source }
                     }

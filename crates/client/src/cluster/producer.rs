@@ -15,25 +15,25 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Code;
 
-/// How many batches a server remembers of each producer.
+/// The number of recent batches that a server remembers for each producer.
 const OUTSTANDING_NUMBERED_MAX: usize = 5;
 
 /// Options for appends.
 #[derive(Debug, Clone)]
 pub struct ProducerOptions {
-    /// Numbers the batches, so that those without an answer can be sent again and are still
-    /// stored once. Without it, the caller must find out what happened to them. Default: true.
+    /// Whether batches carry sequence numbers, so that unacknowledged batches can be resent and are still stored once.
+    /// Without them, the caller must determine the outcome of such batches. Default: true.
     pub idempotent: bool,
-    /// Batches of one partition that may be unanswered; at most 5 if they are numbered.
+    /// The maximum number of in-flight batches per partition. It is capped at 5 for an idempotent producer.
     pub outstanding_max: usize,
-    /// How long to try to store a batch. Default: 30 s.
+    /// The maximum time to deliver a batch, including retries. Default: 30 s.
     pub deadline: Duration,
-    /// How long a numbered batch may be unanswered before another node is tried. Default: 5 s.
+    /// The time that an idempotent producer waits for a response before it tries another node. Default: 5 s.
     pub answer_max: Duration,
-    /// Sends to the leader. Otherwise, sends only to the first
-    /// address, which refuses what it does not lead. Default: true.
+    /// Whether batches are sent to the leader. If false, they are sent only to the first address, which refuses them
+    /// for partitions that it does not lead. Default: true.
     pub follow_leader: bool,
-    /// After a failed batch, those behind it fail too, so that the stored order has no gap. Default: false.
+    /// Whether all later batches fail after a failed batch, so that the stored sequence has no gap. Default: false.
     pub stop_at_failure: bool,
     /// Limits the rate of batches. Default: no limit.
     pub limiter: Option<Limiter>,
@@ -53,23 +53,23 @@ impl Default for ProducerOptions {
     }
 }
 
-/// Which partition a batch goes to.
+/// The strategy that chooses a batch's partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Partitioning<'k> {
     /// The partition with this number.
     Partition(u32),
     /// The partition of this key, as Kafka's Java client chooses it.
     Key(&'k [u8]),
-    /// The partitions in turn.
+    /// Round-robin over all partitions.
     Any,
 }
 
-/// Where a batch is stored.
+/// The location of a stored batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Delivered {
     /// The partition.
     pub partition: u32,
-    /// Its offset there, and how safe it is.
+    /// The batch's offset and durability level.
     pub ack: Ack,
 }
 
@@ -85,7 +85,7 @@ impl Future for Receipt {
     }
 }
 
-/// Is called with each rejection by a quota that a producer waits out.
+/// A callback for each quota rejection that a producer waits out.
 #[derive(Clone)]
 pub(super) struct QuotaListener(pub Arc<dyn Fn(&Refusal) + Send + Sync>);
 
@@ -152,12 +152,12 @@ impl ClusterProducer {
         let (reply, receipt) = oneshot::channel();
         let partition = match partitioning {
             Partitioning::Partition(partition) => partition,
-            // A guess would put the key into another partition than its earlier records.
+            // Guessing the partition count could put the key into a different partition than its earlier records.
             Partitioning::Key(bytes) => {
                 match self.cluster.partitions_within(&self.topic, self.options.deadline).await {
                     Ok(count) => duramen_model::partition_of_key(bytes, count.unwrap_or(1).max(1)),
                     Err(error) => {
-                        // The receipt is held here.
+                        // This cannot fail, because the receiver is still in scope.
                         let _ = reply.send(Err(error));
                         return Ok(Receipt(receipt));
                     }
@@ -168,7 +168,7 @@ impl ClusterProducer {
                 self.turn % self.partitions().await
             }
         };
-        // A lane ends only with its runtime, and the receipt reports that.
+        // A lane only exits when its runtime shuts down, and the receipt reports that.
         let _ended = self.lane(partition).send(Submitted { batch, records, reply }).await;
         Ok(Receipt(receipt))
     }

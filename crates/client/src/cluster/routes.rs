@@ -1,4 +1,5 @@
-//! What a client knows about nodes, leaders and replicas. Pure: answers and hints in, addresses out.
+//! The client's routing table of nodes, leaders and replicas. It is updated from metadata responses and leader hints,
+//! and does no I/O.
 
 use crate::wire::pb::duramen::v1 as pb;
 use crate::{LeaderHint, Target};
@@ -7,22 +8,22 @@ use std::collections::{BTreeMap, HashMap};
 #[derive(Debug, Clone, Default)]
 pub struct Routes {
     nodes: BTreeMap<u32, String>,
-    /// The names of the nodes, for people.
+    /// The human-readable names of the nodes.
     pub names: BTreeMap<u32, String>,
     topics: HashMap<String, BTreeMap<u32, Route>>,
 }
 
 #[derive(Debug, Clone, Default)]
 struct Route {
-    /// The leader's node; 0 if it is unknown.
+    /// The leader's node id, or 0 if it is unknown.
     leader: u32,
     term: u64,
     replicas: Vec<u32>,
 }
 
 impl Routes {
-    /// Takes over a node's metadata, except leaders whose term is older than the known one. A node that does not
-    /// know the whole catalogue yet makes the client forget nothing: it may be cut off from the others.
+    /// Applies a node's metadata, except for leaders whose term is older than the known one. Incomplete metadata
+    /// removes no nodes or topics, because its sender may be partitioned from the cluster.
     pub fn learn(&mut self, metadata: pb::MetadataResponse) {
         if !metadata.incomplete {
             self.nodes.clear();
@@ -51,7 +52,7 @@ impl Routes {
         }
     }
 
-    /// Takes over the leader that another node named. Returns whether that is news.
+    /// Applies a leader hint from another node. Returns whether the route changed.
     pub fn follow(&mut self, target: &Target, leader: &LeaderHint) -> bool {
         let node = self.nodes.entry(leader.node).or_default();
         let moved = *node != leader.address;
@@ -80,7 +81,7 @@ impl Routes {
         self.address(self.route(target)?.leader).cloned()
     }
 
-    /// The address of each partition's leader, by partition number; empty if it is unknown.
+    /// Returns the address of each partition's leader, indexed by partition. An unknown address is empty.
     pub fn leaders(&self, topic: &str) -> Vec<String> {
         let leader = |route: &Route| self.address(route.leader).cloned().unwrap_or_default();
         self.topics.get(topic).map(|t| t.values().map(leader).collect()).unwrap_or_default()
@@ -94,7 +95,7 @@ impl Routes {
         followers.chain(&leader).filter_map(|node| self.address(*node).cloned()).collect()
     }
 
-    /// How many partitions a topic has.
+    /// Returns the number of partitions of a topic, if it is known.
     pub fn partitions(&self, topic: &str) -> Option<u32> {
         let known = self.topics.get(topic)?;
         // A hint names the leader of one partition, and says nothing about the others.

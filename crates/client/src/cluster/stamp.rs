@@ -4,7 +4,7 @@
 use bytes::BytesMut;
 
 const HEADER_BYTES: usize = 61;
-/// The CRC covers everything from here on.
+/// The byte position at which the range covered by the CRC starts.
 const COVERED_FROM: usize = 21;
 /// The bytes that the length field does not count.
 const LENGTH_BASE_BYTES: usize = 12;
@@ -16,7 +16,7 @@ pub struct NotABatch {
     bytes: usize,
 }
 
-/// How many sequence numbers a batch uses: one per record.
+/// Returns the number of sequence numbers that a batch uses, which is one per record.
 ///
 /// # Errors
 /// [`NotABatch`].
@@ -38,7 +38,7 @@ pub fn stamp_producer(batch: &mut BytesMut, id: i64, epoch: i16, sequence: i32) 
     batch[17..21].copy_from_slice(&crc.to_be_bytes());
 }
 
-/// The sequence number `count` records later. After the largest comes 0.
+/// Returns the sequence number `count` records later, wrapping to 0 after `i32::MAX`.
 pub fn sequence_after(sequence: i32, count: u32) -> i32 {
     ((i64::from(sequence) + i64::from(count)) % (i64::from(i32::MAX) + 1)) as i32
 }

@@ -1,8 +1,8 @@
-//! The unacknowledged batches of one partition, in order, with what is known of each. Pure.
-//! It numbers the batches, so that the server stores each once, however often it is sent.
+//! Tracks the unacknowledged batches of one partition, in order, without doing I/O. The window assigns sequence
+//! numbers, so that the server stores each batch once, however often it is sent.
 //!
-//! Invariants: answers come in the order in which the batches were sent. A sequence number
-//! is given to another batch only once it is certain that the first one was never stored.
+//! Invariants: responses arrive in the order in which the batches were sent. A sequence number is reused for another
+//! batch only once it is certain that the first one was never stored.
 
 use super::stamp::{sequence_after, stamp_producer};
 use crate::Refusal;
@@ -10,16 +10,16 @@ use bytes::{Bytes, BytesMut};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// `R` is the channel that reports a batch's outcome.
+/// The queue of a partition's unacknowledged batches. `R` is the channel that reports a batch's outcome.
 #[derive(Debug)]
 pub struct Window<R> {
-    /// The producer's id, if batches are numbered.
+    /// The producer id, if the producer is idempotent.
     producer: Option<i64>,
     next_sequence: i32,
     batches: VecDeque<Pending<R>>,
-    /// How many batches from the front were sent on the current stream …
+    /// The number of batches at the front of the queue that were sent on the current stream.
     sent: usize,
-    /// … and how many of those were refused on it. Stored batches are no longer in the queue.
+    /// The number of sent batches that were refused on the current stream. Stored batches are no longer in the queue.
     refused: usize,
 }
 
@@ -27,11 +27,11 @@ pub struct Window<R> {
 struct Pending<R> {
     batch: Bytes,
     records: u32,
-    /// When to give it up.
+    /// The time at which the batch is given up.
     deadline: Duration,
-    /// An earlier try may have stored it.
+    /// Whether an earlier attempt may have stored the batch.
     is_maybe_stored: bool,
-    /// It was sent on the current stream and is not answered.
+    /// Whether the batch was sent on the current stream and awaits its response.
     is_open: bool,
     refusal: Option<Refusal>,
     reply: R,
@@ -43,7 +43,7 @@ impl<R> Pending<R> {
     }
 }
 
-/// What remains of a batch that was given up.
+/// A batch that was given up, and whose failure must be reported.
 #[derive(Debug, PartialEq, Eq)]
 pub struct GivenUp<R> {
     /// Reports the outcome.
@@ -53,7 +53,7 @@ pub struct GivenUp<R> {
 }
 
 impl<R> Window<R> {
-    /// An empty window. Without a producer, batches are not numbered.
+    /// Creates an empty window. Without a producer id, batches get no sequence numbers.
     pub fn new(producer: Option<i64>) -> Self {
         let batches = VecDeque::new();
         Self { producer, next_sequence: 0, batches, sent: 0, refused: 0 }
@@ -69,7 +69,7 @@ impl<R> Window<R> {
         self.batches.is_empty()
     }
 
-    /// Whether a batch was sent on the current stream and is not answered.
+    /// Returns whether a batch that was sent on the current stream awaits its response.
     pub fn is_waiting(&self) -> bool {
         self.sent > self.refused
     }
@@ -96,7 +96,7 @@ impl<R> Window<R> {
         batch.freeze()
     }
 
-    /// A new stream begins: batches that the last one left unanswered may be stored.
+    /// Starts a new stream. Batches that got no response on the previous stream are marked as possibly stored.
     pub fn begin(&mut self) {
         for pending in &mut self.batches {
             pending.is_maybe_stored |= std::mem::take(&mut pending.is_open);
@@ -105,7 +105,7 @@ impl<R> Window<R> {
         (self.sent, self.refused) = (0, 0);
     }
 
-    /// The next batch to send on the current stream.
+    /// Returns the next batch to send on the current stream, and marks it as sent.
     pub fn send(&mut self) -> Option<Bytes> {
         let pending = self.batches.get_mut(self.sent)?;
         pending.is_open = true;
@@ -113,7 +113,7 @@ impl<R> Window<R> {
         Some(pending.batch.clone())
     }
 
-    /// The oldest unanswered batch was stored.
+    /// Removes the oldest in-flight batch, which was stored, and returns its reply channel.
     pub fn stored(&mut self) -> Option<R> {
         if !self.is_waiting() {
             return None;
@@ -122,7 +122,7 @@ impl<R> Window<R> {
         self.batches.remove(self.refused).map(|pending| pending.reply)
     }
 
-    /// The oldest unanswered batch was refused.
+    /// Records that the oldest in-flight batch was refused.
     pub fn refused(&mut self, refusal: Refusal) {
         if let Some(pending) =
             self.batches.get_mut(self.refused).filter(|_| self.sent > self.refused)
@@ -134,22 +134,22 @@ impl<R> Window<R> {
         }
     }
 
-    /// Why the oldest batch was refused on the current stream, if it was.
+    /// Returns the refusal of the oldest batch on the current stream, if any.
     pub fn refusal(&self) -> Option<&Refusal> {
         self.batches.front()?.refusal.as_ref()
     }
 
-    /// Whether the oldest batch may be stored.
+    /// Returns whether the oldest batch may have been stored.
     pub fn is_unknown(&self) -> bool {
         self.batches.front().is_some_and(Pending::is_unknown)
     }
 
-    /// When to give up the oldest batch.
+    /// Returns the deadline of the oldest batch.
     pub fn deadline(&self) -> Option<Duration> {
         Some(self.batches.front()?.deadline)
     }
 
-    /// Gives up no batch before this time.
+    /// Extends the deadline of every batch to at least `until`.
     pub fn postpone_deadlines(&mut self, until: Duration) {
         for pending in &mut self.batches {
             pending.deadline = pending.deadline.max(until);

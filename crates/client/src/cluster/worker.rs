@@ -1,4 +1,4 @@
-//! A worker of the work queue: leases messages, hands them to a handler, and settles them by its result.
+//! A work queue worker, which leases messages, passes them to a handler, and settles them according to its result.
 
 use super::groups::NodeFinder;
 use super::{Client, ClientError, ClusterClient};
@@ -15,17 +15,19 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::task::{JoinError, JoinSet};
 
-/// How long a node waits for a message before it answers that there is none.
+/// The long-poll time of a dequeue request.
 const WAIT: Duration = Duration::from_secs(10);
-/// How long to look for a node that answers.
+/// The maximum time to search for a reachable node.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// How long a worker that stops waits for an answer that may be on its way, to release the messages in it.
+/// The time that a stopping worker waits for an in-flight dequeue response, in order to release its messages.
 const LAST_ANSWER_MAX: Duration = Duration::from_millis(500);
-/// A node gets a quarter of the lease to answer a verdict, so that another can be asked in time, but not less than this.
+/// The minimum timeout of a settle request. The timeout is otherwise a quarter of the lease, which leaves time to try
+/// another node.
 const SETTLE_WAIT_MIN: Duration = Duration::from_secs(2);
-/// A message that failed waits a second at first, then twice as long each time, up to this.
+/// The maximum redelivery delay of a failed message. The delay starts at one second and doubles with each attempt.
 const DELAY_MAX: Duration = Duration::from_secs(5 * 60);
-/// Characters of an error that are sent. The node keeps fewer, and a request must not fail for its size.
+/// The maximum number of characters of an error that are sent. The node keeps fewer, and a request must not fail
+/// because of its size.
 const ERROR_CHARS_MAX: usize = 16 << 10;
 
 /// A message to work on.
@@ -33,19 +35,19 @@ const ERROR_CHARS_MAX: usize = 16 << 10;
 pub struct Job {
     /// The message's id.
     pub id: String,
-    /// How often it has been delivered, this time included.
+    /// The number of deliveries, including this one.
     pub attempt: u32,
-    /// When it was enqueued.
+    /// The time at which the message was enqueued.
     pub enqueued: Timestamp,
-    /// What its producer sent.
+    /// The payload that the producer sent.
     pub payload: Bytes,
-    /// What its producer sent beside the payload.
+    /// The metadata that the producer sent with the payload.
     pub metadata: Bytes,
     /// The W3C trace context of its producer; may be empty.
     pub traceparent: String,
 }
 
-/// What a handler makes of a message: a record that is appended to a topic, once and only if the message is done.
+/// A handler's output: a record that is appended to a topic exactly once, and only if the message is settled as done.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JobResult {
     /// The topic.
@@ -56,8 +58,9 @@ pub struct JobResult {
     pub value: Bytes,
 }
 
-/// The error of a handler that could not begin its work: the message is ready again at once, and this delivery does not
-/// count. Stop the worker too, or it gets the message again. It also counts inside a `Box<dyn Error + Send + Sync>`.
+/// The error of a handler that could not begin its work. The message becomes ready again immediately, and this delivery
+/// does not count as an attempt. Stop the worker too, or it receives the message again. The error is also recognised
+/// inside a `Box<dyn Error + Send + Sync>`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the work has not begun")]
 pub struct NotBegun;
@@ -68,7 +71,7 @@ pub struct Worker {
     stop: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
-/// Where a worker gets its messages.
+/// The queue that a worker leases messages from, with its lease settings.
 struct Source {
     cluster: ClusterClient,
     namespace: String,
@@ -78,7 +81,7 @@ struct Source {
 }
 
 impl ClusterClient {
-    /// A worker for the messages of a queue. It works on one message at a time, until it is dropped.
+    /// Creates a worker for a queue. By default it processes one message at a time, until it is dropped.
     pub fn worker(&self, namespace: impl Into<String>, queue: impl Into<String>) -> Worker {
         let (cluster, namespace, queue) = (self.clone(), namespace.into(), queue.into());
         let (concurrency, lease) = (1, Duration::from_secs(30));
@@ -88,35 +91,37 @@ impl ClusterClient {
 }
 
 impl Worker {
-    /// How many messages it works on at the same time.
+    /// Sets the number of messages that are processed concurrently.
     #[must_use]
     pub fn concurrency(mut self, concurrency: u32) -> Self {
         self.source.concurrency = concurrency.max(1);
         self
     }
 
-    /// After how long another worker gets a message if this one disappears. While a handler runs, its lease is extended.
+    /// Sets the lease duration, after which another worker gets the message if this one disappears. The lease is
+    /// extended while the handler runs.
     #[must_use]
     pub fn lease(mut self, lease: Duration) -> Self {
         self.source.lease = lease.max(Duration::from_secs(1));
         self
     }
 
-    /// When this resolves, the worker takes no more messages, finishes those that it has, and ends.
+    /// Sets a shutdown signal. When `stop` resolves, the worker takes no more messages, finishes those that it has, and
+    /// returns.
     #[must_use]
     pub fn until(self, stop: impl Future<Output = ()> + Send + 'static) -> Self {
         Self { stop: Box::pin(stop), ..self }
     }
 
-    /// Calls `handler` for each message. If it succeeds, the message is done, and its [`JobResult`] appended if there is
-    /// one. If it fails or panics, the message comes
-    /// again after a while; after too many attempts it goes to the dead-letter queue.
+    /// Calls `handler` for each message. If the handler succeeds, the message is done, and its [`JobResult`] is
+    /// appended if there is one. If the handler fails or panics, the message is redelivered after a delay. After too
+    /// many attempts it goes to the dead-letter queue.
     ///
     /// The message keeps the text of a panic, or of an error that is a string, an [`std::io::Error`], a [`ClientError`]
     /// or a `Box<dyn Error + Send + Sync>`. Of other errors it keeps the name of the type: see [`Worker::run_reporting`].
     ///
     /// # Errors
-    /// The queue cannot be used, or no node answered for a minute.
+    /// The queue cannot be used, or no node responded for a minute.
     pub async fn run<F, W, E>(self, handler: F) -> Result<(), ClientError>
     where
         F: Fn(Job) -> W,
@@ -130,10 +135,10 @@ impl Worker {
         .await
     }
 
-    /// As [`Worker::run`], and the message keeps the text of any error.
+    /// Like [`Worker::run`], but the message keeps the text of any error type.
     ///
     /// # Errors
-    /// The queue cannot be used, or no node answered for a minute.
+    /// The queue cannot be used, or no node responded for a minute.
     pub async fn run_reporting<F, W, E>(self, handler: F) -> Result<(), ClientError>
     where
         F: Fn(Job) -> W,
@@ -172,7 +177,7 @@ impl Worker {
                     }
                     break;
                 }
-                // A panic of a handler was caught where it was called.
+                // The result can be ignored, because `work` has already caught any panic of the handler.
                 _ = working.join_next(), if busy >= concurrency => continue,
                 answer = &mut asking, if busy < concurrency => answer?,
             };
@@ -207,7 +212,7 @@ impl Source {
         }
     }
 
-    /// Leases as many messages as there is room for beside those that it works on.
+    /// Leases as many messages as the concurrency limit allows, given that `working` messages are in progress.
     async fn lease_next(
         &self,
         finder: &mut NodeFinder,
@@ -245,14 +250,14 @@ impl LeasedMessage {
         work: impl Future<Output = Result<Option<JobResult>, E>> + Send + 'static,
         describe: fn(&E) -> String,
     ) {
-        // A task of its own, so that a panic ends nothing else.
+        // The handler runs in its own task, so that a panic affects nothing else.
         let mut work = tokio::spawn(work);
         let worked = loop {
             tokio::select! {
                 worked = &mut work => break worked,
                 () = tokio::time::sleep(self.lease / 3) => {
                     let lease = Verdict::ExtendMs(self.lease.as_millis() as u64);
-                    // If it fails, the next attempt may succeed while the lease lasts.
+                    // If the extension fails, the next attempt may still succeed before the lease expires.
                     let _ = self.settle(lease, None, String::new()).await;
                 }
             }
@@ -270,11 +275,11 @@ impl LeasedMessage {
                 (Verdict::ReturnAfterMs(delay.min(DELAY_MAX).as_millis() as u64), None, error)
             }
         };
-        // If no node answers, the lease ends by itself, and the message is delivered again.
+        // If no node responds, the lease expires and the message is redelivered.
         let _ = self.settle(verdict, result, error).await;
     }
 
-    /// Gives the message back, so that this delivery does not count. If no node answers, the lease ends by itself.
+    /// Releases the message without counting this delivery. If no node responds, the lease expires.
     async fn release(self) {
         let _ = self.settle(Verdict::Release(true), None, String::new()).await;
     }
@@ -308,7 +313,8 @@ impl LeasedMessage {
     }
 }
 
-/// The text of an error or a panic, if it has one of the usual types. [`Worker::run`] does not require `Display`.
+/// Returns the text of an error or a panic, if it has one of the usual types. This downcasts because [`Worker::run`]
+/// does not require `Display`.
 fn text_of(error: &dyn Any) -> Option<String> {
     let boxed = || error.downcast_ref::<Box<dyn Error + Send + Sync>>();
     let text = error.downcast_ref::<String>().cloned();

@@ -6,9 +6,9 @@ use std::marker::PhantomData;
 use tonic::codec::{BufferSettings, Codec};
 use tonic_prost::{ProstCodec, ProstDecoder, ProstEncoder};
 
-/// The initial size of a buffer, and the step by which it grows (unit: bytes).
+/// The initial size of a buffer, and the step by which it grows, in bytes.
 const BUFFER_BYTES: usize = 1 << 10;
-/// How much output is collected before it is sent (unit: bytes); tonic's default.
+/// The number of output bytes that are buffered before they are sent. This is tonic's default.
 const TOGETHER_BYTES: usize = 32 << 10;
 
 pub(super) fn buffer_settings() -> BufferSettings {

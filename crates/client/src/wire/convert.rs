@@ -10,21 +10,21 @@ pub const MESSAGE_BYTES_MAX_KEY: &str = "duramen-message-bytes-max";
 /// With this metadata key, of any value, a client asks the node to record its appends in the audit log.
 pub const AUDIT_KEY: &str = "duramen-audit";
 
-/// The metadata key with the number of the member to which a node is to relay a call.
+/// The metadata key for the id of the member to which a node must relay a call.
 #[doc(hidden)]
 pub const RELAY_TO_KEY: &str = "duramen-node";
 
 /// The keys that name the leader in the `ErrorInfo` metadata of a refusal.
 pub mod leader_keys {
-    /// The number of the leader's node.
+    /// The leader's node id.
     pub const NODE: &str = "leader_node";
     /// The leader's address.
     pub const RPC_ADDR: &str = "leader_rpc_addr";
-    /// The term in which it leads.
+    /// The leader's term.
     pub const TERM: &str = "leader_term";
 }
 
-/// A record as a client sent it. `arrival` replaces a missing timestamp (0).
+/// Converts a record that a client sent. `arrival` replaces a missing timestamp (0).
 #[must_use]
 pub fn record_from_duramen(record: duramen::Record, arrival: Timestamp) -> Record {
     let headers = record
@@ -39,7 +39,7 @@ pub fn record_from_duramen(record: duramen::Record, arrival: Timestamp) -> Recor
     Record { key: record.key.map(Payload), value: record.value.map(Payload), headers, timestamp }
 }
 
-/// A stored record with its offset, for an answer.
+/// Converts a stored record and its offset for a response.
 #[must_use]
 pub fn record_to_duramen(offset: Offset, record: Record) -> duramen::Record {
     let headers = record
@@ -56,14 +56,14 @@ pub fn record_to_duramen(offset: Offset, record: Record) -> duramen::Record {
     }
 }
 
-/// A record of the book's interface; a missing one becomes an empty
-/// record. Offset, term and type are ignored, as the server sets them.
+/// Converts a record of the proglog API. A missing record becomes an empty one. Offset, term and type are ignored,
+/// because the server sets them.
 #[must_use]
 pub fn record_from_book(record: Option<book::Record>, arrival: Timestamp) -> Record {
     Record::of_value(record.unwrap_or_default().value, arrival)
 }
 
-/// A stored record for the book's interface, which knows neither keys, headers nor null values.
+/// Converts a stored record for the proglog API, which has no keys, headers or null values.
 #[must_use]
 pub fn record_to_book(offset: Offset, record: Record) -> book::Record {
     let value = record.value.unwrap_or_default().0;
@@ -80,7 +80,7 @@ impl From<Durability> for duramen::Durability {
     }
 }
 
-/// The durability for a number on the wire; `None` if it is unspecified or unknown.
+/// Converts a durability level from its wire value. Returns `None` if it is unspecified or unknown.
 #[must_use]
 pub fn durability_from_wire(number: i32) -> Option<Durability> {
     match duramen::Durability::try_from(number) {

@@ -19,18 +19,18 @@ use tower::service_fn;
 
 type Failed = Box<dyn Error + Send + Sync>;
 
-/// HTTP/2 flow-control window of a stream between nodes (unit: bytes).
+/// The HTTP/2 flow-control window of a stream between nodes, in bytes.
 const STREAM_WINDOW: u32 = 4 << 20;
-/// HTTP/2 flow-control window of a connection between nodes (unit: bytes).
+/// The HTTP/2 flow-control window of a connection between nodes, in bytes.
 const CONNECTION_WINDOW: u32 = 16 << 20;
-/// Largest HTTP/2 frame read from another node (unit: bytes).
+/// The maximum size of an HTTP/2 frame from another node, in bytes.
 const HTTP_FRAME_BYTES_MAX: u32 = 256 << 10;
 
-/// Opens a connection from one node to another, within `connect_max`. Pings end it when the other node has been silent
-/// for `silence_max`, also while no call is open.
+/// Opens a connection from one node to another, within `connect_max`. Keep-alive pings close it when the other node has
+/// been silent for `silence_max`, even while no call is open.
 ///
 /// # Errors
-/// As [`connect`], or `address` is not `host:port`.
+/// Fails like [`connect`], or if `address` is not `host:port`.
 pub async fn to_node(
     address: &str,
     tls: Option<&ClientTls>,
@@ -48,22 +48,22 @@ pub async fn to_node(
         .keep_alive_timeout(silence_max - ping_after)
         .keep_alive_while_idle(true)
         .tcp_nodelay(true);
-    // The endpoint's timeout does not cover the lookup of names.
+    // The endpoint's timeout does not cover name resolution.
     let connected = tokio::time::timeout(connect_max, connect(endpoint, address, tls)).await;
     connected
         .unwrap_or_else(|_| Err(format!("no answer within {connect_max:?}").into()))
         .map_err(|source| ClientError::Unavailable { address: address.into(), source })
 }
 
-/// Connects to `address` (`host:port`), from which `endpoint` was made. With `tls`, the server
-/// must prove that it is the expected one, and the connection ends when its certificate is no
-/// longer accepted. A lost connection is opened again, with the certificates in force then.
+/// Connects to `address` (`host:port`), from which `endpoint` was made. With `tls`, the server must prove that it is
+/// the expected one, and the connection is closed when its certificate is no longer accepted. A lost connection is
+/// reopened with the certificates that are current at that time.
 ///
 /// The future is boxed so that the HTTP/2 client is compiled once, here. The code of an `async fn` is
 /// compiled again in each crate that awaits it, and at that crate's level of optimisation.
 ///
 /// # Errors
-/// No server answers, or not the expected one.
+/// No server is reachable, or it is not the expected one.
 pub fn connect<'a>(
     endpoint: Endpoint,
     address: &'a str,

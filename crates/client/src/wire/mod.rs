@@ -22,7 +22,7 @@ mod unary;
 /// Generated from `proto/`.
 #[allow(missing_docs, clippy::all, clippy::pedantic)]
 pub mod pb {
-    /// The book's interface.
+    /// The proglog API.
     pub mod log {
         /// `log.v1`
         pub mod v1 {
@@ -31,7 +31,7 @@ pub mod pb {
     }
     /// duramen's own interface.
     pub mod duramen {
-        /// What plugins serve.
+        /// The API that plugins implement.
         pub mod plugin {
             /// `duramen.plugin.v1`
             pub mod v1 {
@@ -44,6 +44,6 @@ pub mod pb {
             include!("generated/duramen.v1.peer.rs");
         }
     }
-    /// What a node serves of `proto/`, as an encoded `FileDescriptorSet`, for reflection.
+    /// The services of `proto/` that a node serves, as an encoded `FileDescriptorSet` for gRPC reflection.
     pub const DESCRIPTORS: &[u8] = include_bytes!("generated/descriptors.bin");
 }

@@ -1,5 +1,5 @@
-//! What an operator should know of a cluster, although it is healthy. Notes follow from the rest of a status, so the
-//! command line can add them to that of an older node.
+//! Advisory notes for the operator of a cluster, which do not make it unhealthy. They are derived from the rest of a
+//! cluster status, so the command line can add them to the status from an older node.
 
 use super::pb::duramen::v1 as pb;
 use duramen_model::released_texts::health::{
@@ -10,14 +10,14 @@ use std::collections::BTreeMap;
 /// The name of the controller's replica in a list of partitions.
 pub const CONTROLLER_REPLICA: &str = "controller";
 
-/// How many further partitions a trouble names.
+/// The maximum number of additional partitions that one problem lists.
 const PARTITIONS_NAMED_MAX: usize = 5;
 
-/// How many topics a note names.
+/// The maximum number of topics that a note lists.
 const TOPICS_NAMED_MAX: usize = 20;
 
-/// Gives a status its notes, unless it has some. Mixed versions no longer count as a trouble in it, and
-/// partitions with the same trouble share a line.
+/// Adds the notes to a status that has none yet. Also removes mixed versions from its problems, and merges partitions
+/// with the same problem into one line.
 pub fn add_notes(status: &mut pb::ClusterStatus) {
     let troubles = status.troubles.len();
     status.troubles.retain(|trouble| !trouble.starts_with(MIXED_VERSIONS));
@@ -30,7 +30,7 @@ pub fn add_notes(status: &mut pb::ClusterStatus) {
     }
 }
 
-/// Merges the troubles that say the same of different partitions, as in `partition orders/0 has no leader`.
+/// Merges problems that differ only in the partition, such as `partition orders/0 has no leader`.
 fn merge_partitions(troubles: Vec<String>) -> Vec<String> {
     let mut merged = Vec::new();
     let mut partitions: BTreeMap<String, Vec<String>> = BTreeMap::new();
@@ -41,7 +41,7 @@ fn merge_partitions(troubles: Vec<String>) -> Vec<String> {
         }
     }
     for (what, mut names) in partitions {
-        // Users know their own topics better than the internal ones.
+        // List users' topics first, because users know them better than the internal ones.
         names.sort_by_key(|name| name.starts_with('_'));
         let mut line = partition_problem(&names.remove(0), &what);
         if !names.is_empty() {
@@ -98,7 +98,7 @@ fn mixed_versions(status: &pb::ClusterStatus) -> Option<String> {
 
 fn too_few_nodes(status: &pb::ClusterStatus) -> Option<String> {
     let nodes = status.nodes.iter().filter(|node| node.state == "active").count();
-    // The schemas' topic asks for a replica on as many nodes as there may be.
+    // Skip internal topics, because the schema topic requests a replica on every possible node.
     let of_users = status.topics.iter().filter(|topic| !is_internal(topic));
     let wanted = of_users.map(|topic| topic.replication_factor as usize).max()?;
     (nodes < wanted).then(|| {

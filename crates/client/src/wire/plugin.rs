@@ -1,4 +1,4 @@
-//! The connection of a node to a plugin: `duramen.plugin.v1.Plugin` in types of the model.
+//! A node's connection to a plugin, which wraps `duramen.plugin.v1.Plugin` in the model's types.
 
 use super::pb::duramen::plugin::v1 as pb;
 use duramen_model::{Header, Payload, Record, with_causes};
@@ -7,27 +7,27 @@ use std::error::Error;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
-/// Longer reasons and error messages of a plugin are cut.
+/// The length at which a plugin's rejection reasons and error messages are truncated.
 const MESSAGE_BYTES_MAX: usize = 1024;
 
-/// Connects at the first call, and again after the connection was lost. Cheap to clone. Its errors are sentences
-/// for people.
+/// A connection to a plugin. It connects on the first call, and reconnects after a failure. It is cheap to clone, and
+/// its errors are human-readable messages.
 #[derive(Debug, Clone)]
 pub struct PluginConnection(PluginClient<Channel>);
 
-/// What a plugin has decided about the records of a request.
+/// A plugin's decision about the records of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// Store them as they are.
+    /// Store the records unchanged.
     Accepted,
-    /// Store these instead: as many, and with the same timestamps.
+    /// Store these records instead. Their number and timestamps match the original ones.
     Changed(Vec<Record>),
-    /// Store none, for this reason.
+    /// Reject all records, for this reason.
     Rejected(String),
 }
 
 impl PluginConnection {
-    /// Must be called on a runtime, which then carries the connection.
+    /// Creates a lazy connection. Must be called inside a Tokio runtime, which then drives the connection.
     ///
     /// # Errors
     /// `address` is not `host:port`.
@@ -40,7 +40,7 @@ impl PluginConnection {
     /// Calls `Do`.
     ///
     /// # Errors
-    /// The plugin cannot be reached, or answers with an error.
+    /// The plugin cannot be reached, or returns an error.
     pub async fn call(mut self, arguments: Vec<String>) -> Result<String, String> {
         let answer = self.0.r#do(pb::DoRequest { arguments }).await;
         Ok(answer.map_err(|status| failure("Do", &status))?.into_inner().text)
@@ -49,7 +49,7 @@ impl PluginConnection {
     /// Calls `Docs`.
     ///
     /// # Errors
-    /// As [`PluginConnection::call`].
+    /// Fails like [`PluginConnection::call`].
     pub async fn docs(mut self) -> Result<String, String> {
         let answer = self.0.docs(pb::DocsRequest {}).await;
         Ok(answer.map_err(|status| failure("Docs", &status))?.into_inner().text)
@@ -58,7 +58,7 @@ impl PluginConnection {
     /// Calls `Transform`.
     ///
     /// # Errors
-    /// As [`PluginConnection::call`], or the answer has another number of records.
+    /// Fails like [`PluginConnection::call`], or if the response has a different number of records.
     pub async fn transform(
         mut self,
         topic: &str,

@@ -1,6 +1,6 @@
-//! A socket below TLS that reads ahead. rustls reads 4 KiB at a time, which would take four or more system
-//! calls for each record of a large message, so this reads further as soon as there is more. The buffer
-//! exists only while it holds data: a connection that alternates small requests and answers has none.
+//! A read-ahead buffer between a socket and TLS. rustls reads 4 KiB at a time, which would take four or more system
+//! calls for each TLS record of a large message, so this socket reads ahead whenever more data is likely. The buffer
+//! exists only while it holds data, so a connection that alternates small requests and responses has none.
 
 use bytes::{Buf, BytesMut};
 use std::io::{IoSlice, Result};
@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-/// The most to read ahead (unit: bytes): two TLS records of the largest size.
+/// The maximum number of bytes to read ahead: two TLS records of the largest size.
 const AHEAD: usize = 32 << 10;
 
 /// A socket that reads more at a time than TLS asks for.
@@ -148,7 +148,7 @@ mod tests {
             assert_eq!(&piece[..read], b"a small message");
             assert_eq!(reader.ahead.capacity(), 0);
         }
-        // The control: if there is more, it is read ahead.
+        // As a control, check that a larger message is read ahead.
         sender.write_all(&bytes(AHEAD)).await.unwrap();
         let mut held = 0;
         for _ in 0..AHEAD / 4096 {

@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// After the end, nothing is read or written.
+/// A stream that fails all reads and writes once its peer is no longer trusted.
 pub struct Revocable<S> {
     stream: S,
     no_more: Pin<Box<dyn Future<Output = String> + Send>>,
@@ -16,7 +16,7 @@ pub struct Revocable<S> {
 }
 
 impl<S> Revocable<S> {
-    /// Ends `stream` when `no_more` resolves to the reason.
+    /// Wraps `stream`, which starts to fail when `no_more` resolves to the reason.
     pub fn new(stream: S, no_more: impl Future<Output = String> + Send + 'static) -> Self {
         Self { stream, no_more: Box::pin(no_more), why: None }
     }

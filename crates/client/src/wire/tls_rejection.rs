@@ -1,12 +1,12 @@
-//! Finds permanent TLS failures between a client and a node in the errors that TLS
-//! and HTTP/2 leave. Unlike a lost connection, they do not go away by themselves.
+//! Detects permanent TLS failures between a client and a node in TLS and HTTP/2 errors. Unlike a lost connection, such
+//! failures do not resolve by themselves.
 
 use duramen_guards::tls::{in_words, is_final, is_told_by_other};
 use h2::Reason;
 use std::error::Error;
 use std::io;
 
-/// Begins the text of [`TlsRejection::Shown`], and of no other error.
+/// The prefix that identifies the text of [`TlsRejection::Shown`]. No other error starts with it.
 const MARK: &str = "TLS: ";
 
 /// A permanent TLS failure between a client and a node.

@@ -41,7 +41,8 @@ fn all(batches: u64) -> Vec<u64> {
     (0..batches).map(|number| number * 2).collect()
 }
 
-/// As behind a forwarded port, or if the certificate names the node's host but not its address.
+/// The advertised address may be unusable behind a forwarded port, or if the certificate names the node's host but not
+/// its address.
 #[tokio::test]
 async fn a_lone_node_is_read_where_it_answers_whatever_address_it_tells() {
     let world = filled_with(1, 3).await;

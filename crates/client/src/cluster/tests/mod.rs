@@ -1,5 +1,5 @@
-//! Tests the cluster client against scripted nodes, over real connections. The nodes store
-//! a numbered batch once; each test decides when they lead, refuse, break a stream or stop.
+//! Tests the cluster client against scripted nodes, over real connections. The nodes deduplicate batches by sequence
+//! number. Each test decides when they lead, refuse, break a stream or stop.
 
 mod fetch;
 mod produce;

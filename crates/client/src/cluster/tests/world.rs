@@ -1,4 +1,4 @@
-// Scripted nodes: each a thread with a server, so that stopping one breaks its connections.
+// Scripted nodes. Each runs its server on its own thread, so that stopping a node breaks its connections.
 
 use super::super::stamp::tests::stamped;
 use super::*;
@@ -16,20 +16,20 @@ use tonic_types::{ErrorDetails, StatusExt};
 
 type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// What happens to the next append that a leader receives.
+/// The fault to inject into the next append that a leader receives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// Nothing.
+    /// No fault.
     None,
     /// Another node leads from now on, this append included.
     Lead(u32),
-    /// It is stored, and the stream ends without an answer.
+    /// The batch is stored, and the stream ends without a response.
     StoreAndEnd,
-    /// It is stored, and no answer ever comes.
+    /// The batch is stored, and no response is ever sent.
     StoreAndHang,
-    /// It is refused, with a time to retry.
+    /// The batch is refused with a retry delay.
     Later,
-    /// It is refused permanently.
+    /// The batch is refused permanently.
     Invalid,
 }
 
@@ -38,7 +38,7 @@ pub struct State {
     pub leader: u32,
     pub term: u64,
     pub faults: VecDeque<Fault>,
-    /// How many more requests are refused because there is no leader, and the node that is elected then.
+    /// The number of requests still to refuse for lack of a leader, and the node that is elected afterwards.
     pub election: Option<(u32, u32)>,
     /// Each batch with its first offset.
     pub stored: Vec<(Bytes, u64)>,
@@ -47,29 +47,29 @@ pub struct State {
     pub duplicates: u32,
     /// The nodes that received a stream of appends.
     pub asked: Vec<u32>,
-    /// How many batches a node sends to a reader before the stream fails.
+    /// The number of batches that a node sends to a reader before the stream fails.
     pub cut_reads_after: Option<usize>,
-    /// How many more reads are rejected, with a time to retry.
+    /// The number of reads still to reject with a retry delay.
     pub busy_reads: u32,
-    /// Which nodes readers asked, and from which offset.
+    /// The node and start offset of each read request.
     pub reads: Vec<(u32, u64)>,
-    /// How many batches a follower lags behind.
+    /// The number of batches by which a follower lags behind.
     pub lag: usize,
-    /// The topic's number; 0 unless a test sets one.
+    /// The topic id, which is 0 unless a test sets it.
     pub topic_id: u32,
     /// The topic is deleted.
     pub is_deleted: bool,
     /// Ends the streams of readers that wait at the end, with an error after which they retry.
     pub stopping: Arc<tokio::sync::Notify>,
-    /// How many descriptions of a new topic still show no leader.
+    /// The number of describe calls for a new topic that still show no leader.
     pub looks_until_led: u32,
     /// The addresses that the nodes advertise.
     pub addresses: Vec<String>,
-    /// Keeps other tests from the port of a stopped node.
+    /// Bound sockets that prevent other tests from taking the port of a stopped node.
     ports: Vec<tokio::net::TcpSocket>,
 }
 
-/// Stops a node, and waits for its thread.
+/// The stop signal and the thread of a running node.
 type Running = (oneshot::Sender<()>, std::thread::JoinHandle<()>);
 
 #[derive(Clone)]
@@ -191,7 +191,7 @@ impl State {
         self.stored.last().map_or(0, |(batch, base)| base + u64::from(sequences(batch).unwrap()))
     }
 
-    /// The stored batches, by the text behind their headers.
+    /// Returns the text that follows the header of each stored batch.
     pub fn bodies(&self) -> Vec<String> {
         let body = |batch: &Bytes| String::from_utf8(batch[61..].to_vec()).unwrap();
         self.stored.iter().map(|(batch, _)| body(batch)).collect()

@@ -10,75 +10,76 @@ use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder};
 use tonic_prost::{ProstCodec, ProstEncoder};
 
-/// Largest introduction, the first frame of an exchange (unit: bytes).
+/// The maximum size in bytes of an introduction, the first frame of an exchange.
 const INTRODUCTION_BYTES_MAX: usize = 16 << 10;
-/// Largest request to join the cluster (unit: bytes).
+/// The maximum size in bytes of a request to join the cluster.
 const JOIN_BYTES_MAX: usize = 256 << 10;
-/// Largest request to change the catalogue (unit: bytes).
+/// The maximum size in bytes of a request to change the catalogue.
 const CHANGE_BYTES_MAX: usize = (1 << 20) + (64 << 10);
-/// Largest request for the ends of partitions (unit: bytes).
+/// The maximum size in bytes of a request for the end offsets of partitions.
 const ENDS_BYTES_MAX: usize = 4 << 20;
-/// Largest request about cold files or compaction (unit: bytes).
+/// The maximum size in bytes of a request about cold files, compaction or integrity checks.
 const COLD_BYTES_MAX: usize = 4 << 10;
-/// Largest request about a transaction (unit: bytes).
+/// The maximum size in bytes of a request about a transaction.
 const TRANSACTION_BYTES_MAX: usize = 1 << 20;
-/// Participants in one: as many as a request of Kafka's can name.
+/// The maximum number of participants in a transaction request, which is as many as a Kafka request can name.
 const PARTICIPANTS_MAX: usize = 32_768;
-/// Largest request to a share group: all its partitions, with the longest names (unit: bytes).
+/// The maximum size in bytes of a share group request. It fits all the group's partitions with the longest names.
 const SHARE_BYTES_MAX: usize = 8 << 20;
-/// Largest notice about received frames (unit: bytes).
+/// The maximum size in bytes of a notice about received frames.
 const NOTICE_BYTES_MAX: usize = 1 << 10;
-/// Messages in one frame.
+/// The maximum number of messages in one frame.
 const MESSAGES_MAX: usize = 65_536;
-/// Leaders named in one frame.
+/// The maximum number of leaders that one frame names.
 const LEADS_MAX: usize = 65_536;
-/// Failed replicas that a node's condition names.
+/// The maximum number of failed replicas in a node's condition report.
 pub const CONDITION_REPLICAS_MAX: usize = 32_768;
-/// Largest condition of a node: eight bytes for each of those replicas, and room for the rest (unit: bytes).
+/// The maximum size in bytes of a node's condition report: eight bytes for each failed replica, plus room for the other
+/// fields.
 const CONDITION_BYTES_MAX: usize = 8 * CONDITION_REPLICAS_MAX + (4 << 10);
-/// Partitions whose ends one request asks for.
+/// The maximum number of partitions in one request for end offsets.
 pub const ENDS_MAX: usize = 10_000;
-/// Entries in all messages of one frame.
+/// The maximum number of entries in all messages of one frame.
 const FRAME_ENTRIES_MAX: usize = 2 * ENTRIES_MAX;
-/// Smallest group of record batches: the header of one batch (unit: bytes).
+/// The minimum size in bytes of a group of record batches, which is one batch header.
 const DATA_BYTES_MIN: usize = 61;
 
-/// Why a message is rejected before it is decoded.
+/// The reason that a message is rejected before it is decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unbounded {
-    /// It is longer than its type allows.
+    /// The message is longer than its type allows.
     #[error("{bytes} bytes where at most {bytes_max} are accepted")]
     Bytes {
-        /// Its length.
+        /// The message's length.
         bytes: usize,
         /// The limit.
         bytes_max: usize,
     },
-    /// It has more parts of a kind than any node sends.
+    /// The message has more elements of one kind than any node sends.
     #[error("more than {count_max} {what} in one frame")]
     Count {
-        /// The kind of the parts.
+        /// The kind of element.
         what: &'static str,
         /// The limit.
         count_max: usize,
     },
-    /// Its record batches are shorter than the header of one.
+    /// The message's record batches are shorter than one batch header.
     #[error("record batches of {bytes} bytes; one has at least {DATA_BYTES_MIN}")]
     Short {
-        /// Their length.
+        /// The length of the record batches.
         bytes: usize,
     },
-    /// It is not a valid message.
+    /// The bytes are not a valid protobuf message.
     #[error("bytes that are no message")]
     Unreadable,
 }
 
 /// A message between nodes that is checked before it is decoded.
 pub trait Bounded: Message + Default + 'static {
-    /// Checks whether the message may be decoded. `first`: it is the first one of its call.
+    /// Checks whether the message may be decoded. `first` is true for the first message of a call.
     ///
     /// # Errors
-    /// Why it may not.
+    /// The message exceeds a limit or is malformed.
     fn check(bytes: &[u8], first: bool) -> Result<(), Unbounded>;
 }
 
@@ -114,7 +115,7 @@ fn fields<'b>(
 }
 
 impl Bounded for pb::PeerFrame {
-    /// The numbers are those of the fields in `peer.proto`.
+    /// The numbers below are the field numbers in `peer.proto`.
     fn check(bytes: &[u8], first: bool) -> Result<(), Unbounded> {
         at_most(bytes, if first { INTRODUCTION_BYTES_MAX } else { FRAME_BYTES_MAX })?;
         let (mut messages, mut leads, mut commits, mut entries) = (0, 0, 0, 0);
@@ -221,7 +222,8 @@ impl Bounded for pb::PeerNotice {
     }
 }
 
-/// Answers come from a node that this one chose to ask, so only their size is checked.
+/// Implements `Bounded` for responses. They come from a node that this node chose to call, so only their size is
+/// checked.
 macro_rules! answers {
     ($($answer:ty),+) => {
         $(impl Bounded for $answer {
@@ -370,7 +372,7 @@ mod tests {
             bytes in proptest::collection::vec(proptest::prelude::any::<u8>(), 0..300),
         ) {
             let looked = pb::PeerFrame::check(&bytes, false);
-            // What the decoder accepts is never called unreadable: both parse alike.
+            // The check must never reject as unreadable what the decoder accepts.
             if pb::PeerFrame::decode(&bytes[..]).is_ok() {
                 proptest::prop_assert_ne!(looked, Err(Unbounded::Unreadable));
             }

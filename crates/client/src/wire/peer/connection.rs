@@ -14,7 +14,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status, Streaming};
 
-/// A link that breaks silently is noticed within this time, even without traffic.
+/// The time within which a silently broken link is detected, even without traffic.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
 /// A connection to another node.
@@ -34,7 +34,7 @@ pub struct Notices {
     takes_commits: bool,
 }
 
-/// Why a node refused [`PeerClient::join`] or [`PeerClient::change`].
+/// The reason that a node refused [`PeerClient::join`] or [`PeerClient::change`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Denial {
     /// The subject exists already.
@@ -43,18 +43,18 @@ pub enum Denial {
     NotFound,
     /// The request is invalid.
     Invalid,
-    /// The state of the cluster does not allow it.
+    /// The state of the cluster does not allow the request.
     NotNow,
-    /// It belongs to another cluster, another directory or another protocol.
+    /// The request belongs to another cluster, data directory or protocol.
     Foreign,
-    /// No node can answer now; nothing was changed.
+    /// No node can serve the request now. Nothing was changed.
     Unavailable,
     /// It is not known whether anything was changed.
     Unknown,
 }
 
 impl Denial {
-    /// The reason of a refusal, by its status code.
+    /// Classifies a refusal by its status code.
     pub fn of(refusal: &Refusal) -> Self {
         match refusal.code {
             Code::AlreadyExists => Self::Exists,
@@ -69,11 +69,11 @@ impl Denial {
 }
 
 impl PeerClient {
-    /// Connects to `address` (`host:port`). With `tls`, the connection is encrypted and the other node
-    /// must be the expected one. `timeout` limits connecting, and each call until it is answered.
+    /// Connects to `address` (`host:port`). With `tls`, the connection is encrypted and the other node must be the
+    /// expected one. `timeout` applies to connecting, and to each call until its response arrives.
     ///
     /// # Errors
-    /// [`ClientError::Address`], or [`ClientError::Unavailable`] when nothing answers there in time.
+    /// [`ClientError::Address`], or [`ClientError::Unavailable`] if the node is not reachable in time.
     pub async fn connect(
         address: &str,
         timeout: Duration,
@@ -103,7 +103,7 @@ impl PeerClient {
         &self.address
     }
 
-    /// Asks to join the cluster.
+    /// Requests to join the cluster.
     ///
     /// # Errors
     /// [`ClientError::Refused`]: see [`Denial`]. [`ClientError::Lost`]: the outcome is unknown.
@@ -116,7 +116,7 @@ impl PeerClient {
     /// Forwards a command for the catalogue.
     ///
     /// # Errors
-    /// As [`PeerClient::join`].
+    /// Fails like [`PeerClient::join`].
     pub async fn change(
         &mut self,
         asked: pb::ChangeRequest,
@@ -126,10 +126,10 @@ impl PeerClient {
         Ok(answered(self.timeout, &self.address, call).await?.into_inner())
     }
 
-    /// Asks where partitions end that the node leads.
+    /// Requests the end offsets of partitions that the node leads.
     ///
     /// # Errors
-    /// As [`PeerClient::join`].
+    /// Fails like [`PeerClient::join`].
     pub async fn ends(&mut self, asked: pb::EndsRequest) -> Result<pb::EndsResponse, ClientError> {
         let call = self.request(asked);
         let call = self.grpc.ends(call);
@@ -140,7 +140,7 @@ impl PeerClient {
     /// other node has accepted the introduction. The exchange ends with `frames`.
     ///
     /// # Errors
-    /// The other node rejects this one, with the reason, or does not answer.
+    /// The other node rejects this node, or does not respond.
     pub async fn exchange(
         &mut self,
         introduction: pb::Introduction,
@@ -170,7 +170,8 @@ async fn answered<T>(
 }
 
 impl Notices {
-    /// How many frames the other node has received; `None` if it ended the exchange without an error.
+    /// Waits for the next notice, and returns the number of frames that the other node has received. Returns `None` if
+    /// that node closed the exchange without an error.
     ///
     /// # Errors
     /// The connection broke, or the other node ended the exchange with a reason.
@@ -181,7 +182,7 @@ impl Notices {
         Ok(notice.map(|notice| notice.frames))
     }
 
-    /// Whether the other node has said that it reads the lists of commits in frames.
+    /// Returns whether the other node has announced that it supports commit notices in frames.
     pub fn takes_commits(&self) -> bool {
         self.takes_commits
     }

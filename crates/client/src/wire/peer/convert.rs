@@ -7,47 +7,47 @@ use duramen_model::{
     ReplicaId, Term,
 };
 
-/// Largest payload of one message (unit: bytes).
+/// The maximum payload of one message, in bytes.
 pub const MESSAGE_BYTES_MAX: u64 = 64 << 20;
-/// Largest frame, as gRPC counts it: one message and its framing (unit: bytes).
+/// The maximum size of a frame as gRPC counts it, in bytes: one message and its framing.
 pub const FRAME_BYTES_MAX: usize = (64 << 20) + (4 << 20);
-/// Most entries in one message.
+/// The maximum number of entries in one message.
 pub const ENTRIES_MAX: usize = 65_536;
-/// Largest context, which identifies a read or a transfer (unit: bytes).
+/// The maximum size in bytes of a context, which identifies a read or a leadership transfer.
 const CONTEXT_BYTES_MAX: usize = 4096;
-/// The most that a message takes on the wire besides its payload (unit: bytes).
+/// The maximum encoding overhead of a message, in bytes.
 const FRAMING_BYTES: u64 = 192;
-/// The most that an entry takes on the wire besides its payload (unit: bytes).
+/// The maximum encoding overhead of an entry, in bytes.
 const ENTRY_FRAMING_BYTES: u64 = 40;
 
-/// Why a message cannot be sent, or is rejected on arrival.
+/// The reason that a message cannot be sent, or is rejected on arrival.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PeerWireError {
-    /// This version does not know the kind.
+    /// This version does not know the message kind.
     #[error("a message of kind {kind}, which this version does not know: upgrade the older node")]
     Kind {
-        /// Its number.
+        /// The kind's wire value.
         kind: i32,
     },
-    /// No group has this number.
+    /// The group id is invalid.
     #[error("{raw} is the number of no group")]
     Group {
-        /// The number.
+        /// The invalid id.
         raw: u64,
     },
-    /// No replica has this number.
+    /// The replica id is invalid.
     #[error("{raw} is the number of no replica")]
     Replica {
-        /// The number.
+        /// The invalid id.
         raw: u64,
     },
-    /// It has more entries than one message may hold.
+    /// The message has too many entries.
     #[error("a message of {entries} entries; at most {ENTRIES_MAX} are carried")]
     Entries {
-        /// How many.
+        /// The number of entries.
         entries: usize,
     },
-    /// Its entries are not contiguous.
+    /// The message's entries are not contiguous.
     #[error("an entry at index {found} where {expected} was due")]
     Gap {
         /// The expected index.
@@ -55,30 +55,30 @@ pub enum PeerWireError {
         /// The index found.
         found: u64,
     },
-    /// Its payload is too large.
+    /// The message's payload is too large.
     #[error("a message of {bytes} bytes of payload; at most {MESSAGE_BYTES_MAX} are carried")]
     TooLarge {
-        /// Its size.
+        /// The payload's size.
         bytes: u64,
     },
-    /// Its context is too large.
+    /// The message's context is too large.
     #[error("a context of {bytes} bytes; at most {CONTEXT_BYTES_MAX} are carried")]
     Context {
-        /// Its size.
+        /// The context's size.
         bytes: usize,
     },
-    /// It has a part that its kind must not have, or lacks one that it needs.
+    /// The message has a field that its kind must not have, or lacks a required one.
     #[error("a message of kind {kind:?} {what}")]
     Shape {
-        /// Its kind.
+        /// The message's kind.
         kind: PeerKind,
-        /// What is wrong.
+        /// A description of the problem.
         what: &'static str,
     },
     /// An entry was not read from the log.
     #[error("the entry at index {index} was not read from the log")]
     Unread {
-        /// Its index.
+        /// The entry's index.
         index: u64,
     },
 }
@@ -133,7 +133,7 @@ pub fn message_to_pb(message: PeerMessage) -> Result<pb::GroupMessage, PeerWireE
 /// Checks and converts a received message.
 ///
 /// # Errors
-/// What is wrong with the message. Its sender violates the protocol, or speaks a newer one.
+/// The message is invalid: its sender violates the protocol, or uses a newer version.
 pub fn message_from_pb(message: pb::GroupMessage) -> Result<PeerMessage, PeerWireError> {
     let kind = kind_from_pb(message.kind)?;
     let group =
@@ -195,7 +195,7 @@ pub fn commit_to_pb(notice: CommitNotice) -> pb::CommitNotice {
 /// Checks and converts a received notice.
 ///
 /// # Errors
-/// It names no group, or no replica.
+/// The group id or a replica id is invalid.
 pub fn commit_from_pb(notice: pb::CommitNotice) -> Result<CommitNotice, PeerWireError> {
     let pb::CommitNotice { group, from, to, term, commit } = notice;
     let replica = |raw| ReplicaId::from_raw(raw).ok_or(PeerWireError::Replica { raw });

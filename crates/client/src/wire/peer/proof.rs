@@ -1,5 +1,5 @@
-//! How a node proves that it is one when there is no TLS: by a proof made from
-//! `gossip.key`, the secret that all nodes share. The key itself is never sent.
+//! Authentication between nodes without TLS. A node sends an HMAC made with `gossip.key`, the secret that all nodes
+//! share. The key itself is never sent.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
@@ -10,7 +10,7 @@ use tonic::metadata::AsciiMetadataValue;
 
 /// The key of the proof in a call's metadata.
 const HEADER: &str = "duramen-peer-proof";
-/// What the proof signs. No other use of the key signs the same.
+/// The message that the proof signs. No other use of the key signs this message.
 const PURPOSE: &[u8] = b"duramen.v1 peer";
 
 /// A proof that a node knows the gossip key.
@@ -54,7 +54,7 @@ impl PeerProof {
         }
     }
 
-    /// The proof in a call's metadata.
+    /// Returns the proof in a call's metadata, if any.
     pub fn shown_in(headers: &HeaderMap) -> Option<&[u8]> {
         headers.get(HEADER).map(HeaderValue::as_bytes)
     }
