@@ -1,4 +1,4 @@
-//! Growing pauses for a loop that retries by itself.
+//! Exponential backoff for a loop that does its own retries.
 
 use super::RetryPolicy;
 use std::time::Duration;
@@ -11,7 +11,7 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// The pauses double from `initial` up to `pause_max`, without jitter.
+    /// Creates a backoff whose delay doubles from `initial` up to `pause_max`, without jitter.
     pub const fn doubling(initial: Duration, pause_max: Duration) -> Self {
         Self { policy: RetryPolicy::doubling(initial, pause_max), failures: 0 }
     }

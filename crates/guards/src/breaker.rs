@@ -1,5 +1,6 @@
-//! A circuit breaker. After some failures in a row, calls fail at once, until a few single trials have
-//! succeeded. [`CircuitBreaker`] is the pure state machine; [`Breaker`] shares one and reports its changes.
+//! A circuit breaker. After several consecutive failures, calls fail immediately until a few probe calls, admitted one
+//! at a time, have succeeded. [`CircuitBreaker`] is the pure state machine; [`Breaker`] shares one and reports its
+//! transitions.
 
 use duramen_model::Clock;
 use parking_lot::{Mutex, MutexGuard};
@@ -7,14 +8,14 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// When a breaker opens and closes.
+/// The thresholds at which a breaker opens and closes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BreakerOptions {
-    /// Failures in a row that open it. Default: 5.
+    /// The number of consecutive failures that opens the breaker. Default: 5.
     pub failures_max: u32,
-    /// How long it stays open before the first trial. Default: 30 s.
+    /// The time that the breaker stays open before it admits a probe call. Default: 30 s.
     pub open_for: Duration,
-    /// Trials that must succeed, one after another, to close it. Default: 2.
+    /// The number of consecutive successful probe calls that closes the breaker. Default: 2.
     pub successes_to_close: u32,
 }
 
@@ -24,14 +25,14 @@ impl Default for BreakerOptions {
     }
 }
 
-/// How a breaker treats calls.
+/// The state of a circuit breaker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BreakerState {
-    /// Admits them.
+    /// All calls are admitted.
     Closed,
-    /// Rejects them.
+    /// All calls are rejected.
     Open,
-    /// Admits one at a time.
+    /// One probe call at a time is admitted.
     HalfOpen,
 }
 
@@ -49,11 +50,11 @@ impl fmt::Display for BreakerState {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the circuit breaker is open after failures in a row; try again in {retry_after:?}")]
 pub struct BreakerOpen {
-    /// When a call may be admitted. Zero: as soon as the current trial has ended.
+    /// The time until a call may be admitted. Zero means as soon as the current probe call completes.
     pub retry_after: Duration,
 }
 
-/// A change of state: from, to.
+/// A state change, as the old and the new state.
 pub type Transition = (BreakerState, BreakerState);
 
 /// An admitted call. Its result counts only in the state in which it began.
@@ -69,7 +70,7 @@ enum Mode {
     HalfOpen { successes: u32, is_trying: bool },
 }
 
-/// The state machine. Times are those of one clock that does not go back.
+/// The breaker's state machine. All times must come from one monotonic clock.
 #[derive(Debug, Clone)]
 pub struct CircuitBreaker {
     options: BreakerOptions,
@@ -78,12 +79,12 @@ pub struct CircuitBreaker {
 }
 
 impl CircuitBreaker {
-    /// A closed breaker.
+    /// Creates a closed breaker.
     pub const fn new(options: BreakerOptions) -> Self {
         Self { options, mode: Mode::Closed { failures: 0 }, turns: 0 }
     }
 
-    /// The current state. It stays open until a call is admitted as a trial.
+    /// Returns the current state. An open breaker stays open until a probe call is admitted.
     pub const fn state(&self) -> BreakerState {
         match self.mode {
             Mode::Closed { .. } => BreakerState::Closed,
@@ -111,7 +112,7 @@ impl CircuitBreaker {
         (Ok(Admission { since_transition: self.turns }), turn)
     }
 
-    /// An admitted call has succeeded.
+    /// Records the success of an admitted call.
     pub fn succeeded(&mut self, call: Admission) -> Option<Transition> {
         if call.since_transition != self.turns {
             return None;
@@ -130,7 +131,7 @@ impl CircuitBreaker {
         None
     }
 
-    /// An admitted call has failed.
+    /// Records the failure of an admitted call.
     pub fn failed(&mut self, call: Admission, now: Duration) -> Option<Transition> {
         if call.since_transition != self.turns {
             return None;
@@ -146,7 +147,7 @@ impl CircuitBreaker {
         }
     }
 
-    /// The caller gave up an admitted call, which says nothing about the server.
+    /// Records that the caller abandoned an admitted call, which counts as neither success nor failure.
     pub fn abandoned(&mut self, call: Admission) {
         if call.since_transition == self.turns
             && let Mode::HalfOpen { is_trying, .. } = &mut self.mode
@@ -182,12 +183,13 @@ impl fmt::Debug for Breaker {
 }
 
 impl Breaker {
-    /// A closed breaker.
+    /// Creates a closed breaker.
     pub fn new(options: BreakerOptions, clock: Arc<dyn Clock>) -> Self {
         Self::with(options, clock, None)
     }
 
-    /// A closed breaker that reports each change of its state: from, to. The callback may ask for the state.
+    /// Creates a closed breaker that calls `on_change` with the old and the new state on each transition. The callback
+    /// may query the breaker's state.
     pub fn on_change(
         options: BreakerOptions,
         clock: Arc<dyn Clock>,
@@ -206,7 +208,7 @@ impl Breaker {
         self.breaker().state()
     }
 
-    /// Asks to make a call. A permit that is dropped counts as neither success nor failure.
+    /// Requests a permit for one call. A dropped permit counts as neither success nor failure.
     ///
     /// # Errors
     /// [`BreakerOpen`].
@@ -235,7 +237,7 @@ pub struct Permit {
 }
 
 impl Permit {
-    /// The call succeeded.
+    /// Records that the call succeeded.
     pub fn succeeded(mut self) {
         if let Some(call) = self.call.take() {
             let turn = self.breaker.breaker().succeeded(call);
@@ -243,7 +245,7 @@ impl Permit {
         }
     }
 
-    /// The call failed.
+    /// Records that the call failed.
     pub fn failed(mut self) {
         if let Some(call) = self.call.take() {
             let now = self.breaker.0.clock.monotonic();

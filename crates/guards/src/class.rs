@@ -1,4 +1,4 @@
-//! Whether the same call may succeed later. An error knows this itself, or is marked.
+//! Classifies errors as retryable or permanent. An error either implements `Classify` or is wrapped in `Marked`.
 
 use std::error::Error;
 use std::fmt;
@@ -7,9 +7,9 @@ use std::time::Duration;
 /// Whether the same call may succeed later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorClass {
-    /// It may succeed.
+    /// A retry may succeed.
     Retryable,
-    /// It will fail again: retries only add load.
+    /// A retry will fail again, and only adds load.
     Permanent,
 }
 
@@ -18,7 +18,7 @@ pub trait Classify {
     /// Whether the same call may succeed later.
     fn class(&self) -> ErrorClass;
 
-    /// The least time to wait before a retry, if known.
+    /// Returns the minimum delay before a retry, if known.
     fn retry_after(&self) -> Option<Duration> {
         None
     }

@@ -8,16 +8,16 @@ use duramen_model::Clock;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Why a guarded call failed.
+/// The error of a guarded call.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum GuardedError<E> {
     /// The breaker rejected the call; nothing was sent.
     #[error(transparent)]
     Open(#[from] BreakerOpen),
-    /// The time was over, and the current try was given up.
+    /// The deadline passed, and the current attempt was cancelled.
     #[error("no success within {after:?}")]
     Deadline {
-        /// The time for all tries.
+        /// The time allowed for all attempts.
         after: Duration,
     },
     /// The error is permanent, or the retries are used up.
@@ -43,25 +43,25 @@ impl<E: Classify> Classify for GuardedError<E> {
     }
 }
 
-/// Makes calls through a limiter and a circuit breaker, with retries and a deadline.
-/// Each try takes a token and passes the breaker; the deadline covers all tries.
+/// Makes calls through a limiter and a circuit breaker, with retries and a deadline. Each attempt takes a token and
+/// passes the breaker; the deadline covers all attempts.
 #[derive(Debug)]
 pub struct Guarded {
     /// Limits the rate of calls, if set.
     pub limiter: Option<Limiter>,
     /// Stops calls while the server is unavailable.
     pub breaker: Breaker,
-    /// How often and when to try again.
+    /// The retry policy.
     pub retry: RetryPolicy,
-    /// How long all tries together may take.
+    /// The maximum time for all attempts together.
     pub deadline: Duration,
     /// Measures how long a call took.
     pub clock: Arc<dyn Clock>,
 }
 
 impl Guarded {
-    /// Makes a call. For the breaker a permanent error is an
-    /// answer and no failure. Dropping the future ends the call.
+    /// Makes a call. The breaker counts a permanent error as a success, because the server responded. Dropping the
+    /// future cancels the call.
     pub async fn execute<T, E: Classify>(
         &self,
         mut call: impl AsyncFnMut() -> Result<T, E>,

@@ -1,8 +1,9 @@
-//! Limits on calls, so that callers do not add to a server's trouble: rate limits, a circuit breaker, and retries
-//! with backoff. All decisions are pure, with time and chance as arguments; only thin layers around them wait.
+//! Guards that keep callers from overloading a struggling server: rate limits, a circuit breaker, and retries with
+//! backoff. All decisions are pure, with time and randomness as arguments; only thin wrappers around them wait. Start
+//! reading at `Guarded`, which combines them. The `tls` module handles certificates.
 //!
-//! These limits do not come from a crate. Each is about a page, and the available crates guarantee
-//! less: a strict limit for every window, one trial at a time while half open, and time as an argument.
+//! These guards do not come from a third-party crate. Each is about a page of code, and the available crates lack what
+//! is needed here: a strict limit for every window, one probe call at a time while half open, and time as an argument.
 
 #![warn(missing_docs)]
 
@@ -34,6 +35,6 @@ pub use retry::{Outcome, RetryPolicy, retry};
 pub use sliding_window::SlidingWindow;
 pub use token_bucket::{TokenBucket, TokenBucketOptions};
 
-// The name in earlier releases.
+// An alias for the name that earlier releases used.
 #[doc(hidden)]
 pub use Transition as Turn;

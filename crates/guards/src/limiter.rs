@@ -18,16 +18,16 @@ struct Shared {
 }
 
 impl Limiter {
-    /// A full bucket.
+    /// Creates a limiter with a full bucket.
     ///
     /// # Panics
-    /// As [`TokenBucket::new`].
+    /// Panics like [`TokenBucket::new`].
     pub fn new(options: TokenBucketOptions, clock: Arc<dyn Clock>) -> Self {
         let bucket = Mutex::new(TokenBucket::new(options, clock.monotonic()));
         Self(Arc::new(Shared { bucket, clock, turn: tokio::sync::Mutex::new(()) }))
     }
 
-    /// Takes a token where there is one; does not wait.
+    /// Takes a token if one is available, without waiting. Returns whether it did.
     pub fn allow(&self) -> bool {
         let now = self.0.clock.monotonic();
         self.bucket().allow(now)
@@ -43,7 +43,7 @@ impl Limiter {
         }
     }
 
-    /// How many tokens there are, with the fraction that has come back so far.
+    /// Returns the number of available tokens, including a partly refilled one.
     pub fn tokens(&self) -> f64 {
         let now = self.0.clock.monotonic();
         self.bucket().tokens(now)

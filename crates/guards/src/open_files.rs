@@ -1,21 +1,21 @@
-//! How many files the process may still open, and what the last ones are reserved for.
+//! Budgets the process's file descriptors, and reserves the last ones for open logs.
 //!
-//! Every connection is an open file, and so is every segment of every log. A log that cannot
-//! open a file cannot save a vote or begin a segment. So the last files are reserved for logs
-//! that are already open: before they are used, new connections are refused and no more logs are
-//! opened. While there are few connections, opening a log also leaves files for those to come.
+//! Every connection is an open file, and so is every segment of every log. A log that cannot open a file cannot save a
+//! vote or start a segment. The last descriptors are therefore reserved for logs that are already open: before those
+//! are used, new connections are refused and no more logs are opened. While there are few connections, opening a log
+//! also leaves descriptors for future connections.
 
 use parking_lot::Mutex;
 use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// The share of the limit that clients' connections must leave free: one file in so many …
+/// Client connections must leave one in `KEPT_SHARE` descriptors of the limit free.
 const KEPT_SHARE: usize = 8;
-/// … but within these bounds.
+/// The lower bound of that reserve. `KEPT_MAX` is the upper bound.
 const KEPT_MIN: usize = 16;
 const KEPT_MAX: usize = 512;
-/// Older counts are renewed. Before Linux 6.2 it takes milliseconds to count many open files.
+/// The maximum age of the cached count of open files. Before Linux 6.2, counting many open files takes milliseconds.
 const COUNT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The open files of a process, and their limit.
@@ -32,11 +32,12 @@ pub struct Usage {
 pub enum FileClaim {
     /// A client's gRPC connection.
     Client,
-    /// A gRPC connection in the places reserved for other nodes: replication must work while clients are refused.
+    /// A gRPC connection in the slots reserved for other nodes, because replication must work while clients are
+    /// refused.
     Node,
     /// An HTTP connection. Any gRPC connection can claim to be a node's, and probes must still work then.
     Probe,
-    /// A log that should be opened.
+    /// A log that is about to be opened.
     Log,
 }
 
@@ -50,7 +51,7 @@ pub struct OpenFiles {
     opening: AtomicUsize,
 }
 
-// As released: a panic leaves its locks usable.
+// Released versions implement this trait. It holds because a panic leaves the locks usable.
 impl std::panic::RefUnwindSafe for OpenFiles {}
 
 /// A log that is being opened. Until this is dropped its files count as open, even if they are not yet.
@@ -64,18 +65,18 @@ impl Drop for OpeningLog<'_> {
 }
 
 impl OpenFiles {
-    /// `count` asks the operating system. If it returns `None`, nothing is refused.
+    /// Creates a budget. `count` queries the operating system; if it returns `None`, nothing is refused.
     pub const fn new(count: fn() -> Option<Usage>) -> Self {
         let (connections, opening) = (AtomicUsize::new(0), AtomicUsize::new(0));
         Self { count, known: Mutex::new(None), connections, opening }
     }
 
-    /// A connection is open from now on.
+    /// Records that a connection was opened.
     pub fn connected(&self) {
         self.connections.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A connection has ended.
+    /// Records that a connection was closed.
     pub fn disconnected(&self) {
         self.connections.fetch_sub(1, Ordering::Relaxed);
     }
@@ -119,7 +120,7 @@ impl fmt::Debug for OpenFiles {
 }
 
 impl FileClaim {
-    /// How many files it counts for until the next count.
+    /// Returns the number of files that this claim is assumed to use until the next count.
     fn files(self) -> usize {
         match self {
             Self::Client | Self::Node | Self::Probe => 1,
@@ -128,7 +129,7 @@ impl FileClaim {
         }
     }
 
-    /// How many files must stay free.
+    /// Returns the number of descriptors that this kind of claim must leave free.
     fn kept(self, limit: usize, connections: usize) -> usize {
         let kept = (limit / KEPT_SHARE).clamp(KEPT_MIN, KEPT_MAX);
         match self {

@@ -1,13 +1,13 @@
-//! Retries after temporary errors, with growing pauses. Jitter keeps callers from retrying at the same time.
+//! Retries with exponential backoff after temporary errors. Jitter keeps callers from retrying at the same time.
 
 use super::{Classify, ErrorClass};
 use duramen_model::{Chance, Clock};
 use std::time::Duration;
 
-/// How often and when to try again.
+/// The number of retries and the backoff between them.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct RetryPolicy {
-    /// Tries after the first one. Default: 3.
+    /// The maximum number of attempts after the first one. Default: 3.
     pub retries_max: u32,
     /// The pause before the first retry. Default: 100 ms.
     pub initial: Duration,
@@ -15,7 +15,7 @@ pub struct RetryPolicy {
     pub factor: f64,
     /// The longest pause. Default: 30 s.
     pub pause_max: Duration,
-    /// The largest random change of a pause, as a share of it. Default: 0.2.
+    /// The maximum random change of a pause, as a fraction of its length. Default: 0.2.
     pub jitter: f64,
 }
 
@@ -32,7 +32,7 @@ impl Default for RetryPolicy {
 }
 
 impl RetryPolicy {
-    /// Tries without end. The pauses double from `initial` up to `pause_max`, and are not random.
+    /// Returns a policy that retries forever. The pauses double from `initial` up to `pause_max`, without jitter.
     pub const fn doubling(initial: Duration, pause_max: Duration) -> Self {
         Self { retries_max: u32::MAX, initial, factor: 2.0, pause_max, jitter: 0.0 }
     }
@@ -47,19 +47,19 @@ impl RetryPolicy {
     }
 }
 
-/// The result of all tries.
+/// The outcome of a call, including its retries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outcome<T, E> {
-    /// The result of the last try.
+    /// The result of the last attempt.
     pub result: Result<T, E>,
-    /// Tries made, the first one included.
+    /// The number of attempts, including the first one.
     pub attempts: u32,
-    /// From the first try to the last answer, pauses included.
+    /// The time from the first attempt to the last result, including pauses.
     pub elapsed: Duration,
 }
 
-/// Retries until the call succeeds, fails permanently, or has used up its retries. If an error
-/// asks for a longer pause, the pause is that long. Dropping the future ends the retries.
+/// Retries until the call succeeds, fails permanently, or has used up its retries. If an error requests a longer delay
+/// than the policy's, that delay is used. Dropping the future cancels the retries.
 pub async fn retry<T, E: Classify>(
     policy: RetryPolicy,
     clock: &dyn Clock,

@@ -10,12 +10,12 @@ use std::time::Duration;
 pub struct SlidingWindow {
     calls_max: usize,
     window: Duration,
-    /// When the calls of the last window were admitted, oldest first.
+    /// The admission times of the calls in the last window, oldest first.
     calls: VecDeque<Duration>,
 }
 
 impl SlidingWindow {
-    /// At most `calls_max` calls in any `[t, t + window)`.
+    /// Creates a limit of at most `calls_max` calls in any `[t, t + window)`.
     ///
     /// # Panics
     /// If `calls_max` is 0.
@@ -33,7 +33,8 @@ impl SlidingWindow {
         is_allowed
     }
 
-    /// Admits a call whose caller first waits for the returned time, and counts it as of then.
+    /// Reserves a slot for a call, and returns the time that the caller must wait first. The call counts from the end
+    /// of that wait.
     pub fn reserve(&mut self, now: Duration) -> Duration {
         let wait = self.wait(now);
         // If the clock goes back, this call must not come before the ones already counted.
@@ -42,7 +43,7 @@ impl SlidingWindow {
         wait
     }
 
-    /// How long until the next call is admitted; zero if it would be now.
+    /// Returns the time until the next call would be admitted, or zero if it would be admitted now.
     pub fn wait(&mut self, now: Duration) -> Duration {
         while self.calls.front().is_some_and(|oldest| *oldest + self.window <= now) {
             self.calls.pop_front();

@@ -6,12 +6,12 @@ use std::time::Duration;
 /// A token, in the unit that the bucket counts in.
 const TOKEN: i128 = 1_000_000_000;
 
-/// How many calls a bucket admits.
+/// The capacity and refill rate of a token bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TokenBucketOptions {
-    /// What it holds when full: the largest burst. Default: 100.
+    /// The number of tokens in a full bucket, which is the largest burst. Default: 100.
     pub capacity: u32,
-    /// Tokens that come back each second. Default: 10.
+    /// The number of tokens that are added each second. Default: 10.
     pub refill_per_second: u32,
 }
 
@@ -21,27 +21,27 @@ impl Default for TokenBucketOptions {
     }
 }
 
-/// A rate limit that allows bursts up to its capacity, then a steady rate.
-/// Times are those of one clock that does not go back.
+/// A rate limit that allows bursts up to its capacity, then a steady rate. All times must come from one monotonic
+/// clock.
 #[derive(Debug, Clone)]
 pub struct TokenBucket {
     options: TokenBucketOptions,
-    /// Negative while tokens are missing that were taken in advance.
+    /// The fill level in billionths of a token. It is negative after tokens were taken in advance.
     level: i128,
     at: Duration,
 }
 
 impl TokenBucket {
-    /// A full bucket.
+    /// Creates a full bucket.
     ///
     /// # Panics
-    /// When it could never give a token: a capacity or a rate of 0.
+    /// Panics if the capacity or the refill rate is 0.
     pub fn new(options: TokenBucketOptions, now: Duration) -> Self {
         assert!(options.capacity > 0 && options.refill_per_second > 0, "it would give nothing");
         Self { options, level: i128::from(options.capacity) * TOKEN, at: now }
     }
 
-    /// Takes a token, where there is one.
+    /// Takes a token if one is available. Returns whether it did.
     pub fn allow(&mut self, now: Duration) -> bool {
         let is_there = self.wait(now).is_zero();
         if is_there {
@@ -50,18 +50,20 @@ impl TokenBucket {
         is_there
     }
 
-    /// Takes this many tokens, also if they are not there yet. No others are given until they have come back.
+    /// Takes `tokens` tokens, even if that puts the bucket in debt. No further tokens are available until the debt is
+    /// refilled.
     pub fn take(&mut self, tokens: u64, now: Duration) {
         self.refill(now);
         self.level -= i128::from(tokens) * TOKEN;
     }
 
-    /// How long until there is a token; zero where there is one. Takes none.
+    /// Returns the time until a token is available, or zero if one is. Takes no token.
     pub fn wait(&mut self, now: Duration) -> Duration {
         self.wait_for(1, now)
     }
 
-    /// How long until there are this many tokens, or as many as the bucket holds. Takes none.
+    /// Returns the time until `tokens` tokens are available, or until the bucket is full if that is sooner. Takes no
+    /// token.
     pub fn wait_for(&mut self, tokens: u64, now: Duration) -> Duration {
         self.refill(now);
         let wanted = i128::from(tokens.min(self.options.capacity.into())) * TOKEN;
@@ -70,7 +72,8 @@ impl TokenBucket {
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 
-    /// How many tokens there are, with the fraction that has come back so far. Negative after [`Self::take`].
+    /// Returns the number of available tokens, including a partly refilled one. It can be negative after
+    /// [`Self::take`].
     pub fn tokens(&mut self, now: Duration) -> f64 {
         self.refill(now);
         self.level as f64 / TOKEN as f64

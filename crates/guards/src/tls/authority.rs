@@ -25,27 +25,27 @@ use time::OffsetDateTime;
 use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate, X509Name};
 use x509_parser::revocation_list::CertificateRevocationList;
 
-/// How long before its creation a certificate or list is already valid (unit: seconds): clocks differ.
+/// The number of seconds by which a certificate or revocation list is backdated, to allow for clock skew.
 const BACKDATED: i64 = 3600;
 const DAY: i64 = 86_400;
-/// After how many days a revocation list asks to be renewed.
+/// The number of days until a revocation list's next update is due.
 const CRL_DAYS: i64 = 3650;
 /// The longest common name, in characters (RFC 5280, appendix A, `ub-common-name`).
 const COMMON_NAME_MAX: usize = 64;
 
-/// Why nothing was made.
+/// An error in issuing a certificate or a revocation list.
 #[derive(Debug, thiserror::Error)]
 pub enum IssueError {
     /// A given file cannot be used.
     #[error(transparent)]
     Given(#[from] TlsError),
-    /// rcgen could not create it.
+    /// rcgen failed to generate the certificate, key or list.
     #[error("it cannot be made: {0}")]
     Made(#[from] rcgen::Error),
     /// The name is not allowed: it might not be read back unchanged.
     #[error("\"{}\" cannot be a name here: expected letters, digits, '.', '_', '-' and '@', at most 64", .0.escape_debug())]
     Name(String),
-    /// A revocation list does not apply to the certificate of a CA.
+    /// The certificate belongs to a CA, which a revocation list cannot revoke.
     #[error("{}: it is the certificate of a CA; nothing was changed", .0.display())]
     OfACa(PathBuf),
     /// Only the CA that signed a certificate can revoke it.
@@ -58,7 +58,7 @@ pub enum IssueError {
         file: PathBuf,
         /// The name of this CA.
         ca: String,
-        /// The CA that the certificate names.
+        /// The issuer of the certificate.
         issuer: String,
     },
 }
@@ -67,11 +67,11 @@ pub enum IssueError {
 pub struct Issued {
     /// The certificate.
     pub certificate: String,
-    /// Its private key.
+    /// The certificate's private key.
     pub key: String,
 }
 
-/// The key is left out.
+/// Does not show the key.
 impl fmt::Debug for Issued {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Issued({} bytes)", self.certificate.len())
@@ -108,18 +108,18 @@ impl std::str::FromStr for Host {
 /// The owner of a new certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CertificateOwner {
-    /// A node, reached by these hosts.
+    /// A node.
     Node {
-        /// Its name.
+        /// The node's name.
         name: String,
-        /// Where it is reached.
+        /// The hosts at which the node is reachable.
         hosts: Vec<Host>,
-        /// It may also do what the client of this name may.
+        /// Whether the certificate also has the permissions of the client with this name.
         also_client: bool,
     },
     /// A client.
     Client {
-        /// Its name.
+        /// The client's name.
         name: String,
     },
 }
@@ -143,7 +143,7 @@ impl fmt::Debug for Authority {
 }
 
 impl Authority {
-    /// Creates a CA. Its name is `name` and the beginning of its key's hash.
+    /// Creates a CA. Its common name is `name` followed by a prefix of its key's hash.
     ///
     /// # Errors
     /// The system provides no random numbers.
@@ -176,7 +176,7 @@ impl Authority {
         let pair = KeyPair::from_pem(&String::from_utf8_lossy(&pem)).map_err(|_| {
             TlsError::content(key.0, "it does not hold a private key (PKCS 8) in PEM")
         })?;
-        // While a CA is replaced, the file has the old and the new one, in any order.
+        // During a CA rotation, the file contains both the old and the new CA, in any order.
         for certificate in &chain {
             let (_, parsed) = x509_parser::parse_x509_certificate(certificate)
                 .map_err(|error| TlsError::content(cert.0, error))?;
@@ -241,7 +241,7 @@ impl Authority {
     /// and the given certificates. Lists of other CAs in `before` follow it unchanged.
     ///
     /// # Errors
-    /// A file does not hold what it should, or a certificate is not of this CA.
+    /// A file has unexpected content, or a certificate was not issued by this CA.
     pub fn revoke(
         &self,
         before: &[(&Path, &[u8])],
@@ -346,7 +346,7 @@ fn is_signed_by(
     ca.subject().as_raw() == issuer.as_raw() && verified(ca.public_key())
 }
 
-/// A number in the shortest form, as certificates and lists have it.
+/// Encodes a number as big-endian bytes without leading zeros, as in certificates and revocation lists.
 fn serial(number: u128) -> Vec<u8> {
     let bytes = number.to_be_bytes();
     let first = bytes.iter().position(|byte| *byte != 0).unwrap_or(bytes.len() - 1);

@@ -26,7 +26,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// A file and what it holds.
+/// A file's path and contents.
 type Named<'a> = (&'a Path, &'a [u8]);
 
 /// The certificate, key, CAs and revocation lists of one end of a connection, checked to belong together.
@@ -48,7 +48,7 @@ pub(super) fn unix_time(time: Timestamp) -> UnixTime {
     UnixTime::since_unix_epoch(Duration::from_millis(u64::try_from(time.0).unwrap_or(0)))
 }
 
-/// All parts of one kind in a PEM file; at least one.
+/// Parses all sections of one kind in a PEM file. Fails if there is none.
 pub(super) fn parts<T: PemObject>((file, pem): Named<'_>, what: &str) -> Result<Vec<T>, TlsError> {
     let parts: Result<Vec<T>, _> = T::pem_slice_iter(&lines_of(file, pem)?).collect();
     let parts = parts.map_err(|error| {
@@ -60,7 +60,7 @@ pub(super) fn parts<T: PemObject>((file, pem): Named<'_>, what: &str) -> Result<
     Ok(parts)
 }
 
-/// The CAs of a file, as verifiers take them.
+/// Builds a root store from the CA certificates of a file.
 pub(super) fn roots_of(file: &Path, all: &[CertificateDer<'_>]) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
     for authority in all {
@@ -71,7 +71,7 @@ pub(super) fn roots_of(file: &Path, all: &[CertificateDer<'_>]) -> Result<RootCe
     Ok(roots)
 }
 
-/// Verifies the certificates of servers. `roots` are made of `authorities`.
+/// Builds a verifier of server certificates. `roots` must be built from `authorities`.
 pub(super) fn server_verifier(
     roots: Arc<RootCertStore>,
     authorities: &[CertificateDer<'_>],
@@ -86,8 +86,8 @@ pub(super) fn server_verifier(
     builder.build().map_err(|error| error.to_string())
 }
 
-/// Rejects CAs that have the same name but different keys. Revocation lists are
-/// matched by name, so that all certificates of one of them would be rejected.
+/// Rejects CAs that have the same name but different keys. Revocation lists are matched by name, so all certificates of
+/// one of these CAs would be rejected.
 fn check_names_differ(file: &Path, authorities: &[CertificateDer<'_>]) -> Result<(), TlsError> {
     let mut keys = BTreeMap::new();
     for authority in authorities {
@@ -115,7 +115,7 @@ pub enum Side {
     Server,
 }
 
-/// Describes what is wrong with the own certificate on one side of a connection.
+/// Describes a problem with the local certificate on one side of a connection.
 fn of_own(error: &rustls::Error, side: &str) -> String {
     use rustls::{CertificateError as C, Error::InvalidCertificate};
     match error {
@@ -128,10 +128,10 @@ fn of_own(error: &rustls::Error, side: &str) -> String {
 }
 
 impl Credentials {
-    /// Reads PEM text; each file's name is for errors.
+    /// Parses credentials from PEM text. The paths are only used in error messages.
     ///
     /// # Errors
-    /// A file does not hold what it should, or does not match the others.
+    /// A file has unexpected content, or does not match the others.
     pub fn read(
         ca: Named<'_>,
         cert: Named<'_>,
@@ -143,7 +143,7 @@ impl Credentials {
         let chain: Vec<CertificateDer<'static>> = parts(cert, "a certificate")?;
         let identity = Identity::of(&chain[0]).map_err(|error| TlsError::content(cert.0, error))?;
         let private = PrivateKeyDer::from_pem_slice(&lines_of(key.0, key.1)?).map_err(|_| {
-            // The error quotes nothing of the text, which may be a key after all.
+            // The error must not quote the text, because it may still be a key.
             TlsError::content(key.0, "it does not hold a private key in PEM without a password")
         })?;
         if let Some(reason) = unfit(&chain[0]) {
@@ -174,7 +174,8 @@ impl Credentials {
         Ok(read)
     }
 
-    /// The same certificate and key, with other CAs and revocation lists. `files` are named in errors.
+    /// Returns credentials with the same certificate and key, but other CAs and revocation lists. `files` is only used
+    /// in error messages.
     pub(super) fn with_trust(
         &self,
         files: &TlsFiles,
@@ -206,12 +207,12 @@ impl Credentials {
         &self.crls
     }
 
-    /// The owner of the own certificate.
+    /// Returns the owner of the local certificate.
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
 
-    /// The own certificate, followed by intermediate ones.
+    /// Returns the local certificate, followed by its intermediate certificates.
     pub fn chain(&self) -> &[CertificateDer<'static>] {
         &self.own.cert
     }
@@ -226,7 +227,7 @@ impl Credentials {
     /// intermediate CAs: their lists may be removed when all CAs in the file are new.
     ///
     /// # Errors
-    /// The list that is missing or older, in words.
+    /// Returns a description of the list that is missing or older.
     pub(super) fn still_honours(&self, before: &Self) -> Result<(), String> {
         let numbers = |of: &Self| {
             let lists = of.crls.iter().rev().filter_map(|list| revoked_in(list).ok());
@@ -259,8 +260,8 @@ impl Credentials {
         Ok(())
     }
 
-    /// Why others with the same CAs would reject the own certificate at this
-    /// time, on these sides of a connection. Empty: they would accept it.
+    /// Returns the reasons why peers with the same CAs would reject the local certificate at `now`, on the given sides
+    /// of a connection. The result is empty if they would accept it.
     pub fn faults(&self, now: Timestamp, sides: &[Side]) -> Vec<String> {
         let of = |side: &Side| self.faults_of(self.chain(), now, *side);
         let mut faults: Vec<String> = sides.iter().flat_map(of).collect();
@@ -268,8 +269,8 @@ impl Credentials {
         faults
     }
 
-    /// Why an end with these credentials would reject a certificate at this time, on this side of a
-    /// connection. The certificate is followed by intermediate ones. Empty: it would be accepted.
+    /// Returns the reasons why an endpoint with these credentials would reject `chain` at `now`, if it were presented
+    /// by the given side. The result is empty if the chain would be accepted.
     pub(super) fn faults_of(
         &self,
         chain: &[CertificateDer<'_>],
@@ -338,7 +339,8 @@ impl Credentials {
         self.chain() == other.chain() && self.authorities == other.authorities
     }
 
-    /// Verifies the certificates of clients. If they are optional, a client may show none, but no invalid one.
+    /// Builds a verifier of client certificates. If they are optional, a client may present none, but an invalid one is
+    /// still rejected.
     pub(super) fn client_verifier(
         &self,
         is_optional: bool,
@@ -354,12 +356,12 @@ impl Credentials {
         builder.build().map_err(|error| error.to_string())
     }
 
-    /// Verifies the certificates of servers.
+    /// Builds a verifier of server certificates.
     pub(super) fn server_verifier(&self) -> Result<Arc<WebPkiServerVerifier>, String> {
         server_verifier(Arc::clone(&self.roots), &self.authorities, &self.crls)
     }
 
-    /// The configuration of a port, without the name of its protocol.
+    /// Builds the server configuration of a port, without an ALPN protocol.
     pub(super) fn server(
         &self,
         verifier: &Arc<dyn ClientCertVerifier>,
@@ -391,14 +393,14 @@ impl Credentials {
     }
 }
 
-/// The key is left out.
+/// Does not show the key.
 impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Credentials({:?})", self.identity)
     }
 }
 
-/// Which server a client expects.
+/// The identity that a client requires of a server.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum ExpectedServer {
     /// Any server whose certificate is valid for the host.
@@ -410,17 +412,18 @@ pub enum ExpectedServer {
     NodeNamed(Arc<str>),
 }
 
-/// The configuration of a program's outgoing TLS connections. Clones share it. A node's follows changes of its files.
+/// The configuration of a program's outgoing TLS connections. Clones share it. In a node, it is updated when the
+/// certificate files change.
 #[derive(Clone)]
 pub struct ClientTls {
     config: Arc<ArcSwap<ClientConfig>>,
     expected: ExpectedServer,
-    /// A node's credentials, as its files change.
+    /// A node's current credentials, which are updated when its files change.
     renewed: Option<watch::Receiver<Arc<Generation>>>,
 }
 
 impl ClientTls {
-    /// For a program that runs only for a while: files are not read again.
+    /// Creates a fixed configuration for a short-lived program. The files are never reloaded.
     ///
     /// # Errors
     /// The error of rustls.
@@ -440,7 +443,7 @@ impl ClientTls {
         Self { config, expected: ExpectedServer::Any, renewed: Some(renewed) }
     }
 
-    /// The same, for connections to this server.
+    /// Returns a copy that only accepts the expected server.
     #[must_use]
     pub fn expecting(&self, expected: ExpectedServer) -> Self {
         Self { expected, ..self.clone() }
@@ -487,7 +490,7 @@ impl ClientTls {
     /// Checks that the certificate is that of the expected server. rustls has verified it for CA and host.
     ///
     /// # Errors
-    /// What is wrong with it, in words.
+    /// Returns a description of the mismatch.
     pub fn check(&self, shown: Option<&[CertificateDer<'_>]>) -> Result<(), String> {
         let wanted = match &self.expected {
             ExpectedServer::Any => return Ok(()),

@@ -1,4 +1,4 @@
-//! Describes certificates and revocation lists for people.
+//! Human-readable descriptions of certificates and revocation lists.
 
 use super::credentials::parts;
 use super::files::{TlsError, read};
@@ -19,34 +19,34 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate, X509Version};
 /// The content of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Described {
-    /// Its owner, or why that is unclear.
+    /// The certificate's owner, or the reason that it cannot be determined.
     pub identity: Result<Identity, String>,
-    /// It may sign others.
+    /// Whether the certificate may sign other certificates.
     pub is_ca: bool,
-    /// Its whole subject, as in `CN=root`.
+    /// The full subject, such as `CN=root`.
     pub subject: String,
-    /// Who signed it.
+    /// The issuer's name.
     pub issuer: String,
-    /// Host names, addresses and URIs for which it is valid.
+    /// The host names, addresses and URIs for which the certificate is valid.
     pub names: Vec<String>,
-    /// Its purposes: `client`, `server`. Empty: it names none.
+    /// The extended key usages, `client` and `server`. Empty if the certificate names neither.
     pub usages: Vec<&'static str>,
-    /// From when it is valid.
+    /// The start of the validity period.
     pub not_before: Timestamp,
-    /// Until when it is valid.
+    /// The end of the validity period.
     pub not_after: Timestamp,
-    /// Its serial number, in hexadecimal.
+    /// The serial number, in hexadecimal.
     pub serial: String,
-    /// The serial number as the certificate has it.
+    /// The raw bytes of the serial number.
     pub serial_bytes: Vec<u8>,
-    /// What kind of key it has.
+    /// The key's algorithm, with its size or curve.
     pub key: String,
-    /// SHA-256 of all of it, in hexadecimal.
+    /// The SHA-256 hash of the whole certificate, in hexadecimal.
     pub fingerprint: String,
 }
 
 impl Described {
-    /// What it may be used as: `node n1`, `client root`, `CA`.
+    /// Returns the certificate's role, such as `node n1`, `client root` or `CA`.
     pub fn role(&self) -> String {
         let Ok(Identity { subject, peer }) = &self.identity else { return "unclear".into() };
         let named = |what: &str, name: &str| format!("{what} {}", name.escape_debug());
@@ -65,11 +65,11 @@ impl Described {
 /// An expired CA. Nodes and clients of duramen still trust it; most other programs do not.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExpiredAuthority {
-    /// Its subject, as in `CN=root`.
+    /// The CA's subject, such as `CN=root`.
     pub subject: String,
-    /// When it expired.
+    /// The expiry time.
     pub not_after: Timestamp,
-    /// Whether it signed the own certificate.
+    /// Whether the CA signed the local certificate.
     pub has_signed_own: bool,
 }
 
@@ -84,7 +84,8 @@ impl fmt::Display for ExpiredAuthority {
     }
 }
 
-/// Why a certificate is rejected at both ends of a connection, whichever CA signed it; `None` if it is not.
+/// Returns the reason that a certificate is rejected on both sides of a connection regardless of its CA, if there is
+/// one.
 pub fn unfit(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, read) = X509Certificate::from_der(certificate).ok()?;
     // A self-signed certificate of version 1 can still be that of a CA.
@@ -95,7 +96,7 @@ pub fn unfit(certificate: &CertificateDer<'_>) -> Option<String> {
 /// The certificates of a PEM file, in its order.
 ///
 /// # Errors
-/// It cannot be read, or holds none.
+/// The file cannot be read, or contains no certificate.
 pub fn certificates_in(file: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     parts((file, &read(file)?), "a certificate")
 }
@@ -103,7 +104,7 @@ pub fn certificates_in(file: &Path) -> Result<Vec<CertificateDer<'static>>, TlsE
 /// Reads a certificate.
 ///
 /// # Errors
-/// It is not a certificate.
+/// The bytes are not a certificate.
 pub fn describe(certificate: &CertificateDer<'_>) -> Result<Described, String> {
     let (_, read) = X509Certificate::from_der(certificate)
         .map_err(|error| format!("it is not a certificate: {error}"))?;
@@ -174,11 +175,11 @@ fn key(certificate: &X509Certificate<'_>) -> String {
 /// A list of revoked certificates.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RevokedList {
-    /// The CA that signed it; empty if nobody has yet.
+    /// The CA that signed the list, or an empty string if it is not signed yet.
     pub issuer: String,
     /// The list's number. Each new list of a CA has a higher one.
     pub number: u128,
-    /// When it should be renewed, if it says so.
+    /// The time at which the next update is due, if the list states one.
     pub next_update: Option<Timestamp>,
     /// The revoked serial numbers, and when they were revoked.
     pub serials: BTreeMap<Vec<u8>, Timestamp>,
@@ -187,7 +188,7 @@ pub struct RevokedList {
 /// The lists of revoked certificates of a PEM file, in its order.
 ///
 /// # Errors
-/// It cannot be read, or holds none.
+/// The file cannot be read, or contains no revocation list.
 pub fn lists_in(file: &Path) -> Result<Vec<RevokedList>, TlsError> {
     let lists = parts::<CertificateRevocationListDer>(
         (file, &read(file)?),
@@ -200,11 +201,11 @@ pub fn lists_in(file: &Path) -> Result<Vec<RevokedList>, TlsError> {
 /// Reads a revocation list.
 ///
 /// # Errors
-/// It is not a revocation list.
+/// The bytes are not a revocation list.
 pub fn revoked_in(list: &[u8]) -> Result<RevokedList, String> {
     let (_, read) = x509_parser::parse_x509_crl(list)
         .map_err(|error| format!("it is not a list of revoked certificates: {error}"))?;
-    // Numbers have up to 20 bytes. Those of more than 16 all count as the same.
+    // CRL numbers have up to 20 bytes. Numbers longer than 16 bytes saturate to `u128::MAX`.
     let number = |digits: Vec<u32>| {
         digits.iter().rev().try_fold(0_u128, |number, digit| {
             Some(number.checked_mul(1 << 32)? + u128::from(*digit))

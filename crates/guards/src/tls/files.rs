@@ -1,4 +1,4 @@
-//! The files of certificates and keys: where they are, how they are read, and whether they have changed.
+//! Locates and reads certificate and key files, and detects changes to them.
 
 use super::credentials::Credentials;
 use super::revocation::{self, Crl};
@@ -8,13 +8,13 @@ use std::io::{self, Read};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-/// Certificates and keys take a few KiB; lists of revoked ones may be longer.
+/// The maximum file size. Certificates and keys take a few KiB, but revocation lists may be longer.
 const BYTES_MAX: u64 = 4 << 20;
 
-/// What is wrong with a file of certificates or keys.
+/// An error in a certificate or key file.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("{}: cannot be read ({source})", file.display())]
     Read {
         /// The file.
@@ -22,12 +22,12 @@ pub enum TlsError {
         /// The cause.
         source: io::Error,
     },
-    /// It does not hold what it should.
+    /// The file has unexpected content.
     #[error("{}: {what}", file.display())]
     Content {
         /// The file.
         file: PathBuf,
-        /// What is wrong, and what is expected.
+        /// A description of the problem and of the expected content.
         what: String,
     },
 }
@@ -43,9 +43,9 @@ impl TlsError {
 pub struct TlsFiles {
     /// The trusted CAs, one or several.
     pub ca: PathBuf,
-    /// The own certificate, followed by intermediate ones.
+    /// The local certificate, followed by its intermediate certificates.
     pub cert: PathBuf,
-    /// Its private key.
+    /// The certificate's private key.
     pub key: PathBuf,
     /// The revocation lists, if any.
     pub crl: Option<PathBuf>,
@@ -64,7 +64,7 @@ pub struct FileStamp {
 }
 
 impl FileStamp {
-    /// `None` if there is no such file. Blocks shortly.
+    /// Returns the file's stamp, or `None` if the file does not exist. Blocks briefly.
     pub fn of(file: &Path) -> Option<Self> {
         std::fs::metadata(file).ok().map(|meta| Self {
             device: meta.dev(),
@@ -89,10 +89,10 @@ impl TlsFiles {
         }
     }
 
-    /// Reads and checks the files. Blocks shortly.
+    /// Reads and checks the files. Blocks briefly.
     ///
     /// # Errors
-    /// The file that cannot be used, and why.
+    /// A file cannot be used. The error names the file and the reason.
     pub fn load(&self) -> Result<Credentials, TlsError> {
         let (ca, cert, key) = (read(&self.ca)?, read(&self.cert)?, read(&self.key)?);
         let crl = self.read_crl()?;
@@ -120,7 +120,7 @@ impl TlsFiles {
         self.crl.as_deref().unwrap_or(&self.ca)
     }
 
-    /// What to do if others than its owner may read the key; `None` if they may not. Blocks shortly.
+    /// Returns a warning with a remedy if users other than the owner can access the key file. Blocks briefly.
     pub fn open_key(&self) -> Option<String> {
         let mode = std::fs::metadata(&self.key).ok()?.permissions().mode() & 0o777;
         let key = self.key.display();
@@ -128,16 +128,16 @@ impl TlsFiles {
             .then(|| format!("{key}: others may read it (mode {mode:o}); chmod 600 {key}"))
     }
 
-    /// Metadata by which changes of the files are noticed. Blocks shortly.
+    /// Returns the metadata that is used to detect changes to the files. Blocks briefly.
     pub(super) fn stamps(&self) -> [Option<FileStamp>; 4] {
         let of = FileStamp::of;
         [of(&self.ca), of(&self.cert), of(&self.key), self.crl.as_deref().and_then(of)]
     }
 }
 
-/// PEM text as the parser needs it: without a byte-order mark, and with each part on its
-/// own lines. If a file does not end with a line break, `cat` joins it to the next one as
-/// `-----END …----------BEGIN …-----`. The parser would silently skip that second part.
+/// Normalises PEM text for the parser: removes a byte-order mark, and starts each section on a new line. If a file does
+/// not end with a line break, `cat` joins it to the next one as `-----END …----------BEGIN …-----`, and the parser
+/// would silently skip the second section.
 pub(super) fn lines_of(file: &Path, pem: &[u8]) -> Result<Vec<u8>, TlsError> {
     const BEGIN: &[u8] = b"-----BEGIN ";
     let pem = unmarked(pem).map_err(|error| TlsError::content(file, error))?;
@@ -155,7 +155,7 @@ pub(super) fn lines_of(file: &Path, pem: &[u8]) -> Result<Vec<u8>, TlsError> {
     Ok(lines)
 }
 
-/// As [`read`]; `None` if the file does not exist.
+/// Like [`read`], but returns `None` if the file does not exist.
 pub(super) fn read_if_present(file: &Path) -> Result<Option<Vec<u8>>, TlsError> {
     match read(file) {
         Err(TlsError::Read { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(None),

@@ -25,13 +25,13 @@ pub struct Identity {
     pub peer: Option<Arc<str>>,
 }
 
-/// Why a certificate has no clear owner. It may still be genuine.
+/// The reason that a certificate's owner cannot be determined. The certificate may still be genuine.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityError {
-    /// It cannot be read.
+    /// The certificate cannot be parsed.
     #[error("its certificate cannot be read: {0}")]
     Unreadable(String),
-    /// It has several names of one kind.
+    /// The certificate has several names of one kind.
     #[error("its certificate has more than one {0}; it is unclear which one counts")]
     Ambiguous(&'static str),
     /// A name is empty, too long, or has control characters that could mislead.
@@ -81,7 +81,7 @@ impl Identity {
         Ok(Self { subject, peer })
     }
 
-    /// The owner as a caller.
+    /// Converts the identity into a caller that is authenticated by certificate.
     pub fn caller(&self) -> Caller {
         let Self { subject, peer } = self.clone();
         Caller { subject, proof: Proof::Certificate, peer }

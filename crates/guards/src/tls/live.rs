@@ -47,7 +47,7 @@ impl Generation {
         Ok(Self { served, dialed, verifier, server_verifier, server, client })
     }
 
-    /// The configuration of a port whose protocol has this name in the handshake (ALPN); empty: it has none.
+    /// Returns the configuration of a port with the given ALPN protocol. An empty string means no ALPN.
     pub fn server(&self, alpn: &str) -> Arc<ServerConfig> {
         let mut config = Arc::clone(&self.server);
         if !alpn.is_empty() {
@@ -79,7 +79,7 @@ impl Generation {
     /// Checks that the certificate of a connected client is still accepted.
     ///
     /// # Errors
-    /// Why not, in words.
+    /// Returns the reason that the certificate is rejected.
     pub fn lets_in(&self, chain: &[CertificateDer<'_>], now: Timestamp) -> Result<(), String> {
         let Some((own, others)) = chain.split_first() else {
             let is_needed = self.verifier.client_auth_mandatory();
@@ -92,7 +92,7 @@ impl Generation {
     /// Checks that the certificate of a connected server is still accepted.
     ///
     /// # Errors
-    /// Why not, in words.
+    /// Returns the reason that the certificate is rejected.
     pub(super) fn trusts(
         &self,
         chain: &[CertificateDer<'_>],
@@ -111,7 +111,7 @@ impl Generation {
         self.served.shows_the_same(&before.served)
     }
 
-    /// The revocation lists in force, as PEM text; empty if there is none.
+    /// Returns the active revocation lists as PEM text, which is empty if there is none.
     #[doc(hidden)]
     pub fn crl_pem(&self) -> String {
         self.served.crls().iter().map(|crl| list_as_pem(crl)).collect()
@@ -135,18 +135,18 @@ impl fmt::Debug for Generation {
 pub enum Reloaded {
     /// The files have not changed.
     Unchanged,
-    /// The new files are in force.
+    /// The new files have been applied.
     Changed,
 }
 
-/// Problems of certificates that can be used nevertheless, each with the file.
+/// Problems that do not prevent loading the certificates. Each message names its file.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Faults {
-    /// Why other nodes, and clients with the same CAs, would not connect to this node.
+    /// The reasons why other nodes, and clients with the same CAs, would not connect to this node.
     pub served: Vec<String>,
-    /// Why other nodes would reject connections of this node.
+    /// The reasons why other nodes would reject connections from this node.
     pub dialed: Vec<String>,
-    /// Keys that others than their owner can read.
+    /// Warnings about keys that users other than their owner can read.
     pub keys: Vec<String>,
 }
 
@@ -154,25 +154,25 @@ pub struct Faults {
 /// Shared; callable from any thread.
 pub struct Tls {
     files: NodeFiles,
-    /// The files' metadata at the last reading, even if that failed.
+    /// The files' metadata at the last load attempt, even if that failed.
     seen: Mutex<Stamps>,
     now: watch::Sender<Arc<Generation>>,
     client: Arc<ArcSwap<ClientConfig>>,
 }
 
 impl Tls {
-    /// Reads the files. `dialed`: those for connections to other nodes, if they differ. Blocks shortly.
+    /// Loads the files. `dialed` has the files for connections to other nodes, if they differ. Blocks briefly.
     ///
     /// # Errors
-    /// The file that cannot be used, and why.
+    /// A file cannot be used. The error names the file and the reason.
     pub fn open(served: TlsFiles, dialed: Option<TlsFiles>) -> Result<Arc<Self>, TlsError> {
         Self::open_node(NodeFiles::new(served, dialed))
     }
 
-    /// As [`Tls::open`], for ports that also accept clients without a certificate.
+    /// Like [`Tls::open`], for ports that also accept clients without a certificate.
     ///
     /// # Errors
-    /// The file that cannot be used, and why.
+    /// A file cannot be used. The error names the file and the reason.
     pub fn open_with_optional_client_certificates(
         served: TlsFiles,
         dialed: Option<TlsFiles>,
@@ -181,10 +181,10 @@ impl Tls {
         Self::open_node(NodeFiles { is_client_certificate_optional: true, ..files })
     }
 
-    /// As [`Tls::open`], with all the files that a node can have.
+    /// Like [`Tls::open`], with all the files that a node can have.
     ///
     /// # Errors
-    /// The file that cannot be used, and why.
+    /// A file cannot be used. The error names the file and the reason.
     #[doc(hidden)]
     pub fn open_node(files: NodeFiles) -> Result<Arc<Self>, TlsError> {
         // Taken before the files are read, so that a change in the meantime is noticed.
@@ -195,12 +195,12 @@ impl Tls {
         Ok(Arc::new(Self { files, seen: Mutex::new(stamps), now, client }))
     }
 
-    /// The credentials in force.
+    /// Returns the current credentials.
     pub fn now(&self) -> Arc<Generation> {
         Arc::clone(&self.now.borrow())
     }
 
-    /// The credentials in force, and each later change.
+    /// Subscribes to the current credentials and their changes.
     pub fn watch(&self) -> watch::Receiver<Arc<Generation>> {
         self.now.subscribe()
     }
@@ -210,9 +210,8 @@ impl Tls {
         ClientTls::renewed(Arc::clone(&self.client), self.watch())
     }
 
-    /// Problems of the certificates in force at this time, as other nodes with the
-    /// same settings see them: they verify what this node serves with the credentials
-    /// for their own connections, and the other way round. Blocks shortly.
+    /// Returns the problems of the current certificates at `now`, as seen by other nodes with the same settings. Those
+    /// nodes verify this node's server certificate with their client credentials, and vice versa. Blocks briefly.
     pub fn faults(&self, now: Timestamp) -> Faults {
         let generation = self.now();
         let NodeFiles { served, dialed, .. } = &self.files;
@@ -246,10 +245,10 @@ impl Tls {
         all
     }
 
-    /// Reads the files again if they have changed, or `anyway`. Blocks shortly.
+    /// Reloads the files if they have changed, or if `anyway` is set. Blocks briefly.
     ///
     /// # Errors
-    /// The files cannot be used, and what was in force stays in force. Reported once for each change.
+    /// The files cannot be used, and the current credentials stay active. The error is reported once for each change.
     pub fn reload(&self, anyway: bool) -> Result<Reloaded, TlsError> {
         let mut seen = self.seen.lock();
         let stamps = self.files.stamps();
@@ -270,11 +269,11 @@ impl Tls {
         Ok(Reloaded::Changed)
     }
 
-    /// As [`Tls::reload`], for a node. It keeps its certificate and CAs if others would reject it with the new ones,
-    /// and applies new revocations in any case. `peers` is `None` for a node that is alone.
+    /// Like [`Tls::reload`], for a node. The node keeps its certificate and CAs if others would reject it with the new
+    /// ones, but always applies new revocations. `peers` is `None` for a single node.
     ///
     /// # Errors
-    /// Why the files are not in force as they are. Reported once for each change.
+    /// The files were not applied, or only in part. The error is reported once for each change.
     #[doc(hidden)]
     pub fn reload_node(
         &self,

@@ -1,8 +1,8 @@
 //! TLS: the certificates of nodes and clients, the CAs that they trust, and the owners of certificates.
 //!
-//! PEM files become configurations of rustls. They name ring as the provider, because rustls
-//! panics if a program contains two and names none. TLS 1.3 and 1.2. Sessions are never resumed,
-//! neither by tickets nor by ids, so that a revoked certificate cannot come back that way.
+//! PEM files are loaded into rustls configurations. These name ring as the crypto provider, because rustls panics if a
+//! program contains two providers and names none. TLS 1.3 and 1.2 are supported. Sessions are never resumed, by ticket
+//! or by id, so that resumption cannot bypass a revocation.
 //!
 //! URIs among the alternative names of a certificate name its owner ([`Identity`]).
 
@@ -35,6 +35,6 @@ pub use live::{Faults, Generation, Reloaded, Tls};
 pub use node_files::{NodeFiles, PeerIdentity};
 pub use reason::{failed_handshake, in_words, is_final, is_told_by_other};
 
-// The name in earlier releases.
+// An alias for the name that earlier releases used.
 #[doc(hidden)]
 pub use CertificateOwner as Wanted;

@@ -21,25 +21,25 @@ pub struct NodeFiles {
     pub dialed: Option<TlsFiles>,
     /// Whether clients may connect without a certificate.
     pub is_client_certificate_optional: bool,
-    /// A second file of revocation lists, which counts if it exists.
+    /// A second file of revocation lists, which is used if it exists.
     pub second_crl: Option<PathBuf>,
-    /// A copy of the lists that were in force in the node's last run, if it exists.
+    /// A copy of the revocation lists that were active in the node's last run, which is used if it exists.
     pub saved_crl: Option<PathBuf>,
 }
 
-/// How the other members of its cluster know a node.
+/// The name and host by which the other members of the cluster know a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerIdentity {
     /// The node's name.
     pub name: String,
-    /// The host to which they connect.
+    /// The host to which other members connect.
     pub host: String,
 }
 
 /// The metadata of all files that are watched.
 pub(super) type Stamps = Vec<Option<FileStamp>>;
 
-/// Which files are read again. The others stay as they are in force.
+/// The set of files to reload. The others keep their current contents.
 #[derive(Debug, Clone, Copy)]
 enum ReloadScope {
     Everything,
@@ -49,9 +49,9 @@ enum ReloadScope {
 
 /// The outcome of reading changed files.
 pub(super) struct Update {
-    /// What is to be in force; `None` if nothing can be applied.
+    /// The credentials to install, or `None` if nothing can be applied.
     pub generation: Option<Generation>,
-    /// Why the files were not applied as they are.
+    /// The reason that the files were not applied in full.
     pub problem: Option<TlsError>,
 }
 
@@ -72,7 +72,7 @@ impl NodeFiles {
         files.flat_map(TlsFiles::stamps).chain([second_crl]).collect()
     }
 
-    /// Reads all files, as at a start.
+    /// Reads all files, as on startup.
     pub(super) fn load(&self) -> Result<Generation, TlsError> {
         let load = |files: &TlsFiles| self.restore_saved_lists(files, self.load_one(files)?);
         let served = load(&self.served)?;
@@ -86,8 +86,9 @@ impl NodeFiles {
         with_more_lists(files, credentials, second)
     }
 
-    /// If a CA's list was overwritten by an older one, or by that of another CA, only the saved copy keeps a restart
-    /// from undoing its revocations. Removing all lists does undo them.
+    /// Adds the saved revocation lists that the current ones do not supersede. If a CA's list was overwritten by an
+    /// older one, or by that of another CA, only the saved copy keeps a restart from undoing its revocations. Removing
+    /// all lists does undo them.
     fn restore_saved_lists(
         &self,
         files: &TlsFiles,
@@ -101,8 +102,7 @@ impl NodeFiles {
         with_more_lists(files, credentials, lost)
     }
 
-    /// Reads the files again, and returns the largest part of them that is safe to apply. `peers` is `None` for a
-    /// node that is alone.
+    /// Reloads the files, and returns the largest subset that is safe to apply. `peers` is `None` for a single node.
     pub(super) fn update(
         &self,
         in_force: &Generation,
@@ -111,7 +111,8 @@ impl NodeFiles {
     ) -> Update {
         let lists_only = self.reread(in_force, ReloadScope::Lists).ok();
         let lists_only = lists_only.map(|(generation, _)| generation);
-        // A check that fails already is no reason to keep the old files. Nor is the revocation of the old certificate.
+        // A check that already fails with the old files is no reason to keep them. That includes the revocation of the
+        // old certificate.
         let failing = self.objections(lists_only.as_ref().unwrap_or(in_force), now, peers);
         let attempt = |scope| -> Result<(Generation, Option<TlsError>), TlsError> {
             let (generation, problem) = self.reread(in_force, scope)?;
@@ -132,7 +133,7 @@ impl NodeFiles {
         }
     }
 
-    /// Also returns an error if a list in force had to be kept.
+    /// Reloads the files in `scope`. Also returns an error if an active revocation list had to be kept.
     fn reread(
         &self,
         in_force: &Generation,
@@ -165,7 +166,8 @@ impl NodeFiles {
         keep_lists_in_force(files, read, in_force)
     }
 
-    /// Why other ends with the same CAs would reject a node with these credentials. Each check has a fixed position.
+    /// Returns the reasons why peers with the same CAs would reject a node with these credentials. Each check has a
+    /// fixed position in the array.
     fn objections(
         &self,
         generation: &Generation,
@@ -210,7 +212,7 @@ fn with_more_lists(
     credentials.with_trust(files, credentials.authorities().to_vec(), crls)
 }
 
-/// Adds the lists in force that are missing or older in `read`, and reports them.
+/// Adds the active revocation lists that are missing or older in `read`, and reports them as a problem.
 fn keep_lists_in_force(
     files: &TlsFiles,
     read: Credentials,
@@ -220,8 +222,8 @@ fn keep_lists_in_force(
     let lost = revocation::not_superseded(in_force.crls(), read.crls());
     let mut known = revocation::subjects(read.authorities());
     known.extend(revocation::issuers(read.crls()));
-    // The list of a CA that was removed earlier is no longer needed. It looks like that of an intermediate CA, so it
-    // is kept without a complaint.
+    // The list of a CA that was removed earlier is no longer needed. It cannot be told apart from that of an
+    // intermediate CA, so it is kept without reporting a problem.
     let is_harmless = read.has_crl() && revocation::issuers(&lost).is_disjoint(&known);
     let problem = (!is_harmless).then(|| lost_list(files, &what));
     Ok((with_more_lists(files, read, lost)?, problem))

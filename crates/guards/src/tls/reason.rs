@@ -1,4 +1,4 @@
-//! Why a handshake failed, in words that say what to do about it.
+//! Human-readable, actionable descriptions of TLS handshake failures.
 
 use rustls::{AlertDescription, CertificateError, Error, PeerIncompatible, PeerMisbehaved};
 use std::io;
@@ -15,7 +15,7 @@ pub fn failed_handshake(error: &io::Error) -> String {
     }
 }
 
-/// Describes an error of rustls; “it” is the peer.
+/// Describes a rustls error. In the returned text, "it" refers to the peer.
 pub fn in_words(error: &Error) -> String {
     match error {
         Error::NoCertificatesPresented => "it shows no certificate".into(),
@@ -103,14 +103,14 @@ pub(super) const VERSION_1: &str = "of X.509 version 1, which is rejected: sign 
      where FILE has the line extendedKeyUsage=clientAuth (of a node: clientAuth,serverAuth, and \
      subjectAltName=…)";
 
-/// The host in a name as rustls formats it: `DnsName("localhost")`.
+/// Extracts the host from a name as rustls formats it, such as `DnsName("localhost")`.
 fn host(presented: &str) -> Option<&str> {
     let dns = presented.strip_prefix("DnsName(\"").and_then(|rest| rest.strip_suffix("\")"));
     let ip = presented.strip_prefix("IpAddress(").and_then(|rest| rest.strip_suffix(')'));
     dns.or(ip)
 }
 
-/// Descriptions of errors that the peer reports begin with one of these; all others do not.
+/// The description of an error that the peer reported starts with `REFUSES` or `ENDED`. No other description does.
 const REFUSES: &str = "it refuses the connection";
 const ENDED: &str = "it ended the handshake";
 

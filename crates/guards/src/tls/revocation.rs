@@ -1,4 +1,5 @@
-//! Sets of revocation lists. A list belongs to the CA of its issuer's name, and the highest number of each CA counts.
+//! Sets of revocation lists. A list is matched to its CA by issuer name, and each CA's list with the highest number
+//! applies.
 
 use super::credentials::parts;
 use super::describe::{describe, revoked_in};
@@ -32,8 +33,8 @@ pub(super) fn newest_first(mut crls: Vec<Crl>) -> Vec<Crl> {
     crls
 }
 
-/// Whether a trusted CA has no list, as a new one that has not revoked anything. Its certificates are then accepted.
-/// While every CA has a list, a certificate that none covers is rejected.
+/// Returns whether a trusted CA has no list, such as a new CA that has not revoked anything. Its certificates are then
+/// accepted. If every CA has a list, a certificate that no list covers is rejected.
 pub(super) fn has_unlisted_ca(authorities: &[CertificateDer<'_>], crls: &[Crl]) -> bool {
     !subjects(authorities).is_subset(&issuers(crls))
 }
@@ -56,7 +57,8 @@ pub(super) fn issuers(crls: &[Crl]) -> BTreeSet<String> {
     crls.iter().map(issuer).collect()
 }
 
-/// Empty for a list that cannot be parsed. That is reported when a verifier is built from it.
+/// Returns the issuer of a list, or an empty string if it cannot be parsed. The parse error is reported when a verifier
+/// is built from the list.
 pub(super) fn issuer(crl: &Crl) -> String {
     revoked_in(crl).map(|list| list.issuer).unwrap_or_default()
 }

@@ -8,11 +8,11 @@ use rustls::pki_types::CertificateDer;
 use std::sync::Arc;
 
 impl ClientTls {
-    /// For nodes with `tls.client_certificates = "optional"`. Reads only the CAs and the revocation lists of `files`,
-    /// once. Blocks shortly.
+    /// Creates a configuration without a client certificate, for nodes with `tls.client_certificates = "optional"`.
+    /// Reads only the CAs and the revocation lists of `files`, once. Blocks briefly.
     ///
     /// # Errors
-    /// The file that cannot be used, and why.
+    /// A file cannot be used. The error names the file and the reason.
     pub fn without_certificate(files: &TlsFiles) -> Result<Self, TlsError> {
         let ca = files.ca.as_path();
         let authorities: Vec<CertificateDer<'_>> = parts((ca, &read(ca)?), "certificates of a CA")?;

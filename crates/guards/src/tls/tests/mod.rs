@@ -1,4 +1,4 @@
-//! The owners of certificates, errors in files, and changes of files.
+//! Tests certificate identities, invalid files, and reloading.
 
 mod revocation;
 mod rotation;
@@ -333,7 +333,7 @@ fn every_part_of_a_file_counts_however_the_file_was_put_together() {
         std::fs::write(&file, &text).unwrap();
         assert_eq!(certificates_in(&file).unwrap().len(), 2, "{}", String::from_utf8_lossy(&text));
     }
-    // Parts that are commented out are ignored.
+    // Sections that are commented out are ignored.
     let own = authority.issue(&node("n1"), NOW, 30).unwrap();
     let commented = one.replace("\n", "\n# ");
     write(dir, "node.pem", &format!("# {commented}\n{}", own.certificate));

@@ -1,4 +1,4 @@
-//! Revocation lists, and the CAs that they belong to.
+//! Tests revocation lists, and how they are matched to CAs.
 
 use super::*;
 
@@ -41,7 +41,7 @@ fn a_revoked_client_is_rejected_even_after_the_list_is_deleted() {
     let older = tls.reload(false).unwrap_err().to_string();
     assert!(older.contains("is older (number 1) than the one in force (2)"), "{older}");
     assert!(tls.now().lets_in(&chain(&bob), NOW).is_err());
-    // Of two lists of one CA the newer counts, in any order.
+    // If a CA has two lists, the newer one applies regardless of their order.
     write(dir.path(), "crl.pem", &format!("{list}{both}"));
     assert_eq!(tls.reload(false).unwrap(), Reloaded::Changed);
     assert!(tls.now().lets_in(&chain(&bob), NOW).is_err());

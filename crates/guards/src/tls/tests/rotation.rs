@@ -1,4 +1,4 @@
-//! What a node applies of changed files, and how a CA is replaced.
+//! Tests which file changes a node applies, and CA rotation.
 
 use super::*;
 
