@@ -1,4 +1,4 @@
-//! The client's request for which something happens: its number in this process, and its span in the client's trace.
+//! The context of the client request that work is done for: its id in this process, and its span in the client's trace.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,14 +6,14 @@ use std::str::FromStr;
 /// The client's request that a message belongs to. Copied into every message that is sent for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Call {
-    /// The number of the request in this process; 0 if there is none.
+    /// The request id within this process, or 0 if there is no request.
     pub request: u64,
-    /// Its span in a trace; `None` if it is not traced.
+    /// The request's span, or `None` if it is not traced.
     pub trace: Option<TraceContext>,
 }
 
 impl Call {
-    /// A new request, traced or not.
+    /// Starts a new request, with an optional trace context.
     pub fn begin(trace: Option<TraceContext>) -> Self {
         Self { request: super::MessageId::next().0, trace }
     }
@@ -37,7 +37,7 @@ impl fmt::Display for TraceContext {
     }
 }
 
-/// An invalid `traceparent`. As the recommendation says, it is ignored and the request is not rejected.
+/// An invalid `traceparent`. As W3C Trace Context requires, it is ignored and the request is not rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("not a traceparent")]
 pub struct NotATraceParent;

@@ -10,64 +10,64 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Messages of each recorder in a report. The newest are kept.
+/// The maximum number of messages per recorder in a report. The newest are kept.
 pub const REPORT_MESSAGES_MAX: usize = 1024;
-/// Recorders in a report: those of the actor, its workers and its siblings.
+/// The maximum number of recorders in a report, from the actor, its workers and its siblings.
 pub const REPORT_RECORDERS_MAX: usize = 16;
-/// Past exits in a report. The latest are kept.
+/// The maximum number of past exits in a report. The latest are kept.
 pub const REPORT_EXITS_MAX: usize = 16;
-/// The longest text of a reason, in characters: a panic can have a message of any length.
+/// The maximum length of a reason in characters, because a panic message can have any length.
 const REASON_CHARS_MAX: usize = 2048;
 
-/// Takes crash reports. Called on the control thread, so it must not block.
+/// A receiver of crash reports. It is called on the control thread, so it must not block.
 pub trait CrashSink: Send + Sync + fmt::Debug + 'static {
-    /// Asks whether to make a report now (monotonic time). `Some`: yes, and how many crashes
-    /// of this path had no report since the last one. `None`: no, and the crash is counted.
+    /// Decides whether to make a report at `now` (monotonic time). If so, returns the number of crashes of this path
+    /// that were suppressed since the last report. Otherwise counts the crash and returns `None`.
     fn admit(&self, path: &str, event: CrashEvent, now: Duration) -> Option<u64>;
 
     /// Takes a report after [`CrashSink::admit`].
     fn take(&self, report: CrashReport);
 
-    /// As [`CrashSink::take`], with the number of the shard that the actor ran on, if any.
+    /// Like [`CrashSink::take`], with the number of the shard that the actor ran on, if any.
     fn take_of_shard(&self, report: CrashReport, _shard: Option<u32>) {
         self.take(report);
     }
 }
 
-/// What happened.
+/// The kind of event that a crash report describes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum CrashEvent {
-    /// An actor ended unexpectedly.
+    /// An actor exited unexpectedly.
     Exit,
     /// A fault domain was taken out of service.
     Quarantine,
 }
 
-/// All that is known about a crash. Times are monotonic nanoseconds (`_ns`), with the wall clock in RFC 3339.
+/// A crash report. Times are given in monotonic nanoseconds (`_ns`), and as wall-clock time in RFC 3339.
 #[derive(Debug, Clone, Serialize)]
 pub struct CrashReport {
-    /// When it was noticed.
+    /// The wall-clock time at which the crash was detected.
     #[serde(serialize_with = "as_rfc3339")]
     pub at: Timestamp,
-    /// The same time of the monotonic clock.
+    /// The monotonic time at which the crash was detected.
     pub at_ns: u64,
     /// The path of the actor or fault domain.
     pub path: String,
-    /// What happened to it.
+    /// The kind of event.
     pub event: CrashEvent,
     /// The actor's generation, which grows with each start.
     pub generation: u64,
     pub reason: CrashReason,
     /// Crashes of the same path since the last report that had no report of their own.
     pub suppressed: u64,
-    /// How often the actor had been restarted before.
+    /// The number of earlier restarts of the actor.
     pub restarts: u64,
-    /// Messages in its mailbox when it ended.
+    /// The number of messages in the actor's mailbox when it exited.
     pub mailbox: u64,
-    /// Admitted requests without an answer when it ended.
+    /// The number of admitted requests that had no response when the actor exited.
     pub in_flight: u64,
-    /// The message that it was handling, if any.
+    /// The message that the actor was handling, if any.
     pub in_hand: Option<InHand>,
     /// The last exits at this path and below it, the oldest first.
     pub exits: Vec<PastExit>,
@@ -82,9 +82,9 @@ pub struct CrashReport {
 pub struct CrashReason {
     /// `panic`, `failed`, `killed`, `hung` or `quarantined`.
     pub kind: &'static str,
-    /// The reason in words.
+    /// The human-readable reason.
     pub text: String,
-    /// Where a panic was: `file:line:column`.
+    /// The location of the panic, as `file:line:column`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub location: Option<String>,
     /// The backtrace of the panic.
@@ -93,7 +93,7 @@ pub struct CrashReason {
 }
 
 impl CrashReason {
-    /// A reason in words, cut where it is too long.
+    /// Creates a reason, and truncates its text if it is too long.
     pub fn new(kind: &'static str, text: &dyn fmt::Display) -> Self {
         let mut text = text.to_string();
         if let Some((end, _)) = text.char_indices().nth(REASON_CHARS_MAX) {
@@ -107,9 +107,9 @@ impl CrashReason {
 /// A message whose handler had begun.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct InHand {
-    /// Its name.
+    /// The message's name.
     pub message: &'static str,
-    /// Its number.
+    /// The message's id.
     pub id: u64,
     /// When its handler began.
     pub since_ns: u64,
@@ -118,18 +118,18 @@ pub struct InHand {
 /// An earlier exit.
 #[derive(Debug, Clone, Serialize)]
 pub struct PastExit {
-    /// When it happened.
+    /// The wall-clock time of the exit.
     #[serde(serialize_with = "as_rfc3339")]
     pub at: Timestamp,
-    /// The same time of the monotonic clock.
+    /// The monotonic time of the exit.
     pub at_ns: u64,
     /// The actor's path.
     pub path: String,
-    /// The generation of the actor that ended.
+    /// The generation of the actor that exited.
     pub generation: u64,
     /// `normal`, `panic`, `failed`, `killed`, `hung` or `abandoned`.
     pub kind: &'static str,
-    /// The reason in words.
+    /// The human-readable reason.
     pub text: String,
 }
 
@@ -138,16 +138,17 @@ pub struct PastExit {
 pub struct RecorderDump {
     /// The actor's path.
     pub path: Arc<str>,
-    /// What the actor waited for, and since when, if it reports that.
+    /// The actor's wait state and its start time, if the actor reports one.
     pub wait: Option<(Wait, Duration)>,
-    /// Its messages, the oldest first.
+    /// The recorded messages, oldest first.
     pub entries: Vec<Entry>,
     /// The wall clock (milliseconds) at monotonic zero.
     pub origin: Timestamp,
 }
 
 impl RecorderDump {
-    /// The recorder's current content. `at` and `at_ns` are the same time of both clocks.
+    /// Copies a recorder's current content. `at` and `at_ns` are the same instant on the wall clock and the monotonic
+    /// clock.
     pub fn of(recorder: &Recorder, at: Timestamp, at_ns: u64) -> Self {
         let path = Arc::clone(recorder.path_text());
         Self { wait: recorder.wait(), ..Self::new(path, recorder.ring(), at, at_ns) }
@@ -234,12 +235,12 @@ impl Message {
     }
 }
 
-/// A backtrace. Its names are looked up when it is serialized: that takes long.
+/// A backtrace. Its symbols are resolved only during serialization, because that is slow.
 #[derive(Clone)]
 pub struct Frames(Arc<dyn fmt::Display + Send + Sync>);
 
 impl Frames {
-    /// From a value that prints like a backtrace of the standard library.
+    /// Wraps a value that prints like a backtrace of the standard library.
     pub fn new(trace: impl fmt::Display + Send + Sync + 'static) -> Self {
         Self(Arc::new(trace))
     }

@@ -1,4 +1,4 @@
-//! Clients that send invalid requests: how often, and why the last one was rejected. Bounded.
+//! A bounded record of the clients that send invalid requests, with their counts and the latest reason.
 
 use duramen_model::escape::one_line;
 use duramen_model::{Clock, LogThrottle};
@@ -10,13 +10,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Clients that are remembered. A new one replaces the one that was silent for longest.
+/// The maximum number of tracked clients. A new client evicts the one whose last invalid request is oldest.
 const CLIENTS_MAX: usize = 64;
-/// How long a client's further invalid requests are only counted before the log mentions it again.
+/// The minimum interval between log lines about one client. In between, its invalid requests are only counted.
 const LOG_AGAIN: Duration = Duration::from_secs(10);
-/// The least time between log lines about any clients: new clients may come faster than anybody can read.
+/// The minimum interval between log lines about any client, because many new clients could flood the log.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
-/// Characters of a reason that are kept.
+/// The maximum number of characters of a reason that are kept.
 const REASON_CHARS_MAX: usize = 200;
 
 /// The invalid requests of one client.
@@ -24,13 +24,13 @@ const REASON_CHARS_MAX: usize = 200;
 pub struct InvalidRequests {
     /// The client's address, with the port of its last connection. Clients are distinguished by IP address only.
     pub peer: SocketAddr,
-    /// How many of its requests were rejected as invalid.
+    /// The number of the client's requests that were rejected as invalid.
     pub requests: u64,
-    /// When the first of them came (monotonic time).
+    /// The monotonic time of the first invalid request.
     pub since: Duration,
-    /// When the last of them came (monotonic time).
+    /// The monotonic time of the last invalid request.
     pub last: Duration,
-    /// Why the last one was rejected.
+    /// The reason that the last request was rejected.
     pub reason: String,
 }
 
@@ -47,7 +47,7 @@ struct Clients {
     known: HashMap<IpAddr, ClientEntry>,
     /// When the log last mentioned any client.
     last_logged: LogThrottle,
-    /// Invalid requests of all clients since then.
+    /// The number of invalid requests of all clients since the last log line.
     unlogged: u64,
 }
 
@@ -59,12 +59,12 @@ pub struct InvalidRequestLog {
 }
 
 impl InvalidRequestLog {
-    /// An empty list. Warnings go to the logger.
+    /// Creates an empty record that writes its warnings to `logger`.
     pub fn new(clock: Arc<dyn Clock>, logger: Logger) -> Arc<Self> {
         Arc::new(Self { clock, logger, clients: Mutex::default() })
     }
 
-    /// Notes that a request of this client was refused for this reason.
+    /// Records that a request of this client was refused for this reason.
     pub fn note(&self, peer: SocketAddr, reason: &str) {
         let now = self.clock.monotonic();
         let reason: String = reason.chars().take(REASON_CHARS_MAX).collect();
@@ -105,7 +105,7 @@ impl InvalidRequestLog {
         entry.invalid.reason = reason;
     }
 
-    /// All that is remembered, the newest first.
+    /// Returns all tracked clients, the most recent first.
     pub fn list(&self) -> Vec<InvalidRequests> {
         let clients = self.clients.lock();
         let mut list: Vec<_> = clients.known.values().map(|known| known.invalid.clone()).collect();

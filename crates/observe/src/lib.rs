@@ -1,5 +1,5 @@
-//! Observability of a node: the stamp of every message, the recorder of every
-//! actor, taps, metrics, spans, and the closed list of what a worker can wait for.
+//! The observability of a node: message stamps, a flight recorder for every actor, taps, metrics, spans, alerts, and
+//! the wait states of workers. Start reading at `Recorder` and `Hub`.
 //!
 //! All of this is cheap while nobody uses it: a message costs three clock
 //! readings and two uncontended locks (`benches/observe.rs`).
@@ -43,6 +43,6 @@ pub use tap::{
 };
 pub use wait::{Wait, WaitCell};
 
-// Former names: `duramen::node` and `duramen::testing` reach these types.
+// Aliases for earlier names, which are reachable through `duramen::node` and `duramen::testing`.
 #[doc(hidden)]
 pub use {MessageFault as Mishap, TappedMessage as Seen};

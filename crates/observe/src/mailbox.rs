@@ -1,21 +1,21 @@
-//! How many messages wait in the mailbox of an actor or a worker.
+//! Counts the messages that wait in the mailbox of an actor or a worker.
 //!
-//! Each start has its own count. An abandoned thread keeps its mailbox
-//! forever, and the messages in it must not count for the actor's next start.
+//! Each incarnation has its own count. An abandoned thread keeps its mailbox forever, and the messages in it must not
+//! count towards the next incarnation.
 
 use super::Recorder;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-/// The mailbox of an actor from one start to its end, with its count. Every sender has a reference.
+/// The message count of one incarnation's mailbox. Every sender holds a reference to it.
 pub struct Mailbox {
     recorder: Arc<Recorder>,
     waiting: Arc<AtomicI64>,
 }
 
 impl Mailbox {
-    /// The mailbox of an actor that starts. From now on the recorder reports the count of this one.
+    /// Creates the mailbox of a new incarnation. From now on, the recorder reports this mailbox's count.
     pub fn of_new_life(recorder: &Arc<Recorder>) -> Arc<Self> {
         let waiting = Arc::<AtomicI64>::default();
         recorder.count_in(&waiting);
@@ -40,7 +40,7 @@ impl Mailbox {
 pub struct Posted(Option<Arc<Mailbox>>);
 
 impl Posted {
-    /// Ends the wait of a message that is taken out. Returns its mailbox.
+    /// Stops counting a message that was dequeued, and returns its mailbox.
     pub fn leave(mut self) -> Arc<Mailbox> {
         self.end().expect("only this method and the drop end the wait")
     }

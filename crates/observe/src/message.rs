@@ -1,4 +1,4 @@
-//! What every message between actors has: a name, a size, and the stamp that it is sent with.
+//! The metadata of every message between actors: its name, its size, and the stamp that it is sent with.
 
 use super::{Call, PathId, current};
 use duramen_model::Clock;
@@ -9,36 +9,36 @@ use std::time::Duration;
 /// A message between actors. Its `Debug` is short and stable, and shows payloads only by length and
 /// checksum.
 pub trait Mail: fmt::Debug + Send + 'static {
-    /// The name by which logs, taps and statistics know it.
+    /// The name that is used in logs, taps and statistics.
     const NAME: &'static str;
 
-    /// The name of this one, if the type holds several kinds of message.
+    /// Returns the name of this message. Types that hold several kinds of message override it.
     fn name(&self) -> &'static str {
         Self::NAME
     }
 
-    /// How much it carries.
+    /// Returns the size of the message's payload.
     fn load(&self) -> MailLoad {
         MailLoad::default()
     }
 }
 
-/// How much a message carries.
+/// The size of a message's payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct MailLoad {
-    /// Records, entries, or whatever the message counts.
+    /// The number of records, entries or other items.
     pub items: u32,
     /// Bytes of payload.
     pub bytes: u64,
 }
 
-/// The number of a message or of a client's request: in the order of sending,
-/// and unique in the process, even with several nodes in it. 0 means none.
+/// The id of a message or of a client request. Ids increase in the order of sending, and are unique in the process,
+/// even if it runs several nodes. 0 means none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct MessageId(pub u64);
 
 impl MessageId {
-    /// The next number.
+    /// Allocates the next id.
     pub fn next() -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(1);
         Self(NEXT.fetch_add(1, Ordering::Relaxed))
@@ -48,13 +48,13 @@ impl MessageId {
 /// Metadata that each message gets when it is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Stamp {
-    /// Its number.
+    /// The message's id.
     pub id: MessageId,
-    /// The message that its sender was handling.
+    /// The message that the sender was handling when it sent this one.
     pub cause: MessageId,
-    /// The actor that sent it.
+    /// The sending actor.
     pub sender: PathId,
-    /// The client's request that it is part of.
+    /// The client request that the message belongs to.
     pub call: Call,
     /// When it was sent (monotonic time).
     pub sent_at: Duration,

@@ -8,9 +8,9 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// Messages that may wait for the thread.
+/// The maximum number of messages queued for the logging thread.
 const WAITING_MAX: usize = 4096;
-/// How long messages are collected. A line is delayed by no more than this.
+/// The batching interval, which is also the maximum delay of a line.
 const GATHER: Duration = Duration::from_millis(10);
 
 /// The queue to the thread that logs. When dropped, it writes the waiting messages.
@@ -28,7 +28,7 @@ impl MessageLog {
         Ok(Self { messages: Some(messages), thread: Some(thread) })
     }
 
-    /// Queues a message. False: the queue is full.
+    /// Queues a message. Returns false if the queue is full.
     pub fn take(&self, seen: TappedMessage) -> bool {
         self.messages.as_ref().is_some_and(|messages| messages.try_send(seen).is_ok())
     }
@@ -37,7 +37,7 @@ impl MessageLog {
 impl Drop for MessageLog {
     fn drop(&mut self) {
         self.messages = None;
-        // The thread ends soon. If it panicked, only log lines are lost.
+        // The thread exits soon. If it panicked, only log lines are lost.
         drop(self.thread.take().map(JoinHandle::join));
     }
 }

@@ -1,4 +1,4 @@
-//! Paths of actors and of other senders as small numbers, so that a stamp can be copied.
+//! Interns the paths of actors and other senders as small ids, so that a stamp can be `Copy`.
 
 use parking_lot::RwLock;
 use std::collections::HashMap;
@@ -26,7 +26,7 @@ impl PathId {
     /// No path: a test, or code outside of any actor.
     pub const NOBODY: Self = Self(0);
 
-    /// The number of this path. A new path gets a new number.
+    /// Returns the id of a path, and interns the path if it is new.
     pub fn of(path: &str) -> Self {
         let known = TABLE.read().ids.get(path).copied();
         if let Some(id) = known {

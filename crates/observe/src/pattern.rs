@@ -37,25 +37,25 @@ impl Pattern {
         is_sound.then(|| Self { text: text.into(), steps })
     }
 
-    /// Whether it covers this path. Allocates nothing.
+    /// Returns whether the pattern covers this path. Does not allocate.
     pub fn covers(&self, path: &str) -> bool {
         self.covers_steps(path.split('/'))
     }
 
-    /// Whether it covers this message of the actor at `path`. The message's name
-    /// counts as the last step of the path. If it is empty, only the path counts.
+    /// Returns whether the pattern covers this message of the actor at `path`. The message's name counts as the last
+    /// step of the path. If the name is empty, only the path is matched.
     pub fn covers_message(&self, path: &str, message: &str) -> bool {
         let message = (!message.is_empty()).then_some(message);
         self.covers_steps(path.split('/').chain(message))
     }
 
-    /// Whether its first step is this name.
+    /// Returns whether the pattern's first step is `name`.
     pub fn begins_with(&self, name: &str) -> bool {
         matches!(self.steps.first(), Some(Step::One(step)) if **step == *name)
     }
 
-    /// Follows all possible matches at once: bit n is set while the first n steps of the pattern
-    /// have matched. So the time is bounded by the number of steps, whatever the pattern.
+    /// Tracks all possible matches at once, like an NFA: bit n is set while the first n steps of the pattern have
+    /// matched. No pattern can therefore cause backtracking.
     fn covers_steps<'a>(&self, path: impl Iterator<Item = &'a str>) -> bool {
         let end = 1_u64 << self.steps.len();
         // A match can begin at every step of the path.
@@ -85,7 +85,7 @@ impl Pattern {
         reached & end != 0
     }
 
-    /// Adds what the pattern reaches without another step of the path.
+    /// Adds the states that are reachable without consuming a step of the path, because `**` may match nothing.
     fn past_any(&self, mut reached: u64) -> u64 {
         for (at, step) in self.steps.iter().enumerate() {
             if *step == Step::Any {

@@ -17,14 +17,14 @@ use std::time::Duration;
 /// The result of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Outcome {
-    /// Its handler runs.
+    /// The handler is running.
     #[default]
     Handling,
-    /// Its handler has returned.
+    /// The handler has returned.
     Done,
-    /// Its handler panicked.
+    /// The handler panicked.
     Panicked,
-    /// A test dropped it.
+    /// A test dropped the message.
     Dropped,
 }
 
@@ -40,7 +40,7 @@ impl Outcome {
     }
 }
 
-/// The answer to a request that its handler left open.
+/// The outcome of a request whose response was sent after its handler returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Answer {
     /// The request succeeded.
@@ -65,50 +65,51 @@ impl Answer {
 /// One message, as the recorder keeps it. Times are monotonic, in nanoseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Entry {
-    /// Its number.
+    /// The message's id.
     pub id: MessageId,
-    /// The message that its sender was handling.
+    /// The message that the sender was handling when it sent this one.
     pub cause: MessageId,
-    /// The actor that sent it.
+    /// The sending actor.
     pub sender: PathId,
-    /// Its name.
+    /// The message's name.
     pub message: &'static str,
-    /// The client's request that it is part of; 0: none.
+    /// The id of the client request that the message belongs to, or 0 if there is none.
     pub request: u64,
-    /// When it was sent.
+    /// The time at which the message was sent.
     pub sent_ns: u64,
-    /// When its handler began.
+    /// The time at which the handler began.
     pub taken_ns: u64,
-    /// How long its handler ran; 0 while it runs.
+    /// The duration of the handler, or 0 while it runs.
     pub handled_ns: u64,
-    /// Its result.
+    /// The outcome of the handler.
     pub outcome: Outcome,
-    /// The answer to its request, and the time from sending to the answer.
+    /// The response to the request, and the time from sending the request to the response.
     pub answer: Option<(Answer, u64)>,
-    /// Records, entries, or whatever it counts.
+    /// The number of records, entries or other items.
     pub items: u32,
-    /// Bytes of its payload.
+    /// The size of the payload in bytes.
     pub bytes: u64,
 }
 
 impl Entry {
-    /// The duration for the filter "slower than": until the answer if there is one, else that of the handler.
+    /// Returns the duration for the "slower than" filter: the time until the response if there is one, or else the
+    /// handler's duration.
     pub fn took_ns(&self) -> u64 {
         self.answer.map_or(self.handled_ns, |(_, after_ns)| after_ns)
     }
 
-    /// The result in one word: that of the answer if there is one.
+    /// Returns the name of the response's outcome if there is one, or else of the handler's.
     pub fn outcome_name(&self) -> &'static str {
         self.answer.map_or(self.outcome.name(), |(answer, _)| answer.name())
     }
 
-    /// How long it lay in the mailbox.
+    /// Returns the time that the message waited in the mailbox.
     pub fn waited_ns(&self) -> u64 {
         self.taken_ns.saturating_sub(self.sent_ns)
     }
 }
 
-/// Identifies a message whose answer comes after its handler has returned.
+/// Identifies a message whose response is sent after its handler has returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Receipt {
     slot: u32,
@@ -116,21 +117,21 @@ pub struct Receipt {
 }
 
 impl Receipt {
-    /// The message that the calling thread is handling.
+    /// Returns a receipt for the message that the calling thread is handling.
     pub fn of_current() -> Self {
         let scope = current();
         Self { slot: scope.slot, id: scope.message }
     }
 }
 
-/// A fault that a test injects before a message is handled, or instead.
+/// A fault that a test injects into the handling of a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MessageFault {
     /// A panic with this text.
     Panic(String),
     /// The thread sleeps for this time, then the message is handled.
     Delay(Duration),
-    /// It is dropped without being handled.
+    /// The message is dropped without being handled.
     Drop,
 }
 
@@ -139,16 +140,16 @@ struct PlannedFault {
     message: Option<String>,
     fault: MessageFault,
     times: u32,
-    /// Matching messages to skip first.
+    /// The number of matching messages to skip first.
     skip: u32,
 }
 
 /// Statistics of an actor's messages of one name, since its recorder was created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KindStats {
-    /// The name.
+    /// The message name.
     pub message: &'static str,
-    /// How many were handled.
+    /// The number of handled messages.
     pub handled: u64,
     /// The total time in handlers (nanoseconds).
     pub busy_ns: u64,
@@ -165,11 +166,11 @@ pub struct Reading {
     pub handled: u64,
     /// Messages handled in the last full second.
     pub per_second: u64,
-    /// The message whose handler runs, its number, and since when (monotonic nanoseconds).
+    /// The name and id of the message being handled, and the time at which its handler began (monotonic nanoseconds).
     pub handling: Option<(&'static str, MessageId, u64)>,
     /// The slowest message of the last minute or two (older if the actor was idle), and its time (nanoseconds).
     pub slowest: Option<(&'static str, u64)>,
-    /// By name of message.
+    /// The statistics for each message name.
     pub kinds: Vec<KindStats>,
 }
 
@@ -216,22 +217,22 @@ impl Recorder {
         &self.text
     }
 
-    /// The recorder of a worker of this actor that is no actor itself.
+    /// Returns the recorder for a worker of this actor that is not an actor itself.
     pub fn below(&self, name: &str) -> Arc<Self> {
         self.hub.recorder(&format!("{}/{name}", self.text), &self.clock)
     }
 
-    /// The clock of its times.
+    /// Returns the clock that the recorded times come from.
     pub fn clock(&self) -> &Arc<dyn Clock> {
         &self.clock
     }
 
-    /// Sets where this actor reports what it waits for, also after restarts.
+    /// Sets the cell in which the actor reports its wait state. The cell is kept across restarts.
     pub fn waits_by(&self, cell: &Arc<WaitCell>) {
         self.wait.get_or_init(|| Arc::clone(cell));
     }
 
-    /// What the actor waits for, and since when (monotonic time), if it reports that.
+    /// Returns the actor's wait state and its monotonic start time, if the actor reports one.
     pub fn wait(&self) -> Option<(Wait, Duration)> {
         self.wait.get().map(|cell| cell.get())
     }
@@ -246,8 +247,9 @@ impl Recorder {
         mailbox.load(Ordering::Relaxed).max(0) as u64
     }
 
-    /// Records that the handler of a message begins. Until the guard is dropped, the thread's work is attributed
-    /// to this actor and message. `show` makes the message's `Debug` output, if somebody wants to see it.
+    /// Records that the handler of a message begins. Until the guard is dropped, the thread's work is attributed to
+    /// this actor and message. `show` renders the message's `Debug` output, and is only called if a tap or the log
+    /// needs it.
     pub fn begin(
         &self,
         stamp: &Stamp,
@@ -291,8 +293,8 @@ impl Recorder {
         Handled { at, recorder: self, _scope: scope }
     }
 
-    /// As [`Recorder::begin`], for work that cannot be skipped. Carries out a fault that a test has planned for it,
-    /// except [`MessageFault::Drop`]: whoever waits for the work would hang.
+    /// Like [`Recorder::begin`], for work that cannot be skipped. Applies any fault that a test has planned for it,
+    /// except [`MessageFault::Drop`], because the caller that waits for the work would hang.
     ///
     /// # Panics
     /// If a test injected a panic.
@@ -312,14 +314,14 @@ impl Recorder {
         handled
     }
 
-    /// Records the answers to requests, all given at `now` (monotonic time).
+    /// Records responses to requests, all sent at `now` (monotonic time).
     pub fn answered(&self, now: Duration, answers: impl IntoIterator<Item = (Receipt, Answer)>) {
         let now_ns = nanos(now);
         let mut state = self.state.lock();
         for (Receipt { slot, id }, answer) in answers {
             let Some(packed) = state.ring.get_mut(slot as usize).filter(|packed| packed.id == id)
             else {
-                continue; // overwritten since
+                continue; // the entry was overwritten
             };
             (packed.answer, packed.answered_ns) =
                 (Some(answer), now_ns.saturating_sub(packed.sent_ns));
@@ -334,8 +336,8 @@ impl Recorder {
         }
     }
 
-    /// As [`Recorder::answered`], for work that ends outside any handler. The answers are given in a message `Answer`
-    /// that follows from `cause`, so that a diagram can be drawn back from them.
+    /// Like [`Recorder::answered`], for work that completes outside any handler. The responses are recorded in a
+    /// synthetic `Answer` message caused by `cause`, so that a diagram can trace them back.
     pub fn answer_after(
         &self,
         cause: Receipt,
@@ -352,7 +354,7 @@ impl Recorder {
             || self.state.lock().kind(message, &self.hub, &self.text).1.any()
     }
 
-    /// The messages that it still has, the oldest first.
+    /// Returns the messages in the ring buffer, oldest first.
     pub fn ring(&self) -> Vec<Entry> {
         let state = self.state.lock();
         let (newer, older) = state.ring.split_at(state.next.min(state.ring.len()));
@@ -378,7 +380,7 @@ impl Recorder {
         self.schedule(PlannedFault { message: message.map(str::to_owned), fault, times, skip: 0 });
     }
 
-    /// As [`Recorder::plan`], but only for the `n`-th matching message from now on, counted from 1.
+    /// Like [`Recorder::plan`], but only for the `n`-th matching message from now on, counted from 1.
     pub fn plan_nth(&self, message: Option<&str>, fault: MessageFault, n: u32) {
         let (message, skip) = (message.map(str::to_owned), n.saturating_sub(1));
         self.schedule(PlannedFault { message, fault, times: 1, skip });
@@ -435,7 +437,7 @@ impl Recorder {
         };
         (packed.handled_ns, packed.outcome) = (handled_ns, outcome);
         if interest.any() {
-            // The result of the handler only: the answer is reported separately.
+            // Publish only the handler's outcome, because the response is reported separately.
             let packed = *packed;
             let entry = Entry { answer: None, ..state.entry(&packed) };
             drop(state);
@@ -468,7 +470,7 @@ struct InProgress {
     id: MessageId,
     taken_ns: u64,
     interest: Interest,
-    /// Its `Debug` output, if somebody wants to see it.
+    /// The message's `Debug` output, if a tap or the log needs it.
     shown: Option<String>,
 }
 

@@ -12,7 +12,7 @@ const SLOWEST_WINDOW_NS: u64 = 60_000_000_000;
 #[derive(Debug)]
 pub(super) struct MessageKind {
     pub stats: KindStats,
-    /// What taps and the log want of these messages, as of the count `epoch`.
+    /// The cached interest of taps and the log in these messages, which is valid for `epoch`.
     pub interest: Interest,
     pub epoch: u64,
 }
@@ -78,10 +78,10 @@ pub(super) struct PackedEntry {
     pub handled_ns: u64,
     pub answered_ns: u64,
     pub sender: PathId,
-    /// No message has 4 GiB.
+    /// The payload size. No message reaches 4 GiB.
     pub bytes: u32,
     pub items: u32,
-    /// Its index in [`RecorderState::kinds`].
+    /// The message's index in [`RecorderState::kinds`].
     pub kind: u16,
     pub outcome: Outcome,
     pub answer: Option<Answer>,
@@ -126,7 +126,8 @@ impl RecorderState {
         }
         if self.ring.len() < entries_max {
             if self.ring.len() == self.ring.capacity() {
-                // Most recorders see few messages, and the limit is low when there are thousands of recorders.
+                // Grow slowly: most recorders see few messages, and the limit is low when there are thousands of
+                // recorders.
                 let len = self.ring.len();
                 self.ring.reserve_exact((len / 2).clamp(1, entries_max - len));
             }

@@ -1,5 +1,5 @@
-//! What the calling thread is working on, and for which request. Stamps take
-//! their sender, cause and request from it, and log lines some of their fields.
+//! The thread-local context of the current work. Stamps take their sender, cause and request from it, and log lines
+//! take some of their fields.
 
 use super::{Call, MessageId, PathId};
 use std::cell::Cell;
@@ -43,7 +43,7 @@ thread_local! {
     };
 }
 
-/// What the calling thread is doing.
+/// Returns the calling thread's scope.
 pub fn current() -> Scope {
     CURRENT.get()
 }

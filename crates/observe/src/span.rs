@@ -53,7 +53,7 @@ impl From<u64> for Attribute {
     }
 }
 
-/// Smaller changes of the wall clock are imprecision, not an adjustment.
+/// The smallest change of the wall clock's offset that counts as an adjustment instead of imprecision.
 const EPOCH_SLACK_NS: u64 = 50_000_000;
 
 /// A span that has ended.
@@ -65,15 +65,15 @@ pub struct SpanRecord {
     pub kind: SpanKind,
     /// The trace to which it belongs.
     pub trace_id: u128,
-    /// Its own number.
+    /// The span's id.
     pub span_id: u64,
-    /// The span that it is part of; 0: none.
+    /// The id of the parent span, or 0 if there is none.
     pub parent_id: u64,
-    /// When it began (nanoseconds since 1970 UTC).
+    /// The start time, in nanoseconds since 1970 UTC.
     pub start_ns: u64,
-    /// When it ended (nanoseconds since 1970 UTC).
+    /// The end time, in nanoseconds since 1970 UTC.
     pub end_ns: u64,
-    /// Further facts.
+    /// The span's attributes.
     pub attributes: Vec<(&'static str, Attribute)>,
     /// The error, if it failed.
     pub error: Option<Cow<'static, str>>,
@@ -92,7 +92,7 @@ pub struct Begun {
     pub call: Call,
     /// The index of its method in its protocol.
     method: usize,
-    /// The caller's span; 0: none.
+    /// The id of the caller's span, or 0 if there is none.
     parent_id: u64,
     at: Duration,
 }
@@ -109,7 +109,7 @@ pub struct Tracer {
 }
 
 impl Tracer {
-    /// A tracer that records nothing, with times of this clock.
+    /// Creates a tracer that records nothing, but still reads times from `clock`.
     pub fn off(clock: Arc<dyn Clock>) -> Self {
         let epoch_ns = AtomicU64::new(epoch_ns(&*clock));
         Self { sink: None, threshold: None, ids: AtomicU64::new(0), clock, epoch_ns }
@@ -129,14 +129,14 @@ impl Tracer {
         self.sink.is_some()
     }
 
-    /// The time of spans.
+    /// Returns the current time on the tracer's monotonic clock.
     pub fn now(&self) -> Duration {
         self.clock.monotonic()
     }
 
-    /// The number of a new span. Never 0.
+    /// Returns a new span id, which is never 0.
     pub fn new_id(&self) -> u64 {
-        // Well distributed, and different for each value of the counter.
+        // The ids are well distributed, and differ for each value of the counter.
         let seed = self.ids.fetch_add(Chance::STEP, Ordering::Relaxed);
         Chance::new(seed).next_u64().max(1)
     }
@@ -252,17 +252,17 @@ impl fmt::Debug for Tracer {
     }
 }
 
-/// Metrics and tracer, for every part of a node that is measured. Cheap to clone.
+/// The metrics and the tracer that instrumented components share. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Instruments {
-    /// What is counted.
+    /// The node's metrics.
     pub metrics: Arc<Metrics>,
-    /// Where spans are made.
+    /// The node's tracer.
     pub tracer: Arc<Tracer>,
 }
 
 impl Default for Instruments {
-    /// Counts for nobody and traces nothing. Its clock does not move.
+    /// Returns instruments whose metrics are not exposed and which trace nothing. Their clock does not advance.
     fn default() -> Self {
         let tracer = Tracer::off(Arc::new(ManualClock::default()));
         Self { metrics: Arc::default(), tracer: Arc::new(tracer) }
@@ -275,8 +275,8 @@ impl Instruments {
         self.tracer.begin(method, incoming)
     }
 
-    /// Counts an answered request of a protocol and records its span, if sampled. `why` makes
-    /// the error text, if it failed.
+    /// Counts a completed request and records its span, if it is sampled. `why` builds the error text if the request
+    /// failed.
     pub fn finish(
         &self,
         metrics: &ProtocolMetrics,

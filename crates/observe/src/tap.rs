@@ -16,17 +16,18 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Counts changes of what taps and the log want to see. An answer that was cached at an older count is stale.
+/// An epoch that changes whenever the interest of taps or the log changes. An interest that was cached in an older
+/// epoch is stale.
 #[derive(Debug, Default)]
 pub struct Attention(AtomicU64);
 
 impl Attention {
-    /// Counts a change.
+    /// Advances the epoch.
     pub fn changed(&self) {
         self.0.fetch_add(1, Ordering::Release);
     }
 
-    /// The present count.
+    /// Returns the current epoch.
     pub fn epoch(&self) -> u64 {
         self.0.load(Ordering::Acquire)
     }
@@ -36,41 +37,42 @@ impl Attention {
 pub trait MessageFilter: Send + Sync + 'static {
     /// Whether messages of this name, handled by the actor of this path, are logged.
     fn wants(&self, path: &str, message: &str) -> bool;
-    /// Counts the changes of these answers.
+    /// Returns the epoch that advances whenever the results of `wants` change.
     fn attention(&self) -> Arc<Attention>;
 }
 
-/// A handled message or an answered request, for taps and the log.
+/// A handled message or a completed request, as it is passed to taps and the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TappedMessage {
     /// The path of the actor.
     pub path: Arc<str>,
-    /// What its recorder knows about it.
+    /// The recorder's entry for the message.
     pub entry: Entry,
-    /// The message's `Debug` output. Only its size if just taps for slow messages want it; empty for an answer.
+    /// The message's `Debug` output. It is only the message's size if no reader other than taps for slow messages wants
+    /// it, and is empty for a response.
     pub shown: String,
 }
 
 impl Entry {
-    /// The text for a message whose `Debug` output was not made.
+    /// Describes the size of a message whose `Debug` output was not rendered.
     pub(super) fn size(&self) -> String {
         let Self { message, items, bytes, .. } = self;
         format!("{message} of {items} items, {bytes} bytes")
     }
 }
 
-/// What a tap wants to see.
+/// The filter that selects the messages of a tap.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TapFilter {
-    /// The actors.
+    /// The pattern of actor paths.
     pub pattern: Pattern,
     /// The names of messages; empty for all.
     pub messages: Vec<String>,
-    /// The least duration of the handler, or until the answer.
+    /// The minimum duration of the handler, or of the time until the response.
     pub slower_than: Duration,
-    /// Shows one of this many messages; 0 and 1 show all.
+    /// The sampling rate: one in this many messages is shown. 0 and 1 show all.
     pub sample: u64,
-    /// How many messages may wait in the tap's queue.
+    /// The capacity of the tap's queue.
     pub queue_len: usize,
 }
 
@@ -86,7 +88,7 @@ impl TapFilter {
 
 struct TapSender {
     number: u64,
-    /// Its bit in [`Interest::taps`].
+    /// The tap's bit in [`Interest::taps`].
     bit: u16,
     filter: TapFilter,
     queue: mpsc::Sender<Arc<TappedMessage>>,
@@ -121,7 +123,7 @@ impl Tap {
         self.queue.recv().await
     }
 
-    /// How many did not fit the queue.
+    /// Returns the number of messages that were dropped because the queue was full.
     pub fn dropped(&self) -> u64 {
         self.counts.dropped.load(Ordering::Relaxed)
     }
@@ -140,17 +142,17 @@ impl Drop for Tap {
     }
 }
 
-/// Messages in all recorders of a node together: 256 in each of 64 recorders (about 1 MiB) ...
+/// The total number of messages in all recorders of a node. This allows 256 in each of 64 recorders (about 1 MiB).
 const ENTRIES_IN_ALL: usize = 16 << 10;
-/// ... but at least this many in each.
+/// The minimum number of messages per recorder, which takes precedence over `ENTRIES_IN_ALL`.
 const ENTRIES_EACH_MIN: usize = 8;
 
 /// The limits of a hub.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HubLimits {
-    /// Messages that each recorder keeps; fewer where there are very many recorders.
+    /// The maximum number of messages per recorder. The limit is lowered when there are very many recorders.
     pub entries_max: usize,
-    /// Messages of all actors that are logged in a second. Further ones are only counted.
+    /// The maximum number of messages logged per second, over all actors. Further ones are only counted.
     pub lines_per_second_max: u64,
 }
 
@@ -174,8 +176,8 @@ impl LineRate {
         self.refused.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Whether one more message may be logged, and how many refused ones the log has
-    /// not mentioned yet. Between two windows two threads may admit a few too many.
+    /// Returns whether one more message may be logged, and the number of suppressed messages that the log has not
+    /// reported yet. At a window boundary, concurrent threads may admit a few too many.
     fn admit(&self, per_second_max: u64, now_ns: u64) -> (bool, u64) {
         const WINDOW_NS: u64 = 100_000_000;
         let window = now_ns / WINDOW_NS;
@@ -204,7 +206,7 @@ pub struct Hub {
     attention: Arc<Attention>,
     limits: HubLimits,
     rate: LineRate,
-    /// Starts with the first message that is logged.
+    /// The logging thread, which is started for the first logged message.
     message_log: OnceLock<io::Result<MessageLog>>,
     recorders: Mutex<BTreeMap<Arc<str>, Weak<Recorder>>>,
     /// The limit for each recorder at the current number of recorders.
@@ -311,12 +313,12 @@ impl Hub {
         within.filter_map(|(_, recorder)| recorder.upgrade()).collect()
     }
 
-    /// How many taps are open.
+    /// Returns the number of open taps.
     pub fn taps(&self) -> usize {
         self.taps.lock().len()
     }
 
-    /// How many messages did not fit the queue of a tap, since the beginning.
+    /// Returns the total number of messages that were dropped because a tap's queue was full.
     pub fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
     }
@@ -325,7 +327,7 @@ impl Hub {
         self.attention.epoch()
     }
 
-    /// Which taps, and whether the log, want messages of this name from this actor.
+    /// Returns the interest of the taps and the log in messages of this name from this actor.
     pub(super) fn interest(&self, path: &str, message: &str) -> Interest {
         let log = match &self.filter {
             Some(filter) => filter.wants(path, message),
@@ -371,8 +373,8 @@ impl Hub {
         }
     }
 
-    /// Logs how many messages were not logged since the last such line. For readers of
-    /// the counts: after a burst there may be no later message that would report it.
+    /// Logs the number of messages that were suppressed since the last such line. Readers of the counts call this,
+    /// because after a burst there may be no later message to trigger the report.
     pub fn tell_of_unlogged(&self) {
         self.warn_of_unlogged(self.rate.take_unreported());
     }

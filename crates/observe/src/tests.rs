@@ -1,4 +1,4 @@
-//! What recorders and taps promise.
+//! Tests the guarantees of recorders and taps.
 
 use super::*;
 use duramen_model::{Clock, ManualClock, Timestamp};
@@ -206,7 +206,7 @@ async fn a_tap_for_slow_messages_sees_them_by_the_time_of_their_answer_too() {
     assert_eq!((seen.entry.outcome_name(), seen.entry.took_ns()), ("unknown", 21_000_000));
 }
 
-/// Goal: a message is rendered only for those who will see it. Method: its `Debug` output counts calls.
+/// A message must only be rendered if something will show it. The test counts the calls that render it.
 #[tokio::test]
 async fn nothing_is_rendered_for_a_tap_that_does_not_choose_the_message() {
     let fixture = fixture(8);

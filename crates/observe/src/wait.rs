@@ -1,38 +1,38 @@
-//! What a worker of a partition waits for, from a closed list, and since when. The code that waits sets it.
+//! The wait state of a partition's worker, and its start time. The code that waits sets it.
 
 use duramen_model::Clock;
 use parking_lot::Mutex;
 use std::fmt;
 use std::time::Duration;
 
-/// What a worker of a partition can wait for.
+/// The event that a worker of a partition is waiting for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Wait {
-    /// For something to do.
+    /// The worker is idle.
     #[default]
     Work,
-    /// For an abandoned thread of an earlier start to stop using the disk.
+    /// An abandoned thread of an earlier incarnation must stop using the disk.
     Fence,
-    /// For the log to be read after a start.
+    /// The log is being recovered after a start.
     Recovery,
-    /// For a write to the disk.
+    /// A disk write is in progress.
     Write,
-    /// For a sync: the disk must confirm that writes are on stable storage.
+    /// A sync is in progress: the disk must confirm that writes are on stable storage.
     Sync,
-    /// For free disk space.
+    /// The worker is waiting for free disk space.
     Space {
         /// The bytes that must be free before writes are accepted again.
         free_bytes: u64,
     },
-    /// For the process to have fewer files open, before the log is opened.
+    /// The process must have fewer open files before the log can be opened.
     Files,
-    /// For blocks to be prepared for later writes.
+    /// Blocks are being prepared for later writes.
     Prepare,
-    /// For old segments to be removed and a checkpoint to be written.
+    /// Old segments are being removed and a checkpoint is being written.
     Tend,
-    /// For the current flush, before the next entry is made.
+    /// The current flush must complete before the next entry is made.
     Flush,
-    /// For more records of other producers for the same entry, a millisecond at most.
+    /// The worker waits up to a millisecond for other producers' records for the same entry.
     Gather,
 }
 
@@ -55,7 +55,7 @@ impl Wait {
     }
 }
 
-/// Holds what one worker waits for. Shared with the code that explains delays.
+/// The wait state of one worker, which is shared with the code that explains delays.
 #[derive(Default)]
 pub struct WaitCell(Mutex<(Wait, Duration)>);
 
@@ -68,7 +68,7 @@ impl WaitCell {
         }
     }
 
-    /// What the worker waits for, and since when (monotonic time).
+    /// Returns the wait state and its monotonic start time.
     pub fn get(&self) -> (Wait, Duration) {
         *self.0.lock()
     }

@@ -6,14 +6,14 @@ use crate::metrics::{Snapshot, catalogue};
 use duramen_model::{NodeId, escape};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The culprits of one kind of alert that have a series of their own.
+/// The maximum number of culprits per alert kind that get their own series.
 const NAMED_MAX: usize = 100;
-/// Stands for the culprits beyond that limit.
+/// The label value that aggregates the culprits beyond `NAMED_MAX`.
 const OTHERS: &str = "(other)";
-/// These kinds show in all partitions of a disk, so their topics say nothing.
+/// The alert kinds that affect all partitions on a disk, so naming their topics would not help.
 const OF_THE_DISK: [&Kind; 3] = [&kinds::DISK_FULL, &kinds::STALLED, &kinds::SLOW_REQUESTS];
 
-/// What an alert is about, if that is not simply the node that raises it.
+/// The subject of an alert, if it is not simply the node that raises the alert.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Culprit {
     /// A member of the cluster.
@@ -21,7 +21,7 @@ pub enum Culprit {
     Topic(String),
     /// A consumer group or a share group.
     Group(String),
-    /// As `NAMESPACE/QUEUE`.
+    /// A queue, as `NAMESPACE/QUEUE`.
     Queue(String),
 }
 
@@ -31,7 +31,7 @@ impl Culprit {
         partition.split_once('/').map(|(topic, _)| Self::Topic(topic.into()))
     }
 
-    /// Returns the culprit that stands for this one when there are too many to name.
+    /// Returns the aggregate that replaces this culprit when there are too many to name.
     fn summed(self) -> Self {
         match self {
             Self::Node(_) => self,

@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-/// How urgent an alert is.
+/// The urgency of an alert.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
     /// Clients are affected, or soon will be.
     Page,
-    /// It can wait for working hours.
+    /// The alert can wait for working hours.
     Warning,
 }
 
 impl Severity {
-    /// The name in answers and rules.
+    /// Returns the name that is used in API responses and Prometheus rules.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Page => "page",
@@ -24,23 +24,24 @@ impl Severity {
 /// A kind of alert.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Kind {
-    /// The name in answers and metrics.
+    /// The name that is used in API responses and metrics.
     pub name: &'static str,
     pub severity: Severity,
-    /// Where the manual says what to do.
+    /// The link to the runbook in the manual.
     pub runbook: &'static str,
-    /// How long a [`Symptom`](super::Symptom) must last. Zero for kinds that have a delay of their own.
+    /// The time that a [`Symptom`](super::Symptom) must persist before the alert fires. Zero for kinds that have their
+    /// own delay.
     pub after: Duration,
 }
 
 impl Kind {
-    /// The kind of this name.
+    /// Looks up a kind by name.
     pub fn named(name: &str) -> Option<&'static Self> {
         ALL.iter().copied().find(|kind| kind.name == name)
     }
 
-    /// Whether `duramen_alerts` counts it. Users page on that metric, which had four warnings before there were
-    /// severities.
+    /// Returns whether `duramen_alerts` counts this kind. Users page on that metric, so it only has the four warnings
+    /// that predate severities.
     pub(super) fn is_in_alerts_metric(&self) -> bool {
         self.severity == Severity::Page
             || [&LAGGING_FOLLOWER, &FLOOD, &RESTARTS, &DEAD_LETTERS].contains(&self)
@@ -81,9 +82,9 @@ kinds! {
     NO_MAJORITY = "no_majority", Page, "a-majority-is-lost", 20;
     /// A partition has no leader.
     NO_LEADER = "no_leader", Page, "a-partition-has-no-leader", 20;
-    /// Requests wait for a disk, a replica or a thread that does not answer.
+    /// Requests wait for an unresponsive disk, replica or thread.
     STALLED = "stalled", Page, "a-disk-is-slow", 10;
-    /// A part of a node is quarantined, has stopped or keeps failing.
+    /// An actor is quarantined, has stopped or keeps failing.
     OUT_OF_SERVICE = "out_of_service", Page, "a-part-is-out-of-service", 20;
     /// A disk is full.
     DISK_FULL = "disk_full", Page, "a-disk-is-full", 10;
@@ -91,17 +92,17 @@ kinds! {
     DISK_FILLING = "disk_filling", Page, "a-disk-is-full", 300;
     /// The store of tiered topics fails, or lacks an object.
     STORE_AWAY = "store_away", Page, "the-store-is-away", 300;
-    /// A certificate ends within a day, or has ended.
+    /// A certificate expires within a day, or has expired.
     CERTIFICATE_EXPIRING = "certificate_expiring", Page, "a-certificate-ends", 10;
-    /// A port has as many connections as it may.
+    /// A port has reached its connection limit.
     CONNECTIONS_FULL = "connections_full", Page, "a-client-is-noisy", 60;
-    /// A node runs twice.
+    /// Two processes run as the same node.
     DUPLICATE_NODE = "duplicate_node", Page, "a-node-runs-twice", 20;
-    /// A member of the cluster is not there.
+    /// A member of the cluster is unreachable.
     NODE_LOST = "node_lost", Warning, "a-node-is-lost", 60;
     /// A partition has fewer working replicas than it should.
     TOO_FEW_REPLICAS = "too_few_replicas", Warning, "a-node-is-lost", 300;
-    /// A certificate ends within two weeks.
+    /// A certificate expires within two weeks.
     CERTIFICATE_DUE = "certificate_due", Warning, "a-certificate-ends", 10;
     /// A node has not applied its changed certificate, CAs or revocation lists.
     CERTIFICATE_REJECTED = "certificate_rejected", Warning, "a-certificate-is-rejected", 10;

@@ -1,5 +1,5 @@
-//! Turns what `cluster health` and `explain node` call wrong into conditions, once it has lasted. So an election or a
-//! restart raises no alert.
+//! Turns the problems that `cluster health` and `explain node` report into alert conditions once they have persisted,
+//! so that an election or a restart raises no alert.
 
 use super::kinds::Kind;
 use super::{Condition, Culprit};
@@ -7,19 +7,19 @@ use duramen_model::NodeId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// An alert ends when its symptom has been gone for so long.
+/// The time that a symptom must be absent before its alert is resolved.
 const GONE_MIN: Duration = Duration::from_secs(15);
-/// The subject of an alert that stands for all partitions with one kind of symptom.
+/// The subject of an alert that covers all partitions with one kind of symptom.
 const PARTITIONS: &str = "partitions";
 
-/// What a symptom is about.
+/// The subject of a symptom.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Part {
-    /// As `orders/0`, or `controller`. One cause affects many partitions, so they share an alert.
+    /// A partition, such as `orders/0` or `controller`. One cause affects many partitions, so they share an alert.
     Partition(String),
     /// A member of the cluster.
     Node(NodeId),
-    /// The subject of an alert of its own.
+    /// Any other subject, which gets its own alert.
     Other(String),
 }
 
@@ -33,14 +33,14 @@ impl Part {
     }
 }
 
-/// Something that is wrong at one moment.
+/// A problem that was observed in one check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Symptom {
     pub kind: &'static Kind,
     pub part: Part,
-    /// What was seen. It names the part.
+    /// A description of the problem, which names its subject.
     pub sentence: String,
-    /// What to do.
+    /// The recommended action.
     pub advice: String,
 }
 
@@ -57,12 +57,12 @@ impl Seen {
     }
 }
 
-/// The symptoms of a node, each since it was first seen.
+/// The current symptoms of a node, each with the time at which it was first seen.
 #[derive(Debug, Default)]
 pub struct Symptoms(BTreeMap<(&'static str, Part), Seen>);
 
 impl Symptoms {
-    /// Takes all symptoms of a look. Of two with the same kind and part, the later one gives the words.
+    /// Records all symptoms of one check. If two have the same kind and subject, the text of the later one is kept.
     pub fn observe(&mut self, symptoms: Vec<Symptom>, now: Duration) {
         for symptom in symptoms {
             let key = (symptom.kind.name, symptom.part.clone());
@@ -74,7 +74,7 @@ impl Symptoms {
         });
     }
 
-    /// Those that were there at every look for as long as their kind asks.
+    /// Returns conditions for the symptoms that were present in every check for as long as their kind requires.
     pub fn conditions(&self) -> Vec<Condition> {
         let lasting = self.0.values().filter(|seen| seen.has_lasted()).map(|seen| &seen.symptom);
         let lasting: Vec<&Symptom> = lasting.collect();
@@ -111,7 +111,7 @@ mod tests {
         Symptom { kind: &NO_LEADER, part: Part::Partition(name), sentence, advice }
     }
 
-    /// The sentences after each look. Looks are ten seconds apart.
+    /// Returns the alert sentences after each check. Checks are ten seconds apart.
     fn play(looks: &[&[u32]]) -> Vec<String> {
         let mut symptoms = Symptoms::default();
         let look = |(number, partitions): (u64, &&[u32])| {

@@ -1,5 +1,6 @@
-//! Alerts. Some are lasting departures from what is usual for a partition, and others are conditions that are wrong
-//! by themselves. Pure: the node brings what it has measured, and the time.
+//! A node's alerts. Some are sustained deviations from a partition's learned baseline, and others are conditions that
+//! are always a problem. The module is pure: the node passes in its measurements and the time. Start reading at
+//! `Alerts`.
 //!
 //! ```text
 //! Sample ─▶ PartitionWatch (a Signal for each quantity) ─▶ Finding ─▶ Alerts (one for each Cause)
@@ -30,16 +31,16 @@ use super::metrics::{Snapshot, catalogue};
 use duramen_model::{NodeId, Timestamp, TopicName};
 use std::collections::{BTreeMap, VecDeque};
 
-/// How many ended alerts are remembered.
+/// The maximum number of resolved alerts that are kept.
 const ENDED_MAX: usize = 100;
 
 /// A topic and one of its partitions.
 pub type PartitionName = (TopicName, u32);
 
-/// What an alert is about. Many partitions can suffer from one cause.
+/// The cause of an alert. One cause can affect many partitions.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Cause {
-    /// The disk of this node.
+    /// This node's disk is slow.
     SlowDisk,
     /// Replicas on this other node are behind.
     LaggingFollower(NodeId),
@@ -52,7 +53,7 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// The name in answers and metrics.
+    /// Returns the name of the alert kind, as used in API responses and metrics.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::SlowDisk => kinds::SLOW_DISK.name,
@@ -67,43 +68,43 @@ impl Cause {
 /// An unusual quantity of one partition.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Finding {
-    /// What it points to.
+    /// The cause that the deviation indicates.
     pub cause: Cause,
     pub partition: PartitionName,
-    /// The values.
+    /// The measured value and its baseline.
     pub departure: Departure,
 }
 
-/// All findings with one cause, for as long as there are any.
+/// An alert, which groups all findings with the same cause and is active while there are any.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Alert {
     /// The finding that is farthest beyond its threshold.
     pub worst: Finding,
-    /// How many partitions have one.
+    /// The number of partitions with a finding.
     pub partitions: usize,
     /// When the alert was raised.
     pub since: Timestamp,
-    /// When it ended.
+    /// The time at which the alert was resolved.
     pub ended: Option<Timestamp>,
-    /// The client or the follower that causes it, for people, if that is known.
+    /// The human-readable name of the client or follower that causes the alert, if known.
     pub client: Option<String>,
-    /// What the node does about it; empty if nothing.
+    /// A description of the node's reaction, or an empty string if there is none.
     pub reaction: String,
 }
 
 /// The alerts of a node.
 #[derive(Debug, Clone, Default)]
 pub struct Alerts {
-    /// Those that last, by cause.
+    /// The active alerts, by cause.
     pub active: BTreeMap<Cause, Alert>,
-    /// The newest first.
+    /// The resolved alerts, newest first.
     ended: VecDeque<Alert>,
-    /// Those that last while a condition holds.
+    /// The alerts that are active while a condition holds.
     pub services: ServiceAlerts,
 }
 
 impl Alerts {
-    /// Takes all findings of a round. Returns the alerts that this has raised or ended.
+    /// Applies all findings of a round. Returns the alerts that were raised or resolved as a result.
     pub fn update(&mut self, mut findings: Vec<Finding>, now: Timestamp) -> Vec<Alert> {
         let excess = |finding: &Finding| finding.departure.value / finding.departure.threshold;
         findings.sort_by(|a, b| a.cause.cmp(&b.cause).then(excess(b).total_cmp(&excess(a))));
@@ -137,7 +138,7 @@ impl Alerts {
         changed
     }
 
-    /// The active alerts, then the ended ones.
+    /// Returns the active alerts, followed by the resolved ones.
     pub fn list(&self) -> Vec<Alert> {
         self.active.values().chain(&self.ended).cloned().collect()
     }

@@ -1,4 +1,4 @@
-//! Turns the counters of one replica into the values of its signals, and their departures into findings.
+//! Derives signals from the counters of one replica, and reports their deviations as findings.
 
 use super::signal::{Quantity, Signal};
 use super::{Cause, Finding, PartitionName};
@@ -6,35 +6,37 @@ use duramen_model::{NodeId, RaftIndex};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// The time of a flush counts without what its bytes take at this rate, so that large batches are no slow disk.
+/// The assumed disk throughput. The time to write a flush's bytes at this rate is subtracted from its duration, so that
+/// large batches are not mistaken for a slow disk.
 const DISK_BYTES_PER_SECOND: f32 = 50e6;
-/// So many earlier ends of the log are remembered. A follower that is behind all of them lags at least that long.
+/// The maximum number of earlier log ends that are kept to estimate the lag of followers. For a follower that is behind
+/// all of them, the oldest one gives a lower bound.
 const ENDS_MAX: usize = 64;
 
-/// A replica at one moment. Counts are totals since its start.
+/// A snapshot of a replica's counters, which are totals since its start.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Sample {
     /// Records appended.
     pub records: u64,
-    /// Their bytes.
+    /// Bytes appended.
     pub bytes: u64,
     /// Flushes.
     pub flushes: u64,
-    /// Their time.
+    /// The total time spent in flushes.
     pub flush_time: Duration,
-    /// The time so far of a flush that has not ended.
+    /// The elapsed time of the flush in progress.
     pub flushing_for: Duration,
     /// Requests that were rejected or have failed.
     pub errors: u64,
     /// Restarts.
     pub restarts: u64,
-    /// If the replica leads: its last entry.
+    /// The index of the last entry, if the replica is the leader.
     pub leads_up_to: Option<RaftIndex>,
-    /// If it leads: the other voters, each with the last entry that it has.
+    /// The other voters, each with its last replicated index, if the replica is the leader.
     pub followers: Vec<(NodeId, RaftIndex)>,
 }
 
-/// What is usual for one replica.
+/// The learned baselines of one replica.
 #[derive(Debug)]
 pub struct PartitionWatch {
     name: PartitionName,
@@ -50,7 +52,7 @@ pub struct PartitionWatch {
 }
 
 impl PartitionWatch {
-    /// Watches a replica that had counted nothing at `since`.
+    /// Starts watching a replica whose counters were zero at `since`.
     pub fn new(name: PartitionName, since: Duration) -> Self {
         Self {
             name,
@@ -65,7 +67,7 @@ impl PartitionWatch {
         }
     }
 
-    /// Takes the sample of a round, and returns what is unusual now.
+    /// Records the sample of a round, and returns the current findings.
     pub fn observe(&mut self, sample: Sample, now: Duration) -> Vec<Finding> {
         self.follow(&sample, now);
         let (then, last) = &self.last;
@@ -105,14 +107,14 @@ impl PartitionWatch {
         found.into_iter().map(finding).collect()
     }
 
-    /// Notes where the leader's log ends, and forgets the ends that all followers have reached.
+    /// Records the end of the leader's log, and drops the ends that all followers have reached.
     fn follow(&mut self, sample: &Sample, now: Duration) {
         self.lags.retain(|node, _| sample.followers.iter().any(|(follower, _)| follower == node));
         self.ends.retain(|(end, _)| sample.followers.iter().any(|(_, has)| has < end));
         let is_new = |end: &RaftIndex| self.ends.back().is_none_or(|(known, _)| known < end);
         if let Some(end) = sample.leads_up_to.filter(is_new) {
             if self.ends.len() == ENDS_MAX {
-                // The first one stays: it is the lag of a follower that has stopped.
+                // Keep the oldest end, because it measures the lag of a follower that has stopped.
                 self.ends.remove(1);
             }
             self.ends.push_back((end, now));

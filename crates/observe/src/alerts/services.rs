@@ -1,4 +1,4 @@
-//! Alerts for which nothing is learned: each lasts while its condition holds.
+//! Alerts that need no learned baseline. Each is active while its condition holds.
 
 use super::{Culprit, ENDED_MAX, kinds};
 use duramen_model::Timestamp;
@@ -10,45 +10,45 @@ pub const STUCK_GROUP: &str = kinds::STUCK_GROUP.name;
 pub const DEAD_LETTERS: &str = kinds::DEAD_LETTERS.name;
 /// A replica on this node is damaged.
 pub const DAMAGE: &str = kinds::DAMAGE.name;
-/// Active alerts of one kind.
+/// The maximum number of active alerts of one kind.
 const ACTIVE_MAX: usize = 100;
 
-/// Something that is wrong now.
+/// A problem that currently exists.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Condition {
     /// The name of one of [`kinds::ALL`].
     pub kind: &'static str,
-    /// What it is about. There is one alert for each kind and subject.
+    /// The subject of the condition. There is one alert for each kind and subject.
     pub subject: String,
-    /// What was seen. It contains names that clients chose.
+    /// A description of the problem. It may contain names that clients chose.
     pub sentence: String,
-    /// What to do.
+    /// The recommended action.
     pub advice: String,
-    /// What metrics name as its cause. If it is empty, they name this node.
+    /// The culprits that metrics report. If the list is empty, metrics name this node.
     pub culprits: Vec<Culprit>,
 }
 
-/// A condition, for as long as it holds.
+/// An alert that is active while its condition holds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServiceAlert {
-    /// As it was last seen.
+    /// The condition as it was last observed.
     pub condition: Condition,
     /// When the alert was raised.
     pub since: Timestamp,
-    /// When it ended.
+    /// The time at which the alert was resolved.
     pub ended: Option<Timestamp>,
 }
 
-/// The conditions of a node.
+/// The condition-based alerts of a node.
 #[derive(Debug, Clone, Default)]
 pub struct ServiceAlerts {
     active: BTreeMap<(&'static str, String), ServiceAlert>,
-    /// The newest first.
+    /// The resolved alerts, newest first.
     ended: VecDeque<ServiceAlert>,
 }
 
 impl ServiceAlerts {
-    /// Takes all conditions of a round. Returns the alerts that this has raised or ended.
+    /// Applies all conditions of a round. Returns the alerts that were raised or resolved as a result.
     pub fn update(&mut self, conditions: Vec<Condition>, now: Timestamp) -> Vec<ServiceAlert> {
         let (mut before, mut changed) = (std::mem::take(&mut self.active), Vec::new());
         for condition in conditions {
@@ -70,7 +70,7 @@ impl ServiceAlerts {
         changed
     }
 
-    /// The active alerts, then the ended ones.
+    /// Returns the active alerts, followed by the resolved ones.
     pub fn list(&self) -> Vec<ServiceAlert> {
         self.active.values().chain(&self.ended).cloned().collect()
     }

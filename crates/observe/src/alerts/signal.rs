@@ -1,44 +1,46 @@
-//! One quantity of one partition over time: its rolling median and deviation, and whether it has left them.
+//! Tracks the rolling median and deviation of one quantity of one partition, and detects sustained departures from that
+//! baseline.
 
 use std::collections::VecDeque;
 
-/// So many usual values are remembered.
+/// The number of normal values that the baseline is computed from.
 const HISTORY_LEN: usize = 128;
-/// The threshold is computed each time that this many new values were learned.
+/// The number of new values after which the threshold is recomputed.
 const LEARNING_LEN: usize = 8;
-/// A departure ends after so many calm rounds in a row.
+/// The number of consecutive calm rounds that ends a departure.
 const CALM_ROUNDS: u32 = 15;
-/// A departure of so many rounds is the new normal, for quantities that can have one.
+/// The number of rounds after which a departure becomes the new baseline, for quantities that allow that.
 const NEW_NORMAL_ROUNDS: u32 = 900;
-/// Median absolute deviations between the median and the threshold: six standard deviations of a normal distribution.
+/// The minimum distance from the median to the threshold, in median absolute deviations. It equals six standard
+/// deviations of a normal distribution.
 const DEVIATIONS: f32 = 9.0;
-/// A lag above this is never usual (unit: seconds). Else one that grows slowly would take its threshold with it.
+/// The maximum threshold for lag, in seconds. Without it, a slowly growing lag would keep raising its own threshold.
 const LAG_USUAL_MAX: f32 = 10.0;
 
-/// What is watched.
+/// A monitored quantity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Quantity {
-    /// The mean time of a flush (unit: seconds).
+    /// The mean duration of a flush, in seconds.
     FlushTime,
-    /// The age of the oldest entry that a follower lacks (unit: seconds).
+    /// The age of the oldest entry that a follower lacks, in seconds.
     Lag,
-    /// Records appended in a second.
+    /// Records appended per second.
     Records,
-    /// Bytes appended in a second.
+    /// Bytes appended per second.
     Bytes,
-    /// Requests rejected or failed in a second.
+    /// Rejected or failed requests per second.
     Errors,
-    /// Restarts in a round.
+    /// Restarts per round.
     Restarts,
 }
 
-/// When the values of a quantity are a departure.
+/// The criteria by which the values of a quantity count as a departure.
 struct Rule {
-    /// A value must be so many times the median …
+    /// The minimum ratio of a value to the median.
     factor: f32,
-    /// … and so much above it, as many times almost nothing is still no trouble …
+    /// The minimum absolute distance above the median, because a large multiple of almost zero is still harmless.
     margin: f32,
-    /// … in so many of the last eight rounds.
+    /// The number of the last eight rounds in which the value must exceed the threshold.
     rounds: u32,
 }
 
@@ -55,21 +57,22 @@ impl Quantity {
         Rule { factor, margin, rounds }
     }
 
-    /// Whether any level can be healthy. The other quantities start from zero, and no departure becomes usual.
+    /// Returns whether any steady level of this quantity can be healthy. The other quantities have a baseline that
+    /// starts at zero, and their departures never become the new baseline.
     fn has_any_level(self) -> bool {
         matches!(self, Self::FlushTime | Self::Records | Self::Bytes)
     }
 }
 
-/// A quantity that has left its usual values.
+/// A deviation of a quantity from its baseline.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Departure {
     pub quantity: Quantity,
-    /// Its latest unusual value.
+    /// The latest value above the threshold.
     pub value: f32,
-    /// Whether that is the value of this round.
+    /// Whether `value` was measured in this round.
     pub is_current: bool,
-    /// Its median.
+    /// The median of the baseline.
     pub usual: f32,
     /// Values above this are unusual.
     pub threshold: f32,
@@ -82,7 +85,7 @@ pub(super) struct Signal {
     learned: usize,
     /// A bit for each of the last eight values: whether it was unusual.
     unusual: u8,
-    /// During a departure: all its rounds, and the calm ones at its end.
+    /// During a departure, its total number of rounds and the number of consecutive calm rounds at its end.
     rounds: Option<(u32, u32)>,
 }
 
@@ -94,14 +97,15 @@ impl Signal {
         Self { latest, history: VecDeque::new(), learned: 0, unusual: 0, rounds: None }
     }
 
-    /// Takes the value of a round, if it had one. Returns the departure while there is one.
+    /// Records the value of a round, if there is one. Returns the current departure, if any.
     pub fn observe(&mut self, value: Option<f32>) -> Option<Departure> {
         let Departure { quantity, usual, threshold, .. } = self.latest;
         let unusual = value.filter(|value| *value > threshold);
         self.latest.value = unusual.unwrap_or(self.latest.value);
         self.latest.is_current = unusual.is_some();
         if let Some((all, calm)) = self.rounds {
-            // Half-way back, so that a value around the threshold is one departure and not many.
+            // Hysteresis: the value must fall halfway back, so that a value near the threshold causes one departure
+            // instead of many.
             let is_calm = value.is_none_or(|value| value <= usual.midpoint(threshold));
             let calm = if is_calm { calm + 1 } else { 0 };
             self.rounds = (calm < CALM_ROUNDS).then_some((all.saturating_add(1), calm));

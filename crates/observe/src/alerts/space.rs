@@ -1,11 +1,11 @@
-//! Says from the free space of the last hours when a disk will be full.
+//! Forecasts when a disk will be full, from its free space over the last hours.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Retention frees whole segments, so only the most free space of each period counts.
+/// The sampling period. Retention frees whole segments, so only the maximum free space of each period counts.
 const PERIOD: Duration = Duration::from_secs(300);
-/// An append is refused before the last byte is used.
+/// The free space below which the disk counts as full, because appends are refused before the last byte is used.
 const USABLE_BYTES_MIN: u64 = 1 << 20;
 /// The short trend spans half an hour.
 const RECENT_PERIODS: usize = 6;
@@ -15,14 +15,14 @@ const PERIODS_MAX: usize = 73;
 /// The space that appends may use, over time.
 #[derive(Debug, Clone, Default)]
 pub struct SpaceTrend {
-    /// The beginning of each period, and its highest value. The newest last.
+    /// The start time and the maximum usable bytes of each period, newest last.
     periods: VecDeque<(Duration, u64)>,
     usable_bytes: u64,
     full_since: Option<Duration>,
 }
 
 impl SpaceTrend {
-    /// Takes a measurement.
+    /// Records a measurement.
     pub fn observe(&mut self, usable_bytes: u64, now: Duration) {
         match self.periods.back_mut() {
             Some((begin, most)) if now < *begin + PERIOD => *most = usable_bytes.max(*most),
@@ -35,13 +35,13 @@ impl SpaceTrend {
         self.full_since = (usable_bytes < USABLE_BYTES_MIN).then(|| self.full_since.unwrap_or(now));
     }
 
-    /// Since when no space is left.
+    /// Returns the time since which the disk has been full, if it is.
     pub const fn full_since(&self) -> Option<Duration> {
         self.full_since
     }
 
-    /// How long the space lasts at the slower of the two trends; `None` unless both fall. One large import that has
-    /// ended gives no forecast.
+    /// Returns the time until the disk is full at the slower of the two trends, or `None` unless both are falling. A
+    /// single large import that has finished therefore gives no forecast.
     pub fn full_in(&self) -> Option<Duration> {
         let last = self.periods.len().checked_sub(1)?;
         let (now, left) = self.periods[last];
@@ -59,7 +59,7 @@ impl SpaceTrend {
 mod tests {
     use super::*;
 
-    /// The forecast in hours after so many minutes, with the space at each minute in MiB.
+    /// Returns the forecast in hours after `minutes`. `space` gives the free MiB at each minute.
     fn hours_left(minutes: u64, space: impl Fn(u64) -> u64) -> Option<u64> {
         let mut trend = SpaceTrend::default();
         for minute in 0..=minutes {

@@ -4,10 +4,10 @@ use duramen_model::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// So long a node may take to come back and catch up.
+/// The time that a node may take to restart and catch up.
 const RESTART_MAX: Duration = Duration::from_secs(600);
 
-/// The nodes that have said that they stop.
+/// The nodes that have announced a shutdown.
 #[derive(Debug, Default)]
 pub struct PlannedStops {
     stopped: BTreeSet<NodeId>,
@@ -16,14 +16,14 @@ pub struct PlannedStops {
 }
 
 impl PlannedStops {
-    /// Takes the nodes that gossip sees as having left.
+    /// Records the nodes that have left according to gossip.
     pub fn observe(&mut self, stopped: BTreeSet<NodeId>, now: Duration) {
         self.recent.extend(stopped.difference(&self.stopped).map(|node| (*node, now)));
         self.recent.retain(|_, since| now < *since + RESTART_MAX);
         self.stopped = stopped;
     }
 
-    /// Whether the node may be behind because it restarts.
+    /// Returns whether a recent planned stop explains why the node lags.
     pub fn excuses(&self, node: NodeId) -> bool {
         self.recent.contains_key(&node)
     }

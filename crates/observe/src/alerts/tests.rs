@@ -1,4 +1,4 @@
-//! Made-up days of a node, in rounds of two seconds.
+//! Tests alerts with synthetic load, in rounds of two seconds.
 
 use super::*;
 use duramen_model::{Chance, RaftIndex};
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 const MINUTE: u32 = 30;
 
-/// What happens to each partition in a round.
+/// The load on each partition in one round.
 #[derive(Clone, Copy)]
 struct Load {
     records: u64,
@@ -37,7 +37,7 @@ struct World {
 }
 
 impl World {
-    /// Partitions that have had the usual load for a minute.
+    /// Creates partitions that have had the usual load for a minute.
     fn of(partitions: u32) -> Self {
         let watch = |n| PartitionWatch::new((TopicName::new("orders").unwrap(), n), Duration::ZERO);
         let mut world = Self { watches: (0..partitions).map(watch).collect(), ..Self::default() };
@@ -45,7 +45,7 @@ impl World {
         world
     }
 
-    /// Returns all alerts so far.
+    /// Applies `load` for a number of rounds, and returns all alerts so far.
     fn run(&mut self, rounds: u32, load: Load) -> Vec<String> {
         for _ in 0..rounds {
             self.now += Duration::from_secs(2);

@@ -1,9 +1,9 @@
-//! An alert in words: what it is about, what was measured, and what to type next.
+//! The human-readable text of an alert: its subject, the measurement, and the recommended action.
 
 use super::{Alert, Cause, Departure, Quantity};
 
 impl Alert {
-    /// What the alert is about.
+    /// Returns the subject of the alert.
     pub fn subject(&self) -> String {
         match &self.worst.cause {
             Cause::SlowDisk => "disk".into(),
@@ -12,7 +12,7 @@ impl Alert {
         }
     }
 
-    /// What was measured, and what is usual.
+    /// Describes the measured value and its baseline.
     pub fn sentence(&self) -> String {
         const MIB: f32 = 1_048_576.0;
         let (Departure { quantity, value, usual, .. }, name) =
@@ -51,7 +51,7 @@ impl Alert {
         sentence
     }
 
-    /// What to do.
+    /// Returns the recommended action.
     pub fn advice(&self) -> String {
         match &self.worst.cause {
             Cause::SlowDisk => "look at the disk of this node: iostat -x 1".into(),

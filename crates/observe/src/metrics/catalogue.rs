@@ -1,17 +1,17 @@
-//! Every metric that a node has: the one table from which the exposition, the OTLP metrics and
-//! `docs/metrics.md` are made.
+//! The table of all metrics of a node, from which the Prometheus exposition, the OTLP metrics and `docs/metrics.md` are
+//! generated.
 //!
-//! Names keep to Prometheus' conventions: base units, counters end in `_total`. Labels have few
-//! values: an actor is named by its kind (the last step of its path), never by its path.
+//! Names follow Prometheus' conventions: they use base units, and counters end in `_total`. Labels have low
+//! cardinality: an actor is named by its kind (the last segment of its path), never by its path.
 
 /// The type of a metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Only grows, from 0 at the start of the node.
+    /// A value that only increases, from 0 at the start of the node.
     Counter,
-    /// Goes up and down.
+    /// A value that goes up and down.
     Gauge,
-    /// Counts of values by size.
+    /// Counts of values by bucket.
     Histogram,
 }
 
@@ -26,18 +26,18 @@ impl Kind {
     }
 }
 
-/// One metric, without its values.
+/// The definition of a metric.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Family {
-    /// Its name.
+    /// The metric's name.
     pub name: &'static str,
-    /// Its type.
+    /// The metric's type.
     pub kind: Kind,
-    /// The unit (as UCUM writes it, which OTLP asks for).
+    /// The unit in UCUM notation, as OTLP requires.
     pub unit: &'static str,
     /// The labels of its series.
     pub labels: &'static [&'static str],
-    /// What it counts or shows.
+    /// The help text.
     pub help: &'static str,
 }
 
@@ -54,7 +54,7 @@ macro_rules! catalogue {
             };
         )+
 
-        /// All of them, in the order in which they are shown.
+        /// All metrics, in the order in which they are exposed.
         pub static CATALOGUE: &[&Family] = &[$(&$id),+];
     };
 }

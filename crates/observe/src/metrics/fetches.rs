@@ -1,8 +1,8 @@
-//! What the Kafka port counts of its fetches and their sessions.
+//! The metrics of Kafka fetches and fetch sessions.
 
 use super::{Counter, Snapshot, catalogue as of};
 
-/// Each gauge is the difference of two counters.
+/// The counters of Kafka fetches. Each gauge is computed as the difference of two counters.
 #[derive(Debug, Default)]
 #[allow(missing_docs, reason = "the catalogue says what each is")]
 pub struct FetchMetrics {

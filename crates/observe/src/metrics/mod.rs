@@ -1,5 +1,5 @@
-//! The metrics that a node counts as things happen. All others are read when metrics are
-//! requested, from recorders, the supervisor tree and the published state of partitions.
+//! The metrics that a node updates as events happen. All other metrics are collected on request, from recorders, the
+//! supervision tree and the published state of partitions. Start reading at `catalogue`, which lists every metric.
 
 pub mod catalogue;
 mod fetches;
@@ -17,7 +17,7 @@ use parking_lot::{Mutex, MutexGuard};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// Why a partition refused an append request.
+/// The reason that a partition refused an append request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RefusedFor {
     /// Too many requests are in progress.
@@ -35,7 +35,7 @@ pub enum RefusedFor {
 }
 
 impl RefusedFor {
-    /// All of them.
+    /// All variants.
     pub const ALL: [Self; 6] = [
         Self::Messages,
         Self::Bytes,
@@ -58,16 +58,16 @@ impl RefusedFor {
     }
 }
 
-/// Why gossip was refused or not answered.
+/// The reason that a gossip message was refused or got no response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GossipRefused {
     /// Too many messages or connections in a second.
     Rate,
     /// The message is longer than any that a node sends.
     Size,
-    /// It is damaged, not encrypted with the key, or from another program.
+    /// The message is damaged, not encrypted with the key, or from another program.
     Unreadable,
-    /// It is readable, but no node sends such a message.
+    /// The message is readable, but no node sends such a message.
     Message,
     /// Too many connections are open: this one was closed for a newer one, or refused.
     Crowded,
@@ -75,12 +75,12 @@ pub enum GossipRefused {
     Late,
     /// Too many nodes are known.
     Nodes,
-    /// The answer to an unknown sender would have been much longer than its question.
+    /// The response to an unknown sender would have been much longer than its request.
     Answer,
 }
 
 impl GossipRefused {
-    /// All of them.
+    /// All variants.
     pub const ALL: [Self; 8] = [
         Self::Rate,
         Self::Size,
@@ -119,11 +119,11 @@ pub struct LogMetrics {
     pub producer_refused: Counter,
     pub raft_dropped: Counter,
     pub flush_failures: Counter,
-    // Half a kilobyte that most partitions of a large node never need.
+    // Allocated lazily, because most partitions of a large node never need this half kilobyte.
     flushes: OnceLock<Box<FlushHistograms>>,
 }
 
-/// How flushes are distributed.
+/// The histograms of flush duration, bytes and records.
 #[derive(Debug)]
 #[allow(missing_docs, reason = "the catalogue says what each is")]
 pub struct FlushHistograms {
@@ -148,7 +148,7 @@ impl LogMetrics {
         self.flushes.get_or_init(Box::default)
     }
 
-    /// How many flushes there were, and how long they took together.
+    /// Returns the number of flushes and their total duration.
     pub fn flush_totals(&self) -> (u64, Duration) {
         let (count, ns) = self.flushes.get().map(|all| all.duration.totals()).unwrap_or_default();
         (count, Duration::from_nanos(ns))
@@ -204,7 +204,7 @@ pub trait Measure: Send + Sync + 'static {
     fn snapshot(&self) -> Snapshot;
 }
 
-/// For a front end without a node.
+/// Lets a front end serve metrics without a node.
 impl Measure for Metrics {
     fn snapshot(&self) -> Snapshot {
         let mut snapshot = Snapshot::default();
@@ -214,8 +214,8 @@ impl Measure for Metrics {
 }
 
 impl Metrics {
-    /// The metrics of a protocol, which are shown from the first call on. A front end calls this
-    /// when it is built; after a restart it gets the same ones.
+    /// Registers a protocol and returns its metrics, which are exposed from then on. A front end calls this when it is
+    /// built, and gets the same metrics again after a restart.
     pub fn protocol(&self, protocol: &'static Protocol) -> Arc<ProtocolMetrics> {
         let mut known = self.known();
         if let Some(known) = known.iter().find(|known| known.protocol.name == protocol.name) {
@@ -226,7 +226,7 @@ impl Metrics {
         new
     }
 
-    /// All protocols, in the order in which they came.
+    /// Returns all protocols, in the order of their registration.
     pub fn protocols(&self) -> Vec<&'static Protocol> {
         self.known().iter().map(|known| known.protocol).collect()
     }
@@ -235,12 +235,12 @@ impl Metrics {
         self.protocols.lock()
     }
 
-    /// Append requests that partitions refused.
+    /// Returns the counter of append requests that partitions refused for this reason.
     pub fn refused(&self, reason: RefusedFor) -> &Counter {
         &self.refused[reason as usize]
     }
 
-    /// Gossip that was refused or not answered.
+    /// Returns the counter of gossip messages that were refused for this reason.
     pub fn gossip_refused(&self, reason: GossipRefused) -> &Counter {
         &self.gossip_refused[reason as usize]
     }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub struct Counter(AtomicU64);
 
 impl Counter {
-    /// Counts one.
+    /// Increments the counter.
     pub fn one(&self) {
         self.add(1);
     }
@@ -24,10 +24,10 @@ impl Counter {
     }
 }
 
-/// Buckets of a histogram, without the one for everything larger.
+/// The number of buckets of a histogram, excluding the overflow bucket.
 pub const BUCKETS: usize = 16;
 
-/// How values are distributed: each bucket's bound is twice the one before it.
+/// A histogram with exponential buckets: each upper bound is twice the previous one.
 #[derive(Debug)]
 pub struct Histogram {
     /// The bound of the first bucket, in the unit of the recorded values.
@@ -43,14 +43,14 @@ pub struct Histogram {
 pub struct Distribution {
     /// Upper bounds of all buckets but the last, inclusive.
     pub bounds: Vec<f64>,
-    /// How many values fell into each bucket; one more than there are bounds.
+    /// The number of values in each bucket. There is one more count than there are bounds.
     pub counts: Vec<u64>,
     /// The sum of all values.
     pub sum: f64,
 }
 
 impl Distribution {
-    /// How many values there were.
+    /// Returns the number of values.
     pub fn count(&self) -> u64 {
         self.counts.iter().sum()
     }
@@ -67,17 +67,17 @@ impl Distribution {
 }
 
 impl Histogram {
-    /// Of durations from 50 µs to 1.6 s and longer.
+    /// Creates a histogram of durations, with bounds from 50 µs to 1.6 s.
     pub const fn of_durations() -> Self {
         Self::new(50_000, 1e-9)
     }
 
-    /// Of sizes from 256 bytes to 8 MiB and larger.
+    /// Creates a histogram of sizes, with bounds from 256 bytes to 8 MiB.
     pub const fn of_bytes() -> Self {
         Self::new(256, 1.0)
     }
 
-    /// Of counts from 1 to 32,768 and more.
+    /// Creates a histogram of counts, with bounds from 1 to 32,768.
     pub const fn of_counts() -> Self {
         Self::new(1, 1.0)
     }
@@ -91,7 +91,7 @@ impl Histogram {
         }
     }
 
-    /// Notes a value: nanoseconds, bytes or a count.
+    /// Records a value in nanoseconds, bytes or as a count.
     pub fn observe(&self, value: u64) {
         let doublings = 64 - (value.saturating_sub(1) / self.first).leading_zeros();
         let bucket = (doublings as usize).min(BUCKETS);
@@ -99,18 +99,18 @@ impl Histogram {
         self.sum.fetch_add(value, Ordering::Relaxed);
     }
 
-    /// Notes a duration.
+    /// Records a duration.
     pub fn observe_for(&self, duration: std::time::Duration) {
         self.observe(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX));
     }
 
-    /// How many values were noted, and their sum in the unit in which they were noted.
+    /// Returns the number of recorded values, and their sum in the recorded unit.
     pub fn totals(&self) -> (u64, u64) {
         let count = self.counts.iter().map(|count| count.load(Ordering::Relaxed)).sum();
         (count, self.sum.load(Ordering::Relaxed))
     }
 
-    /// What it holds. Values that are noted meanwhile may be in the counts and not yet in the sum.
+    /// Returns a snapshot. A concurrently recorded value may be included in the counts but not yet in the sum.
     pub fn read(&self) -> Distribution {
         let bound = |power| (self.first << power) as f64 * self.scale;
         Distribution {

@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 pub struct Protocol {
     /// The value of the label `protocol`; in spans, of `rpc.system`.
     pub name: &'static str,
-    /// Its methods, each with the value of the label `method` and the name of its spans. Requests refer to a
-    /// method by its index. The last one means all that are not in the list.
+    /// The protocol's methods, each with its `method` label and its span name. Requests refer to a method by its index.
+    /// The last entry covers all unlisted methods.
     pub methods: &'static [(&'static str, &'static str)],
 }
 
@@ -23,13 +23,13 @@ impl Protocol {
         self.index(|(name, _)| *name == label)
     }
 
-    /// The index of the first method for which `is_it` holds; if there is none, of the last one.
+    /// Returns the index of the first method that matches `is_it`, or of the last method if none does.
     pub fn index(&self, is_it: impl Fn(&(&'static str, &'static str)) -> bool) -> usize {
         self.methods.iter().position(is_it).unwrap_or(self.methods.len().saturating_sub(1))
     }
 }
 
-/// How a request ended.
+/// The outcome of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
     /// The request succeeded.
@@ -40,12 +40,12 @@ pub enum Outcome {
     Refused,
     /// An error occurred, or it is unknown whether the request took effect.
     Failed,
-    /// The client disconnected, or its stream ended, before the answer. The request may have taken effect.
+    /// The client disconnected, or its stream ended, before the response. The request may have taken effect.
     Cancelled,
 }
 
 impl Outcome {
-    /// All of them.
+    /// All variants.
     pub const ALL: [Self; 5] =
         [Self::Ok, Self::Invalid, Self::Refused, Self::Failed, Self::Cancelled];
 
@@ -69,7 +69,7 @@ pub struct ProtocolMetrics {
     pub received: Counter,
     /// Bytes written to connections.
     pub sent: Counter,
-    /// As many as the protocol has methods.
+    /// One entry for each method of the protocol.
     methods: Box<[MethodMetrics]>,
 }
 
@@ -89,18 +89,18 @@ impl ProtocolMetrics {
         Self { protocol, received, sent, methods: methods.collect() }
     }
 
-    /// Requests of the method with this index that ended so.
+    /// Returns the counter of requests with this method index and outcome.
     pub fn requests(&self, method: usize, outcome: Outcome) -> &Counter {
         &self.methods[method].requests[outcome as usize]
     }
 
-    /// How long requests of the method with this index took.
+    /// Returns the histogram of request durations for this method index.
     pub fn request_duration(&self, method: usize) -> &Histogram {
         &self.methods[method].duration
     }
 
-    /// Adds these metrics to a snapshot. A histogram has about 20 lines, so those of methods
-    /// without requests are left out; except that of the first method if `is_first`.
+    /// Adds these metrics to a snapshot. A histogram takes about 20 lines, so methods without requests get none. The
+    /// exception is the first method if `is_first` is set.
     pub(super) fn read(&self, snapshot: &mut Snapshot, is_first: bool) {
         let protocol = self.protocol.name;
         for (at, (method, _)) in self.protocol.methods.iter().enumerate() {
@@ -118,13 +118,13 @@ impl ProtocolMetrics {
     }
 }
 
-/// Counts what is rare, such as rejections, by protocol and one more label. It takes a lock,
-/// and need not know the protocols in advance.
+/// Counts rare events, such as rejections, by protocol and one more label. It takes a lock, but does not need to know
+/// the protocols in advance.
 #[derive(Debug, Default)]
 pub struct Tally(Mutex<BTreeMap<[&'static str; 3], u64>>);
 
 impl Tally {
-    /// Counts one. `label` is empty if the metric has only the label `protocol`.
+    /// Increments a count. `label` is empty if the metric has only the label `protocol`.
     pub fn one(&self, family: &'static Family, protocol: &Protocol, label: &'static str) {
         *self.counts().entry([family.name, protocol.name, label]).or_default() += 1;
     }

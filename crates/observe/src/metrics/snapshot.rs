@@ -12,9 +12,9 @@ pub const TEXT_CONTENT_TYPE: &str = TEXT_FORMAT;
 /// The value of one series.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
-    /// Of a counter or a gauge.
+    /// The value of a counter or a gauge.
     Number(f64),
-    /// Of a histogram.
+    /// The value of a histogram.
     Distribution(Distribution),
 }
 
@@ -71,7 +71,7 @@ impl Snapshot {
         })
     }
 
-    /// The metrics as Prometheus reads them (text format 0.0.4).
+    /// Encodes the metrics in the Prometheus text format 0.0.4.
     pub fn text(&self) -> String {
         let families: Vec<MetricFamily> =
             self.families().map(|(family, samples)| to_prometheus(family, &samples)).collect();
