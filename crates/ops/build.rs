@@ -7,7 +7,8 @@ fn main() -> Result<(), VarError> {
     println!("cargo:rerun-if-env-changed=DURAMEN_COMMIT");
     // `deploy/release` names the commit. Asking git would recompile the node after every commit.
     let commit = var("DURAMEN_COMMIT").ok();
-    // Cargo also sets these variables for programs that it runs. Named DURAMEN_…, a node would read them as settings.
+    // Cargo also sets these variables for programs that it runs. They must not start with `DURAMEN_`, or a node would
+    // read them as settings.
     println!("cargo:rustc-env=BUILT_FROM_COMMIT={}", commit.as_deref().unwrap_or("unknown"));
     println!("cargo:rustc-env=BUILT_FOR_TARGET={}", var("TARGET")?);
     println!("cargo:rustc-env=BUILT_BY_RUSTC={}", rustc_version().as_deref().unwrap_or("unknown"));

@@ -1,8 +1,8 @@
-//! What this program was built from, for `duramen version`, metrics and crash reports.
+//! The build information for `duramen version`, metrics and crash reports.
 
-/// All crates have the same version.
+/// The version, which is the same for all crates.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// `unknown` unless the build had `DURAMEN_COMMIT`, as that of a release has.
+/// The commit, or `unknown` unless `DURAMEN_COMMIT` was set for the build, as it is for releases.
 pub const COMMIT: &str = env!("BUILT_FROM_COMMIT");
 pub const VERSION_AND_COMMIT: &str =
     concat!(env!("CARGO_PKG_VERSION"), " (", env!("BUILT_FROM_COMMIT"), ")");

@@ -1,5 +1,5 @@
-//! Operations: what an operator deals with. Settings, the logger, the audit log,
-//! notices to systemd, the data directory, crash reports, telemetry, signals.
+//! The operational parts of a node: settings, the logger, the audit log, systemd notifications, the data directory,
+//! crash reports, telemetry and signals. Start reading at `settings` and `data_dir`.
 //!
 //! These modules use the machine's files and clocks directly.
 

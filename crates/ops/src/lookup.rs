@@ -6,7 +6,7 @@ use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long all lookups may take together.
+/// The timeout for all lookups together.
 const LOOKUP_MAX: Duration = Duration::from_secs(2);
 
 /// The addresses of host names. A name that could not be resolved has none, or no entry.

@@ -1,4 +1,4 @@
-//! Notices to systemd (`Type=notify-reload`): ready, reloading, stopping, status, watchdog.
+//! Notifications to systemd (`Type=notify-reload`): ready, reloading, stopping, status and watchdog.
 //!
 //! Nothing is sent without `NOTIFY_SOCKET` in the environment. A notice that cannot be
 //! sent is logged and otherwise ignored: a node works with or without a service manager.
@@ -16,17 +16,17 @@ pub struct Notifier {
 }
 
 impl Notifier {
-    /// A notifier that logs what it could not send.
+    /// Creates a notifier that logs failures to `logger`.
     pub fn new(logger: Logger) -> Self {
         Self { logger }
     }
 
-    /// The node is ready: recovery is over and the ports are open. Also ends a reload.
+    /// Reports that the node is ready: recovery is complete and the ports are open. Also completes a reload.
     pub fn ready(&self, status: &str) {
         self.send(&[NotifyState::Ready, NotifyState::Status(status)]);
     }
 
-    /// A reload has begun; [`Notifier::ready`] ends it.
+    /// Reports that a reload has begun. [`Notifier::ready`] completes it.
     pub fn reloading(&self) {
         // Without the time of its start, the manager treats a reload as failed.
         match NotifyState::monotonic_usec_now() {
@@ -35,24 +35,24 @@ impl Notifier {
         }
     }
 
-    /// The node is stopping.
+    /// Reports that the node is stopping.
     pub fn stopping(&self) {
         self.send(&[NotifyState::Stopping]);
     }
 
-    /// One line for `systemctl status`, such as how far recovery has come.
+    /// Sets the status line for `systemctl status`, such as the progress of recovery.
     pub fn status(&self, status: &str) {
         self.send(&[NotifyState::Status(status)]);
     }
 
-    /// Asks for more time to start. Without it, the manager would kill
-    /// the node during a long recovery and start it again, for ever.
+    /// Extends the startup timeout. Without this, the manager would kill the node during a long recovery and restart
+    /// it, forever.
     pub fn extend_start(&self, by: Duration) {
         let micros = u32::try_from(by.as_micros()).unwrap_or(u32::MAX);
         self.send(&[NotifyState::ExtendTimeoutUsec(micros)]);
     }
 
-    /// How often the service manager expects a notice from the node; `None`: it expects none.
+    /// Returns the interval at which the service manager expects watchdog notifications, if it expects any.
     pub fn watchdog_interval(&self) -> Option<Duration> {
         let mut micros = 0;
         sd_notify::watchdog_enabled(false, &mut micros).then(|| Duration::from_micros(micros))
@@ -88,8 +88,8 @@ impl Notifier {
     }
 }
 
-/// Sends to an abstract socket, which service managers other than
-/// systemd may name with `@`. The crate supports only paths.
+/// Sends to an abstract socket, which service managers other than systemd may name with `@`. The `sd_notify` crate
+/// supports only paths.
 #[cfg(target_os = "linux")]
 fn send_to_abstract(name: &[u8], notices: &[NotifyState<'_>]) -> io::Result<()> {
     use std::os::linux::net::SocketAddrExt;

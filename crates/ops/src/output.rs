@@ -1,7 +1,7 @@
 //! Writes to standard output and standard error that cannot keep a process from exiting.
 //!
-//! A write to a pipe that nobody reads blocks for ever, and cannot be interrupted. So it runs on a thread of its own,
-//! which the process leaves behind.
+//! A write to a pipe that nobody reads blocks forever, and cannot be interrupted. Such writes therefore run on their
+//! own thread, which the process can abandon.
 
 use std::io::{self, Write};
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -9,15 +9,15 @@ use std::thread;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// How long last words may make no progress before they are abandoned.
+/// The time that the final output may make no progress before it is abandoned.
 const STALL_MAX: Duration = Duration::from_secs(2);
-/// How many such periods a slow reader gets in all.
+/// The maximum number of `STALL_MAX` periods that a slow reader gets in total.
 const PERIODS_MAX: u32 = 5;
 
 /// Runs `write` on another thread. Waits for it while the count that `progress` returns keeps changing, within a limit.
 pub fn finish_or_abandon(write: impl FnOnce() + Send + 'static, progress: impl Fn() -> u64) {
     let (running, finished) = mpsc::channel::<()>();
-    // Without a thread the sender is dropped, and nothing is waited for.
+    // If the thread cannot be spawned, the sender is dropped and the wait below returns immediately.
     let _ = spawn(move || {
         write();
         drop(running);

@@ -1,8 +1,8 @@
-//! Signals, and what each asks of the node.
+//! Signal handling for nodes and commands.
 //!
-//! TERM and INT drain the node; a second one ends it at once. HUP reloads the configuration, and QUIT
-//! logs the tree of actors. USR1 makes other programs reopen their log files. There are none here, as the
-//! log goes to standard error, but the signal is caught so that a log rotator does not kill the node.
+//! TERM and INT drain the node, and a second one makes it exit immediately. HUP reloads the configuration, and QUIT
+//! logs the tree of actors. USR1 conventionally reopens log files. There are none here, because the log goes to
+//! standard error, but the signal is caught so that a log rotator does not kill the node.
 
 use std::fmt;
 use std::io;
@@ -10,10 +10,10 @@ use std::sync::Once;
 use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// How long a command may take to exit after a signal that it handles with [`stopped`].
+/// The maximum time for a command to exit after a signal that it handles with [`stopped`].
 const EXIT_MAX: Duration = Duration::from_secs(10);
 
-/// A signal that ends the process.
+/// A signal that stops the process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StopSignal {
     /// SIGINT, as sent by Ctrl-C.
@@ -23,7 +23,7 @@ pub enum StopSignal {
 }
 
 impl StopSignal {
-    /// The exit code that shells expect of a process that this signal ended.
+    /// Returns the exit code that shells expect of a process that this signal terminated.
     pub const fn exit_code(self) -> u8 {
         match self {
             Self::Interrupt => 130,
@@ -41,9 +41,9 @@ impl fmt::Display for StopSignal {
     }
 }
 
-/// Resolves when a signal asks this process to end. For commands; a node has [`Signals`].
+/// Resolves when this process receives a stop signal. Commands use this; a node uses [`Signals`].
 ///
-/// The process exits ten seconds after the signal at the latest, also if the caller's thread is blocked in a write that
+/// The process exits at most ten seconds after the signal, even if the caller's thread is blocked in a write that
 /// nobody reads.
 pub async fn stopped() -> StopSignal {
     static WATCHDOG: Once = Once::new();
@@ -64,7 +64,7 @@ fn exit_after_signal() -> io::Result<()> {
 async fn next_stop_signal() -> StopSignal {
     let caught = async |kind| match signal(kind) {
         Ok(mut signal) => drop(signal.recv().await),
-        // The signal ends the process then, as it does by default.
+        // Without a handler, the signal keeps its default action and terminates the process.
         Err(_) => std::future::pending().await,
     };
     tokio::select! {
@@ -73,12 +73,12 @@ async fn next_stop_signal() -> StopSignal {
     }
 }
 
-/// What a signal asks for.
+/// The action that a signal requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Request {
-    /// Finish requests in progress, flush, and end.
+    /// Finish requests in progress, flush, and exit.
     Drain(StopSignal),
-    /// End at once, as this is the second signal to stop.
+    /// Exit immediately, because this is the second stop signal.
     LeaveNow(StopSignal),
     /// Read the configuration again.
     Reload,
@@ -115,9 +115,9 @@ impl Signals {
         })
     }
 
-    /// Waits for the next signal, and returns what it asks for. Dropping the future loses none.
+    /// Waits for the next signal, and returns the action that it requests. This method is cancel safe.
     pub async fn next(&mut self) -> Request {
-        // The registrations never end, so every `recv` is a signal.
+        // The signal streams never close, so every completed `recv` is a signal.
         tokio::select! {
             biased;
             _ = self.interrupt.recv() => self.stop(StopSignal::Interrupt),

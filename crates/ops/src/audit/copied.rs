@@ -1,4 +1,4 @@
-//! How much of an audit log was copied to the cluster's topic, stored beside its files.
+//! The progress of copying an audit log to the cluster's topic, which is stored beside the log's files.
 
 use std::fs;
 use std::io;

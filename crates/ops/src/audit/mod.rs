@@ -1,12 +1,12 @@
-//! The audit log: denied requests and administrative acts, as JSON lines
-//! that are chained by their hashes, in `audit/` below the data directory.
+//! The audit log, which records denied requests and administrative actions as hash-chained JSON lines in `audit/` below
+//! the data directory. Start reading at `AuditLog`.
 //!
 //! Lines go to files of the node first, as refusals must be recorded even while no group has a leader. They are then
 //! copied to a topic ([`AuditTail`]), so that an attacker who controls a node's disk cannot rewrite its history.
 //!
-//! Repeats within a moment become one line with a count. So do the denials of one source beyond its
-//! share, which keeps room for the lines about others. The thread that writes exists only while there
-//! is something to write. What it has no room for is counted, and the count gets a line of its own.
+//! Repeats within a short time are folded into one line with a count. So are the denials of one source beyond its
+//! share, which keeps room for lines about other sources. The writer thread exists only while there is something to
+//! write. Events that do not fit its queue are counted, and the count gets its own line.
 
 mod copied;
 mod read;
@@ -34,22 +34,22 @@ use tokio::sync::watch;
 /// The log's directory, below the data directory.
 pub const DIRECTORY: &str = "audit";
 const CURRENT: &str = "current.jsonl";
-/// Different notes that may wait to be written.
+/// The maximum number of distinct events that wait to be written.
 const NOTES_MAX: usize = 1024;
-/// Texts in a line are cut at this length.
+/// The length at which the texts of a line are truncated.
 const TEXT_BYTES_MAX: usize = 2048;
-/// Different denials and changes of one source that are noted within a window. The rest share one line.
+/// The maximum number of distinct denials and changes of one source within a window. The rest share one line.
 const SHARE_MAX: u32 = 20;
 const SHARE_WINDOW_MS: i64 = 1_000;
-/// Stands in that line in place of what was requested.
+/// The text that replaces the request in the line for a source that exceeded its share.
 const BEYOND_SHARE: &str = "more than its share of lines: what it asked for is only counted";
 /// Repeats within this time become one line.
 const FOLD: Duration = Duration::from_millis(100);
-/// The thread ends after this time without work.
+/// The idle time after which the writer thread exits.
 const IDLE: Duration = Duration::from_secs(2);
 const DENIED: &str = "denied";
 const CHANGE: &str = "change";
-/// A file is closed at this size, and only this many are kept.
+/// The size at which a file is rotated. Only `FILES_MAX` closed files are kept.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 const FILES_MAX: usize = 64;
 
@@ -68,9 +68,9 @@ struct Shared {
     stored: watch::Sender<u64>,
     written: Counter,
     lost: Counter,
-    /// A file is closed at this size …
+    /// The size at which a file is rotated.
     file_bytes_max: u64,
-    /// … and only this many closed files are kept.
+    /// The maximum number of closed files that are kept.
     files_max: usize,
 }
 
@@ -78,7 +78,7 @@ struct Shared {
 struct Waiting {
     notes: Vec<(AuditNote, i64, u64)>,
     places: HashMap<AuditNote, usize>,
-    /// When the window began (wall clock, unit: ms), and how many lines each source got since.
+    /// The start of the current window in wall-clock milliseconds, and the number of lines of each source since then.
     shares: (i64, HashMap<(Option<String>, String), u32>),
     lost: u64,
     is_writing: bool,
@@ -138,7 +138,7 @@ impl AuditLog {
         &self.0.directory
     }
 
-    /// Follows the number of the last stored line.
+    /// Subscribes to the number of the last stored line.
     pub fn stored(&self) -> watch::Receiver<u64> {
         self.0.stored.subscribe()
     }
@@ -148,13 +148,13 @@ impl AuditLog {
         AuditTail { directory: self.0.directory.clone(), after, at: None }
     }
 
-    /// Whether no note waits to be stored, or writing has stopped.
+    /// Returns whether no event waits to be stored, or the writer has stopped.
     pub fn is_idle(&self) -> bool {
         let waiting = self.0.waiting();
         !waiting.is_writing || waiting.is_empty()
     }
 
-    /// Waits until all notes so far are stored, at most for `time`. Returns whether they are. Blocks.
+    /// Blocks for up to `time` until all events so far are stored. Returns whether they are.
     pub fn flush(&self, time: Duration) -> bool {
         let mut waiting = self.0.waiting();
         let is_pending = |waiting: &mut Waiting| waiting.is_writing && !waiting.is_empty();
@@ -224,7 +224,7 @@ impl Shared {
         self.waiting.lock()
     }
 
-    /// Writes notes as they come, until there were none for a while.
+    /// Runs the writer thread, which writes events as they arrive and exits when it has been idle for `IDLE`.
     fn write(&self) {
         let mut file = None;
         loop {
@@ -320,7 +320,7 @@ impl Shared {
         let mut file = File::options().read(true).append(true).create(true).open(&path)?;
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes)?;
-        // In bytes, as the file may end within a character.
+        // Search bytes instead of text, because the file may end in the middle of a character.
         let whole = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
         if whole < bytes.len() {
             file.set_len(whole as u64)?;
@@ -354,7 +354,7 @@ impl Shared {
     }
 }
 
-/// The chain sets the number and the previous hash.
+/// Converts an event into an entry. The chain fills in the number and the previous hash later.
 fn entry_of(note: AuditNote) -> AuditEntry {
     let AuditNote { kind, subject, peer, call, what, outcome } = note;
     let (kind, previous) = (kind.into(), String::new());

@@ -37,7 +37,7 @@ impl AuditTail {
             };
             file.seek(SeekFrom::Start(*place))?;
             let mut bytes = Vec::new();
-            // Has room for at least one line.
+            // Always leave room for at least one line.
             let room = bytes_max.max(LINE_BYTES_MAX) as u64;
             io::Read::by_ref(file).take(room).read_to_end(&mut bytes)?;
             let whole = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
@@ -50,7 +50,8 @@ impl AuditTail {
                 }
                 break;
             }
-            // A line that was copied and then lost in a power cut would look as if it had been removed.
+            // Sync before copying: a line that was copied and then lost in a power cut would look as if it had been
+            // removed.
             duramen_model::sync_data(file)?;
             *place += whole as u64;
             for line in String::from_utf8_lossy(&bytes[..whole]).lines() {
@@ -68,7 +69,7 @@ impl AuditTail {
         self.directory.join(closed_name(number)).exists()
     }
 
-    /// The first file that has later lines.
+    /// Opens the first file that has lines after `after`.
     #[allow(clippy::disallowed_methods, reason = "the edge where the audit log is read")]
     fn open(&self) -> io::Result<Option<(File, u64, bool)>> {
         let all = match files(&self.directory) {
@@ -152,7 +153,7 @@ pub fn read(
     read_kept(directory, (FILE_BYTES_MAX, FILES_MAX), each)
 }
 
-/// The same for a log with these limits on the size and number of its files.
+/// Like `read`, for a log with the given limits on the size and number of its files.
 #[allow(clippy::disallowed_methods, reason = "the edge where the audit log is read")]
 pub(super) fn read_kept(
     directory: &Path,

@@ -105,7 +105,7 @@ fn the_oldest_files_go_and_what_is_left_is_a_chain() {
     let (file, line, what) = kept(4).unwrap_err();
     assert_eq!((file, line), (place.join(closed_name(4)), 1));
     assert!(what.contains("it is number 4"), "{what}");
-    // Nor if the first file is not full.
+    // No file was removed either if the first file is not full.
     let size = fs::metadata(place.join(closed_name(4))).unwrap().len();
     assert!(read_kept(&place, (size, 3), |_| {}).is_ok());
     assert!(read_kept(&place, (size + 1, 3), |_| {}).is_err());
@@ -255,7 +255,7 @@ fn a_change_shows_and_a_line_cut_off_by_a_crash_does_not_count() {
     let place = directory.path().join(DIRECTORY);
     let file = place.join(CURRENT);
     let whole = fs::read_to_string(&file).unwrap();
-    // In the middle of a letter.
+    // The file ends in the middle of a character.
     fs::write(&file, [whole.as_bytes(), b"{\"entry\":\"\xc3"].concat()).unwrap();
     let mut count = 0;
     read(&place, |_| count += 1).unwrap();

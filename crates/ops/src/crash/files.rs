@@ -10,20 +10,20 @@ use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 
-/// Names the newest report.
+/// The alias of the newest report.
 pub const LATEST: &str = "latest";
 
 const ENDING: &str = ".json";
 const UNFINISHED: &str = ".json.new";
-/// Most bytes of an actor's path in a name. File systems limit a name to 255 bytes.
+/// The maximum number of bytes of an actor's path in a file name. File systems limit a name to 255 bytes.
 const PATH_BYTES_MAX: usize = 180;
-/// Most reports within one millisecond.
+/// The maximum number of reports within one millisecond.
 const NAMESAKES_MAX: usize = 1000;
 
-/// Most bytes read of a file. No report is larger.
+/// The maximum number of bytes read from a file. No report is larger.
 const FILE_BYTES_MAX: u64 = 1 << 30;
 
-/// Why a crash report cannot be read or written.
+/// An error in reading or writing a crash report.
 #[derive(Debug, thiserror::Error)]
 pub enum CrashFileError {
     /// The text is not the name of a report.
@@ -51,7 +51,7 @@ pub enum CrashFileError {
     /// The report alone exceeds the limit for all reports together.
     #[error("the report takes {bytes} bytes, more than crash.bytes_max; allow more there")]
     TooLarge {
-        /// Its size.
+        /// The report's size.
         bytes: u64,
     },
     /// Reading or writing failed.
@@ -76,25 +76,25 @@ impl CrashFileError {
 pub struct Summary {
     /// The file's name.
     pub name: String,
-    /// Its size.
+    /// The file's size.
     pub bytes: u64,
     /// When the crash happened (RFC 3339).
     pub at: String,
-    /// The path of the part that crashed.
+    /// The path of the actor that crashed.
     pub path: String,
     /// `exit` or `quarantine`; empty if the file cannot be read as a report.
     pub event: String,
-    /// The number of the run that crashed.
+    /// The generation of the actor that crashed.
     pub generation: u64,
     /// `panic`, `failed`, `killed`, `hung` or `quarantined`.
     pub kind: String,
-    /// The reason, in words.
+    /// The human-readable reason.
     pub reason: String,
     /// Earlier crashes of the same path that have no report of their own.
     pub suppressed: u64,
 }
 
-/// The beginning of a report, as far as the list needs it.
+/// The leading fields of a report, which are all that the list needs.
 #[derive(Default)]
 struct Head {
     at: Option<String>,
@@ -338,7 +338,8 @@ fn next_number(directory: &Path, time: &str) -> Result<usize, CrashFileError> {
     (number < NAMESAKES_MAX).then_some(number).ok_or_else(refused)
 }
 
-/// `20261121T100000.123Z`, the first part of `20261121T100000.123Z-000-node-partitions-log-0-raft`.
+/// Formats the time prefix of a file name, such as `20261121T100000.123Z` in
+/// `20261121T100000.123Z-000-node-partitions-log-0-raft`.
 fn time(at: &str) -> String {
     at.chars().filter(|c| c.is_ascii_alphanumeric() || *c == '.').collect()
 }

@@ -1,8 +1,9 @@
-//! Crash reports: `DATA/crash/<time>-<number>-<path>.json`, limited in number and size.
+//! Stores crash reports as `DATA/crash/<time>-<number>-<path>.json`, limited in number and size. Start reading at
+//! `CrashStore`.
 //!
-//! Reports come from the control thread, which must not wait for a disk or for the names of a backtrace.
-//! So they go into a short queue, and a thread that exists only while the queue has entries writes them.
-//! Of many crashes in a row, each path and event gets one report per second; the others are counted.
+//! Reports come from the control thread, which must not wait for a disk or for symbolizing a backtrace. They therefore
+//! go into a short queue, and are written by a thread that exists only while the queue has entries. In a series of
+//! crashes, each path and event gets one report per second; the others are counted.
 
 mod files;
 #[cfg(test)]
@@ -22,11 +23,11 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// Reports that may wait to be written.
+/// The maximum number of reports that wait to be written.
 const QUEUE_MAX: usize = 16;
 /// The shortest time between two reports of the same path and event.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Paths whose last report is remembered.
+/// The maximum number of paths that are tracked for throttling.
 const PATHS_MAX: usize = 1024;
 
 /// The version of a report's layout. It increases when a field changes its meaning.
@@ -58,7 +59,7 @@ pub struct CrashStore {
     state: Mutex<State>,
 }
 
-// As released: a panic leaves its locks usable.
+// Released versions implement these traits. They hold because a panic leaves the locks usable.
 impl std::panic::RefUnwindSafe for CrashStore {}
 impl std::panic::UnwindSafe for CrashStore {}
 

@@ -9,12 +9,12 @@ use std::path::Path;
 const CLUSTER: &str = "CLUSTER";
 const MIRROR: &str = "MIRROR";
 
-/// A cluster, and one of its nodes.
+/// The cluster that a node belongs to, and the node's id in it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
-    /// The cluster's identity; never empty.
+    /// The cluster id, which is never empty.
     pub cluster_id: String,
-    /// The node's number; never 0.
+    /// The node id, which is never 0.
     pub node: NodeId,
 }
 
@@ -24,7 +24,7 @@ pub struct MirrorOf {
     /// The id of the source cluster.
     pub cluster_id: String,
     pub topic: TopicName,
-    /// The topic's number there. If the topic is created again, it has another one.
+    /// The topic's id in the source cluster. A recreated topic has a different id.
     pub topic_id: u32,
 }
 
@@ -49,7 +49,7 @@ pub(super) fn mirrored(path: &Path) -> Result<Option<MirrorOf>, DataDirError> {
 }
 
 impl Cluster {
-    /// The error if a part that a member never loses is missing from its directory.
+    /// Returns the error for a member's directory that lacks a file which must never be lost.
     pub fn wiped(&self, path: &Path, missing: &str) -> DataDirError {
         let Self { cluster_id, node } = self.clone();
         DataDirError::Wiped { path: path.to_owned(), cluster_id, node, missing: missing.into() }
@@ -65,7 +65,8 @@ impl DataDir {
     /// Assigns the directory to this node of this cluster, permanently. Blocks.
     ///
     /// # Errors
-    /// [`DataDirError::OtherCluster`] if it belongs to another node or cluster, or the files cannot be written.
+    /// [`DataDirError::OtherCluster`] if the directory belongs to another node or cluster, or an error if the files
+    /// cannot be written.
     pub fn set_cluster(&self, cluster: &Cluster) -> Result<(), DataDirError> {
         if let Some(Cluster { cluster_id, node }) = self.cluster() {
             if self.cluster() == Some(cluster) {
@@ -78,13 +79,14 @@ impl DataDir {
                 asked: format!("node {} of cluster {}", cluster.node, cluster.cluster_id),
             });
         }
-        // A member's other files are written before CLUSTER. If one is missing beside it, it was lost.
+        // A member's other files are written before `CLUSTER`, so a file that is missing while `CLUSTER` exists was
+        // lost.
         self.rewrite_replicas()?;
         self.raise_format(MEMBER_VERSION)?;
         let text = serde_json::to_vec(cluster).expect("names and numbers");
         write_whole(self.path(), CLUSTER, &text)
             .map_err(|source| DataDirError::at(self.path().join(CLUSTER), source))?;
-        // Only the start of this node sets it, and only once.
+        // Only the startup of this node sets the cell, and only once.
         let _ = self.cluster.set(cluster.clone());
         Ok(())
     }
@@ -97,7 +99,7 @@ impl DataDir {
         mirrored(self.path())
     }
 
-    /// Makes the directory a mirror's, permanently. Durable when it returns. Blocks.
+    /// Permanently marks the directory as a mirror's. Blocks until the change is durable.
     ///
     /// # Errors
     /// The file cannot be written.

@@ -1,13 +1,13 @@
-//! Why a data directory cannot be used.
+//! The errors of a data directory, with advice for the operator.
 
 use duramen_model::{Disposition, NodeId};
 use std::io;
 use std::path::PathBuf;
 
-/// Why a data directory cannot be used.
+/// The reason that a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
-    /// Another node uses it.
+    /// Another node has locked the directory.
     #[error("the data directory {} is used by process {pid} on host {host}", path.display())]
     Locked {
         /// The directory.
@@ -17,7 +17,7 @@ pub enum DataDirError {
         /// The other node's host; `?` if it could not be read.
         host: String,
     },
-    /// A newer duramen wrote it.
+    /// A newer version of duramen wrote the directory.
     #[error(
         "the data directory {} has format version {version}; this duramen reads versions up to \
          {readable}", path.display()
@@ -25,12 +25,12 @@ pub enum DataDirError {
     TooNew {
         /// The directory.
         path: PathBuf,
-        /// Its format version.
+        /// The directory's format version.
         version: u32,
         /// The newest format that this build reads.
         readable: u32,
     },
-    /// It holds files that no node wrote.
+    /// The directory contains files that no node wrote.
     #[error(
         "the directory {} is not empty and no duramen data directory: it holds \"{example}\" and \
          no VERSION", path.display()
@@ -44,7 +44,7 @@ pub enum DataDirError {
     /// The path is not a directory.
     #[error("{} is not a directory", path.display())]
     NotADirectory { path: PathBuf },
-    /// It contains a symbolic link.
+    /// The directory contains a symbolic link.
     #[error(
         "{} is a symbolic link, and a node opens nothing outside of its data directory",
         path.display()
@@ -60,7 +60,7 @@ pub enum DataDirError {
         /// The expected content.
         holds: &'static str,
     },
-    /// It belongs to another cluster, or to another node of the same one.
+    /// The directory belongs to another cluster, or to another node of the same cluster.
     #[error(
         "the data directory {} belongs to node {node} of cluster {cluster_id}, not to {asked}",
         path.display()
@@ -68,14 +68,14 @@ pub enum DataDirError {
     OtherCluster {
         /// The directory.
         path: PathBuf,
-        /// The cluster that it belongs to.
+        /// The cluster that the directory belongs to.
         cluster_id: String,
-        /// The node that it belongs to.
+        /// The node that the directory belongs to.
         node: NodeId,
-        /// The node and cluster that were to use it.
+        /// The node and cluster that tried to use the directory.
         asked: String,
     },
-    /// It belongs to a cluster, but files that a member never loses are missing.
+    /// The directory belongs to a cluster, but files that a member must never lose are missing.
     #[error(
         "the data directory {} belongs to node {node} of cluster {cluster_id}, but {missing} is \
          gone: a node that lost what it voted must not vote again", path.display()
@@ -83,14 +83,14 @@ pub enum DataDirError {
     Wiped {
         /// The directory.
         path: PathBuf,
-        /// The cluster that it belongs to.
+        /// The cluster that the directory belongs to.
         cluster_id: String,
-        /// The node that it belongs to.
+        /// The node that the directory belongs to.
         node: NodeId,
-        /// What is missing.
+        /// A description of the missing file.
         missing: String,
     },
-    /// It holds a mirror of another cluster's topic.
+    /// The directory holds a mirror of another cluster's topic.
     #[error(
         "the data directory {} is that of a mirror of the topic {topic}", path.display()
     )]
@@ -99,7 +99,7 @@ pub enum DataDirError {
         path: PathBuf,
         topic: String,
     },
-    /// It belongs to an ordinary node, so a mirror cannot use it.
+    /// The directory belongs to an ordinary node, so a mirror cannot use it.
     #[error("the data directory {} belongs to a node of its own", path.display())]
     OfANode {
         /// The directory.
@@ -132,7 +132,7 @@ pub enum DataDirError {
 }
 
 impl DataDirError {
-    /// Converts an error of the system, by who can fix it.
+    /// Classifies an I/O error by how it can be fixed.
     pub fn at(path: PathBuf, source: io::Error) -> Self {
         use io::ErrorKind::{PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull};
         match source.kind() {
@@ -143,7 +143,7 @@ impl DataDirError {
         }
     }
 
-    /// What the operator can do.
+    /// Returns the recommended action for the operator.
     pub fn advice(&self) -> String {
         match self {
             Self::Locked { .. } => {
@@ -194,7 +194,7 @@ impl DataDirError {
         }
     }
 
-    /// Who must act: always the operator who starts the node.
+    /// Returns who must act on this error, which is always the operator who starts the node.
     pub fn disposition(&self) -> Disposition {
         match self {
             Self::Locked { .. }

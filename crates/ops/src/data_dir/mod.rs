@@ -1,5 +1,5 @@
-//! The data directory: the node and cluster that it belongs to,
-//! its format, and the lock that admits one node at a time.
+//! The data directory: the node and cluster that it belongs to, its format, and the lock that admits one node at a
+//! time. Start reading at `DataDir::open`.
 //!
 //! ```text
 //! LOCK           locked while a node runs (flock); holds `pid host` of the last one; never removed
@@ -41,11 +41,12 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-/// The newest format that this build reads. A directory gets it with cluster protocol 7: an older program would reject
-/// that protocol's commands when it replays them, and then delete the replicas and records that they protect.
+/// The newest format that this build reads. A directory is raised to it with cluster protocol 7, because an older
+/// program would reject that protocol's commands when it replays them, and then delete the replicas and records that
+/// they protect.
 pub const FORMAT_VERSION: u32 = 3;
-/// The format of a new directory. One of version 1 belongs to no cluster, and gets this version before it joins one: a
-/// program that knows only version 1 would ignore the cluster and run alone.
+/// The format of a new directory. A directory of version 1 belongs to no cluster, and is raised to this version before
+/// it joins one, because a program that knows only version 1 would ignore the cluster and run alone.
 const MEMBER_VERSION: u32 = 2;
 
 /// The subdirectory in which `duramen restore` and `duramen recover` build a data directory.
@@ -69,9 +70,9 @@ pub struct DataDir {
     node_id: String,
     cluster: OnceLock<Cluster>,
     replica_file: Mutex<replicas::ReplicaFile>,
-    /// `VERSION` is known to be at least this. Held while that file is written.
+    /// A cached lower bound of the version in `VERSION`. The mutex is held while that file is written.
     version: Mutex<u32>,
-    /// Holds the lock. The system releases it however the process ends.
+    /// The directory lock. The operating system releases it however the process exits.
     _lock: Lock,
 }
 
@@ -79,13 +80,14 @@ pub struct DataDir {
 struct Lock(File);
 
 impl Drop for Lock {
-    /// Closing the file is not enough: a child that another thread is just starting has a copy of it for a moment.
+    /// Unlocks explicitly. Closing the file is not enough, because a child process that another thread is spawning
+    /// briefly has a copy of the descriptor.
     fn drop(&mut self) {
         let _ = flock(&self.0, FlockOperation::Unlock);
     }
 }
 
-// As released: a panic leaves its locks usable.
+// Released versions implement this trait. It holds because a panic leaves the locks usable.
 impl std::panic::RefUnwindSafe for DataDir {}
 
 /// The content of `ports.json`: where a running node listens.
@@ -138,7 +140,8 @@ impl DataDir {
         &self.node_id
     }
 
-    /// Keeps programs out that do not read this format. Never lowers it. Blocks, but only the first time.
+    /// Raises the format version to `wanted`, which locks out programs that cannot read it. Never lowers the version.
+    /// Blocks, but only the first time.
     pub fn raise_format(&self, wanted: u32) -> Result<(), DataDirError> {
         let mut known = self.version.lock();
         if *known < wanted {
@@ -152,7 +155,7 @@ impl DataDir {
         Ok(())
     }
 
-    /// As [`DataDir::write_addresses`], for these two ports alone.
+    /// Like [`DataDir::write_addresses`], for the gRPC and HTTP ports only.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -198,7 +201,7 @@ impl DataDir {
 /// the cluster that it already belongs to. A mirror's directory is an error. Blocks.
 ///
 /// # Errors
-/// Those of [`DataDir::open`] and of reading the directory's files, as far as they show without writing.
+/// Returns the errors of [`DataDir::open`] and of reading the directory's files that can be detected without writing.
 pub fn inspect(path: &Path) -> Result<Option<Cluster>, DataDirError> {
     if path.exists() && check(path)? {
         let file = path.join(LOCK);
@@ -211,10 +214,10 @@ pub fn inspect(path: &Path) -> Result<Option<Cluster>, DataDirError> {
     inspect_ignoring_lock(path)
 }
 
-/// As [`inspect`], also while a node runs on the directory. Blocks.
+/// Like [`inspect`], but also works while a node runs on the directory. Blocks.
 ///
 /// # Errors
-/// As [`inspect`], except for [`DataDirError::Locked`].
+/// Fails like [`inspect`], except that it never returns [`DataDirError::Locked`].
 pub fn inspect_ignoring_lock(path: &Path) -> Result<Option<Cluster>, DataDirError> {
     let mut known = None;
     if path.exists() && check(path)? {
@@ -242,7 +245,7 @@ fn write_version(path: &Path, version: u32) -> Result<(), DataDirError> {
         .map_err(|source| DataDirError::at(path.join(VERSION), source))
 }
 
-/// Whether the directory belongs to a node (true) or may be taken (false).
+/// Validates the directory. Returns true if it belongs to a node, and false if it is unused and may be initialised.
 fn check(path: &Path) -> Result<bool, DataDirError> {
     if !path.is_dir() {
         return Err(DataDirError::NotADirectory { path: path.to_owned() });
@@ -287,7 +290,7 @@ fn check(path: &Path) -> Result<bool, DataDirError> {
 
 /// Only the node's user has access to the data directory, as it holds records and secrets.
 const OWN_MODE: u32 = 0o700;
-/// The mode of new directories above it, which the process's umask restricts.
+/// The mode of new parent directories, which the process's umask restricts.
 const PARENT_MODE: u32 = 0o777;
 
 /// Creates the directory and missing parents, and syncs their names so
@@ -296,8 +299,8 @@ fn create_with_parents(path: &Path, mode: u32) -> Result<(), DataDirError> {
     let parent = path.parent().unwrap_or(Path::new(""));
     let sync_name = || sync_directory(&Path::new(".").join(parent));
     if path.as_os_str().is_empty() || path.exists() {
-        // An empty one may be from a node that was killed before it synced the name. If somebody else has made it, the
-        // parent may be unreadable.
+        // An empty directory may come from a node that was killed before it synced the name. Errors are ignored: if
+        // someone else created the directory, its parent may be unreadable.
         if fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none()) {
             let _ = sync_name();
         }
@@ -321,7 +324,7 @@ fn take_lock(path: &Path) -> Result<Lock, DataDirError> {
     let mut lock = options.open(&file).map_err(failed)?;
     try_lock(&lock, path)?;
     let holder = format!("{} {}\n", std::process::id(), host());
-    // The text is only for people, and a full disk may have no room for it. The lock itself is what counts.
+    // The text is only informational, and a full disk may have no room for it. Only the lock itself matters.
     let _ = lock.set_len(0).and_then(|()| lock.write_all(holder.as_bytes()));
     Ok(Lock(lock))
 }
@@ -332,7 +335,7 @@ fn try_lock(mut lock: &File, path: &Path) -> Result<(), DataDirError> {
         Ok(()) => Ok(()),
         Err(rustix::io::Errno::WOULDBLOCK) => {
             let mut holder = String::new();
-            // The other process may be writing this very line, so an empty one is no error.
+            // The other process may still be writing this line, so an empty file is not an error.
             let _ = lock.rewind().and_then(|()| lock.take(4096).read_to_string(&mut holder));
             let (pid, host) = holder.trim().split_once(' ').unwrap_or(("?", "?"));
             let (pid, host) = (pid.into(), host.into());
@@ -387,7 +390,7 @@ fn read_small(file: &Path) -> io::Result<Option<String>> {
     Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
 }
 
-/// As [`write_whole`], but only readers see the old or the new file. After a power cut it may be empty.
+/// Like [`write_whole`], but atomic only for concurrent readers. After a power cut, the file may be empty.
 #[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
 pub(crate) fn write_unsynced(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     let new = directory.join(format!("{name}.new"));
@@ -409,7 +412,7 @@ pub fn write_whole(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()>
     sync_directory(directory)
 }
 
-/// Syncs the names in a directory, if its file system supports that.
+/// Syncs the entries of a directory, if its file system supports that.
 #[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
 pub fn sync_directory(directory: &Path) -> io::Result<()> {
     match duramen_model::sync_all(&File::open(directory)?) {

@@ -1,8 +1,8 @@
-//! `replicas.json`: the replicas assigned to the node, by which a start notices that files were lost.
+//! `replicas.json`, the list of the replicas assigned to the node, which lets the node detect lost files on startup.
 //!
-//! The file begins with the whole list. From format 3 on, changes follow it, one JSON object on each line, so that
-//! a new replica costs the same however many there are. A line is synced before its line break is written. So a
-//! last line without one was never in force, and any other line that cannot be read is damage.
+//! The file begins with the whole list. From format 3 on, changes are appended as one JSON object per line, so that
+//! adding a replica takes constant time. A line is synced before its line break is written. A last line without a line
+//! break therefore never took effect, and any other unreadable line is corruption.
 
 use super::{Cluster, DataDir, DataDirError, open_existing, write_whole};
 use duramen_model::{GroupId, ReplicaId, TopicName};
@@ -13,25 +13,25 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 
 const REPLICAS: &str = "replicas.json";
-/// Most bytes read of the file. A node holds thousands of replicas, not millions.
+/// The maximum number of bytes read from the file. A node holds thousands of replicas, not millions.
 const REPLICAS_BYTES_MAX: u64 = 16 << 20;
 /// The first format of a directory in which changes are appended.
 const APPENDED_SINCE: u32 = 3;
-/// The file is rewritten when its changes take more room than its list, and more than this.
+/// The file is rewritten when its appended changes are larger than both its list and this size.
 const CHANGES_BYTES_MIN: u64 = 64 << 10;
 
 /// A replica assigned to the node. It is recorded after its directory
 /// is marked as its own, and before anything else is written there.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaRecord {
-    /// Its group.
+    /// The replica's Raft group.
     #[serde(serialize_with = "group_to_number", deserialize_with = "group_from_number")]
     pub group: GroupId,
     pub topic: TopicName,
     pub partition: u32,
     /// The replica's id.
     pub replica: ReplicaId,
-    /// The first voters of its group, for a replica that has not voted yet.
+    /// The initial voters of the group, for a replica that has not voted yet.
     #[serde(default)]
     pub founders: Vec<ReplicaId>,
     /// The settings that differ from the node's own.
@@ -47,7 +47,7 @@ pub struct Replicas {
     pub replicas: Vec<ReplicaRecord>,
 }
 
-/// One change of [`Replicas`]. Applying it twice does no harm.
+/// An idempotent change of [`Replicas`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ReplicasChange {
@@ -58,12 +58,12 @@ pub struct ReplicasChange {
     pub removed: Vec<ReplicaId>,
 }
 
-/// What a [`DataDir`] knows of its file.
+/// The state of `replicas.json` as cached by a [`DataDir`].
 #[derive(Debug)]
 pub(super) struct ReplicaFile {
-    /// `None`: the next change rewrites the file, because its end is not known to be whole.
+    /// The position for the next append. `None` forces a rewrite, because the end of the file may be incomplete.
     end: Option<End>,
-    /// What is durable; `None` if the file could not be read.
+    /// The durable content, or `None` if the file could not be read.
     known: Option<Index>,
 }
 
@@ -123,9 +123,10 @@ impl Replicas {
 }
 
 impl ReplicaFile {
-    /// Reads the file of a locked directory. [`DataDir::replicas`] reports why that fails.
+    /// Reads the file of a locked directory. Errors are ignored here, and reported by [`DataDir::replicas`].
     pub(super) fn open(path: &Path, cluster: Option<&Cluster>) -> Self {
-        // A process may have been killed before it synced its last line break, and this one acts on that line.
+        // The previous process may have been killed before it synced its last line break. Sync it now, because this
+        // process acts on that line.
         if let Ok(Some(file)) = open_existing(&path.join(REPLICAS)) {
             let _ = duramen_model::sync_data(&file);
         }
@@ -179,7 +180,7 @@ impl DataDir {
     /// Records a change. The write is atomic, and durable when this returns. Blocks.
     ///
     /// # Errors
-    /// The file cannot be written. A start may then find the change or not.
+    /// The file cannot be written. After a restart, the change may or may not be present.
     pub fn change_replicas(&self, change: ReplicasChange) -> Result<(), DataDirError> {
         let mut file = self.replica_file.lock();
         let line = serde_json::to_vec(&change).expect("names and numbers");
@@ -221,7 +222,7 @@ impl DataDir {
     }
 }
 
-/// Appends a line to a file that must have this size.
+/// Appends a line, after checking that the file is `bytes` long.
 #[allow(clippy::disallowed_methods, reason = "the edge that owns the data directory")]
 fn append(path: &Path, bytes: u64, line: &[u8]) -> io::Result<()> {
     let mut file = OpenOptions::new().append(true).open(path)?;

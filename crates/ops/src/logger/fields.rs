@@ -1,5 +1,5 @@
-//! The fields that a line has itself, and those that it gets from its thread: the
-//! actor that wrote it, the message that was being handled, and the client's request.
+//! The fields that a log line sets itself, and those that it inherits from its thread: the actor that wrote it, the
+//! message that was being handled, and the client request.
 
 use duramen_observe::{PathId, Scope};
 use slog::{KV, Key, OwnedKVList, Record, Serializer};
@@ -11,7 +11,7 @@ use std::fmt::{self, Write};
 pub const ACTOR_KEY: &str = "actor";
 /// The key for the name of the message that was being handled: the last step that a pattern can match.
 pub const MESSAGE_KEY: &str = "message";
-/// The key for the message's number.
+/// The key for the message's id.
 pub const ID_KEY: &str = "id";
 /// The key for the client's request that caused the message.
 pub const REQUEST_KEY: &str = "request";
@@ -24,12 +24,12 @@ thread_local! {
     static ROOM: Cell<(String, String)> = const { Cell::new((String::new(), String::new())) };
 }
 
-/// What a line says about itself.
+/// The context fields that a line or its logger sets explicitly.
 #[derive(Debug, Default)]
 pub struct LineFields {
-    /// Its actor; empty if it names none.
+    /// The actor, or an empty string if the line names none.
     pub actor: String,
-    /// Its message; empty if it names none.
+    /// The message, or an empty string if the line names none.
     pub message: String,
     has_id: bool,
     has_request: bool,
@@ -38,7 +38,7 @@ pub struct LineFields {
 impl LineFields {
     /// Reads the fields of a line and of its logger.
     pub fn by(record: &Record<'_>, values: &OwnedKVList) -> Self {
-        // A thread that is ending no longer has buffers.
+        // The thread-local buffers are gone in a thread that is exiting.
         let (actor, message) = ROOM.try_with(Cell::take).unwrap_or_default();
         let mut found = Self { actor, message, has_id: false, has_request: false };
         // The line's own fields take precedence over those of its logger. Neither call can fail.
@@ -55,7 +55,7 @@ impl Drop for LineFields {
         if actor.capacity() <= KEPT_BYTES && message.capacity() <= KEPT_BYTES {
             actor.clear();
             message.clear();
-            // This fails only in a thread that is ending.
+            // This fails only in a thread that is exiting.
             let _ = ROOM.try_with(|room| room.set((actor, message)));
         }
     }
@@ -98,14 +98,14 @@ impl Serializer for LineFields {
 /// The fields that a line gets from its thread, unless it has them itself. A
 /// line that names a message gets none, as it may be about another message.
 pub struct Added<'a> {
-    /// The context of its thread.
+    /// The context of the line's thread.
     pub scope: &'a Scope,
-    /// What it says about itself.
+    /// The fields that the line sets itself.
     pub named: &'a LineFields,
 }
 
 impl KV for Added<'_> {
-    /// In reverse order, like slog's own lists.
+    /// Emits the fields in reverse order, like slog's own lists.
     fn serialize(&self, _: &Record<'_>, serializer: &mut dyn Serializer) -> slog::Result {
         let Self { scope, named } = self;
         if !named.message.is_empty() {

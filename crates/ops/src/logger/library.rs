@@ -1,7 +1,7 @@
 //! Writes the `tracing` events of libraries (h2, hyper, tonic, tower …) as log lines of the actor `library/<target>`.
 //!
-//! An event that is filtered out costs no more than without a subscriber: each
-//! call site asks once, and again when the levels change. Spans are ignored.
+//! An event that is filtered out costs no more than without a subscriber, because each call site caches its interest
+//! until the levels change. Spans are ignored.
 
 use super::fields::{ACTOR_KEY, MESSAGE_KEY};
 use super::spec::LIBRARY;
@@ -14,7 +14,7 @@ use tracing_core::span::{Attributes, Id};
 use tracing_core::subscriber::{Interest, Subscriber};
 use tracing_core::{Dispatch, Event, Level, LevelFilter, Metadata, dispatcher, span};
 
-/// A value of an event is cut at this length (unit: bytes), as libraries print whatever they have.
+/// The length in bytes at which a value is truncated, because libraries may print arbitrarily large values.
 const VALUE_BYTES_MAX: usize = 512;
 /// Fields of an event beyond this number are left out.
 const FIELDS_MAX: usize = 16;
@@ -31,7 +31,7 @@ pub(super) fn dispatch(control: &LogControl, logger: Logger) -> Dispatch {
     Dispatch::new(Library { control: control.clone(), logger })
 }
 
-/// Makes all call sites ask again whether they are wanted.
+/// Makes all call sites re-evaluate their cached interest.
 pub(super) fn levels_changed() {
     tracing_core::callsite::rebuild_interest_cache();
 }
@@ -48,14 +48,13 @@ impl Library {
     }
 }
 
-/// `h2::proto` is `library/h2/proto`.
+/// Converts a `tracing` target into an actor path, such as `h2::proto` into `library/h2/proto`.
 fn path(target: &str) -> String {
     format!("{LIBRARY}/{}", target.replace("::", "/"))
 }
 
-/// The target under which memberlist reports that nothing waits for the end of
-/// a broadcast any more. That is expected: a node that updates its metadata
-/// waits for that end only for a limited time, which is short during a stop.
+/// The target under which memberlist reports that nothing waits for the completion of a broadcast any more. That is
+/// expected, because a node that updates its metadata waits only for a limited time, which is short during shutdown.
 const UNHEARD: &str = "memberlist_core::broadcast";
 
 fn level(metadata: &Metadata<'_>) -> slog::Level {
@@ -129,11 +128,11 @@ struct EventFields {
 impl Visit for EventFields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         let mut text = TruncatedText(String::new());
-        // An error means only that the text was cut.
+        // An error only means that the text was truncated.
         let _ = write!(text, "{value:?}");
         match field.name() {
             "message" => self.message = text.0,
-            // Names that log lines use themselves, and fields that the bridge from `log` repeats.
+            // Skip the names that log lines use themselves, and the fields that the `log` bridge repeats.
             ACTOR_KEY | TIME_KEY | "level" | "msg" => {}
             name if name.starts_with("log.") => {}
             name if self.fields.len() < FIELDS_MAX => self.fields.push((name, text.0)),

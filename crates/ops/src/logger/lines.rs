@@ -1,4 +1,4 @@
-//! The formats of log lines: text for people, JSON and logfmt for machines.
+//! The formats of log lines: human-readable text, JSON and logfmt.
 //!
 //! No value can break a line in two: control characters are escaped.
 
@@ -14,17 +14,17 @@ use std::io::{self, Write};
 /// The key for the time of a line, which comes first.
 pub const TIME_KEY: &str = "ts";
 
-/// The time of a line, from its tag (unit: ms).
+/// Formats the time of a line, which its tag carries in milliseconds.
 fn time_of(record: &Record<'_>) -> String {
     record.tag().parse().map(|ms| rfc3339(Timestamp(ms))).unwrap_or_default()
 }
 
-/// A time as RFC 3339 in UTC with milliseconds; the bare number if it is beyond the calendar.
+/// Formats a time as RFC 3339 in UTC with milliseconds, or as the bare number if it is out of range.
 pub fn rfc3339(time: Timestamp) -> String {
     time.rfc3339()
 }
 
-/// One JSON object a line: `ts`, `level`, `msg`, then the values.
+/// Returns a drain that writes one JSON object per line: `ts`, `level`, `msg`, then the values.
 pub fn json<W: Write + Send>(writer: W) -> slog_json::Json<W> {
     slog_json::Json::new(writer)
         .add_key_value(o!(
@@ -39,7 +39,7 @@ pub fn json<W: Write + Send>(writer: W) -> slog_json::Json<W> {
         .build()
 }
 
-/// For people: `2026-11-21T10:00:00.000Z INFO  message  key=value`.
+/// A drain for the human-readable format: `2026-11-21T10:00:00.000Z INFO  message  key=value`.
 #[derive(Debug)]
 pub struct Text<W>(RefCell<W>);
 
@@ -68,7 +68,7 @@ impl<W: Write> Drain for Text<W> {
     }
 }
 
-/// `ts=… level=… msg="…" key=value`.
+/// A drain for the logfmt format: `ts=… level=… msg="…" key=value`.
 #[derive(Debug)]
 pub struct Logfmt<W>(RefCell<W>);
 

@@ -1,7 +1,7 @@
-//! The log on standard error. Callers never wait for it. Lines are
-//! filtered by actor and message, and written in one of three formats.
+//! The logger, which writes to standard error without ever blocking its callers. Lines are filtered by actor and
+//! message, and written in one of three formats. Start reading at `start`.
 //!
-//! A line gets the context of its thread by itself: actor, message, id, request (`duramen_observe::current`).
+//! Each line automatically gets the context of its thread: actor, message, id and request (`duramen_observe::current`).
 //!
 //! Lines go to a thread of their own over a bounded channel. If it is full, they are
 //! dropped and counted, and the next line that gets through reports how many. The log
@@ -36,7 +36,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
-/// Lines that may wait for the writer of standard error.
+/// The maximum number of lines queued for the writer thread.
 const LINES_WAITING_MAX: usize = 2048;
 /// A line up to this length goes out in one write.
 const LINE_BYTES: usize = 16 << 10;
@@ -96,7 +96,7 @@ where
         .build_with_guard()
 }
 
-/// Counts completed writes, which show that somebody reads the log.
+/// A writer that counts completed writes, which show that the log is still being read.
 struct CountingWriter<W> {
     inner: W,
     writes: Arc<AtomicU64>,
@@ -114,8 +114,8 @@ impl<W: Write> Write for CountingWriter<W> {
     }
 }
 
-/// Controls a running logger. Dropping it writes the waiting lines, unless nobody reads
-/// them, and ends the logger's thread; later lines are lost.
+/// The owner of a running logger. Dropping it flushes the queued lines, unless the output is blocked, and stops the
+/// logger's thread. Later lines are lost.
 pub struct LoggerHandle {
     shared: Arc<Shared>,
     /// Dropping it blocks until all waiting lines are written.
@@ -137,12 +137,12 @@ impl fmt::Debug for LoggerHandle {
 }
 
 impl LoggerHandle {
-    /// The same controls, without ownership of the logger.
+    /// Returns a handle that controls the logger without owning it.
     pub fn control(&self) -> LogControl {
         LogControl(Arc::clone(&self.shared))
     }
 
-    /// The log levels in force.
+    /// Returns the current log levels.
     pub fn spec(&self) -> Arc<LevelSpec> {
         self.shared.spec.load_full()
     }
@@ -152,7 +152,7 @@ impl LoggerHandle {
         self.shared.set_spec(spec);
     }
 
-    /// How many lines were dropped since the start because the writer was too slow.
+    /// Returns the number of lines that were dropped because the writer was too slow.
     pub fn dropped_count(&self) -> u64 {
         self.shared.dropped.load(Ordering::Relaxed)
     }
@@ -163,7 +163,7 @@ impl LoggerHandle {
 pub struct LogControl(Arc<Shared>);
 
 impl LogControl {
-    /// The log levels in force.
+    /// Returns the current log levels.
     pub fn spec(&self) -> Arc<LevelSpec> {
         self.0.spec.load_full()
     }
@@ -179,7 +179,7 @@ impl LogControl {
         library::install(self, logger)
     }
 
-    /// How many lines were dropped since the start because the writer was too slow.
+    /// Returns the number of lines that were dropped because the writer was too slow.
     pub fn dropped_count(&self) -> u64 {
         self.0.dropped.load(Ordering::Relaxed)
     }
@@ -246,7 +246,7 @@ impl Filtered {
         values: &OwnedKVList,
         added: Option<Added<'_>>,
     ) -> bool {
-        // The tag is the only part of a record that is free to carry the time.
+        // The tag is the only unused field of a record, so it carries the time.
         let time = self.clock.wall().0.to_string();
         let fixed = RecordStatic { location: record.location(), tag: &time, level: record.level() };
         let sent = match added {
@@ -307,7 +307,7 @@ impl Drain for Filtered {
     }
 }
 
-/// The level of a line: by the actor and message that it names, else by those of its thread.
+/// Returns the level for a line, based on the actor and message that it names, or else on those of its thread.
 fn level_of(spec: &LevelSpec, named: &LineFields, scope: &Scope) -> slog::FilterLevel {
     let message = if named.message.is_empty() { scope.name } else { &named.message };
     if named.actor.is_empty() && scope.actor != duramen_observe::PathId::NOBODY {

@@ -42,7 +42,7 @@ fn is_library(path: &str) -> bool {
     path.strip_prefix(LIBRARY).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// Why a level specification is invalid.
+/// An error in a level specification.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LevelSpecError {
     /// A part is empty, as in `info,,x`.
@@ -62,7 +62,7 @@ pub enum LevelSpecError {
 }
 
 impl LevelSpecError {
-    /// Who must act: always the author of the specification.
+    /// Returns who must act on this error, which is always the author of the specification.
     pub fn disposition(&self) -> Disposition {
         match self {
             Self::EmptyPart { .. } | Self::UnknownLevel { .. } => Disposition::TellCaller,

@@ -20,7 +20,7 @@ impl Write for Written {
     }
 }
 
-/// What `log` writes with this specification and format.
+/// Returns the output that `log` produces with this specification and format.
 fn written(spec: &str, format: LogFormat, log: impl FnOnce(&Logger, &LoggerHandle)) -> String {
     let output = Written::default();
     let clock = Arc::new(ManualClock::at(Timestamp(1_795_255_200_123)));
@@ -184,7 +184,7 @@ fn libraries_write_below_their_name_and_only_what_is_asked_for() {
         let dispatch = library::dispatch(&handle.control(), logger.clone());
         tracing::dispatcher::with_default(&dispatch, || {
             events();
-            // Call sites that asked before ask again when the levels change.
+            // Call sites re-evaluate their cached interest when the levels change.
             handle.set_spec("debug,library/h2:debug".parse().unwrap());
             events();
             handle.set_spec("debug,library:off".parse().unwrap());

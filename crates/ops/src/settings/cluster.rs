@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 
-/// Most addresses in one list.
+/// The maximum number of addresses in one list.
 const ADDRESSES_MAX: usize = 64;
-/// Most labels of one node. They are part of its gossip, which has room for 512 bytes.
+/// The maximum number of labels of one node. They are part of its gossip, which has room for 512 bytes.
 const LABELS_MAX: usize = 8;
 
 /// A host (address or name) with a port. Names are resolved when they are used.
@@ -22,7 +22,7 @@ impl HostPort {
         &self.0
     }
 
-    /// Whether it can only be this machine.
+    /// Returns whether the host is a loopback address or `localhost`.
     pub fn is_loopback(&self) -> bool {
         let address = self.0.parse::<SocketAddr>();
         address.map_or(self.0.starts_with("localhost:"), |address| address.ip().is_loopback())

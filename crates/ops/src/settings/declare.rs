@@ -71,7 +71,7 @@ macro_rules! settings {
     };
 }
 
-/// A row in `FIELDS`.
+/// Builds a row of `FIELDS`.
 macro_rules! field {
     (
         $key:expr, [$($doc:literal),+], $type:ty, $settings:ident => $value:expr
@@ -91,7 +91,7 @@ macro_rules! field {
     };
 }
 
-/// The last of one or two expressions: a default, and what may replace it.
+/// Expands to the last of one or two expressions: a default, and an optional override.
 macro_rules! last {
     ($default:expr) => {
         $default

@@ -34,7 +34,7 @@ pub enum Fault {
         /// The most similar known key.
         nearest: Option<&'static str>,
     },
-    /// A variable names no setting, and the environment asks to reject those.
+    /// A variable names no setting, and `DURAMEN_REJECT_UNKNOWN_VARIABLES` is set.
     #[error("unknown environment variable {variable}{hint}")]
     UnknownVariable {
         variable: String,
@@ -44,7 +44,7 @@ pub enum Fault {
     /// A value has the wrong type.
     #[error("{origin}: {key} is {found}: expected {expected}")]
     WrongKind {
-        /// Where the value came from.
+        /// The origin of the value.
         origin: Origin,
         /// The dotted key.
         key: &'static str,
@@ -56,15 +56,15 @@ pub enum Fault {
     /// A value has the right type, but is not allowed.
     #[error("{origin}: {key} is {value}: {rule}")]
     Forbidden {
-        /// Where the value came from.
+        /// The origin of the value.
         origin: Origin,
         /// The dotted key.
         key: &'static str,
         value: String,
-        /// What would be allowed.
+        /// A description of the allowed values.
         rule: String,
     },
-    /// The variable for the node's own address names nodes to connect to, as client commands need them.
+    /// `DURAMEN_RPC_ADDR` names nodes to connect to, as for client commands, instead of an address to listen on.
     #[error(
         "DURAMEN_RPC_ADDR is \"{value}\": that names nodes for commands to connect to, and a node \
          listens at one address, given by number; say where with --rpc-addr, and to commands which \
@@ -95,7 +95,7 @@ impl fmt::Display for SettingsError {
 
 impl std::error::Error for SettingsError {}
 
-/// The hint behind an unknown name; empty if no known name is similar.
+/// Returns the hint that follows an unknown name, or an empty string if no known name is similar.
 fn did_you_mean(nearest: &Option<&'static str>) -> String {
     nearest.map_or_else(String::new, |name| format!("; did you mean \"{name}\"?"))
 }

@@ -1,5 +1,5 @@
-//! What every setting has: key, description, limits, and how its value is read and shown. Code that handles all
-//! settings (layers, `config show`, `config/node.toml`) uses [`FIELDS`].
+//! The metadata of a setting: its key, description and limits, and how its value is parsed and shown. Code that handles
+//! all settings (layers, `config show`, `config/node.toml`) uses [`FIELDS`].
 
 pub use super::list::FIELDS;
 
@@ -12,17 +12,17 @@ use std::net::SocketAddr;
 pub struct Field {
     /// The dotted key, `section.name`, or `name` alone.
     pub key: &'static str,
-    /// What it does.
+    /// The setting's description.
     pub sentence: &'static str,
-    /// The type of its value in a TOML file.
+    /// The type of the value in a TOML file.
     pub toml: TomlKind,
-    /// The values that it accepts, with examples, for errors.
+    /// A description of the accepted values, with examples, for error messages.
     pub expected: &'static str,
     /// When a change applies.
     pub applies: Applies,
     /// The smallest and largest value allowed, if there are limits.
     pub limits: fn() -> Option<String>,
-    /// The value in `settings`, as text that reads back the same.
+    /// Formats the value in `settings` as text that parses back to the same value.
     pub show: fn(&Settings) -> String,
     /// Sets the value from text. Returns false, and sets nothing, if the text has the wrong type.
     pub set: fn(&mut Settings, &str) -> bool,
@@ -42,7 +42,7 @@ pub enum Applies {
 }
 
 impl Field {
-    /// The environment variable that sets it.
+    /// Returns the name of the setting's environment variable.
     pub fn variable(&self) -> String {
         format!("DURAMEN_{}", self.key.to_ascii_uppercase().replace('.', "_"))
     }
@@ -52,7 +52,7 @@ impl Field {
         self.key.split_once('.').unwrap_or(("", self.key))
     }
 
-    /// The value in `settings` without secrets, for files that people pass on.
+    /// Formats the value in `settings` with secrets redacted, for files that users may share.
     pub fn show_redacted(&self, settings: &Settings) -> String {
         redacted(self.key, (self.show)(settings))
     }
@@ -73,7 +73,7 @@ impl Field {
     }
 }
 
-/// Endings of keys whose values are secret.
+/// The suffixes of keys whose values are secret.
 const SECRET_ENDINGS: [&str; 8] = [
     "password",
     "secret",
@@ -85,7 +85,7 @@ const SECRET_ENDINGS: [&str; 8] = [
     "access_key_id",
 ];
 
-/// A value as it may be shown to anyone. Addresses contain no passwords, as those that do are rejected.
+/// Redacts a secret value. Addresses need no redaction, because addresses with passwords are rejected.
 fn redacted(key: &str, value: String) -> String {
     if is_secret(key) && value != "none" { "(not shown)".into() } else { value }
 }

@@ -93,8 +93,8 @@ fn flatten_toml(
     }
 }
 
-/// Most characters of indentation and nesting at the start of a YAML line (unit:
-/// bytes). Settings need a few, and dropping a document uses some stack for each level.
+/// The maximum number of indentation and nesting characters at the start of a YAML line. Settings need only a few, and
+/// dropping a document uses stack space for each level.
 const YAML_DEPTH_MAX: usize = 100;
 
 fn from_yaml(text: &str) -> Result<Vec<FileEntry>, (usize, String)> {

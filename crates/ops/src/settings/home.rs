@@ -12,8 +12,8 @@ pub fn home_dir() -> Option<PathBuf> {
     std::env::home_dir().filter(|home| home.is_absolute())
 }
 
-/// Replaces a leading `~` in `path` with `home`; `None` if that is unknown. `./~` is a file of this name.
-/// Version 0.1.0 took `~` itself for such a file: a node's directory that it created there stays in use.
+/// Replaces a leading `~` in `path` with `home`, or returns `None` if that is needed but unknown. `./~` names a file
+/// called `~`. Version 0.1.0 also took a bare `~` literally, so a data directory that it created there stays in use.
 pub fn resolved(path: &Path, home: Option<&Path>) -> Option<PathBuf> {
     match path.strip_prefix("~") {
         Err(_) => Some(path.to_owned()),

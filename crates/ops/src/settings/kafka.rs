@@ -4,31 +4,32 @@ use super::value::{TomlKind, Value};
 use super::{HostPort, KafkaSettings, cluster};
 use std::net::{Ipv4Addr, SocketAddr};
 
-/// Most listeners beside `kafka.addr`. Each takes one of the labels that the catalogue allows a node.
+/// The maximum number of listeners in addition to `kafka.addr`. Each uses one of the labels that the catalogue allows a
+/// node.
 const LISTENERS_MAX: usize = 4;
-/// The longest name of a listener, and its longest advertised address: both are parts of its label.
+/// The maximum length of a listener's name. Like the advertised address, it is part of the listener's label.
 const NAME_BYTES_MAX: usize = 26;
 const ADVERTISED_BYTES_MAX: usize = 255;
 
-/// A further address for Kafka's clients.
+/// An additional listener for Kafka clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KafkaListener {
-    /// The same on all nodes.
+    /// The listener's name, which is the same on all nodes.
     pub name: String,
-    /// Where it listens; port 0 takes a free one.
+    /// The address to listen on. Port 0 selects a free port.
     pub addr: SocketAddr,
-    /// Where its clients reach it; `None`: where it listens.
+    /// The address that clients connect to, or `None` to advertise the listening address.
     pub advertised: Option<HostPort>,
 }
 
-/// Where the Kafka front end listens.
+/// The address of the Kafka front end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KafkaAddr {
-    /// At [`KafkaAddr::DEFAULT`], or on a free port if that one is taken.
+    /// Listen at [`KafkaAddr::DEFAULT`], or on a free port if that one is taken.
     Auto,
-    /// Here and nowhere else; port 0 takes a free one.
+    /// Listen at exactly this address. Port 0 selects a free port.
     At(SocketAddr),
-    /// Nowhere.
+    /// Do not listen.
     Off,
 }
 
@@ -37,7 +38,7 @@ impl KafkaAddr {
     pub const DEFAULT: SocketAddr =
         SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 9092);
 
-    /// The address to try; `None`: the front end is off.
+    /// Returns the address to bind first, or `None` if the front end is off.
     pub fn wanted(self) -> Option<SocketAddr> {
         match self {
             Self::Auto => Some(Self::DEFAULT),
@@ -48,7 +49,7 @@ impl KafkaAddr {
 }
 
 impl KafkaSettings {
-    /// Whether a topic is created when a producer first asks for it.
+    /// Returns whether topics are created automatically when a producer first requests them.
     pub fn creates_topics(&self) -> bool {
         let is_local = || {
             self.addr.wanted().is_some_and(|addr| addr.ip().is_loopback())
@@ -114,7 +115,7 @@ impl Value for Vec<KafkaListener> {
     }
 }
 
-/// Adds the rules that `kafka.listeners` breaks. Those for all addresses are in `rules.rs`.
+/// Validates `kafka.listeners`, and adds any violations to `broken`. The rules for all addresses are in `rules.rs`.
 pub(super) fn listeners_fit(settings: &super::Settings, broken: &mut Vec<(&'static str, String)>) {
     let KafkaSettings { addr, listeners, .. } = &settings.kafka;
     let mut needs = |needed: String| broken.push(("kafka.listeners", needed));

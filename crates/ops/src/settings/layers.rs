@@ -31,17 +31,18 @@ const CLIENT_VARIABLES: [&str; 8] = [
     "DURAMEN_URL",
     "DURAMEN_REGISTRY_AUTH",
 ];
-/// Makes an unknown variable an error. Test fixtures set it: all their nodes' variables were given on purpose, and
-/// nobody reads a warning in those nodes' logs. Unlike a new flag, it does not keep an earlier release from starting.
+/// The variable that makes unknown variables an error. Test fixtures set it, because all their nodes' variables are
+/// intentional and nobody reads warnings in those nodes' logs. Unlike a new flag, it does not keep an earlier release
+/// from starting.
 const STRICT_VARIABLE: &str = "DURAMEN_REJECT_UNKNOWN_VARIABLES";
 /// The variable of `tls.dir`. Client commands find their own certificates by it too.
 const TLS_DIR_VARIABLE: &str = "DURAMEN_TLS_DIR";
-/// At the beginning of a path in the configuration file, it stands for that file's directory.
+/// The placeholder for the configuration file's directory, at the beginning of a path in that file.
 const CONFIG_DIR: &str = "{config_dir}";
-/// The least similarity for a suggested name (Jaro-Winkler, 1 is equal).
+/// The minimum Jaro-Winkler similarity of a suggested name, where 1 means equal.
 const SIMILAR_ENOUGH: f64 = 0.8;
 
-/// Where a value came from.
+/// The layer that a value came from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Origin {
     /// No layer sets the value.
@@ -54,12 +55,12 @@ pub enum Origin {
     },
     /// An environment variable.
     Environment {
-        /// Its name.
+        /// The variable's name.
         variable: String,
     },
     /// A flag on the command line.
     Flag {
-        /// Its name with dashes.
+        /// The flag's name, including its dashes.
         name: &'static str,
     },
 }
@@ -111,7 +112,7 @@ pub struct Loaded {
 }
 
 impl Loaded {
-    /// Where the value of `key` came from.
+    /// Returns the origin of the value of `key`.
     pub fn origin(&self, key: &str) -> Origin {
         self.origins.get(key).cloned().unwrap_or(Origin::Default)
     }
@@ -122,7 +123,7 @@ impl Loaded {
         self.origins.insert(field.key, newer.origin(field.key));
     }
 
-    /// The keys whose values differ between the two.
+    /// Returns the keys whose values differ in `newer`.
     pub fn changed_keys(&self, newer: &Settings) -> Vec<&'static str> {
         let changed = |field: &&Field| (field.show)(&self.settings) != (field.show)(newer);
         FIELDS.iter().filter(changed).map(|field| field.key).collect()
@@ -161,7 +162,7 @@ impl Sources {
     /// The node's data directory, for commands that only read it. Errors in other settings do not matter to them.
     ///
     /// # Errors
-    /// What is wrong with this setting, or with a file that may contain it.
+    /// This setting is invalid, or a file that may contain it has an error.
     pub fn data_dir(&self) -> Result<PathBuf, SettingsError> {
         let Layers { settings, origins, mut faults, .. } = self.laid();
         let of_file = matches!(origins.get("data_dir"), None | Some(Origin::File { .. }));
@@ -255,7 +256,7 @@ impl Layers {
         if (field.set)(&mut self.settings, &text) {
             self.origins.insert(field.key, origin);
         } else {
-            // A store's rejected URL may have a key anywhere in it.
+            // Do not show a rejected store URL, because it may contain a key anywhere.
             let found = match fields::is_secret(field.key) || field.key.starts_with("store.") {
                 true => "not one".to_owned(),
                 false => format!("\"{}\"", without_user(&text)),
@@ -280,7 +281,8 @@ impl Layers {
         if variable == SERVERS_VARIABLE && is_for_clients(value) {
             return self.faults.push(Fault::ForClients { value: value.into() });
         }
-        // Such a node's tls.dir only leads to its CAs and its revocation list, which a client's must not replace.
+        // When the file also sets `tls.cert_file`, `tls.dir` only supplies the node's CAs and revocation list. A
+        // variable meant for clients must not replace those.
         let is_in_file = |key: &str| matches!(self.origins.get(key), Some(Origin::File { .. }));
         if variable == TLS_DIR_VARIABLE && is_in_file("tls.dir") && is_in_file("tls.cert_file") {
             return self.warnings.push(format!(
@@ -354,7 +356,8 @@ impl Layers {
     }
 
     fn finish(mut self, file: Option<PathBuf>) -> Result<Loaded, SettingsError> {
-        // A value that could not be read was not applied. Errors about the one in its place would only confuse.
+        // A value that failed to parse was not applied. Skip validation, because errors about the fallback value would
+        // only confuse.
         if self.faults.is_empty() {
             for (key, rule) in rules::broken(&self.settings) {
                 let field = fields::find(key).expect("rules name fields that exist");
@@ -371,7 +374,7 @@ impl Layers {
     }
 }
 
-/// A path that is relative to the directory of `file`.
+/// Resolves a path relative to the directory of `file`.
 fn beside(file: &Path, relative: &Path) -> PathBuf {
     // With `./`, the result is neither empty nor `none`, and does not begin with `~`.
     let directory = Path::new(".").join(file.parent().unwrap_or(file));

@@ -1,5 +1,5 @@
-//! The settings of a node, each declared once; `declare.rs` explains the form. A setting of section `log` is also one
-//! of topics if `cluster/check.rs` accepts its name there.
+//! The settings of a node, each declared once; `declare.rs` explains the syntax. A setting of section `log` is also a
+//! topic setting if `cluster/check.rs` in the `metadata` crate accepts its name.
 
 use super::{
     ByteSize, ClientCertificates, CommandLine, GossipKey, HostPort, KafkaAddr, KafkaListener,
@@ -186,7 +186,8 @@ settings! {
         audit_topic: bool = true;
         /// If the node cannot confirm for this long that it has the cluster's newest policy, for example because it
         /// is cut off, it denies all requests; none: it continues with the policy that it has.
-        // Longer than elections and restarts take, but short enough for people who rely on a change.
+        // The default is longer than elections and restarts take, but short enough for users who rely on a policy
+        // change.
         stale_after: Option<Duration> = Some(secs(10)), in secs(1)..=hours(1);
         /// The keys that verify tokens, as a JSON Web Key Set (`duramen token keys`); none: no tokens are accepted.
         token_keys_file: Option<PathBuf> = None, applies OnFileChange;

@@ -38,13 +38,14 @@ pub use tls::ClientCertificates;
 pub use value::{ByteSize, LogFormat, Url, Value, parse_duration, show_duration};
 
 impl NodeSettings {
-    /// The node's name for people.
+    /// Returns the node's display name: `name`, or else the host name.
     pub fn shown_name(&self) -> String {
         let host = || Some(hostname::get().ok()?.to_string_lossy().into_owned());
         self.name.clone().or_else(host).unwrap_or_else(|| "unnamed".into())
     }
 
-    /// How many shard threads the node has: `shards`, or half of the processors. A cgroup's limit counts.
+    /// Returns the number of shard threads: `shards`, or else half of the processors, at most 8. A cgroup's CPU limit
+    /// is respected.
     pub fn shard_count(&self) -> usize {
         const BY_DEFAULT_MAX: usize = 8;
         let processors = || std::thread::available_parallelism().map_or(1, usize::from);

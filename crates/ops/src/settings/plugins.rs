@@ -58,12 +58,12 @@ impl Value for CommandLine {
     }
 }
 
-/// What happens to records while one of their plugins is unavailable.
+/// The handling of records while one of their plugins is unavailable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WhenUnavailable {
     /// The producer gets an error that it can retry.
     Reject,
-    /// They are stored without that plugin.
+    /// The records are stored without that plugin.
     Skip,
 }
 

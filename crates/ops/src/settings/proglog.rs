@@ -1,11 +1,11 @@
-//! Translates the keys of the book's `proglog` into ours, so that its configuration files start a node.
+//! Translates proglog's configuration keys into duramen's, so that its configuration files can start a node.
 
 use super::Origin;
 use super::error::Fault;
 use super::file::{FileEntry, FileValue};
 use std::path::Path;
 
-/// Keys that correspond to one of ours, with the same value.
+/// The proglog keys that map directly to a duramen key with the same value.
 const SAME: [(&str, &str); 13] = [
     ("data-dir", "data_dir"),
     ("node-name", "node.name"),
@@ -18,12 +18,12 @@ const SAME: [(&str, &str); 13] = [
     ("peer-tls-key-file", "tls.peer_key_file"),
     ("peer-tls-ca-file", "tls.peer_ca_file"),
     ("acl-model-file", "access.model_file"),
-    // The spelling that the book's program actually reads.
+    // The spelling that proglog actually reads.
     ("acl-mode-file", "access.model_file"),
     ("acl-policy-file", "access.policy_file"),
 ];
 
-/// The values in a file, with the book's keys replaced by ours.
+/// Returns the entries of a file, with proglog's keys replaced by duramen's.
 pub fn translated(
     file: &Path,
     entries: Vec<FileEntry>,
@@ -44,7 +44,7 @@ pub fn translated(
     for mut entry in entries {
         let origin = || Origin::File { file: file.to_owned(), line: entry.line };
         if let Some((_, key)) = SAME.iter().find(|(theirs, _)| *theirs == entry.key) {
-            // In the book's files, an empty file name means none.
+            // In proglog's files, an empty file name means none.
             if key.ends_with("_file") && entry.value == FileValue::Text(String::new()) {
                 continue;
             }

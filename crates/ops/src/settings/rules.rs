@@ -1,4 +1,4 @@
-//! Rules for settings that were read without errors: limits of single values, and values that must fit together.
+//! Validates parsed settings: the limits of single values, and constraints between values.
 
 use super::fields::{FIELDS, addresses};
 use super::{ByteSize, ClientCertificates, KafkaAddr, Settings};
@@ -6,12 +6,12 @@ use duramen_metadata::access::is_subject;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// What a batch needs besides one record of the largest size.
+/// The overhead of a batch beyond one record of the largest size.
 const BATCH_OVERHEAD: ByteSize = ByteSize(4 << 10);
-/// What a gRPC message needs besides one batch of the largest size.
+/// The overhead of a gRPC message beyond one batch of the largest size.
 const MESSAGE_OVERHEAD: ByteSize = ByteSize(64 << 10);
 
-/// Every rule that `settings` break: the key to change, and what would be allowed.
+/// Returns every violated rule, as the key to change and a description of what is allowed.
 pub fn broken(settings: &Settings) -> Vec<(&'static str, String)> {
     let mut broken: Vec<(&'static str, String)> = FIELDS
         .iter()
@@ -76,7 +76,7 @@ fn sizes_fit(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
     must_hold("replicator.queue_bytes_max", queue, batch.0, batch.1, MESSAGE_OVERHEAD);
 }
 
-/// Checks every address on which the node listens. Unless it has a rule of its own, other machines may reach it only with TLS.
+/// Checks every address on which the node listens. A non-loopback address requires TLS, unless it has its own rule.
 fn addresses_fit(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
     let Settings { dns, gossip, tls, insecure_listen, .. } = settings;
     let mut taken = BTreeMap::new();
@@ -186,7 +186,7 @@ fn access_fits(settings: &Settings, broken: &mut Vec<(&'static str, String)>) {
         };
         broken.push((key, format!("goes together with {other}: set both, or neither")));
     }
-    // Without this error, its author would believe that the name has access.
+    // Without this error, the operator would wrongly believe that the name has access.
     if let Some(nobody) = access.admins.iter().find(|subject| !is_subject(subject)) {
         let needed = format!(
             "{nobody:?} is no name that anybody proves: name each subject by itself, without * and \

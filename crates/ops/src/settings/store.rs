@@ -36,7 +36,7 @@ impl StoreSettings {
     }
 }
 
-/// Adds the rules that these settings break.
+/// Validates the store settings, and adds any violations to `broken`.
 pub(super) fn store_fits(store: &StoreSettings, broken: &mut Vec<(&'static str, String)>) {
     let has_bucket = store.url.as_ref().is_some_and(|url| !url.is_directory());
     if !has_bucket && *store != (StoreSettings { url: store.url.clone(), ..Default::default() }) {
@@ -92,7 +92,7 @@ impl Value for Option<Secret> {
         is_key.then(|| (text != "none").then(|| text.into()))
     }
 
-    /// Whoever prints settings leaves these out, by `fields::is_secret`.
+    /// Returns the secret in plain text. Code that prints settings must redact it with `fields::is_secret`.
     fn show(&self) -> String {
         self.as_ref().map_or("none", Secret::expose).into()
     }

@@ -293,7 +293,7 @@ fn yaml(text: &str) -> Sources {
     Sources { file: Some(("node.yaml".into(), text.into())), ..Sources::default() }
 }
 
-/// Each of these once ended the process with a stack overflow: dropping a document recurses into each level.
+/// These inputs would overflow the stack without the limit, because dropping a document recurses into each level.
 #[test]
 fn yaml_that_is_nested_without_end_is_refused() {
     for text in ["- ".repeat(20_000), "? ".repeat(20_000), format!("a:\n{}b: 1", " ".repeat(101))] {
@@ -325,7 +325,7 @@ fn a_file_may_be_yaml_with_the_same_keys_and_the_same_faults() {
     }
 }
 
-/// The file that the book's Helm chart writes for its second pod, except for the addresses.
+/// The file that proglog's Helm chart writes for its second pod, except for the addresses.
 const OF_THE_BOOK: &str = "data-dir: /var/run/proglog/data\nrpc-port: 8500\n\
     bind-addr: \"127.0.0.1:8501\"\nnode-name: proglog-1\nbootstrap: false\n\
     start-join-addrs:\n  - proglog-0.proglog.default.svc.cluster.local:8401\n\

@@ -5,9 +5,9 @@ use super::value::Value;
 /// The values of `tls.client_certificates`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClientCertificates {
-    /// A client without one fails in the handshake.
+    /// A client without a certificate fails the handshake.
     Required,
-    /// A client without one proves its name by a password or a token.
+    /// A client without a certificate authenticates with a password or a token.
     Optional,
 }
 

@@ -1,4 +1,4 @@
-//! How the values of settings are written and read. Sizes and durations have a unit, so that no number is ambiguous.
+//! Parses and formats the values of settings. Sizes and durations have a unit, so that no number is ambiguous.
 
 use super::HostPort;
 use crate::logger::LevelSpec;
@@ -28,9 +28,9 @@ pub enum TomlKind {
 
 /// A type that a setting can have: read from text, shown as text that reads back the same.
 pub trait Value: Sized {
-    /// Its type in a TOML file.
+    /// The value's type in a TOML file.
     const TOML: TomlKind = TomlKind::Text;
-    /// What is expected, with an example, for errors.
+    /// A description of the accepted values, with an example, for error messages.
     const EXPECTED: &'static str;
     /// Reads the value; `None` if the text is invalid.
     fn read(text: &str) -> Option<Self>;
@@ -81,7 +81,7 @@ const SIZE_UNITS: [(&str, u64); 9] = [
     ("B", 1),
 ];
 
-/// The largest unit first.
+/// The time units in nanoseconds, largest first.
 const TIME_UNITS: [(&str, u64); 7] = [
     ("d", 86_400_000_000_000),
     ("h", 3_600_000_000_000),
@@ -108,7 +108,8 @@ impl ByteSize {
         usize::try_from(self.0).unwrap_or(usize::MAX)
     }
 
-    /// For people: `3.0 MiB`, `1.2 GiB`, `17 B`. Not for reading back.
+    /// Formats the size in a rounded, human-readable form, such as `3.0 MiB`, `1.2 GiB` or `17 B`. It is not meant to
+    /// be parsed.
     pub fn approximate(self) -> String {
         let binary = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)];
         match binary.into_iter().find(|(_, power)| self.0 >> power > 0) {
@@ -384,9 +385,9 @@ impl Value for Durability {
 pub enum LogFormat {
     /// Text on a terminal, JSON otherwise.
     Auto,
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
     /// `key=value` pairs.
     Logfmt,

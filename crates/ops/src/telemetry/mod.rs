@@ -1,5 +1,5 @@
-//! Exports spans and metrics to an OpenTelemetry collector (OTLP
-//! over gRPC), or to files for a look at both without a collector.
+//! Exports spans and metrics to an OpenTelemetry collector (OTLP over gRPC), or to files for inspecting them without a
+//! collector. Start reading at `Telemetry::start`.
 //!
 //! One thread exports everything; there is none if nothing is exported. Spans reach it through
 //! a bounded queue. Spans that do not fit, or that no destination accepts, are dropped and counted.
@@ -26,16 +26,16 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{MissedTickBehavior, timeout};
 
-/// Spans that may wait for the exporter.
+/// The maximum number of spans queued for the exporter.
 const QUEUE_MAX: usize = 4096;
-/// Spans in one export.
+/// The maximum number of spans in one export.
 const BATCH_MAX: usize = 512;
-/// How long a span waits for others to be exported with it.
+/// The maximum time that a span waits for its batch to fill.
 const BATCH_WAIT: Duration = Duration::from_millis(200);
-/// An export that takes longer is abandoned.
+/// The timeout of one export.
 const EXPORT_MAX: Duration = Duration::from_secs(5);
 
-/// Where to export to, and the name of this instance.
+/// The export destinations, and the name of this instance.
 #[derive(Debug, Clone)]
 pub struct TelemetryOptions {
     /// A collector, `http://host:port`.
@@ -55,7 +55,7 @@ impl TelemetryOptions {
     }
 }
 
-/// Why telemetry cannot be started.
+/// An error in starting telemetry.
 #[derive(Debug, thiserror::Error)]
 pub enum TelemetryError {
     /// The debug files cannot be created.
@@ -76,7 +76,7 @@ pub enum TelemetryError {
     },
 }
 
-/// A running exporter. Dropping it ends the exporter, without waiting.
+/// A running exporter. Dropping it stops the exporter without waiting.
 pub struct Telemetry {
     spans: Arc<SpanQueue>,
     measure: Arc<OnceLock<Arc<dyn Measure>>>,
@@ -127,7 +127,7 @@ impl Telemetry {
         Ok(Self { spans: Arc::new(SpanQueue { spans, counts }), measure, stop, done })
     }
 
-    /// Takes spans for export. Does not keep the exporter alive.
+    /// Returns the sink that queues spans for export. It does not keep the exporter alive.
     pub fn sink(&self) -> Arc<dyn SpanSink> {
         Arc::clone(&self.spans) as _
     }
@@ -137,7 +137,7 @@ impl Telemetry {
         self.measure.get_or_init(|| measure);
     }
 
-    /// Exports the waiting spans and all metrics once more, then ends. Waits for that, at most for `patience`.
+    /// Exports the queued spans and all metrics one last time, and stops the exporter. Waits up to `patience` for that.
     pub async fn shutdown(&self, patience: Duration) {
         self.stop.send_replace(true);
         let mut done = self.done.clone();
@@ -198,14 +198,14 @@ impl Exporter {
         let mut stop_of_batch = stop.clone();
         loop {
             tokio::select! {
-                // An error means that the `Telemetry` is gone, which also ends the exporter.
+                // An error means that the `Telemetry` was dropped, which also stops the exporter.
                 _ = stop.wait_for(|stop| *stop) => break,
                 _ = ticks.tick() => self.export_metrics().await,
                 received = self.queue.recv_many(&mut batch, BATCH_MAX) => {
                     if received == 0 {
                         break;
                     }
-                    // The timeout ends a batch that is not full.
+                    // On timeout, the partial batch is exported.
                     let _ = timeout(BATCH_WAIT, self.fill(&mut batch, &mut stop_of_batch)).await;
                     let _counted = self.export_spans(&mut batch).await;
                 }
@@ -214,7 +214,7 @@ impl Exporter {
         self.queue.close();
         let mut is_taken = true;
         while self.queue.recv_many(&mut batch, BATCH_MAX).await > 0 {
-            // During a stop, a collector that fails is not tried again and again.
+            // During shutdown, stop exporting after the first failure.
             if is_taken {
                 is_taken = self.export_spans(&mut batch).await;
             } else {
@@ -271,7 +271,8 @@ impl Exporter {
         }
     }
 
-    /// Counts and logs a failure. Few are warnings, as a collector that is away for long must not fill the log.
+    /// Counts and logs a failure, and returns whether the export succeeded. Only the 1st, 2nd, 4th, 8th … failure is a
+    /// warning, so that a long collector outage does not flood the log.
     fn note<E: fmt::Display>(&self, to: &str, outcome: Result<(), E>) -> bool {
         let Err(error) = outcome else { return true };
         self.counts.export_failures.one();

@@ -21,7 +21,7 @@ use tokio::time::timeout;
 /// `STATUS_CODE_ERROR`.
 const ERROR: i32 = 2;
 
-/// Why an export to a collector failed.
+/// An error in an export to a collector.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CollectorError {
     #[error("no connection to {endpoint}: {cause}")]
@@ -35,7 +35,7 @@ pub(super) enum CollectorError {
 pub(super) struct Collector {
     endpoint: String,
     resource: Resource,
-    /// When the counters began to count.
+    /// The start time of the cumulative metrics.
     start_ns: u64,
 }
 

@@ -27,18 +27,18 @@ pub fn usage() -> ProcessUsage {
     }
 }
 
-/// How much memory of this process is in RAM now.
+/// Returns the resident set size of this process in bytes.
 pub fn resident_bytes() -> Option<u64> {
     let pages = read("statm")?.split(' ').nth(1)?.parse::<u64>().ok()?;
     Some(pages * rustix::param::page_size() as u64)
 }
 
-/// The CPU time of the thread with this id of the system; `None` if it has ended.
+/// Returns the CPU time of the thread with this OS thread id, or `None` if it has exited.
 pub fn thread_cpu_seconds(thread: u32) -> Option<f64> {
     cpu_seconds(&read(&format!("task/{thread}/stat"))?)
 }
 
-/// Reads fields 14 and 15. Field 2, in parentheses, may contain anything.
+/// Sums `utime` and `stime`, fields 14 and 15 of `stat`. Field 2, in parentheses, may contain any character.
 fn cpu_seconds(stat: &str) -> Option<f64> {
     let (_, rest) = stat.rsplit_once(')')?;
     let mut fields = rest.split_ascii_whitespace().skip(11);
