@@ -1,4 +1,5 @@
-//! A simulation takes over its process for good. So each seed gets a new process of the same test program.
+//! Launches a new process of the same test program for each seed, because a simulation takes over its process
+//! permanently.
 
 use crate::boundary;
 use crate::kernel::{self, Kernel};
@@ -15,11 +16,11 @@ pub const SEEDS_VARIABLE: &str = "DURAMEN_SIM_SEEDS";
 const SEED_VARIABLE: &str = "DURAMEN_SIM_PROCESS_SEED";
 /// Whether a launched process writes [`TRACE_FILE`].
 const TRACE_VARIABLE: &str = "DURAMEN_SIM_PROCESS_TRACE";
-/// Which of the allowed processors a launched process uses.
+/// The index of the allowed processor that a launched process uses.
 const PROCESSOR_VARIABLE: &str = "DURAMEN_SIM_PROCESS_PROCESSOR";
-/// Has a line for each call of a run that is traced, in its directory.
+/// The file in a run's directory that gets one line for each system call if the run is traced.
 pub const TRACE_FILE: &str = "trace";
-/// Begins the last line that a launched process prints.
+/// The prefix of the last line that a launched process prints.
 const SUMMARY: &str = "simulation: ";
 
 /// Runs the calling test in a simulation, once for each seed of [`SEEDS_VARIABLE`]; by default for seed 1.
@@ -70,7 +71,8 @@ pub fn enter(seed: u64, test: impl FnOnce() -> bool + Send + 'static) -> ! {
     let is_traced = std::env::var(TRACE_VARIABLE).is_ok_and(|it| it == "1");
     let processor = std::env::var(PROCESSOR_VARIABLE).ok().and_then(|it| it.parse().ok());
     boundary::take_over(Kernel::new(seed, is_traced), processor);
-    // The addresses on a new thread's stack do not depend on the length of arguments and environment.
+    // Use a new thread, because the addresses on its stack do not depend on the length of the arguments and the
+    // environment.
     let thread = std::thread::Builder::new().name("test".into()).stack_size(8 << 20).spawn(test);
     let has_passed = thread.is_ok_and(|thread| thread.join().unwrap_or(false));
     boundary::unobserved(|| {
@@ -87,38 +89,40 @@ pub struct Launch {
     command: Command,
 }
 
-/// A simulated process that has ended.
+/// The result of a simulated process that has exited.
 #[derive(Debug)]
 pub struct Run {
-    /// How it ended.
+    /// The exit status.
     pub status: ExitStatus,
-    /// Its standard output, followed by its standard error.
+    /// The standard output, followed by the standard error.
     pub output: String,
-    /// The hash of all its calls; none if it ended before its test did.
+    /// The hash of all system calls, or `None` if the process exited before its test completed.
     pub hash: Option<u64>,
-    /// The simulated time that its test took.
+    /// The simulated duration of the test.
     pub simulated_seconds: f64,
-    /// Its working directory, which is removed when this is dropped.
+    /// The working directory, which is removed when this value is dropped.
     pub directory: TempDir,
 }
 
 impl Launch {
-    /// This program with these arguments. It must call [`enter`] if there is a [`launched_seed`].
+    /// Prepares to run this program with these arguments. The program must call [`enter`] if there is a
+    /// [`launched_seed`].
     pub fn new(seed: u64, arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Self {
         // This link stays valid when a build replaces the program's file.
         let mut command = Command::new("/proc/self/exe");
         command.args(arguments).env_clear().stdin(Stdio::null());
         command.env(SEED_VARIABLE, seed.to_string()).env("TZ", "UTC0");
         command.env("TMPDIR", Path::new(kernel::files::ROOT).join("tmp"));
-        // Always set, so that they do not change the heap: parking_lot is fair or not depending on addresses.
+        // Always set these variables, so that using them does not change the heap layout: parking_lot's fairness
+        // depends on addresses.
         command.env(TRACE_VARIABLE, "0").env(PROCESSOR_VARIABLE, "any");
-        // Further arenas read files in /proc while they hold the allocator's lock.
+        // Use one malloc arena, because creating more reads files in `/proc` while holding the allocator's lock.
         command.env("MALLOC_ARENA_MAX", "1");
         boundary::prepare_child(&mut command);
         Self { command }
     }
 
-    /// The `#[test]` that calls this.
+    /// Prepares to run the calling `#[test]`.
     ///
     /// # Panics
     /// On a thread without a name. The test harness names each thread after its test.
@@ -128,7 +132,7 @@ impl Launch {
         Self::new(seed, [name, "--exact", "--include-ignored", "--nocapture", "--test-threads=1"])
     }
 
-    /// Chooses its processor, so that processes that run side by side do not share one.
+    /// Chooses the process's processor, so that parallel processes do not share one.
     #[must_use]
     pub fn on_processor(self, place: usize) -> Self {
         self.env(PROCESSOR_VARIABLE, place.to_string())
@@ -141,13 +145,13 @@ impl Launch {
         self
     }
 
-    /// Has it write a line for each call to [`TRACE_FILE`], to find where two runs part.
+    /// Makes the process write a line for each system call to [`TRACE_FILE`], to find where two runs diverge.
     #[must_use]
     pub fn traced(self) -> Self {
         self.env(TRACE_VARIABLE, "1")
     }
 
-    /// Runs it to its end, in a new directory.
+    /// Runs the process to completion, in a new directory.
     ///
     /// # Errors
     /// If the directory or the process cannot be created.

@@ -1,8 +1,8 @@
-//! A simulated kernel below unchanged programs, for tests only.
+//! A simulated kernel for deterministic tests of unmodified programs. Start reading at `simulate` and `Machine`.
 //!
-//! Threads are real, but only one runs at a time, and a seed chooses which. Every system call comes to one function,
-//! which provides time, chance, a network and disks. When all threads wait, time jumps. So a seed repeats a run exactly,
-//! however busy the real machine is.
+//! Threads are real, but only one runs at a time, and a seed chooses which. Every system call is routed to one
+//! function, which provides time, randomness, a network and disks. When all threads wait, time jumps ahead. A seed
+//! therefore repeats a run exactly, however busy the real machine is.
 //!
 //! ```text
 //! launch     starts the test program again, for one seed

@@ -1,4 +1,4 @@
-//! The simulated machines, and the faults that a test can give them.
+//! The simulated machines, and the faults that a test can inject into them.
 
 use crate::boundary::unobserved;
 use crate::kernel::files::{DiskTrouble, PowerCut, ROOT};
@@ -20,21 +20,22 @@ impl Machine {
     pub const TEST: Self = Self(0);
     pub(crate) const COUNT: usize = 16;
 
-    /// The machine with this number.
+    /// Returns the machine with this number.
     ///
     /// # Panics
-    /// Above 15.
+    /// Panics if `number` is above 15.
     pub const fn new(number: usize) -> Self {
         assert!(number < Self::COUNT, "there are 16 machines");
         Self(number as u8)
     }
 
-    /// Its number.
+    /// Returns the machine's number.
     pub const fn number(self) -> usize {
         self.0 as usize
     }
 
-    /// The address at which others reach it. All other loopback addresses are private to each machine.
+    /// Returns the address at which other machines reach this one. All other loopback addresses are private to each
+    /// machine.
     pub const fn address(self) -> Ipv4Addr {
         Ipv4Addr::new(127, 0, 1, self.0)
     }
@@ -44,7 +45,7 @@ impl Machine {
         (usize::from(number) < Self::COUNT).then_some(Self(number))
     }
 
-    /// The directory that stands for its disk. It exists once the machine has had a thread.
+    /// Returns the directory that represents the machine's disk. It exists once the machine has had a thread.
     pub fn directory(self) -> PathBuf {
         Path::new(ROOT).join(self.directory_name())
     }
@@ -53,7 +54,7 @@ impl Machine {
         format!("m{}", self.0)
     }
 
-    /// Switches it on, if it is off, and starts a thread on it.
+    /// Powers the machine on, if it is off, and starts a thread on it.
     pub fn spawn<T: Send + 'static>(
         self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -68,12 +69,13 @@ impl Machine {
         thread
     }
 
-    /// As `kill -9`: its threads never run again, no destructor runs, and its descriptors are closed.
+    /// Kills the machine like `kill -9`: its threads never run again, no destructor runs, and its descriptors are
+    /// closed.
     pub fn kill(self) {
         change(|kernel| kernel.kill(self));
     }
 
-    /// As [`Machine::kill`], but its peers hear nothing, and what was not synced may be lost.
+    /// Like [`Machine::kill`], but peers are not notified, and unsynced changes may be lost.
     pub fn cut_power(self, cut: PowerCut) {
         change(|kernel| {
             kernel.machine(self).is_off = true;
@@ -82,7 +84,7 @@ impl Machine {
         });
     }
 
-    /// Kills it, and gives it an empty disk.
+    /// Kills the machine, and gives it an empty disk.
     pub fn wipe(self) {
         change(|kernel| {
             kernel.kill(self);
@@ -90,57 +92,60 @@ impl Machine {
         });
     }
 
-    /// As `SIGSTOP`: its threads get no turn, but its sockets still accept connections and bytes.
+    /// Pauses the machine like `SIGSTOP`: its threads are not scheduled, but its sockets still accept connections and
+    /// bytes.
     pub fn pause(self) {
         change(|kernel| kernel.machine(self).is_paused = true);
     }
 
-    /// Pauses it inside its `count`-th next sync or before that rename, so that a test can end it at that step.
+    /// Pauses the machine at the `count`-th sync or rename from now, inside the sync or before the rename, so that a
+    /// test can crash it at that step.
     pub fn pause_at_disk_step(self, count: u32) {
         change(|kernel| kernel.machine(self).disk_steps_until_pause = count);
     }
 
-    /// Pauses it in the first sync or rename after its `count`-th next rename.
+    /// Pauses the machine at the first sync or rename that follows the `count`-th rename from now.
     pub fn pause_after_rename(self, count: u32) {
         change(|kernel| kernel.machine(self).renames_until_pause = count);
     }
 
-    /// Whether it is paused.
+    /// Returns whether the machine is paused.
     pub fn is_paused(self) -> bool {
         change(|kernel| kernel.machine(self).is_paused)
     }
 
-    /// Ends a pause, also one that has not begun yet.
+    /// Resumes a paused machine, and cancels any planned pause.
     pub fn resume(self) {
         change(|kernel| kernel.machine(self).resume());
     }
 
-    /// Sets how far its wall clock is ahead of the true time.
+    /// Sets how far the machine's wall clock is ahead of the true time.
     pub fn set_clock_offset(self, offset_ms: i64) {
         change(|kernel| kernel.machine(self).clock_offset_ns = offset_ms * 1_000_000);
     }
 
-    /// Makes each of its syncs take up to this much longer.
+    /// Adds a random delay of up to `delay_max` to each of the machine's syncs.
     pub fn set_disk_delay(self, delay_max: Duration) {
         change(|kernel| kernel.machine(self).disk_delay_max = delay_max);
     }
 
-    /// Lets all its syncs hang, or lets them go on.
+    /// Makes all the machine's syncs hang, or lets them continue.
     pub fn set_disk_stalled(self, is_stalled: bool) {
         change(|kernel| kernel.machine(self).is_disk_stalled = is_stalled);
     }
 
-    /// Makes its disk full or failing, or ends that.
+    /// Makes the machine's disk full or failing. `None` clears the fault.
     pub fn set_disk_trouble(self, trouble: Option<DiskTrouble>) {
         change(|kernel| kernel.machine(self).disk_trouble = trouble);
     }
 
-    /// Cuts or restores the link from it to `other`, in this direction only. TCP's bytes wait; datagrams are lost.
+    /// Cuts or restores the link from this machine to `other`, in this direction only. While it is cut, TCP data is
+    /// delayed and datagrams are lost.
     pub fn set_cut(self, other: Self, is_cut: bool) {
         change(|kernel| kernel.machine(self).is_cut_from[other.number()] = is_cut);
     }
 
-    /// Resets its connections with other machines, as a firewall does that has lost its state.
+    /// Resets the machine's connections with other machines, like a firewall that has lost its state.
     pub fn reset_connections(self) {
         change(|kernel| kernel.reset_connections(self));
     }

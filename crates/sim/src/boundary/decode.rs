@@ -8,7 +8,7 @@ use std::net::SocketAddrV4;
 use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
-/// The call, unless it concerns files or is unknown.
+/// Decodes a system call. Returns `None` if it is a file operation or is unknown.
 ///
 /// # Safety
 /// The arguments must be valid for that call, and stay so for `'a`.
@@ -46,7 +46,8 @@ pub(super) unsafe fn call<'a>(number: i64, arguments: Arguments) -> Option<Call<
 }
 
 unsafe fn futex<'a>([word, operation, value, timeout, ..]: Arguments) -> Option<Call<'a>> {
-    // SAFETY: a waiter's word is an aligned `u32`. A waker's may be freed already, so it remains a number.
+    // SAFETY: a waiter's futex word is an aligned `u32`. A waker's word may already be freed, so it is only used as an
+    // address.
     let wait = |deadline: fn(Duration) -> Deadline| unsafe {
         let deadline = duration(timeout).map_or(Deadline::Never, deadline);
         Call::FutexWait { word: AtomicU32::from_ptr(word as _), expected: value as u32, deadline }
@@ -135,7 +136,7 @@ unsafe fn address_out<'a>(address: i64, length: i64) -> Option<AddressOut<'a>> {
     }
 }
 
-/// The bytes of `count` `iovec`s.
+/// Concatenates the bytes of `count` `iovec`s.
 pub(super) unsafe fn gather(parts: i64, count: i64) -> Vec<u8> {
     let mut bytes = Vec::new();
     // SAFETY: the caller passes that many parts, each of which is readable.
@@ -148,7 +149,7 @@ pub(super) unsafe fn gather(parts: i64, count: i64) -> Vec<u8> {
 }
 
 pub(super) unsafe fn slice<'a, T>(pointer: i64, count: i64) -> &'a [T] {
-    // SAFETY: the caller passes that many elements. Without any, the pointer may be null.
+    // SAFETY: the caller passes that many elements. If the count is zero, the pointer may be null.
     if count == 0 { &[] } else { unsafe { std::slice::from_raw_parts(pointer as _, count as _) } }
 }
 

@@ -1,4 +1,5 @@
-//! Calls on files. The real kernel makes them, as the page cache; [`crate::kernel::files`] learns of each change.
+//! System calls on files. The real kernel executes them, acting as the page cache, and [`crate::kernel::files`] records
+//! each change.
 
 use super::decode::{gather, slice, slice_mut};
 use super::syscall::{Arguments, real};
@@ -9,7 +10,7 @@ use std::ffi::{CStr, OsStr};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-/// Answers the call, unless it is unknown.
+/// Executes a file operation. Returns `None` if the call is unknown.
 ///
 /// # Safety
 /// The arguments must be valid for that call.
@@ -22,7 +23,7 @@ pub(super) unsafe fn serve(number: i64, arguments: Arguments) -> Option<i64> {
             None => return Some(error(libc::ENOENT)),
         }
     }
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller guarantees that the arguments are valid.
     if let Some(errno) = unsafe { disk_error(number, arguments) } {
         return Some(error(errno));
     }
@@ -41,12 +42,12 @@ pub(super) unsafe fn serve(number: i64, arguments: Arguments) -> Option<i64> {
         libc::SYS_preadv2 if flags as c_int != 0 && files::is_cache_miss() => {
             return Some(error(libc::EAGAIN));
         }
-        // What the real cache holds, and whether it can be bypassed, differs between runs and machines.
+        // The contents of the real page cache, and whether it can be bypassed, differ between runs and machines.
         libc::SYS_preadv2 => arguments[5] = 0,
         libc::SYS_fcntl if b as c_int == libc::F_SETFL => {
             arguments[2] &= !i64::from(libc::O_DIRECT)
         }
-        // A real wait would stop the lock's holder too.
+        // A blocking `flock` is not supported, because a real wait would also stop the lock's holder.
         libc::SYS_flock if b as c_int & (libc::LOCK_NB | libc::LOCK_UN) == 0 => return None,
         libc::SYS_renameat2 => files::before_rename(),
         _ if path_arguments(number).is_empty() && !ON_DESCRIPTORS.contains(&number) => return None,
@@ -66,7 +67,7 @@ pub(super) unsafe fn serve(number: i64, arguments: Arguments) -> Option<i64> {
     Some(result)
 }
 
-/// The error with which a full or failing disk answers the call.
+/// Returns the error that a full or failing disk injects into the call, if any.
 unsafe fn disk_error(number: i64, [a, b, c, d, ..]: Arguments) -> Option<i32> {
     use libc::{SYS_pwrite64, SYS_pwritev, SYS_write, SYS_writev};
     if [SYS_write, SYS_writev, SYS_pwrite64, SYS_pwritev].contains(&number) && files::is_failing() {
@@ -120,7 +121,7 @@ const ON_DESCRIPTORS: [i64; 19] = [
     libc::SYS_geteuid,
 ];
 
-/// The equivalent call that takes a directory's descriptor with each path.
+/// Converts a call into its `*at` equivalent, which takes a directory descriptor with each path.
 fn modern_form(number: i64, arguments: Arguments) -> (i64, Arguments) {
     let ([a, b, c, d, ..], here) = (arguments, AT_FDCWD.into());
     match number {
@@ -145,7 +146,7 @@ fn path_arguments(number: i64) -> &'static [usize] {
     }
 }
 
-/// The path for the real kernel; none if it is hidden.
+/// Translates a path for the real kernel. Returns `None` if the path is hidden.
 unsafe fn real_path(pointer: i64) -> Option<i64> {
     // The standard library probes `statx` with null.
     if pointer == 0 {

@@ -1,4 +1,4 @@
-//! The border between a program and the simulated kernel. It holds all `unsafe` code of this crate.
+//! The boundary between a program and the simulated kernel. It holds all `unsafe` code of this crate.
 //!
 //! A thread is in one of three states:
 //!
@@ -23,13 +23,13 @@ use crate::kernel::{self, Kernel};
 use std::cell::Cell;
 
 thread_local! {
-    // Without destructors, so that they can be used until a thread's last instruction.
+    // This thread-local has no destructor, so that it can be used until a thread's last instruction.
     static IS_SIMULATED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs `work` on the real kernel: it draws no chance, takes no simulated time, and leaves no trace.
+/// Runs `work` on the real kernel, where it consumes no randomness, takes no simulated time, and is not traced.
 ///
-/// Its clocks are real. It must not wait for another thread, nor use a simulated socket.
+/// `work` sees the real clocks. It must not wait for another thread, or use a simulated socket.
 pub fn unobserved<T>(work: impl FnOnce() -> T) -> T {
     struct Restore(bool);
     impl Drop for Restore {
@@ -41,7 +41,7 @@ pub fn unobserved<T>(work: impl FnOnce() -> T) -> T {
     work()
 }
 
-/// Simulates the calling thread, and all that it starts.
+/// Starts simulating the calling thread and all threads that it spawns.
 pub(crate) fn take_over(kernel: Kernel, processor: Option<usize>) {
     kernel::install(kernel);
     process::confine(processor);

@@ -1,15 +1,17 @@
-//! The real process around a simulation: its addresses, its processor and its limits.
+//! Sets up the real process that runs a simulation: its address layout, its processor and its limits.
 
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-/// A loop without system calls never gives up its turn. Processor time ends it, and does not depend on other load.
+/// The CPU time limit. It stops a loop without system calls, which never yields, and does not depend on the machine's
+/// load.
 const PROCESSOR_SECONDS_MAX: u64 = 600;
-/// Ends a process that really waits for ever.
+/// The wall-clock limit, which stops a process that is blocked forever in the real kernel.
 const REAL_SECONDS_MAX: u32 = 3600;
 const PROCESSORS_MAX: usize = libc::CPU_SETSIZE as usize;
 
-/// Gives the child the same addresses in each run, where the system allows that. Some hash tables depend on them.
+/// Disables address randomisation for the child, where the system allows that, because some hash tables depend on
+/// addresses.
 pub(crate) fn prepare_child(command: &mut Command) {
     let prepare = || {
         // SAFETY: neither call has a pointer.
@@ -23,8 +25,9 @@ pub(crate) fn prepare_child(command: &mut Command) {
     unsafe { command.pre_exec(prepare) };
 }
 
-/// Sets the limits, and keeps the threads on one processor, where they hand over the turn faster: on the allowed one with
-/// this place, or on the present one. The simulation is correct without any of these, so failures are ignored.
+/// Sets the resource limits, and pins all threads to one processor, which makes switching between them faster. `place`
+/// is an index into the allowed processors; the default is the current one. The simulation is correct without any of
+/// this, so failures are ignored.
 pub(super) fn confine(place: Option<usize>) {
     let limit = |value| libc::rlimit { rlim_cur: value, rlim_max: value };
     // SAFETY: all pointers are to locals of the expected types, and zeros are an empty set of processors.
@@ -46,12 +49,12 @@ pub(super) fn confine(place: Option<usize>) {
             libc::CPU_SET(processor, &mut processors);
             libc::sched_setaffinity(0, size_of_val(&processors), &processors);
         }
-        // Then a thread that is woken does not interrupt the one that is about to wait.
+        // With `SCHED_BATCH`, a woken thread does not preempt the thread that is about to wait.
         libc::sched_setscheduler(0, libc::SCHED_BATCH, &libc::sched_param { sched_priority: 0 });
     }
 }
 
-/// Ends the process without destructors, which might wait for threads that get no more turns.
+/// Exits without running destructors, which might wait for threads that are never scheduled again.
 pub(crate) fn exit(status: i32) -> ! {
     // SAFETY: the call has no pointer, and does not return.
     unsafe { libc::_exit(status) }

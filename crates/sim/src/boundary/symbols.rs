@@ -1,6 +1,6 @@
-//! Functions of libc that a test program defines itself: those that need no system call, and those for threads.
+//! Overrides of libc functions: those that need no system call, and those for threads.
 //!
-//! The linker prefers these definitions for the whole program. Outside a simulation each calls libc's own.
+//! The linker prefers these definitions for the whole program. Outside a simulation, each behaves like libc's own.
 
 use super::{IS_SIMULATED, unobserved};
 use crate::kernel::threads::{self, ThreadId};
@@ -61,7 +61,7 @@ extern "C" fn getpid() -> libc::pid_t {
     if IS_SIMULATED.get() { 4242 } else { unsafe { libc::syscall(libc::SYS_getpid) as _ } }
 }
 
-/// A thread as libc knows it. The program gets a [`ThreadId`] instead, which is never reused.
+/// A thread's real `pthread_t`. The program gets a [`ThreadId`] instead, which is never reused.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RealThread(pthread_t);
 
@@ -123,13 +123,14 @@ unsafe extern "C" fn pthread_detach(thread: pthread_t) -> c_int {
     }
 }
 
-/// Waits until a thread that has given up its last turn is really gone, and frees its stack.
+/// Waits until a thread that has exited in the simulation has really terminated, and frees its stack.
 pub(crate) fn reap(thread: RealThread) {
     // SAFETY: the thread was never detached, and the scheduler hands it out once. The caller is unobserved.
     unsafe { pthread_join(thread.0, std::ptr::null_mut()) };
 }
 
-/// The key whose destructor ends a thread's turn. Thread-local destructors run before those of keys.
+/// The pthread key whose destructor reports a thread's exit to the scheduler. Thread-local destructors run before those
+/// of keys.
 static END_KEY: LazyLock<libc::pthread_key_t> = LazyLock::new(|| {
     let mut key = 0;
     // SAFETY: `end` accepts every value.
@@ -150,7 +151,8 @@ extern "C" fn begin(start: *mut c_void) -> *mut c_void {
     (start.body)(start.argument)
 }
 
-/// Sets its key again until the last round, since the destructors of other keys still need the turn.
+/// The destructor of `END_KEY`. It sets the key again until the last round, because the destructors of other keys must
+/// still run while the thread is scheduled.
 extern "C" fn end(round: *mut c_void) {
     if round.addr() < DESTRUCTOR_ROUNDS {
         // SAFETY: the key exists, and its value is only a number.

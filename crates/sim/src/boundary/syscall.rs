@@ -1,4 +1,4 @@
-//! The one instruction from which the filter lets every system call pass to the real kernel.
+//! Real system calls, made from the only instruction that the seccomp filter always lets through.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -35,7 +35,7 @@ unsafe extern "C" {
 /// # Safety
 /// The arguments must be valid for that call.
 pub(super) unsafe fn real(number: i64, arguments: Arguments) -> i64 {
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller guarantees that the arguments are valid.
     unsafe { duramen_sim_syscall(number, &arguments) }
 }
 
@@ -44,14 +44,14 @@ pub(super) fn real_call_address() -> u64 {
     duramen_sim_syscall_return as *const () as u64
 }
 
-/// Closes the file of a real descriptor whose owner has been killed. Its number stays taken, by a copy of standard input:
-/// a cache that all machines share may still close it, and must not hit another file then.
+/// Closes the file of a real descriptor whose owner has been killed. The descriptor number stays in use, as a copy of
+/// standard input, because a cache that all machines share may still close it and must not hit another file.
 pub(crate) fn close(descriptor: i32) {
     // SAFETY: the call has no pointers, and the owner never runs again.
     unsafe { real(libc::SYS_dup2, [0, descriptor.into(), 0, 0, 0, 0]) };
 }
 
-/// Where a thread really waits for its turn.
+/// A real futex on which a thread waits until it is scheduled.
 #[derive(Debug, Default)]
 pub(crate) struct Gate(AtomicU32);
 
@@ -61,7 +61,7 @@ impl Gate {
         self.futex(libc::FUTEX_WAKE, 1);
     }
 
-    /// Waits until it is open, and closes it again.
+    /// Waits until the gate is open, and closes it again.
     pub(crate) fn pass(&self) {
         while self.0.swap(0, Ordering::Acquire) == 0 {
             self.futex(libc::FUTEX_WAIT, 0);

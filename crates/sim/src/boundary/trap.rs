@@ -1,4 +1,4 @@
-//! A seccomp filter turns system calls into the signal `SIGSYS`, whose handler answers them.
+//! A seccomp filter turns system calls into the signal `SIGSYS`, whose handler simulates them.
 //!
 //! The signal is synchronous: it interrupts a thread only at its own system call. So the handler may allocate and lock,
 //! unless the call was made under that same lock. The allocator's calls therefore pass the filter.
@@ -8,7 +8,7 @@ use super::{IS_SIMULATED, decode, files, unobserved};
 use crate::kernel;
 use libc::{c_int, c_void, sock_filter};
 
-/// Calls for memory, signals and the creation of threads.
+/// The system calls that bypass the simulation: those for memory, signals and the creation of threads.
 const PASSING: [i64; 20] = [
     libc::SYS_mmap,
     libc::SYS_munmap,
@@ -94,12 +94,13 @@ unsafe extern "C" fn on_signal(_: c_int, _: *mut libc::siginfo_t, context: *mut 
 unsafe fn answer(number: i64, arguments: Arguments) -> i64 {
     let is_print = number == libc::SYS_write && matches!(arguments[0] as c_int, 1 | 2);
     if !IS_SIMULATED.get() || is_print {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller guarantees that the arguments are valid.
         return unsafe { real(number, arguments) };
     }
     unobserved(|| {
         kernel::system_call(number, || {
-            // SAFETY: the caller's promise. The thread stays in this call while the references exist.
+            // SAFETY: the caller guarantees that the arguments are valid. The thread stays in this call while the
+            // references exist.
             match unsafe { decode::call(number, arguments) } {
                 Some(call) => Some(kernel::serve(call)),
                 // SAFETY: as above.

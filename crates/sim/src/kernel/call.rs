@@ -1,4 +1,4 @@
-//! The system calls that the simulated kernel answers by itself, with references in place of pointers.
+//! The system calls that the simulated kernel handles by itself, with references in place of pointers.
 
 use std::net::SocketAddrV4;
 use std::sync::atomic::AtomicU32;
@@ -51,7 +51,7 @@ pub(crate) enum Deadline {
     Monotonic(Duration),
 }
 
-/// Where a call returns an address and its length.
+/// The output parameters for an address and its length.
 pub(crate) struct AddressOut<'a>(pub(crate) &'a mut libc::sockaddr_in, pub(crate) &'a mut u32);
 
 impl AddressOut<'_> {

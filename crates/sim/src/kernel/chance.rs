@@ -1,4 +1,4 @@
-//! The kernel's source of chance: SplitMix64.
+//! The kernel's random number generator, SplitMix64.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ impl Chance {
         (self.next() % bound as u64) as usize
     }
 
-    /// Never true for zero.
+    /// Returns true with a probability of one in `count`, and never if `count` is zero.
     pub(crate) fn one_in(&mut self, count: u32) -> bool {
         count != 0 && self.below(count as usize) == 0
     }

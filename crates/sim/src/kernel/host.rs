@@ -2,7 +2,7 @@
 
 const OPEN_FILES_MAX: u64 = 65_536;
 
-/// Two processors.
+/// Reports an affinity mask of two processors.
 pub(super) fn processors(mask: &mut [u8]) -> i64 {
     mask.fill(0);
     mask[0] = 0b11;
@@ -24,7 +24,7 @@ pub(super) fn names(names: &mut libc::utsname) -> i64 {
     0
 }
 
-/// Limits cannot be changed.
+/// Reports a fixed resource limit. Attempts to change limits are ignored.
 pub(super) fn limit(resource: u32, out: Option<&mut libc::rlimit>) -> i64 {
     let value = if resource == libc::RLIMIT_NOFILE { OPEN_FILES_MAX } else { libc::RLIM_INFINITY };
     if let Some(out) = out {

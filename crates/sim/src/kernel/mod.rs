@@ -1,7 +1,7 @@
-//! The simulated kernel: its state, and the way of a system call through it.
+//! The simulated kernel's state, and the dispatch of system calls. Start reading at `system_call` and `serve`.
 //!
-//! Only the thread that has the turn runs, so the lock around the state is never contended. No thread holds it while it
-//! waits: a call that blocks is a loop of [`with`] and [`threads::block`].
+//! Only the scheduled thread runs, so the lock around the state is never contended. No thread holds the lock while it
+//! waits: a blocking call is a loop of [`with`] and [`threads::block`].
 
 pub(crate) mod call;
 mod chance;
@@ -27,7 +27,7 @@ const FATAL_STATUS: i32 = 70;
 static KERNEL: OnceLock<Mutex<Kernel>> = OnceLock::new();
 
 pub(crate) struct Kernel {
-    /// Decides what the kernel does.
+    /// The source of randomness for the kernel's own decisions.
     pub(crate) chance: Chance,
     /// Provides the program's random bytes.
     pub(crate) entropy: Chance,
@@ -45,14 +45,14 @@ pub(crate) struct Kernel {
 pub(crate) struct MachineState {
     pub(crate) is_off: bool,
     pub(crate) is_paused: bool,
-    /// Zero if no pause is planned.
+    /// The number of syncs and renames until the machine is paused, or zero if no pause is planned.
     pub(crate) disk_steps_until_pause: u32,
     pub(crate) renames_until_pause: u32,
     pub(crate) is_disk_stalled: bool,
     pub(crate) disk_delay_max: Duration,
     pub(crate) disk_trouble: Option<files::DiskTrouble>,
     pub(crate) clock_offset_ns: i64,
-    /// The machines that its packets do not reach.
+    /// Whether this machine's packets to each other machine are blocked.
     pub(crate) is_cut_from: [bool; Machine::COUNT],
 }
 
@@ -103,7 +103,7 @@ pub(crate) fn with<T>(work: impl FnOnce(&mut Kernel) -> T) -> T {
     work(&mut kernel)
 }
 
-/// Ends the run, with a backtrace of the calling thread.
+/// Aborts the run, and prints a backtrace of the calling thread.
 pub(crate) fn fatal(reason: &str) -> ! {
     boundary::unobserved(|| {
         eprintln!("simulation failed: {reason}\n{}", std::backtrace::Backtrace::force_capture());
@@ -116,7 +116,7 @@ pub(crate) fn error(errno: i32) -> i64 {
     -i64::from(errno)
 }
 
-/// What every call passes. `answer` returns none if the call is unknown.
+/// Runs and traces a simulated system call. `answer` executes the call, and returns `None` if it is unknown.
 pub(crate) fn system_call(number: i64, answer: impl FnOnce() -> Option<i64>) -> i64 {
     threads::maybe_interrupt();
     let result =
@@ -128,7 +128,7 @@ pub(crate) fn system_call(number: i64, answer: impl FnOnce() -> Option<i64>) -> 
     result
 }
 
-/// Answers a call that does not concern files.
+/// Executes a system call that is not a file operation.
 pub(crate) fn serve(call: Call<'_>) -> i64 {
     match call {
         Call::FutexWait { word, expected, deadline } => futex::wait(word, expected, deadline),

@@ -1,4 +1,4 @@
-//! The scheduler. One thread has the turn; all others really wait, each at its own gate.
+//! The scheduler. Only one thread runs at a time; each of the others is blocked at its own gate in the real kernel.
 
 use super::call::Deadline;
 use super::time::{Event, EventKey};
@@ -7,9 +7,9 @@ use crate::Machine;
 use crate::boundary::{self, Gate, RealThread};
 use std::time::Duration;
 
-/// A loop that only makes calls must see time pass.
+/// The simulated duration of a system call, so that time passes in a loop that only makes calls.
 const CALL: Duration = Duration::from_micros(2);
-/// A timer fires up to this late, as with Linux's default slack.
+/// The maximum lateness of a timer, which matches Linux's default timer slack.
 const TIMER_SLACK: Duration = Duration::from_micros(50);
 
 /// Threads are numbered in the order of their creation.
@@ -37,7 +37,7 @@ pub(crate) struct Threads {
     running: ThreadId,
     /// The runnable threads, without the running one.
     ready: Vec<ThreadId>,
-    /// A thread that has given up its last turn, but may still be using the heap.
+    /// A thread that has exited in the simulation, but may still be using the heap.
     exiting: Option<RealThread>,
 }
 
@@ -58,7 +58,7 @@ impl Threads {
         self.all[self.running.0].machine
     }
 
-    /// Returns the machine to which the thread belonged before.
+    /// Moves the running thread to `machine`, and returns its previous machine.
     pub(crate) fn move_running_to(&mut self, machine: Machine) -> Machine {
         std::mem::replace(&mut self.all[self.running.0].machine, machine)
     }
@@ -70,7 +70,7 @@ impl Threads {
     }
 
     fn add(&mut self, machine: Machine) -> ThreadId {
-        // A killed thread waits at its gate until the process ends.
+        // The gate is leaked, because a killed thread waits at it until the process exits.
         let gate = Box::leak(Box::default());
         let state = State::Runnable;
         self.all.push(Thread {
@@ -86,7 +86,7 @@ impl Threads {
 }
 
 impl Kernel {
-    /// Whether the thread was blocked.
+    /// Makes a blocked thread runnable. Returns whether it was blocked.
     pub(super) fn wake(&mut self, id: ThreadId) -> bool {
         let thread = &mut self.threads.all[id.0];
         if thread.state != State::Blocked {
@@ -134,7 +134,8 @@ impl Kernel {
     }
 }
 
-/// Waits until another thread wakes this one (true), or until the time since the start (false).
+/// Blocks until another thread wakes this one, or until the simulated time `until`. Returns true if it was woken, and
+/// false on timeout.
 pub(super) fn block(until: Option<Duration>) -> bool {
     pass_turn(|kernel, id| {
         let late = kernel.chance.up_to(TIMER_SLACK);
@@ -155,7 +156,7 @@ pub(super) fn yield_turn() {
     pass_turn(|kernel, id| kernel.threads.ready.push(id));
 }
 
-/// Accounts for the time of a call, before which the thread may stall or lose its turn.
+/// Advances time for a system call, and randomly stalls or preempts the thread before the call.
 pub(super) fn maybe_interrupt() {
     let (stall, switches) = with(|Kernel { timeline, chance, timing, .. }| {
         timeline.now += CALL;
@@ -169,7 +170,7 @@ pub(super) fn maybe_interrupt() {
     }
 }
 
-/// Where threads stall at all, every second new one does so before its first instruction.
+/// If stalls are enabled, stalls a new thread before its first instruction with a probability of one half.
 pub(crate) fn maybe_start_late() {
     let stall = with(|Kernel { chance, timing, .. }| {
         (timing.stall_one_in > 0 && chance.one_in(2)).then(|| chance.up_to(timing.stall_max))
@@ -187,7 +188,7 @@ pub(crate) fn join(id: ThreadId) {
     }
 }
 
-/// Gives up the running thread's last turn.
+/// Marks the running thread as exited, and schedules the next one.
 pub(crate) fn exit(real: RealThread) {
     let next = with(|kernel| {
         kernel.threads.exiting = Some(real);
@@ -208,7 +209,7 @@ pub(crate) fn await_turn(gate: &Gate) {
     }
 }
 
-/// `park` records how the running thread gets a turn again.
+/// Switches to the next thread. `park` first records how the running thread becomes runnable again.
 fn pass_turn(park: impl FnOnce(&mut Kernel, ThreadId)) {
     let (own, next) = with(|kernel| {
         let id = kernel.threads.running;

@@ -1,4 +1,4 @@
-//! Simulated time: the clocks, and the events that lie ahead.
+//! Simulated time: the clocks, and the queue of future events.
 
 use super::call::Deadline;
 use super::net::NetworkEvent;
@@ -7,31 +7,31 @@ use super::{Kernel, fatal, with};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// What the monotonic clock shows at the start. Programs subtract from it.
+/// The initial value of the monotonic clock. It is large because programs subtract from it.
 const MONOTONIC_START: Duration = Duration::from_secs(1_000_000);
-/// What the wall clock shows at the start: a day in September 2026.
+/// The initial value of the wall clock, a day in September 2026.
 pub(super) const WALL_START: Duration = Duration::from_secs(1_790_000_000);
-/// A loop that only reads the clock must see it move.
+/// The simulated duration of reading the clock, so that time passes in a loop that only reads it.
 const CLOCK_READING: Duration = Duration::from_nanos(50);
-/// Ends a run in which timers keep firing although its test is stuck.
+/// The maximum simulated time, which aborts a run whose test is stuck while timers keep firing.
 const ELAPSED_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// How long things take, and how often a thread loses its turn. A frequency of zero means never.
+/// The simulated latencies, and the frequencies of preemption and faults. A `_one_in` value of zero means never.
 #[derive(Debug, Clone, Copy)]
 pub struct Timing {
-    /// The longest way of a packet.
+    /// The maximum random latency of a packet.
     pub latency_max: Duration,
-    /// The longest sync of a file.
+    /// The maximum duration of a file sync.
     pub sync_max: Duration,
-    /// At one in so many calls, another thread may run first.
+    /// One in this many system calls lets another thread run first.
     pub switch_one_in: u32,
-    /// At one in so many calls, the thread stalls.
+    /// One in this many system calls stalls its thread.
     pub stall_one_in: u32,
-    /// The longest stall.
+    /// The maximum duration of a stall.
     pub stall_max: Duration,
-    /// One in so many datagrams is lost.
+    /// One in this many datagrams is lost.
     pub datagram_loss_one_in: u32,
-    /// One in so many writes to a connection arrives in two parts.
+    /// One in this many writes to a connection arrives in two parts.
     pub split_one_in: u32,
 }
 
@@ -65,7 +65,7 @@ pub(super) enum Event {
     Network(NetworkEvent),
 }
 
-/// An event's time, and its number, which orders events of the same time.
+/// An event's time, and a sequence number that orders events with the same time.
 pub(super) type EventKey = (Duration, u64);
 
 #[derive(Default)]
@@ -99,7 +99,7 @@ impl Timeline {
         }
     }
 
-    /// The deadline as time since the start.
+    /// Converts a deadline into simulated time since the start.
     pub(super) fn resolve(&self, deadline: Deadline) -> Option<Duration> {
         match deadline {
             Deadline::Never => None,

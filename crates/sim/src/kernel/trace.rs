@@ -9,7 +9,7 @@ use std::time::Duration;
 pub(crate) struct Trace {
     hash: u64,
     calls: u64,
-    /// Open in every run, so that all have the same descriptors and heap.
+    /// The trace file. It is opened in every run, so that traced and untraced runs have the same descriptors and heap.
     file: BufWriter<File>,
     is_written: bool,
 }
@@ -36,7 +36,7 @@ impl Trace {
         self.mix(crc32c::crc32c(bytes).into());
     }
 
-    /// The hash, and the number of calls.
+    /// Flushes the trace file, and returns the hash and the number of calls.
     pub(crate) fn finish(&mut self) -> (u64, u64) {
         written(self.file.flush());
         (self.hash, self.calls)

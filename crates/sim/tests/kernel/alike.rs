@@ -36,7 +36,7 @@ fn connection() -> (TcpStream, TcpStream) {
     (client, server)
 }
 
-/// More than the buffers of a connection hold.
+/// Returns more bytes than the buffers of a connection hold.
 fn many_bytes() -> Vec<u8> {
     (0..=250).collect::<Vec<u8>>().repeat(40_000)
 }

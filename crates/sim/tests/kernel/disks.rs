@@ -1,4 +1,4 @@
-// What a machine's files hold after a kill or a power cut.
+// Tests the contents of a machine's files after a kill or a power cut.
 
 use crate::millis;
 use duramen_sim::{DiskTrouble, Machine, PowerCut, simulate};

@@ -1,4 +1,4 @@
-// What peers see of a machine that is killed, paused, cut off or without power.
+// Tests how peers see a machine that is killed, paused, partitioned or powered off.
 
 use crate::millis;
 use duramen_sim::{Delay, Machine, Part, PowerCut, elapsed, simulate};

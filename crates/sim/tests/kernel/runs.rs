@@ -1,4 +1,4 @@
-// A seed repeats its run, and a run that cannot go on ends with its reason.
+// Tests that a seed repeats its run, and that a run that cannot continue fails with a reason.
 
 use crate::millis;
 use duramen_sim::{Launch, Run, elapsed, launched_seed, simulate, unobserved};
@@ -7,7 +7,7 @@ use std::sync::{Mutex, mpsc};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
-/// In a launched process runs `program`; in the test's own returns a run for each seed.
+/// In a launched process, runs `program`. In the test's own process, launches and returns one run for each seed.
 fn runs<const N: usize>(seeds: [u64; N], program: fn()) -> [Run; N] {
     if launched_seed().is_some() {
         simulate(program);

@@ -29,7 +29,7 @@ impl Content {
         }
     }
 
-    /// Each unsynced sector and length reaches the medium or not.
+    /// Simulates torn writes: each unsynced sector and length change is randomly either persisted or lost.
     pub(super) fn tear(&mut self, chance: &mut Chance) {
         for edit in std::mem::take(&mut self.unsynced) {
             match edit {

@@ -1,7 +1,7 @@
-//! What a machine's disk would hold after a power cut.
+//! A model of a machine's disk, which tracks the state that would survive a power cut.
 //!
-//! It keeps only what POSIX promises. Bytes are durable after a sync of their file. A created, renamed or removed name,
-//! also that of a directory, is durable after a sync of the directory that holds it. A rename is atomic.
+//! The model guarantees only what POSIX does. Bytes are durable after a sync of their file. A created, renamed or
+//! removed name, including that of a directory, is durable after a sync of its parent directory. A rename is atomic.
 
 use super::PowerCut;
 use super::content::{Content, Edit};
@@ -26,7 +26,7 @@ struct NameChange {
 
 #[derive(Debug)]
 pub(super) struct Disk {
-    /// By inode; none for a directory.
+    /// The content of each inode, or `None` for a directory.
     contents: Vec<Option<Content>>,
     names: BTreeMap<Entry, Inode>,
     durable_names: BTreeMap<Entry, Inode>,
@@ -88,7 +88,8 @@ impl Disk {
         if let Some(content) = &mut self.contents[inode.0] {
             return content.sync();
         }
-        // A rename from another directory becomes durable in both, and so must what preceded it there.
+        // A rename from another directory becomes durable in both directories, together with the earlier changes in the
+        // other one.
         let (mut directories, mut covered) = (vec![inode], Vec::new());
         for at in (0..self.unsynced_names.len()).rev() {
             if self.unsynced_names[at].directories().any(|it| directories.contains(&it)) {
@@ -113,7 +114,7 @@ impl Disk {
         }
     }
 
-    /// Writes what has survived below `directory` as real files, and makes that the disk's state.
+    /// Writes the surviving tree below `directory` as real files, and recreates it on the new disk in `to`.
     #[allow(clippy::disallowed_methods, reason = "real files are the page cache")]
     pub(super) fn restore(
         &self,

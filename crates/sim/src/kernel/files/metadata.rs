@@ -1,4 +1,4 @@
-//! Replaces what the real file system says differently from run to run, or from machine to machine.
+//! Normalises the file system metadata that would differ between runs or machines.
 
 use super::ROOT;
 use crate::kernel::error;
@@ -9,7 +9,8 @@ const HIDDEN: [&str; 2] = ["/proc", "/sys"];
 const BLOCK_BYTES: i64 = 4096;
 const BLOCKS: u64 = 1 << 26;
 
-/// The path for the real kernel, whose working directory is [`ROOT`]; none if the path is hidden.
+/// Translates a path for the real kernel, whose working directory stands for [`ROOT`]. Returns `None` if the path is
+/// hidden.
 pub(crate) fn real_path(path: &CStr) -> Option<&CStr> {
     let is_below = |top: &str| {
         path.to_bytes()
@@ -28,7 +29,7 @@ pub(crate) fn working_directory(out: &mut [u8]) -> i64 {
     out.len() as i64
 }
 
-/// All files are as old as the simulation, and have no holes.
+/// Normalises a `statx` result: all timestamps are the start of the simulation, and files have no holes.
 pub(crate) fn fix_status(status: &mut libc::statx) {
     let libc::statx { stx_atime, stx_btime, stx_ctime, stx_mtime, .. } = status;
     for time in [stx_atime, stx_btime, stx_ctime, stx_mtime] {
@@ -40,7 +41,7 @@ pub(crate) fn fix_status(status: &mut libc::statx) {
     status.stx_blocks = status.stx_size.div_ceil(512);
 }
 
-/// Every disk is an ext4 that is half empty, or full.
+/// Normalises a `statfs` result: every disk is an ext4 file system that is either half empty or full.
 pub(crate) fn fix_space(space: &mut libc::statfs) {
     let free = if super::is_full() { 0 } else { BLOCKS / 2 };
     (space.f_type, space.f_bsize, space.f_frsize) =
@@ -49,7 +50,7 @@ pub(crate) fn fix_space(space: &mut libc::statfs) {
     (space.f_files, space.f_ffree) = (BLOCKS, BLOCKS / 2);
 }
 
-/// Sorts the result of one `getdents64` by name. It holds the whole of a directory with up to 500 short names.
+/// Sorts the result of one `getdents64` by name. One call returns a whole directory of up to 500 short names.
 pub(crate) fn sort_entries(buffer: &mut [u8]) {
     const LENGTH_AT: usize = 16;
     const NAME_AT: usize = 19;

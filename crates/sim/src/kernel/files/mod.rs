@@ -1,7 +1,7 @@
-//! Files. Real ones in the working directory are the page cache, and are never really synced. Each change below a
-//! machine's directory is repeated on its [`Disk`], which knows what survives a power cut.
+//! Simulated files. Real files in the working directory act as the page cache, and are never really synced. Each change
+//! below a machine's directory is also recorded on its [`Disk`], which tracks what survives a power cut.
 //!
-//! Stores through a mapping are not seen, so `msync` is an unknown call.
+//! Writes through a memory mapping cannot be observed, so `msync` is not supported.
 
 mod content;
 mod disk;
@@ -23,23 +23,23 @@ const CACHE_MISS_ONE_IN: u32 = 10;
 /// How often a sync on a stalled disk checks whether the disk has returned.
 const STALL_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// What a power cut does to the changes that were not synced.
+/// The effect of a power cut on unsynced changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PowerCut {
-    /// None survives.
+    /// All unsynced changes are lost.
     Lost,
-    /// Each sector, length and name survives or not.
+    /// Each sector, length change and name change randomly survives or is lost.
     Torn,
 }
 
-/// What is wrong with a disk.
+/// A fault that is injected into a disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DiskTrouble {
     /// No file can be created or grow.
     Full,
-    /// One in so many writes and syncs fails with `EIO`. What a failed sync should have covered stays unsynced.
+    /// Writes and syncs randomly fail with `EIO`. The changes that a failed sync should have covered stay unsynced.
     Failing {
-        /// One fails all.
+        /// One in this many writes and syncs fails. With 1, all fail.
         one_in: u32,
     },
 }
@@ -51,7 +51,7 @@ pub(crate) struct Name<'a> {
     pub(crate) path: &'a Path,
 }
 
-/// What a successful call has done to the real files.
+/// A change that a successful system call made to the real files.
 pub(crate) enum Change<'a> {
     Opened { descriptor: i32, name: Name<'a>, flags: i32 },
     Duplicated { descriptor: i32, copy: i32 },
@@ -66,9 +66,9 @@ pub(crate) enum Change<'a> {
 
 #[derive(Debug, Clone, Copy)]
 struct OpenFile {
-    /// The machine whose death closes it.
+    /// The machine that owns the descriptor. Killing the machine closes it.
     owner: Machine,
-    /// None if it is on no machine's disk.
+    /// The file's disk and inode, or `None` if it is on no machine's disk.
     location: Option<(Machine, Inode)>,
 }
 
@@ -116,7 +116,7 @@ impl Files {
         }
     }
 
-    /// The file or directory, if it is on a machine's disk.
+    /// Resolves a path to its machine and inode, if it is on a machine's disk.
     fn locate(&self, name: Name<'_>) -> Option<(Machine, Inode)> {
         let mut parts = name.path.components().filter(|part| *part != Component::CurDir);
         let (machine, top) = match name.directory {
@@ -133,7 +133,7 @@ impl Files {
         Some((machine, parts.try_fold(top, step)?))
     }
 
-    /// The name in its directory, if that is on a machine's disk.
+    /// Resolves a path to its directory entry, if the parent directory is on a machine's disk.
     fn entry(&self, name: Name<'_>) -> Option<(Machine, Entry)> {
         let (machine, parent) = self.locate(Name { path: name.path.parent()?, ..name })?;
         Some((machine, (parent, name.path.file_name()?.to_owned())))
@@ -218,7 +218,8 @@ impl Kernel {
     }
 }
 
-/// Time passes before and after the changes become durable, so that the power can fail on either side.
+/// Simulates a sync. Time passes before and after the changes become durable, so that the power can fail on either
+/// side.
 pub(crate) fn sync(descriptor: i32) -> i64 {
     let (before, after) = with(|kernel| {
         kernel.count_disk_step();
@@ -256,7 +257,7 @@ pub(crate) fn before_rename() {
     }
 }
 
-/// Whether a read that must not wait finds its page missing.
+/// Randomly decides whether a non-blocking read misses the page cache.
 pub(crate) fn is_cache_miss() -> bool {
     with(|kernel| kernel.chance.one_in(CACHE_MISS_ONE_IN))
 }

@@ -1,4 +1,4 @@
-//! The calls on a simulated descriptor, each passed to the socket's kind.
+//! Dispatches system calls on a simulated descriptor according to the socket's kind.
 
 use super::readiness::{await_events, retry};
 use super::{Kind, SocketId, UNBOUND};
@@ -8,7 +8,7 @@ use libc::{SO_RCVTIMEO, SO_SNDTIMEO, SOL_SOCKET};
 use std::net::SocketAddrV4;
 use std::time::Duration;
 
-/// What a socket reports as the size of its buffers, unless the program has set one.
+/// The buffer size that a socket reports unless the program has set one.
 const BUFFER_BYTES: i64 = 4 << 20;
 
 pub(in crate::kernel) fn serve(descriptor: i32, call: SocketCall<'_>) -> i64 {
@@ -73,7 +73,8 @@ fn succeed(work: impl FnOnce(&mut Kernel)) -> i64 {
     0
 }
 
-/// Repeats `attempt` while it fails with `EAGAIN`, if the socket blocks, up to the timeout in that option.
+/// Repeats `attempt` while it fails with `EAGAIN`, up to the timeout in the socket option `option`. A non-blocking
+/// socket gets only one attempt.
 fn blocking(id: SocketId, option: i32, mut attempt: impl FnMut(&mut Kernel) -> i64) -> i64 {
     let deadline = with(|kernel| match kernel.net[id].options.get(&(SOL_SOCKET, option)) {
         _ if kernel.net[id].is_nonblocking => Deadline::After(Duration::ZERO),
@@ -99,7 +100,7 @@ fn connect(id: SocketId, to: SocketAddrV4) -> i64 {
     blocking(id, SO_SNDTIMEO, |kernel| kernel.net[id].stream.connect_result())
 }
 
-/// An `int`, or a `timeval` in microseconds. Other options have no effect.
+/// Decodes an option value that is an `int`, or a `timeval` as microseconds. Other options have no effect.
 fn option_value(value: &[u8]) -> i64 {
     match (value.try_into(), value.as_chunks()) {
         (Ok(int), _) => i32::from_ne_bytes(int).into(),

@@ -1,4 +1,4 @@
-//! UDP. Datagrams overtake each other, and are lost by chance, at a cut, or at a full socket.
+//! Simulated UDP. Datagrams can be reordered, and are lost at random, on a cut link, or when the receive queue is full.
 
 use super::{Kind, NetworkEvent, SocketId, UNBOUND, destination};
 use crate::Machine;

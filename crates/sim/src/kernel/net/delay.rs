@@ -1,20 +1,20 @@
-//! Delays one request between two machines, or its answer, for as long as a test wants.
+//! Delays one request between two machines, or its response, for as long as a test wants.
 
 use super::{Kind, SocketId};
 use crate::kernel::Kernel;
 use crate::machine::{Machine, change};
 
-/// What a [`Delay`] holds back.
+/// The half of an exchange that a [`Delay`] holds back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {
-    /// The write itself. Its sender's connection is reset, and the receiver does not notice that.
+    /// The matching write itself. The sender's connection is reset, but the receiver does not notice that.
     Request,
-    /// All that the receiver writes to that connection afterwards.
+    /// Everything that the receiver writes to that connection afterwards.
     Answer,
 }
 
-/// Waits for the next write with a pattern, on a connection between two machines other than [`Machine::TEST`].
-/// Dropping it delivers what it holds.
+/// A fault that delays the next write containing a pattern, or the response to it, on a connection between two machines
+/// other than [`Machine::TEST`]. Dropping it delivers the held bytes.
 #[derive(Debug)]
 pub struct Delay(usize);
 
@@ -25,7 +25,7 @@ pub(super) enum State {
 }
 
 impl Delay {
-    /// Begins to wait.
+    /// Starts watching for a write that contains `pattern`.
     pub fn new(pattern: Vec<u8>, part: Part) -> Self {
         change(|kernel| {
             kernel.net.delays.push(State::Waiting { pattern, part });
@@ -33,7 +33,7 @@ impl Delay {
         })
     }
 
-    /// Whether it holds bytes back.
+    /// Returns whether any bytes are being held back.
     pub fn is_holding(&self) -> bool {
         change(|kernel| match kernel.net.delays[self.0] {
             State::Holding(id) => kernel.net[id].stream.is_sending(),
@@ -55,7 +55,8 @@ impl Drop for Delay {
 }
 
 impl Kernel {
-    /// Call it after `bytes` were put on their way.
+    /// Starts holding back a stream if `bytes` match a waiting delay. Must be called after `bytes` were queued for
+    /// sending.
     pub(super) fn delay_if_wanted(&mut self, sender: SocketId, bytes: &[u8]) {
         let Some(receiver) = self.net[sender].stream.peer else { return };
         if [sender, receiver].iter().any(|id| self.net[*id].machine == Machine::TEST) {
@@ -73,7 +74,7 @@ impl Kernel {
         self.net.delays[at] = State::Holding(held);
     }
 
-    /// Moves the sender's end of a connection to a socket that no program has, and resets the sender's.
+    /// Moves the sender's end of a connection to a new socket that no program owns, and resets the sender's socket.
     fn replace_end(&mut self, sender: SocketId, receiver: SocketId) -> SocketId {
         let other = self.net.add(Kind::Stream, self.net[sender].machine);
         self.net[other].stream = std::mem::take(&mut self.net[sender].stream);

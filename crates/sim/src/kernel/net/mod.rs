@@ -35,7 +35,7 @@ pub(super) struct SocketId(usize);
 pub(super) enum NetworkEvent {
     /// The first packet that a stream has sent is due.
     Deliver(SocketId),
-    /// A stream sends a keep-alive probe, after so many unanswered ones.
+    /// A stream sends a keep-alive probe. The number counts the earlier probes that got no reply.
     Probe(SocketId, i32),
     Datagram(datagram::Datagram),
 }
@@ -48,11 +48,11 @@ enum Kind {
     Counter,
 }
 
-/// What a simulated descriptor refers to. Each kind leaves the fields of the others empty.
+/// The object behind a simulated descriptor. Each kind leaves the fields of the other kinds empty.
 pub(super) struct Socket {
     kind: Kind,
     machine: Machine,
-    /// Its descriptors. A connection that has not been accepted yet counts one.
+    /// The number of descriptors that refer to the socket. A connection that has not been accepted yet counts as one.
     references: u32,
     is_nonblocking: bool,
     local: SocketAddrV4,
@@ -63,7 +63,7 @@ pub(super) struct Socket {
     watches: Vec<readiness::Watch>,
     stream: stream::Stream,
     datagrams: VecDeque<datagram::Datagram>,
-    /// Of an epoll instance: the sockets that have changed since it last reported them.
+    /// For an epoll instance, the sockets that have changed since it last reported them.
     changed: VecDeque<SocketId>,
     counter: u64,
 }
@@ -71,7 +71,8 @@ pub(super) struct Socket {
 #[derive(Default)]
 pub(super) struct Network {
     sockets: Vec<Socket>,
-    /// Each with the machine whose death closes it.
+    /// The open descriptors, each with its socket and the machine that owns it. Killing that machine closes the
+    /// descriptor.
     descriptors: BTreeMap<i32, (SocketId, Machine)>,
     descriptors_opened: i32,
     bound: BTreeMap<(Machine, Kind, u16, Ipv4Addr), SocketId>,
@@ -162,7 +163,7 @@ impl Network {
         EPHEMERAL_PORTS.start + (self.ports_given % EPHEMERAL_PORTS.len()) as u16
     }
 
-    /// The address from which a socket's packets to `to` come.
+    /// Returns the source address of a socket's packets to `to`.
     fn source(&self, id: SocketId, to: SocketAddrV4) -> SocketAddrV4 {
         let Socket { local, machine, .. } = self[id];
         let host = match Machine::at(*to.ip()) {
@@ -174,7 +175,7 @@ impl Network {
     }
 }
 
-/// The machine that has this address, as seen from another; none if there is no route.
+/// Returns the machine that `to` refers to when seen from `from`, or `None` if there is no route.
 fn destination(from: Machine, to: SocketAddrV4) -> Option<Machine> {
     let is_local = to.ip().is_loopback() || to.ip().is_unspecified();
     Machine::at(*to.ip()).or(is_local.then_some(from))
@@ -199,7 +200,8 @@ impl Kernel {
         descriptor
     }
 
-    /// Tokio keeps one pair for all runtimes of a process, so a pair outlives the machine that creates it.
+    /// Creates a socket pair. It belongs to the test machine, because Tokio shares one pair among all runtimes of a
+    /// process, so it must outlive the machine that creates it.
     pub(super) fn create_pair(&mut self, flags: i32, out: &mut [i32; 2]) -> i64 {
         let ends = [(); 2].map(|()| self.net.add(Kind::Stream, Machine::TEST));
         self.net.link(ends[0], ends[1]);

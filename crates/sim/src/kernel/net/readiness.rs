@@ -111,7 +111,7 @@ pub(super) fn await_events(
     out: &mut [libc::epoll_event],
     deadline: Deadline,
 ) -> i64 {
-    // A busy runtime only ever asks without waiting. Packets arrive between turns.
+    // A busy runtime only polls without waiting. Packets are delivered when the scheduler runs, so yield to it.
     if deadline == Deadline::After(Duration::ZERO) {
         threads::yield_turn();
     }

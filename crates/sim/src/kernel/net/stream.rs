@@ -1,4 +1,5 @@
-//! TCP. It loses no bytes: a cut delays them, a kill closes the connection, and a power cut is silent.
+//! Simulated TCP, which loses no bytes. A cut link delays them, a kill closes the connection, and a power cut sends
+//! nothing to the peer.
 
 use super::{Kind, Network, NetworkEvent, SocketId, destination};
 use crate::Machine;
@@ -8,7 +9,7 @@ use std::io::Read;
 use std::net::SocketAddrV4;
 use std::time::Duration;
 
-/// The most that is sent and not yet read.
+/// The maximum number of bytes that are sent but not yet read.
 const WINDOW_BYTES: usize = 256 << 10;
 const RETRANSMISSION: Duration = Duration::from_millis(200);
 
@@ -21,17 +22,17 @@ enum Packet {
 
 #[derive(Default)]
 pub(super) struct Stream {
-    /// Of a listener: the connections that have not been accepted.
+    /// For a listener, the connections that have not been accepted yet.
     pub(super) backlog: Option<VecDeque<SocketId>>,
     pub(super) peer: Option<SocketId>,
     /// The error that the next call reports, or zero.
     pub(super) error: i32,
-    /// Its packets wait, as if the link were cut.
+    /// Whether outgoing packets are held back, as if the link were cut.
     pub(super) is_held: bool,
     inbox: VecDeque<u8>,
-    /// Packets on their way, in order, each with its earliest arrival.
+    /// The packets in flight, in order, each with its earliest arrival time.
     outbox: VecDeque<(Duration, Packet)>,
-    /// What it has sent, and the peer has not read.
+    /// The number of sent bytes that the peer has not read yet.
     unread_bytes: usize,
     has_received_end: bool,
     has_sent_end: bool,
@@ -244,7 +245,7 @@ impl Kernel {
         let is_wanted = socket.options.get(&(libc::SOL_SOCKET, libc::SO_KEEPALIVE)) == Some(&1);
         if is_wanted && socket.stream.peer.is_some() && !socket.stream.is_probing {
             socket.stream.is_probing = true;
-            // The program sets the idle time in a later call.
+            // Wait a second before the first probe, because the program sets the idle time in a later call.
             let at = self.timeline.now + Duration::from_secs(1);
             self.plan_network(at, NetworkEvent::Probe(id, 0));
         }
