@@ -1,4 +1,4 @@
-//! `duramen acl`: who may do what in a cluster, over `duramen.v1.Admin`.
+//! `duramen acl`: shows and changes a cluster's access control policy through `duramen.v1.Admin`.
 
 use crate::support::admin::About;
 use crate::{Class, Failure, block_on};
@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// How long `acl on` waits for a node to enforce the policy, and the pause between two questions.
+/// The maximum time that `acl on` waits for a node to enforce the policy. It polls the node every `CONFIRM_PAUSE`.
 const CONFIRM_MAX: Duration = Duration::from_secs(5);
 const CONFIRM_PAUSE: Duration = Duration::from_millis(20);
 
@@ -97,14 +97,14 @@ fn odd(error: impl Into<String>) -> Failure {
     Failure::new(Class::BadInput, error.into()).advice("see also `duramen acl add --help`")
 }
 
-/// The lines to add. Rules that could never apply are rejected here, before a request is sent.
+/// Returns the policy lines to add. ACLs that could never apply are rejected here, before a request is sent.
 fn new_policy(line: &RuleArgs) -> Result<Policy, Failure> {
     let policy = policy(line)?;
     policy.check_applies().map_err(|error| odd(error.to_string()))?;
     Ok(policy)
 }
 
-/// The policy lines that the arguments describe.
+/// Builds the policy lines that the arguments describe.
 fn policy(line: &RuleArgs) -> Result<Policy, Failure> {
     let RuleArgs { subject, object, actions, deny, .. } = line;
     let mut policy = Policy::default();
@@ -137,13 +137,13 @@ fn change(about: &About, change: Change) -> Result<(), Failure> {
         _ if failure.has_reason(DetailedReason::UnknownAcl) => {
             failure.advice("`duramen acl list` shows what it holds")
         }
-        // A rejected policy already says what to do.
+        // The error for a rejected policy already says what to do.
         Class::BadInput | Class::Runtime => Failure { advice: None, ..failure },
         _ => failure,
     })?;
     about.shape.print(&state, as_text)?;
     if is_switched_on {
-        // The change is made, so nothing here is a failure of the command.
+        // The change has already been applied, so a missing confirmation must not fail the command.
         let notes = block_on(unconfirmed(about, state.generation)).unwrap_or_else(|failure| {
             vec![format!(
                 "the other nodes were not asked whether they enforce the policy: {}",
@@ -155,12 +155,12 @@ fn change(about: &About, change: Change) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A note for each node that does not confirm in time that it enforces this generation of the policy.
+/// Returns a note for each node that does not confirm in time that it enforces this generation of the policy.
 async fn unconfirmed(about: &About, generation: u64) -> Result<Vec<String>, Failure> {
     let known =
         about.asked_of_cluster(async |cluster| cluster.any().await?.metadata(Vec::new()).await);
     let nodes = known.await?.nodes;
-    // A single node has answered itself, perhaps at another address than it advertises.
+    // The only node of a cluster has already responded, possibly at an address other than the one it advertises.
     let asked = nodes.iter().filter(|_| nodes.len() > 1).map(|node| async move {
         let why =
             match timeout(CONFIRM_MAX, until_enforced(about, &node.rpc_addr, generation)).await {
@@ -222,7 +222,7 @@ fn load(file: &std::path::Path, about: &About) -> Result<(), Failure> {
     let text = std::fs::read(file)
         .and_then(duramen_model::text_of)
         .map_err(|error| Failure::io(what(), &error).advice(advice))?;
-    // Check here, with the line number, before a request is sent.
+    // Validate the file before sending the request, so that the error has a line number.
     let read = text.parse().and_then(|policy: Policy| policy.check_applies().map(|()| policy));
     let policy = read.map_err(|error| {
         let what = format!("{}: {error}; nothing was changed", file.display());
@@ -240,7 +240,8 @@ fn test(case: &Case) -> Result<TestAccessResponse, Failure> {
 fn as_text(state: &AccessState) -> String {
     let AccessState { on, generation, policy, here } = state;
     let force = if *on { "in force" } else { "not in force" };
-    // The cluster does not know which nodes have access settings and files of their own.
+    // The cluster-wide state does not reflect a node's local access settings and files, so the node reports them
+    // separately.
     let here = if here.is_empty() { String::new() } else { format!("; at this node {here}") };
     let rules = if policy.is_empty() { "# no rules\n" } else { policy };
     format!("# change {generation}, {force}{here}\n{rules}")

@@ -1,4 +1,4 @@
-//! `duramen actor`: acts on an actor of a running node, and prints what happens next.
+//! `duramen actor`: restarts, quarantines or releases an actor of a running node, and prints what happens next.
 
 use crate::support::observer::{Common, asked, connect};
 use crate::support::table::align;
@@ -35,7 +35,7 @@ struct On {
     common: Common,
 }
 
-/// Sends the command and prints the answer.
+/// Sends the command to the node and prints the response.
 pub fn run(args: ActorArgs) -> Result<(), Failure> {
     let (action, on) = match args.action {
         Act::Restart(on) => (Action::Restart, on),

@@ -1,4 +1,4 @@
-//! `duramen alerts`: what is wrong or unusual at the nodes of a cluster.
+//! `duramen alerts`: lists the alerts of all nodes of a cluster.
 
 use crate::support::members::{Member, MemberReply, Members};
 use crate::support::observer::{Common, asked};
@@ -23,14 +23,15 @@ pub struct AlertsArgs {
 /// The alerts of a cluster, as they are printed.
 #[derive(Debug, Default, Serialize)]
 struct ClusterAlerts {
-    /// Those of the node that the command has connected to. Programs rely on this field having no others.
+    /// The alerts of the node that the command connected to. Programs rely on this field holding no other node's
+    /// alerts.
     alerts: Vec<Alert>,
-    /// That node, if it is known which member it is.
+    /// The node that the command connected to, if it could be identified among the members.
     node: Option<NodeName>,
     other_nodes: Vec<NodeAlerts>,
     /// The members whose alerts are missing.
     unreachable: Vec<UnreachableNode>,
-    /// Why the other members are not known.
+    /// The error that prevented listing the other members.
     members_error: Option<String>,
 }
 
@@ -55,7 +56,7 @@ struct UnreachableNode {
     error: String,
 }
 
-/// Asks all members, and prints their alerts.
+/// Collects the alerts of all members and prints them.
 pub fn run(AlertsArgs { all, common: Common { shape, node } }: AlertsArgs) -> Result<(), Failure> {
     let mut cluster = block_on(gather(&node))?;
     let of_others = cluster.other_nodes.iter_mut().map(|other| &mut other.alerts);
@@ -65,7 +66,7 @@ pub fn run(AlertsArgs { all, common: Common { shape, node } }: AlertsArgs) -> Re
     shape.print(&cluster, ClusterAlerts::as_text)
 }
 
-/// Uses the first node that gives its own alerts. If none does, returns the first failure.
+/// Collects the alerts through the first node that returns its own. If no node does, returns the first failure.
 async fn gather(node: &NodeAddress) -> Result<ClusterAlerts, Failure> {
     let options = node.options()?;
     let first_failure = match gather_at(node, &options).await {
@@ -82,7 +83,7 @@ async fn gather(node: &NodeAddress) -> Result<ClusterAlerts, Failure> {
     Err(first_failure)
 }
 
-/// Fails only if the node that responds does not give its own alerts.
+/// Collects the cluster's alerts through `node`. Fails only if that node's own alerts cannot be fetched.
 async fn gather_at(node: &NodeAddress, options: &ClientOptions) -> Result<ClusterAlerts, Failure> {
     let entry = node.client_with(options).await?;
     let own = asked(node, entry.observer().alerts()).await?;
@@ -102,14 +103,14 @@ async fn gather_at(node: &NodeAddress, options: &ClientOptions) -> Result<Cluste
 }
 
 impl ClusterAlerts {
-    /// Adds the replies of all members. `entry` is the member whose alerts are here already.
+    /// Adds the replies of all members. `entry` is the member whose alerts are already in `self.alerts`.
     fn add(&mut self, entry: Option<u32>, replies: Vec<(Member, MemberReply<AlertsResponse>)>) {
         for (Member { id, name, rpc_addr }, reply) in replies {
             let node = NodeName { id, name, rpc_addr };
             match reply {
                 _ if entry == Some(id) => self.node = Some(node),
                 MemberReply::Response(AlertsResponse { alerts }) => {
-                    // An earlier release does not say which member it is, but its alerts show it.
+                    // A node of an earlier release does not report its id, so it is recognised by its alerts.
                     let is_entry = entry.is_none()
                         && self.node.is_none()
                         && !alerts.is_empty()
@@ -127,7 +128,8 @@ impl ClusterAlerts {
         }
     }
 
-    /// Lists the active alerts that page, the other active ones, the ended ones, and what is missing.
+    /// Lists the active alerts of severity `page`, then the other active alerts, the resolved ones, and the nodes whose
+    /// alerts are unknown.
     fn as_text(&self) -> String {
         let own = self.alerts.iter().map(|alert| (alert, self.node.as_ref()));
         let of_others = self
@@ -196,7 +198,8 @@ mod tests {
         Alert { kind: kind.into(), severity: severity.into(), ..Alert::default() }
     }
 
-    /// Node 1 is asked and has a warning, node 2 pages, and node 3 is down.
+    /// Builds a cluster in which node 1 is the entry node and has a warning, node 2 has an alert that pages, and node 3
+    /// is down.
     fn cluster(entry: Option<u32>) -> ClusterAlerts {
         let member = |id| Member { id, name: format!("m{id}"), rpc_addr: format!("h:{id}") };
         let response = |alerts| MemberReply::Response(AlertsResponse { alerts });

@@ -71,7 +71,7 @@ fn load(config: Option<&Path>) -> Result<Loaded, Failure> {
     Ok(loaded)
 }
 
-/// The settings as TOML; with `origin`, a comment on each line says where the value came from.
+/// Formats the settings as TOML. With `origin`, a comment on each line says where the value came from.
 fn show(loaded: &Loaded, origin: bool) -> String {
     let mut text = String::new();
     let mut section = "";

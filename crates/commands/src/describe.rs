@@ -23,7 +23,7 @@ pub struct DescribeArgs {
     cluster: ClusterAddress,
 }
 
-/// Asks the node and prints the answer.
+/// Requests the topic's description from the cluster and prints it.
 pub fn run(args: &DescribeArgs) -> Result<(), Failure> {
     let (described, names) = block_on(async {
         let cluster = args.cluster.connect(None).await?;
@@ -37,12 +37,12 @@ fn durability(partition: &Partition) -> &'static str {
     durability_from_wire(partition.durability).map_or("unknown", |durability| durability.name())
 }
 
-/// The leader's node, if a leader is known.
+/// Returns the leader's node id, if a leader is known.
 fn leader(partition: &Partition) -> Option<u32> {
     partition.leader.as_ref().map(|leader| leader.node).filter(|node| *node != 0)
 }
 
-/// Records of the source that a mirror lacks.
+/// Returns the number of source records that a mirror has not copied yet.
 fn lag(partition: &Partition) -> Option<u64> {
     partition.source_end.map(|end| end.saturating_sub(partition.high_watermark))
 }
@@ -153,7 +153,8 @@ fn as_table(described: &DescribeResponse, names: &Names) -> String {
     text + remarks(described).as_str()
 }
 
-/// What the table has no column for.
+/// Returns the remarks printed below the table: mirror lag, open transactions, tiering, compaction, and the reason for
+/// each partition's state.
 fn remarks(described: &DescribeResponse) -> String {
     let mut text = String::new();
     for partition in &described.partitions {

@@ -1,4 +1,4 @@
-//! `duramen dns`: rules that spoil answers of a node's DNS port, for tests of its clients.
+//! `duramen dns`: injects faults into the responses of a node's DNS port, to test DNS clients.
 
 use crate::support::duration::duration;
 use crate::support::observer::{Common, asked, connect};

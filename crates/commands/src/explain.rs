@@ -1,4 +1,4 @@
-//! `duramen explain`: why something waits, since when, what will happen next and what to type.
+//! `duramen explain`: shows why something is waiting, since when, what will happen next, and which command to run.
 
 use crate::group::explained as explained_group;
 use crate::queue::explained as explained_queue;
@@ -56,7 +56,7 @@ enum What {
     },
 }
 
-/// Asks the node and prints the answer.
+/// Requests the explanation and prints it.
 pub fn run(args: ExplainArgs) -> Result<(), Failure> {
     let (subject, Common { shape, node }) = match args.subject {
         What::Node { common } => (Subject::Node(true), common),

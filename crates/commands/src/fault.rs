@@ -1,4 +1,4 @@
-//! `duramen fault`: lets requests of Kafka's clients fail on purpose, for tests of those clients.
+//! `duramen fault`: injects faults into the requests of Kafka clients, to test those clients.
 
 use crate::support::duration::duration;
 use crate::support::observer::{Common, asked, connect};

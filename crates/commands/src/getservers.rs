@@ -1,4 +1,5 @@
-//! `duramen getservers`: the servers of a cluster, printed as in the book *Distributed Services with Go*.
+//! `duramen getservers`: lists the servers of a cluster in the output format of proglog, from *Distributed Services
+//! with Go*.
 
 use crate::support::stdout;
 use crate::{ClusterAddress, Failure, block_on};
@@ -13,14 +14,14 @@ pub struct GetserversArgs {
     cluster: ClusterAddress,
 }
 
-/// Asks and prints.
+/// Requests the list of servers and prints it.
 pub fn run(args: &GetserversArgs) -> Result<(), Failure> {
     let servers =
         block_on(async { Ok(args.cluster.connect(None).await?.any().await?.servers().await?) })?;
     stdout::write_text(&as_text(&servers))
 }
 
-/// A line each, as Go prints the message.
+/// Formats one line per server, the way Go prints the Protobuf message.
 pub(crate) fn as_text(servers: &[Server]) -> String {
     let line = |server: &Server| {
         let leads = if server.is_leader { " is_leader:true" } else { "" };

@@ -1,4 +1,4 @@
-//! `duramen health`: whether a node is ready, for the probes of containers and for scripts.
+//! `duramen health`: checks whether a node is ready, for container probes and scripts.
 
 use crate::support::stdout;
 use crate::{Class, ClusterAddress, Failure, block_on};
@@ -14,7 +14,7 @@ pub struct HealthArgs {
     node: ClusterAddress,
 }
 
-/// Asks the node.
+/// Checks whether the node is ready and prints the result.
 pub fn run(args: &HealthArgs) -> Result<(), Failure> {
     let is_ready = block_on(async { Ok(args.node.first().await?.is_ready().await?) })?;
     if is_ready {

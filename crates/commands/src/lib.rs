@@ -1,9 +1,12 @@
-//! The administrative subcommands of `duramen`, each in the module of its name, and in [`support`] what all subcommands
-//! share. They parse arguments, call the client and print. The commands that handle records or jobs are in
-//! `duramen-data-commands`, because the `release` profile does not optimise this crate.
+//! The administrative subcommands of `duramen`.
 //!
-//! Standard output carries the result, standard error everything else. If its reader goes
-//! away (`| head`), a command ends without an error. Failures are [`Failure`]s.
+//! Each subcommand lives in the module of the same name, where `run` parses its arguments, calls the client and prints
+//! the result. Start with a small one such as `health`, then read [`support`], which has the code that all subcommands
+//! share. The commands that handle records or jobs are in `duramen-data-commands`, because the `release` profile does
+//! not optimise this crate.
+//!
+//! Results go to standard output, and everything else to standard error. If the reader of standard output goes away (`|
+//! head`), a command exits without an error. Errors are reported as [`Failure`]s.
 
 pub mod acl;
 pub mod actor;
@@ -47,7 +50,7 @@ pub use support::exit::{Class, Failure};
 
 use std::pin::Pin;
 
-/// Runs a client command: one thread is enough for one connection.
+/// Runs a client command on a single-threaded runtime, which is enough for one connection.
 pub fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

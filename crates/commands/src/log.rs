@@ -1,4 +1,4 @@
-//! `duramen log`: shows or changes what a running node logs.
+//! `duramen log`: shows or changes the log levels of a running node.
 
 use crate::support::observer::{Common, asked, connect};
 use crate::{Failure, block_on};

@@ -1,4 +1,4 @@
-//! `duramen man`: the manual pages of all commands, made from their definitions.
+//! `duramen man`: generates the manual pages of all commands from their clap definitions.
 
 use crate::Failure;
 use std::path::Path;

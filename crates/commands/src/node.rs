@@ -13,7 +13,7 @@ use duramen_model::escape::one_line;
 use duramen_model::{NodeId, NodeNames, NodeNotFound, find_node};
 use std::time::Duration;
 
-/// How often the cluster is asked whether nodes have left.
+/// The interval at which the cluster is polled while waiting for nodes to leave.
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 const LEAVES: &str = "hands over its leaders and replicas and is removed from the cluster";
 
@@ -109,7 +109,7 @@ pub fn run(args: NodeArgs) -> Result<(), Failure> {
         Act::Keep(keep) => return keep.run(),
         Act::Leave(Leave { node, yes, mut about }) => {
             if node.is_none() {
-                // Ask only the first address, or another node could answer and leave instead.
+                // Use only the first address. Otherwise another node could receive the request and leave instead.
                 about.cluster.keep_first();
             }
             let agreed = agree(&about, node.unwrap_or_default(), yes, LEAVES)?;
@@ -147,7 +147,7 @@ pub fn run(args: NodeArgs) -> Result<(), Failure> {
 impl Keep {
     fn run(&self) -> Result<(), Failure> {
         let Self { names, yes, about } = self;
-        // The status alone would also come from a node that knows only a part of its cluster yet.
+        // List the topics first, because a node that knows only part of its cluster so far would still return a status.
         let mut status = about.ask(async |admin| {
             admin.list_topics(ListTopicsRequest::default()).await?;
             admin.cluster_status(ClusterStatusRequest {}).await
@@ -171,8 +171,10 @@ impl Keep {
     }
 }
 
-/// The members that are not to be kept. If there are any, every name must be that of a node that can take
-/// their replicas: a mistyped name must not remove the node that was meant.
+/// Returns the members that are not in `names`.
+///
+/// If there are any, every name must belong to a node that can take over their replicas. This prevents a mistyped name
+/// from removing the node that the user meant to keep.
 fn surplus(status: &ClusterStatus, names: &[String]) -> Result<Vec<NodeStatus>, Failure> {
     let members = status.nodes.iter().filter(|node| node.state != "removed").cloned();
     let (kept, surplus): (Vec<_>, Vec<_>) = members.partition(|node| names.contains(&node.name));
@@ -193,21 +195,21 @@ fn as_text(done: &NodeActionResponse) -> String {
     format!("{}\n", done.message)
 }
 
-/// The result of asking.
+/// The user's confirmation, and the node that it applies to.
 struct Agreed {
     consent: Consent,
-    /// The node's uuid if it is known, since another node may have the same name; else the name as typed.
+    /// The node's UUID if it is known, since another node may have the same name. Otherwise, the name as typed.
     node: String,
 }
 
-/// Asks for confirmation at a terminal. An empty `node` means the one that answers.
+/// Asks for confirmation at a terminal. An empty `node` means the node that the command is connected to.
 fn agree(about: &About, node: String, is_sure: bool, what: &str) -> Result<Agreed, Failure> {
     if let Some(consent) = Consent::without_asking(is_sure) {
         return Ok(Agreed { consent, node });
     }
     let status = about.ask(async |admin| admin.cluster_status(ClusterStatusRequest {}).await);
     let status = match status {
-        // A user who may not see the status is asked about the name as typed.
+        // A user without permission to see the status confirms the name as typed.
         Err(Failure { class: Class::Permission, .. }) if !node.is_empty() => {
             let consent = Consent::ask(&format!("node {node} {what}"), &node)?;
             return Ok(Agreed { consent, node });
@@ -237,7 +239,8 @@ fn find<'s>(status: &'s ClusterStatus, asked: &str) -> Result<&'s NodeStatus, Fa
     })
 }
 
-/// Name, number, address and whether it is alive: people confuse these.
+/// Returns the confirmation prompt. It shows the node's name, id and address, and whether it is alive, because these
+/// are easily confused.
 fn question(node: &NodeStatus, what: &str) -> String {
     let NodeStatus { id, name, rpc_addr, .. } = node;
     let lives = match node.presence.as_str() {

@@ -39,7 +39,7 @@ enum Verb {
     },
 }
 
-/// Asks the node, and prints its answer.
+/// Sends the request to the node and prints the response.
 pub fn run(args: PluginArgs) -> Result<(), Failure> {
     match args.verb {
         Verb::List(Common { shape, node }) => {

@@ -1,4 +1,4 @@
-//! `duramen quota`: how many bytes each user may write and read in a second, over `duramen.v1.Admin`.
+//! `duramen quota`: manages the per-user limits on bytes written and read per second, through `duramen.v1.Admin`.
 
 use crate::Failure;
 use crate::support::admin::About;
@@ -54,7 +54,7 @@ struct Whose {
     default: bool,
 }
 
-/// Reads a rate as the request has it: 0 removes one.
+/// Parses a rate into its form in the request, where 0 removes the limit.
 fn rate(text: &str) -> Result<u64, String> {
     if text == "none" {
         return Ok(0);

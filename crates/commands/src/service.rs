@@ -1,4 +1,4 @@
-//! `duramen service`: registers, lists and deregisters services of users, which DNS clients find by name.
+//! `duramen service`: registers, lists and deregisters user services, which DNS clients can look up by name.
 
 use crate::support::admin::About;
 use crate::support::duration::duration;
@@ -16,9 +16,9 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-/// How long to search for the node that takes registrations.
+/// The maximum time to spend finding the node that accepts registrations.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// A registration outlasts one failed check.
+/// The number of checks per TTL, chosen so that a registration survives one failed check.
 const CHECKS_PER_TTL: u32 = 3;
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(250);
 
@@ -82,7 +82,7 @@ pub fn run(args: ServiceArgs) -> Result<(), Failure> {
                     (Some(Check::Tcp), Ok(address)) => {
                         keep_registered(&about, &request, address).await
                     }
-                    // If the address is none, the node says what is wrong with it.
+                    // An invalid address is sent as it is, so that the node reports what is wrong with it.
                     _ => print(&about, &register(&about, &request).await?),
                 }
             }
@@ -138,8 +138,9 @@ fn print(about: &About, registered: &RegisterServiceResponse) -> Result<(), Fail
     about.shape.print(registered, |registered| format!("{}\n", one_line(&registered.dns_name)))
 }
 
-/// Extends the registration after each check that passes, and outlasts a cluster that is away. The check runs
-/// here and not on a node, so that no client can make nodes connect to addresses of its choice.
+/// Renews the registration after each successful check, and keeps running while the cluster is unavailable.
+///
+/// The check runs here rather than on a node, so that no client can make nodes connect to addresses of its choice.
 async fn keep_registered(
     about: &About,
     request: &RegisterServiceRequest,

@@ -1,4 +1,4 @@
-//! Tests of what the commands about a cluster print.
+//! Tests of the output of the cluster commands.
 
 use crate::support::admin::failed;
 use crate::support::names::Names;

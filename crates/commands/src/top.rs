@@ -1,4 +1,4 @@
-//! `duramen top`: lists a node's parts, the busiest first, again and again.
+//! `duramen top`: a periodically refreshed list of a node's actors, the busiest first.
 
 use crate::ps::{handling, headline, remarks, shards, slowest};
 use crate::support::duration::duration;
@@ -44,7 +44,7 @@ fn interval(text: &str) -> Result<Duration, String> {
     Ok(read)
 }
 
-/// Repeats until the count is reached, or Ctrl-C, which is no failure.
+/// Refreshes until the count is reached or the user presses Ctrl-C, which is not a failure.
 pub fn run(args: &TopArgs) -> Result<(), Failure> {
     block_on(async {
         tokio::select! {
@@ -89,7 +89,8 @@ fn redrawn(text: &str, is_first: bool) -> String {
     format!("{clear}\x1b[H{}\x1b[J", text.replace('\n', "\x1b[K\n"))
 }
 
-/// The busiest first. Rates are since the previous table; the first table has the node's own.
+/// Formats the actors, the busiest first. Rates cover the time since `before`. The first table uses the rates that the
+/// node reports.
 fn as_table(tree: &TreeResponse, before: Option<&TreeResponse>) -> String {
     let known: HashMap<&str, &Place> = before
         .map(|before| before.places.iter().map(|place| (&*place.path, place)).collect())

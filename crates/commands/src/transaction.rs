@@ -12,7 +12,7 @@ use duramen_client::wire::pb::duramen::v1::{
 use duramen_model::escape::one_line;
 use std::time::Duration;
 
-/// How long to wait for coordinators that are being elected.
+/// The maximum time to wait for a coordinator that is being elected.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Arguments of `duramen transaction`.
@@ -71,7 +71,7 @@ async fn list(about: &About, request: ListTransactionsRequest) -> Result<Transac
 }
 
 async fn find(about: &About, id: String) -> Result<Transaction, Failure> {
-    // With all states named, an unknown id gives an empty list.
+    // When all states are listed explicitly, an unknown id yields an empty list.
     let states = Phase::ALL.map(|phase| phase.name().to_owned()).into();
     let request = ListTransactionsRequest { id: Some(id.clone()), states, ..Default::default() };
     list(about, request).await?.transactions.pop().ok_or_else(|| {
@@ -80,7 +80,8 @@ async fn find(about: &About, id: String) -> Result<Transaction, Failure> {
     })
 }
 
-/// Aborts by number, so that a repeated request cannot abort the next transaction.
+/// Aborts the open transaction of `id`. The request carries the transaction's number, so that a retry cannot abort the
+/// next transaction.
 async fn abort(about: &About, id: String) -> Result<(), Failure> {
     let mut found = find(about, id.clone()).await?;
     if ![Phase::Open, Phase::Aborting].iter().any(|phase| phase.name() == found.state) {

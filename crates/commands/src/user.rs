@@ -1,4 +1,4 @@
-//! `duramen user`: the clients that sign in with a name and a password, over `duramen.v1.Admin`.
+//! `duramen user`: manages the users that authenticate with a name and a password, through `duramen.v1.Admin`.
 
 use crate::Failure;
 use crate::support::admin::About;

@@ -1,4 +1,4 @@
-//! `duramen version`: what this binary is and which formats it reads.
+//! `duramen version`: prints this binary's version, build details and disk format.
 
 use crate::Failure;
 use crate::support::stdout;

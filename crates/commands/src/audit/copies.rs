@@ -13,22 +13,24 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
 
-/// How long to retry while no node answers.
+/// The maximum time to retry while no node is reachable.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// The most nodes whose lines are checked. A cluster may have had more over time; those are reported as faults.
+/// The maximum number of nodes whose lines are checked. A cluster may have had more nodes over time; their lines are
+/// reported as inconsistencies.
 const NODES_MAX: usize = 10_000;
-/// The most faults that are reported in full.
+/// The maximum number of inconsistencies that are reported in full.
 const FAULTS_MAX: usize = 20;
 
-/// The lines that were read, by the node that wrote them.
+/// The audit lines read from the topic, grouped by the node that wrote them.
 #[derive(Debug, Default)]
 pub(super) struct Copies {
     nodes: BTreeMap<String, Lines>,
-    /// The nodes of the clusters from which this one was restored. They had the same numbers, and other logs.
+    /// The lines of the clusters from which this one was restored. Their nodes had the same ids, but different logs.
     earlier: Vec<(String, Lines)>,
-    /// Of the present cluster's nodes.
+    /// The names of the current cluster's nodes.
     names: Names,
-    /// How many restores lie before the last batch, by its term. A node cannot choose the term of its copies.
+    /// The number of restores before the last batch, derived from the batch's term. A node cannot choose the term of
+    /// its copies.
     restores: u64,
     faults: Vec<(Writer, String)>,
     more_faults: u64,
@@ -37,9 +39,9 @@ pub(super) struct Copies {
 /// The node that wrote a line.
 #[derive(Debug, Clone)]
 pub(super) struct Writer {
-    /// The key of its records: its number, as in `n2`.
+    /// The key of the node's records, which is its id, such as `n2`.
     pub label: String,
-    /// As [`Copies::restores`] at that line.
+    /// The value of [`Copies::restores`] when the line was read.
     restores: u64,
 }
 
@@ -47,7 +49,7 @@ pub(super) struct Writer {
 #[derive(Debug, Default)]
 struct Lines {
     first: u64,
-    /// A `mark` of each line's hash, from the first line on without a gap.
+    /// The `mark` of each line's hash, starting at line `first` and without gaps.
     marks: Vec<u64>,
     last_hash: String,
 }
@@ -57,7 +59,7 @@ impl Lines {
         self.first + self.marks.len() as u64 - 1
     }
 
-    /// Forgets the lines from this one on.
+    /// Forgets line `number` and all later lines.
     fn begin_anew(&mut self, number: u64) {
         let kept = usize::try_from(number.saturating_sub(self.first)).unwrap_or(usize::MAX);
         self.marks.truncate(kept);
@@ -70,7 +72,7 @@ impl Lines {
     }
 }
 
-/// A short form of a hash, enough to distinguish two lines.
+/// Returns a short fingerprint of a hash, which is enough to distinguish two lines.
 pub(super) fn mark(hash: &str) -> u64 {
     hash.bytes().take(10).fold(0, |mark, byte| mark << 6 ^ u64::from(byte))
 }
@@ -79,7 +81,7 @@ impl Copies {
     /// Reads all copies, and passes each line once to `each`, with the node that wrote it.
     ///
     /// # Errors
-    /// The topic cannot be read. Wrong lines are no error here: [`Copies::report`] lists them.
+    /// Fails if the topic cannot be read. Inconsistent lines are not an error here: [`Copies::report`] lists them.
     pub async fn read(
         &mut self,
         address: &ClusterAddress,
@@ -161,7 +163,7 @@ impl Copies {
         } else if known.mark(number) == Some(mark(&hash)) {
             return None;
         } else if number <= known.last() {
-            // Later lines must follow this one.
+            // The chain restarts here, so later lines must follow this one.
             let last = known.last();
             known.begin_anew(number);
             self.fault(
@@ -199,14 +201,15 @@ impl Copies {
         }
     }
 
-    /// The name of a writer. It is not known for one before a restore, whose number another node has now.
+    /// Returns the name of a writer. Returns `None` for a writer from before a restore, because its id now belongs to
+    /// another node.
     pub fn name(&self, writer: &Writer) -> Option<&str> {
         let number =
             Names::number_in(&writer.label).filter(|_| writer.restores == self.restores)?;
         self.names.get(number)
     }
 
-    /// A writer for people.
+    /// Returns a human-readable name for a writer.
     pub fn shown(&self, writer: &Writer) -> String {
         self.shown_label(&writer.label, writer.restores == self.restores)
     }
@@ -220,7 +223,8 @@ impl Copies {
         escape::one_line(&shown).into_owned()
     }
 
-    /// All chains, the earlier ones first, with their nodes for people.
+    /// Returns all chains, those from before a restore first. Each comes with its node's display name and whether it
+    /// belongs to the current cluster.
     fn chains(&self) -> impl Iterator<Item = (String, bool, &Lines)> {
         let earlier = self.earlier.iter().map(|(node, lines)| (node, false, lines));
         let current = self.nodes.iter().map(|(node, lines)| (node, true, lines));
@@ -228,10 +232,10 @@ impl Copies {
         all.map(|(node, is_current, lines)| (self.shown_label(node, is_current), is_current, lines))
     }
 
-    /// Lists the lines of each node.
+    /// Returns a summary of each node's lines.
     ///
     /// # Errors
-    /// A line is missing, damaged or out of order.
+    /// Fails if a line is missing, damaged or out of order.
     pub fn report(&self) -> Result<String, Failure> {
         if !self.faults.is_empty() {
             let more = match self.more_faults {
@@ -250,7 +254,7 @@ impl Copies {
         let mut text = String::new();
         for (node, _, lines) in self.chains() {
             let (count, first, last) = (lines.marks.len(), lines.first, lines.last());
-            // Writing to a text cannot fail.
+            // Writing to a `String` cannot fail.
             let _ = writeln!(
                 text,
                 "{node}: {count} lines, numbers {first} to {last}: each follows the one before"
@@ -266,7 +270,8 @@ impl Copies {
     /// Returns the node that copied them, and how many lines are equal.
     ///
     /// # Errors
-    /// A line differs from its copy; no node copied any of the lines; more lines were copied than there are.
+    /// Fails if a line differs from its copy, if no node copied any of the lines, or if the copies continue past the
+    /// last line.
     pub fn compare(&self, own: &[(u64, u64)]) -> Result<(String, u64), Failure> {
         let of = |lines: &Lines| {
             own.iter().filter(|(number, mark)| lines.mark(*number) == Some(*mark)).count() as u64
@@ -332,7 +337,7 @@ mod tests {
         new.map(|entry| entry.number).collect()
     }
 
-    /// A node's own lines, as `compare` takes them.
+    /// Returns a node's own lines in the form that `compare` takes.
     fn own(lines: &[String]) -> Vec<(u64, u64)> {
         let mut chain = Some(Chain::default());
         let mut own = Vec::new();

@@ -1,5 +1,7 @@
-//! `duramen audit`: shows and checks the audit log, which records denied requests and administrative acts.
-//! Reads one node's log from its data directory, running or not, or all nodes' copies from the topic `_audit`.
+//! `duramen audit`: shows and verifies the audit log, which records denied requests and administrative actions.
+//!
+//! The command reads either one node's log from its data directory, even while the node is running, or all nodes'
+//! copies from the topic `_audit`.
 
 mod copies;
 
@@ -15,7 +17,7 @@ use serde::Serialize;
 use std::collections::VecDeque;
 use std::path::PathBuf;
 
-/// Why a log may end before its last copied line.
+/// The explanation for a log that ends before its last copied line.
 const CUT_OFF: &str = "lines were removed at the end, or the log was restored from an older copy";
 
 /// A file that is in the data directory of every node.
@@ -74,7 +76,7 @@ impl AuditDirArgs {
     fn directory(&self) -> Result<PathBuf, Failure> {
         let data_dir = self.of.path()?;
         let directory = data_dir.join(audit::DIRECTORY);
-        // A node makes the directory with its first line.
+        // A node only creates the audit directory when it writes its first line.
         if !directory.is_dir() && !data_dir.join(OF_EVERY_NODE).is_file() {
             let error = format!("{} is not the data directory of a node", data_dir.display());
             return Err(Failure::new(Class::BadInput, error)
@@ -105,7 +107,8 @@ pub fn run(args: AuditArgs) -> Result<(), Failure> {
             let mut copies = Copies::default();
             block_on(copies.read(&address, |_, _| {}))?;
             let mut same = String::new();
-            // Compare first: the report fails on any past fault, for as long as its copies are kept.
+            // Compare first, because the report fails on any past inconsistency for as long as the affected copies are
+            // retained.
             if place.of.data_dir.is_some() {
                 let mut own = Vec::new();
                 let end =
@@ -117,7 +120,8 @@ pub fn run(args: AuditArgs) -> Result<(), Failure> {
             stdout::write((copies.report()? + same.as_str()).as_bytes())
         }
         Act::Verify { cluster: false, place, .. } => {
-            // Read this before the lines: a running node writes a line first, and copies it then.
+            // Read the number of the last copied line before the log itself, because a running node writes a line
+            // before it copies it.
             let copied = audit::copied(&place.directory()?);
             let (mut first, mut count) = (None, 0u64);
             let Chain { number: last, .. } = place.read(|entry| {
@@ -142,7 +146,7 @@ pub fn run(args: AuditArgs) -> Result<(), Failure> {
     }
 }
 
-/// Prints the last lines: of all nodes if `cluster` is given, else of one directory.
+/// Prints the last lines of all nodes if `cluster` is given, and otherwise those of one data directory.
 fn tail(
     lines: usize,
     json: bool,

@@ -1,4 +1,6 @@
-//! `duramen cluster`: its subcommands, and the state of a cluster as one node sees it.
+//! `duramen cluster`: the subcommands that set up, inspect and upgrade a cluster.
+//!
+//! Start at `run`. This file implements `status` and `finish-upgrade`; `init` and `health` have their own modules.
 
 mod health;
 mod init;
@@ -23,7 +25,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tonic::Code;
 
-/// How long a command waits for each further member.
+/// The timeout for the requests to each additional member.
 const MEMBER_ANSWER_MAX: Duration = Duration::from_secs(2);
 
 /// Arguments of `duramen cluster`.
@@ -83,7 +85,7 @@ pub fn run(args: ClusterArgs) -> Result<(), Failure> {
     }
 }
 
-/// The status from any node.
+/// Fetches the cluster status from any node.
 async fn status_of(about: &About) -> Result<ClusterStatus, Failure> {
     let request = ClusterStatusRequest {};
     let mut status = about.asked(async |admin| admin.cluster_status(request).await).await?;
@@ -91,9 +93,12 @@ async fn status_of(about: &About) -> Result<ClusterStatus, Failure> {
     Ok(status)
 }
 
-/// An older node calls the upgrade finished although it holds it back itself. A newer member names such nodes.
+/// Fails if any member refuses to finish the upgrade.
+///
+/// An older node reports the upgrade as finished even though it is itself holding the upgrade back. A newer member
+/// refuses instead, and names such nodes.
 async fn check_none_is_newer(about: &About) -> Result<(), Failure> {
-    // The first answer stands if the members cannot be listed.
+    // If the members cannot be listed, accept the first node's response.
     let Ok(status) = status_of(about).await else { return Ok(()) };
     let objection = async |node: &NodeStatus| {
         let mut admin = about.cluster.connect_to(&node.rpc_addr).await.ok()?.admin();

@@ -1,4 +1,4 @@
-//! `duramen crash`: the reports of crashes in a data directory, whether its node runs or not.
+//! `duramen crash`: lists and shows the crash reports in a data directory, whether or not its node is running.
 
 mod show;
 
@@ -13,7 +13,7 @@ use duramen_ops::settings::ByteSize;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
-/// The longest reason shown in the list.
+/// The maximum length of a reason in the list of reports.
 const REASON_CHARS_MAX: usize = 72;
 
 /// Arguments of `duramen crash`.
@@ -52,7 +52,7 @@ struct CrashDirArgs {
 }
 
 impl CrashDirArgs {
-    /// Where the reports are.
+    /// Returns the directory that holds the crash reports.
     fn directory(&self) -> Result<PathBuf, Failure> {
         let data_dir = self.of.path()?;
         if !data_dir.is_dir() {
@@ -76,7 +76,7 @@ impl From<CrashFileError> for Failure {
     }
 }
 
-/// Runs the subcommand. Blocks.
+/// Runs the subcommand, blocking the current thread.
 pub fn run(args: &CrashArgs) -> Result<(), Failure> {
     let text = match &args.command {
         CrashCommand::List { place } => {

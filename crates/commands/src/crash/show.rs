@@ -1,4 +1,5 @@
-//! Prints a crash report for people: the reason, the last messages, and duramen's own frames of the backtrace.
+//! Formats a crash report as human-readable text: the reason, the last messages, and duramen's own frames of the
+//! backtrace.
 
 use crate::support::table::align;
 use serde::Deserialize;
@@ -82,25 +83,25 @@ struct Message {
     bytes: u64,
 }
 
-/// Every contained panic passes through these files, so backtraces leave them out.
-/// The last two are their names in reports of older releases.
+/// The source files whose frames are omitted from backtraces, because every caught panic passes through them. The last
+/// two are their names in reports from older releases.
 const OWN_FILES: [&str; 4] = [
     "supervision/src/exit.rs",
     "supervision/src/instance.rs",
     "supervision/exit.rs",
     "supervision/life.rs",
 ];
-/// The same by function: a release build has no line numbers.
+/// The same frames as in `OWN_FILES`, identified by function name because a release build has no line numbers.
 const OWN_FUNCTIONS: [&str; 4] = [
     "duramen_supervision::exit::",
     "duramen_supervision::instance::",
     "duramen::supervision::exit::",
     "duramen::supervision::life::",
 ];
-/// Source code of others.
+/// Path fragments that identify third-party source code.
 const FOREIGN: [&str; 2] = ["/.cargo/registry/", "/rustc/"];
 
-/// The report as text, with at most `messages_max` messages of each actor.
+/// Formats the report as text, with at most `messages_max` messages per actor.
 pub fn text(json: &str, messages_max: usize) -> Result<String, serde_json::Error> {
     let report: Report = serde_json::from_str(json)?;
     let mut text = head(&report);
@@ -177,7 +178,7 @@ fn rows(messages: &[Message]) -> String {
         let answer = message.answer.as_ref();
         let outcome = answer
             .map_or(message.outcome.clone(), |answer| format!("{}, {answer}", message.outcome));
-        // The head shows the date.
+        // The report's header already shows the date.
         let time = message.sent_at.split_once('T').map_or(&*message.sent_at, |(_, time)| time);
         vec![
             time.to_owned(),
@@ -196,13 +197,13 @@ fn rows(messages: &[Message]) -> String {
     indented(&rows)
 }
 
-/// A table below a heading: an empty first column indents it.
+/// Formats an indented table to go below a heading. An empty first column provides the indentation.
 fn indented(rows: &[Vec<String>]) -> String {
     let shifted = |row: &Vec<String>| [&[String::new()], row.as_slice()].concat();
     align(&rows.iter().map(shifted).collect::<Vec<_>>())
 }
 
-/// A duration in a readable unit.
+/// Formats a duration in a readable unit.
 fn micros(ns: u64) -> String {
     match ns {
         0..10_000_000 => format!("{}us", ns / 1000),
@@ -211,12 +212,12 @@ fn micros(ns: u64) -> String {
     }
 }
 
-/// duramen's frames; all frames if there are none.
+/// Formats duramen's own frames, or all frames if none of them is duramen's.
 fn backtrace(frames: &[Frame]) -> String {
     if frames.is_empty() {
         return String::new();
     }
-    // Inlined functions have short names; those of other crates may contain duramen's names.
+    // Inlined functions have short names, and functions of other crates may have duramen's names inside theirs.
     let is_ours = |frame: &&Frame| {
         let lies_in = |places: &[&str]| places.iter().any(|place| frame.at.contains(place));
         let name = frame.function.trim_start_matches('<');

@@ -1,4 +1,4 @@
-//! `duramen group`: lists and describes consumer groups, sets their positions, and deletes them.
+//! `duramen group`: lists and describes consumer groups, resets their committed offsets, and deletes them.
 
 mod share_group;
 
@@ -24,7 +24,7 @@ use std::fmt::Write;
 use std::time::Duration;
 use tonic::Code;
 
-/// How long to search for a group's coordinator, and for the leaders of partitions.
+/// The maximum time to spend finding a group's coordinator or a partition's leader.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Arguments of `duramen group`.
@@ -103,12 +103,12 @@ fn place(text: &str) -> Result<(String, Option<u32>), String> {
     }
 }
 
-/// Where a position is moved.
+/// The target of an offset reset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ResetTarget {
-    /// To a place in the log.
+    /// An absolute position in the log.
     At(Position),
-    /// So many records from the present position.
+    /// A number of records relative to the current committed offset.
     By(i64),
 }
 
@@ -127,12 +127,12 @@ fn reset_target(text: &str) -> Result<ResetTarget, String> {
     Ok(ResetTarget::By(sign * i64::from(count)))
 }
 
-/// A partition's position before and after a reset.
+/// A partition's committed offset before and after a reset.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct Moved {
     topic: String,
     partition: u32,
-    /// As the group's client stored it; `None`: there was none.
+    /// The offset as the group's client committed it, or `None` if there was no committed offset.
     before: Option<i64>,
     after: u64,
 }
@@ -183,7 +183,7 @@ pub fn run(args: GroupArgs) -> Result<(), Failure> {
     }
 }
 
-/// Why a group does not progress, the most serious reason first.
+/// Explains why a group is not making progress, the most serious reason first.
 pub fn explained(name: &str, about: &About) -> Result<Explanation, Failure> {
     let group = block_on(about.asked_of_cluster(async |cluster| described(cluster, name).await));
     Ok(explanation(group.map_err(|failure| unknown(failure, name))?))
@@ -200,7 +200,7 @@ fn explanation(group: GroupDescription) -> Explanation {
         ..Explanation::default()
     };
     let findings = group.findings.into_iter().map(|found| {
-        // Scripts know a group without trouble by these two released reasons.
+        // Scripts recognise a healthy group by these two reasons, which are part of the released interface.
         let reason = match (&*found.kind, group.unread) {
             ("fine", Some(0)) => "idle".into(),
             ("fine", _) => "lag".into(),
@@ -209,7 +209,7 @@ fn explanation(group: GroupDescription) -> Explanation {
         explained(reason, found.sentence, found.since_ms, found.advice)
     });
     let mut all: Vec<_> = findings.collect();
-    // A coordinator of an older release has no findings.
+    // A coordinator of an older release reports only `troubles`, not `findings`.
     if all.is_empty() {
         let troubles = group.troubles.into_iter();
         all.extend(troubles.map(|it| explained(it.reason, it.sentence, it.since_ms, it.advice)));
@@ -224,12 +224,12 @@ fn explanation(group: GroupDescription) -> Explanation {
     }
 }
 
-/// Describes a group, wherever it is coordinated.
+/// Fetches a group's description from whichever node coordinates it.
 async fn described(cluster: &ClusterClient, name: &str) -> Result<GroupDescription, ClientError> {
     cluster.ask_group(PATIENCE, async |groups| groups.describe(name).await).await
 }
 
-/// Advice for requests about a group.
+/// Adds advice to a failure if the group is unknown or still has members.
 fn unknown(failure: Failure, name: &str) -> Failure {
     if failure.has_reason(DetailedReason::UnknownGroup) {
         return failure.advice("`duramen group list` shows all groups");
@@ -283,7 +283,7 @@ fn new(moved: &[Moved]) -> Vec<PartitionPosition> {
     new.collect()
 }
 
-/// The partitions that are meant.
+/// Returns the partitions to reset: those in `places`, or by default all that have a committed offset.
 async fn wanted(
     cluster: &ClusterClient,
     places: &[(String, Option<u32>)],
@@ -296,7 +296,7 @@ async fn wanted(
     for (topic, partition) in places {
         let partitions = match partition {
             Some(partition) => *partition..partition.saturating_add(1),
-            // For an unknown topic, the search for a position in its first partition says so.
+            // For an unknown topic, assume one partition. The offset lookup in that partition then reports the error.
             None => 0..cluster.partitions_within(topic, PATIENCE).await?.unwrap_or(1),
         };
         wanted.extend(partitions.map(|partition| Target { topic: topic.clone(), partition }));
@@ -306,7 +306,7 @@ async fn wanted(
     Ok(wanted)
 }
 
-/// The new position in a partition, within its log.
+/// Returns the new committed offset for a partition, clamped to the bounds of its log.
 async fn moved_to(
     cluster: &ClusterClient,
     at: &Target,
@@ -317,7 +317,7 @@ async fn moved_to(
     let wanted = match to {
         ResetTarget::At(Position::Offset(offset)) => offset.0,
         ResetTarget::At(position) => return offset_of(position).await,
-        // Without a position, a group begins at the start.
+        // A group without a committed offset begins at the start of the log.
         ResetTarget::By(count) => {
             let before = before.and_then(|before| u64::try_from(before).ok()).unwrap_or(0);
             before.saturating_add_signed(count)
@@ -343,7 +343,7 @@ fn number(number: Option<impl ToString>) -> String {
     number.map_or_else(dash, |number| number.to_string())
 }
 
-/// Nodes of older releases name no type, and have only classic groups.
+/// Returns the group type to display. Nodes of older releases report no type, and have only classic groups.
 fn group_type(name: &str) -> String {
     if name.is_empty() { "classic" } else { name }.into()
 }

@@ -1,21 +1,22 @@
-//! The answer of a tool: the cluster's data apart from the tool's own words, and limited in size. Pure.
+//! The result of a tool call. It keeps the cluster's data separate from the tool's own notes, and is limited in size.
+//! This module does no I/O.
 
 use serde_json::{Map, Value, json};
 
-/// The size of `data` as JSON: about 10,000 tokens of a language model.
+/// The maximum size of `data` as JSON, which is about 10,000 language model tokens.
 pub const DATA_BYTES_MAX: usize = 32 << 10;
-/// Longer texts are cut.
+/// The maximum length of a string. Longer strings are truncated.
 const TEXT_BYTES_MAX: usize = 8 << 10;
-/// Entries of a list in one answer.
+/// The maximum number of list entries in one page.
 pub const ENTRIES_MAX: usize = 100;
-/// Notes that say what was cut.
+/// The maximum number of notes that name a truncated value.
 const CUTS_NAMED_MAX: usize = 8;
 
 pub struct Answer {
-    /// An object. Only this holds the contents of records and messages.
+    /// A JSON object. This is the only field that holds the contents of records and messages.
     pub data: Value,
     pub notes: Vec<String>,
-    /// The arguments of the call that continues.
+    /// The arguments of the call that fetches the next page.
     pub next: Option<Value>,
 }
 
@@ -42,8 +43,8 @@ impl Answer {
         answer.into()
     }
 
-    /// Keeps one page of the lists at the top of `data`: from `skip` on, as many entries as fit, and at least one.
-    /// Returns where the next page begins, if there is one.
+    /// Reduces the top-level lists of `data` to one page, which starts at `skip` and has as many entries as fit, but at
+    /// least one. Returns the start of the next page, if there is one.
     pub fn page(&mut self, skip: usize) -> Option<usize> {
         let mut lists: Vec<Vec<Value>> = top_lists(&mut self.data).map(std::mem::take).collect();
         let longest = lists.iter().map(Vec::len).max().unwrap_or(0);
@@ -62,7 +63,8 @@ impl Answer {
         (end < longest).then_some(end)
     }
 
-    /// Cuts long texts, and then texts and lists ever shorter until `data` fits. Notes say where.
+    /// Truncates long strings, and then keeps halving the limits for strings and lists until `data` fits. Adds notes
+    /// that say what was truncated.
     pub fn shorten(&mut self) {
         let mut limits = Limits { text_bytes: TEXT_BYTES_MAX, entries: 4 * ENTRIES_MAX };
         let (data, mut cuts) = loop {
@@ -82,7 +84,7 @@ impl Answer {
     }
 }
 
-/// The bytes that a value takes in a list, with its comma.
+/// Returns the number of bytes that a value takes in a JSON list, including its comma.
 pub fn size(value: &Value) -> usize {
     value.to_string().len() + 1
 }

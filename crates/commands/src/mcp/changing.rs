@@ -1,4 +1,4 @@
-//! The tools of `--allow-changes`. The node audits each of these changes. None deletes.
+//! The tools that `--allow-changes` enables. The node audits each of these changes, and no tool deletes anything.
 
 use super::parameters::Kind::{Flag, Number, Text, Texts};
 use super::parameters::{Arguments, INDEX, NAMES, optional, required};
@@ -126,7 +126,7 @@ pub const TOOLS: &[Tool] = &[
     },
 ];
 
-/// Every record has a value, so none is a tombstone.
+/// Builds the `produce` command. Every record has a value, so the tool cannot write a tombstone.
 fn produce(given: &Arguments) -> Result<(Line, Output), String> {
     let record =
         |value: &String| format!("{}\n", json!({"key": given.text("key"), "value": value}));

@@ -1,4 +1,4 @@
-//! The errors of JSON-RPC.
+//! JSON-RPC errors.
 
 use serde::Serialize;
 use serde_json::Value;

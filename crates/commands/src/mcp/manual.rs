@@ -1,15 +1,15 @@
-//! The pages of the manual, as resources.
+//! Serves the pages of the manual as MCP resources.
 
 use serde_json::{Value, json};
 
-/// Followed by a page's file name, so that the pages' relative links are resources too.
+/// The prefix of a page's URI. The file name follows it, so the pages' relative links resolve to resources too.
 const URI_PREFIX: &str = "duramen://manual/";
 const MIME_TYPE: &str = "text/markdown";
 
 /// The file name and the text of each page.
 pub type Pages = &'static [(&'static str, &'static str)];
 
-/// All pages, without their texts.
+/// Lists all pages, without their contents.
 pub fn list(pages: Pages) -> Vec<Value> {
     let listed = |(name, text): &(&str, &str)| {
         let title = text.lines().find_map(|line| line.strip_prefix("# ")).unwrap_or(name);
@@ -26,7 +26,7 @@ pub fn list(pages: Pages) -> Vec<Value> {
     pages.iter().map(listed).collect()
 }
 
-/// One page, whole, also if the URI names a heading.
+/// Returns one whole page, even if the URI points to a heading.
 pub fn read(pages: Pages, uri: &str) -> Option<Value> {
     let wanted = uri.strip_prefix(URI_PREFIX)?.split('#').next()?;
     let (_, text) = pages.iter().find(|(name, _)| *name == wanted)?;

@@ -1,7 +1,8 @@
 //! `duramen mcp`: serves the Model Context Protocol on standard input and output.
 //!
-//! A tool runs a command of this program in a child process and answers with its JSON, so it has that command's
-//! checks, errors and permissions.
+//! Each tool runs a subcommand of this program in a child process and returns its JSON output, so the tool has that
+//! subcommand's checks, errors and permissions. Start reading at `session`, which handles JSON-RPC, and `tool`, which
+//! runs a call.
 
 mod answer;
 mod changing;
@@ -41,10 +42,10 @@ pub struct McpArgs {
     crash_reports: NodeDirectory,
 }
 
-/// Serves one client, until it closes standard input. Connects to no node before a tool is called.
+/// Serves one client until it closes standard input. No node is contacted before a tool is called.
 pub fn run(args: McpArgs, manual: Pages) -> Result<(), Failure> {
     let program = Program {
-        // Now, because it has no path any more after an upgrade has replaced the file.
+        // Resolve the path now, because the executable no longer has one after an upgrade has replaced the file.
         path: std::env::current_exe()
             .map_err(|error| Failure::io("cannot find this program's file", &error))?,
         addresses: address::addresses(&args.addr).join(","),

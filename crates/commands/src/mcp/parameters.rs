@@ -1,19 +1,20 @@
-//! The parameters of tools. One declaration gives both the schema and the check of a call. Pure.
+//! Tool parameters. One declaration provides both the JSON Schema and the validation of a call. This module does no
+//! I/O.
 
 use serde_json::{Map, Value, json};
 
-/// Characters of a name, a pattern or a reason.
+/// The maximum number of characters in a name, a pattern or a reason.
 const TEXT_CHARS_MAX: usize = 1_000;
-/// Texts in a list.
+/// The maximum number of strings in a list.
 const TEXTS_MAX: usize = 100;
-/// From here on, a number with a decimal point may have been rounded.
+/// The magnitude from which a floating-point number may have been rounded.
 const EXACT_MAX: f64 = (1u64 << 53) as f64;
 
 pub enum Kind {
     Text,
-    /// Texts, each with at most so many characters.
+    /// A list of strings, each with at most this many characters.
     Texts(usize),
-    /// A whole number between these two.
+    /// An integer within these inclusive bounds.
     Number(u32, u32),
     Flag,
     OneOf(&'static [&'static str]),
@@ -53,14 +54,15 @@ impl Kind {
         }
     }
 
-    /// What a model means by a value of another type. A value that has no certain meaning stays as it is.
+    /// Converts a value of the wrong type to what the language model meant. A value whose meaning is uncertain is
+    /// returned unchanged.
     fn meant(&self, value: Value) -> Value {
         let word = value.as_str().map(str::trim);
         let meant = match self {
             Self::Text => return as_text(value),
             Self::Texts(_) => match value {
                 Value::Array(texts) => return texts.into_iter().map(as_text).collect(),
-                // One text, or a list that was written as JSON twice.
+                // This is either a single string or a list that was JSON-encoded twice, so it is not converted.
                 _ if word.is_some_and(|word| word.starts_with('[')) => None,
                 _ => return vec![as_text(value)].into(),
             },
@@ -93,7 +95,7 @@ impl Kind {
     }
 }
 
-/// The value as an integer, also if it is written like `5.0`.
+/// Returns the value as an integer, even if it is written like `5.0`.
 fn whole(value: &Value) -> Option<Value> {
     if value.is_u64() || value.is_i64() {
         return Some(value.clone());
@@ -102,7 +104,8 @@ fn whole(value: &Value) -> Option<Value> {
     Some((number as i64).into())
 }
 
-/// A whole number as its digits. A fraction stays a number, because its spelling is lost: `1.10` is not `1.1`.
+/// Converts an integer to a string. A fraction stays a number, because its spelling has been lost and `1.10` is not the
+/// same text as `1.1`.
 fn as_text(value: Value) -> Value {
     whole(&value).map_or(value, |number| number.to_string().into())
 }
@@ -115,7 +118,7 @@ fn is_empty(value: &Value) -> bool {
     }
 }
 
-/// The JSON Schema of a tool's arguments.
+/// Returns the JSON Schema of a tool's arguments.
 pub fn schema(parameters: &[Parameter]) -> Value {
     let (mut properties, mut required) = (Map::new(), Vec::new());
     for parameter in parameters {
@@ -127,11 +130,12 @@ pub fn schema(parameters: &[Parameter]) -> Value {
     json!({"type": "object", "properties": properties, "required": required, "additionalProperties": false})
 }
 
-/// The arguments of a call, which fit the tool's schema.
+/// The arguments of a call, validated against the tool's schema.
 pub struct Arguments(Map<String, Value>);
 
 impl Arguments {
-    /// Checks them. Null counts as not given, and so does an optional one that is empty: models fill every parameter.
+    /// Validates the arguments. A null counts as absent, and so does an empty optional argument, because language
+    /// models tend to fill in every parameter.
     pub fn check(mut given: Map<String, Value>, parameters: &[Parameter]) -> Result<Self, String> {
         given.retain(|_, value| !value.is_null());
         let names: Vec<&str> = parameters.iter().map(|parameter| parameter.name).collect();
@@ -167,7 +171,7 @@ impl Arguments {
         self.0.get(name) == Some(&Value::Bool(true))
     }
 
-    /// An argument as words of a command line: none if it is not given, several for a list.
+    /// Returns an argument as command-line words: none if it is absent, and several for a list.
     pub fn words(&self, name: &str) -> Vec<String> {
         let word = |value: &Value| value.as_str().map_or_else(|| value.to_string(), String::from);
         match self.0.get(name) {
@@ -176,7 +180,7 @@ impl Arguments {
         }
     }
 
-    /// The same arguments with one changed, for the call that continues.
+    /// Returns a copy of the arguments with one value replaced, for the call that fetches the next page.
     pub fn with(&self, name: &str, value: Value) -> Value {
         let mut arguments = self.0.clone();
         arguments.insert(name.into(), value);

@@ -1,4 +1,4 @@
-//! Runs a command of this program as a child process. No shell takes part.
+//! Runs a subcommand of this program as a child process, without a shell.
 
 use super::parameters::Arguments;
 use crate::support::secure::ForChildren;
@@ -9,12 +9,14 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::task::JoinHandle;
 
-/// The most that is read of a command's output at once. A record of 8 MiB fits with every byte escaped.
+/// The maximum number of bytes read from a command's output at once. A record of 8 MiB fits even if every byte is
+/// escaped.
 const OUTPUT_BYTES_MAX: u64 = 64 << 20;
-/// The most that is kept of its standard error.
+/// The maximum number of bytes kept from a command's standard error.
 const ERROR_BYTES_MAX: u64 = 4 << 10;
 
-/// A command line. A client's text gets in only as `--flag=TEXT` or after `--`, so it never becomes a flag.
+/// A command line. Text from the client only appears as `--flag=TEXT` or after `--`, so it can never be parsed as a
+/// flag.
 pub struct Line {
     command: &'static str,
     flags: Vec<String>,
@@ -23,7 +25,7 @@ pub struct Line {
 }
 
 impl Line {
-    /// A subcommand with its fixed flags, separated by spaces.
+    /// Starts a command line from a subcommand and its fixed flags, separated by spaces.
     pub fn new(command: &'static str) -> Self {
         Self { command, flags: Vec::new(), operands: Vec::new(), input: String::new() }
     }
@@ -54,7 +56,7 @@ impl Line {
     }
 }
 
-/// This program, and what every command gets from the flags of `duramen mcp`.
+/// The path of this executable, and the options of `duramen mcp` that are passed on to every command.
 pub struct Program {
     pub path: PathBuf,
     pub addresses: String,
@@ -62,7 +64,7 @@ pub struct Program {
     pub data_dir: Option<PathBuf>,
 }
 
-/// Where a command gets its answer.
+/// The source that a command reads from.
 #[derive(Clone, Copy)]
 pub enum Source<'a> {
     Cluster,
@@ -100,7 +102,7 @@ impl Program {
         };
         let errors = tokio::spawn(async move {
             let mut kept = Vec::new();
-            // A pipe fails only if the command has ended, and then its exit code says why.
+            // A pipe only fails if the command has exited, and then its exit code gives the reason.
             let write = async move { stdin.write_all(line.input.as_bytes()).await };
             let read = async {
                 (&mut stderr).take(ERROR_BYTES_MAX).read_to_end(&mut kept).await?;
@@ -113,7 +115,7 @@ impl Program {
     }
 }
 
-/// A command that runs. It is killed when this is dropped.
+/// A running command. Dropping it kills the process.
 pub struct Running {
     child: Child,
     output: BufReader<ChildStdout>,
@@ -121,21 +123,21 @@ pub struct Running {
 }
 
 impl Running {
-    /// The next line of its output; empty at the end.
+    /// Reads the next line of output. Returns an empty vector at the end of the output.
     pub async fn line(&mut self) -> Result<Vec<u8>, String> {
         let mut line = Vec::new();
         let read = (&mut self.output).take(OUTPUT_BYTES_MAX).read_until(b'\n', &mut line).await;
         within_limit(read).map(|()| line)
     }
 
-    /// All the rest of its output.
+    /// Reads all remaining output.
     pub async fn rest(&mut self) -> Result<Vec<u8>, String> {
         let mut rest = Vec::new();
         let read = (&mut self.output).take(OUTPUT_BYTES_MAX).read_to_end(&mut rest).await;
         within_limit(read).map(|()| rest)
     }
 
-    /// Waits for its end. Returns its standard error, as an error if it failed.
+    /// Waits for the command to exit and returns its standard error, as an `Err` if the command failed.
     pub async fn end(mut self) -> Result<String, String> {
         let status = self.child.wait().await;
         let errors = self.errors.await.unwrap_or_default();

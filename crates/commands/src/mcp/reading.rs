@@ -1,4 +1,4 @@
-//! The tools that only read.
+//! The read-only tools.
 
 use super::answer::ENTRIES_MAX;
 use super::parameters::Kind::{Flag, Number, OneOf, Text};
@@ -15,7 +15,8 @@ const NODE: Parameter = optional(
     Text,
     "The id or name of the node to ask, from list_nodes. Default: the first that answers.",
 );
-/// Messages that one call of `peek_queue` fetches beyond those it skips: they may be large.
+/// The number of messages that one call of `peek_queue` fetches beyond those it skips. It is limited because messages
+/// may be large.
 const PEEKED_MAX: usize = ENTRIES_MAX + 1;
 
 pub const TOOLS: &[Tool] = &[

@@ -14,10 +14,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const LIMIT_DEFAULT: usize = 20;
-/// After this time a search answers with what it has, and says where to continue.
+/// The time after which a search returns what it has found so far, together with a cursor to continue from.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Where a call continues: `PARTITION`, at the position of `from`, or `PARTITION:OFFSET`.
+/// The point at which a call continues: either `PARTITION:OFFSET`, or `PARTITION`, which starts at the position given
+/// by `from`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Cursor {
     partition: usize,
@@ -98,7 +99,8 @@ async fn partitions(
     Ok(0..count)
 }
 
-/// A record whose key and value are strings, also if they were decoded: they are searched and cut as text.
+/// Parses a record, keeping its key and value as strings even if they were decoded, because they are searched and
+/// truncated as text.
 fn with_texts(printed: &[u8]) -> Result<Value, String> {
     let Ok(fields) = serde_json::from_slice::<BTreeMap<&str, &RawValue>>(printed) else {
         return parse(printed);
@@ -115,7 +117,7 @@ fn with_texts(printed: &[u8]) -> Result<Value, String> {
 }
 
 impl Search<'_> {
-    /// Searches one partition. Returns the offset at which it stopped; `None`: at the end.
+    /// Searches one partition. Returns the offset at which the search stopped, or `None` if it reached the end.
     async fn through(&mut self, program: &Program, at: Cursor) -> Result<Option<u64>, String> {
         let line = Line::new("consume --format=json")
             .switch("decode", !self.arguments.is_set("raw"))
@@ -144,7 +146,7 @@ impl Search<'_> {
         }
     }
 
-    /// As `--where-key` and `--grep` of `duramen consume`.
+    /// Returns whether a record passes the filters, which work like `--where-key` and `--grep` of `duramen consume`.
     fn accepts(&self, record: &Value) -> bool {
         let matches = |pattern: &Regex| match (&record["value"], &record["value_base64"]) {
             (Value::String(text), _) => pattern.is_match(text.as_bytes()),
@@ -157,9 +159,10 @@ impl Search<'_> {
             && self.pattern.as_ref().is_none_or(matches)
     }
 
-    /// Adds a record to the answer, unless there is no room. The first one always has room: it is cut later.
+    /// Adds a record to the result, or returns `false` if there is no room. The first record is always added, and
+    /// truncated later if necessary.
     fn add(&mut self, mut record: Value) -> bool {
-        /// For the fields around the records.
+        /// The space reserved for the JSON fields around the records.
         const RESERVED_BYTES: usize = 64;
         let skipped = self.arguments.number("skip_bytes").unwrap_or(0);
         for name in ["value", "value_base64"] {

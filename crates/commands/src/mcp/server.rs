@@ -1,4 +1,4 @@
-//! The methods of the protocol: its handshakes, tools and resources.
+//! The MCP methods: handshakes, tools and resources.
 
 use super::error::{INVALID_PARAMS, METHOD_NOT_FOUND, RpcError, UNSUPPORTED_PROTOCOL_VERSION};
 use super::manual::{self, Pages};
@@ -9,13 +9,14 @@ use serde_json::{Map, Value, json};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// Versions of the protocol, the newest first. In the first, each request names its version; the others begin with
-/// `initialize`.
+/// The supported protocol versions, newest first. In the newest, each request names its version. The others start a
+/// session with `initialize`.
 const VERSIONS: [&str; 5] = ["2026-07-28", "2025-11-25", "2025-06-18", "2025-03-26", "2024-11-05"];
 const VERSION_KEY: &str = "io.modelcontextprotocol/protocolVersion";
-/// Calls that run at the same time; more wait.
+/// The maximum number of concurrent tool calls. Further calls wait.
 const CALLS_MAX: usize = 8;
-/// Longer than commands wait for a node, and shorter than the minute that many clients wait for a tool.
+/// The timeout of a tool call. It is longer than commands wait for a node, and shorter than the minute that many
+/// clients wait for a tool.
 const CALL_TIME_MAX: Duration = Duration::from_secs(50);
 
 const INSTRUCTIONS: &str = "\
@@ -39,7 +40,7 @@ impl Server {
         Self { program, allows_changes, manual, calls: Semaphore::new(CALLS_MAX) }
     }
 
-    /// The result of a request.
+    /// Handles a request and returns its result.
     pub async fn answer(&self, method: &str, params: Value) -> Result<Value, RpcError> {
         let version = params["_meta"][VERSION_KEY].as_str();
         if version.is_some_and(|version| !VERSIONS.contains(&version)) {
@@ -91,13 +92,14 @@ impl Server {
         Ok(result)
     }
 
-    /// A tool that fails has a result too, so that the model reads the error. Dropping the call kills its command.
+    /// Calls a tool. A tool's failure is returned as a result rather than a protocol error, so that the model sees it.
+    /// Dropping the future kills the tool's command.
     async fn call(&self, params: &Value) -> Result<Value, RpcError> {
         let tool = self.find(params["name"].as_str().unwrap_or_default())?;
         let arguments = match &params["arguments"] {
             Value::Object(arguments) => Some(arguments.clone()),
             Value::Null => Some(Map::new()),
-            // Some programs pass on a model's text unparsed.
+            // Some clients pass on the model's text without parsing it.
             Value::String(text) if text.is_empty() => Some(Map::new()),
             Value::String(text) => serde_json::from_str(text).ok(),
             _ => None,

@@ -1,4 +1,5 @@
-//! JSON-RPC on standard input and output, a message on each line, or a batch of them as in version 2025-03-26.
+//! JSON-RPC over standard input and output. Each line holds one message, or a batch of messages as in protocol version
+//! 2025-03-26.
 
 use super::error::{INVALID_REQUEST, PARSE_ERROR, RpcError};
 use super::server::Server;
@@ -9,18 +10,18 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 
-/// A longer message ends the session.
+/// The maximum size of a message. A longer message terminates the session.
 const MESSAGE_BYTES_MAX: u64 = 16 << 20;
-/// With so many unanswered requests, no more are read. A batch may have as many.
+/// The maximum number of pending requests, at which the session stops reading. It is also the maximum size of a batch.
 const REQUESTS_MAX: usize = 256;
-/// The first version of the protocol in which an error may lack an id. In none may the id be null.
+/// The first protocol version in which an error may omit the id. No version allows a null id.
 const ERRORS_WITHOUT_ID_SINCE: &str = "2025-11-25";
 
-/// Serves until the input has ended and its requests are answered.
+/// Serves requests until the input is closed and all responses have been sent.
 #[allow(clippy::disallowed_methods, reason = "ends with the session")]
 pub async fn serve(server: Server) -> io::Result<()> {
     let mut session = Session { server: Arc::new(server), running: Vec::new(), needs_ids: false };
-    // A task of its own, because a read that `select!` drops would lose a part of its line.
+    // Reading has its own task, because a read that `select!` cancels would lose part of its line.
     let (sender, mut lines) = mpsc::channel(1);
     let reader = tokio::spawn(read(sender));
     let mut answers = JoinSet::new();
@@ -49,12 +50,12 @@ struct Session {
     server: Arc<Server>,
     /// The requests that can be cancelled, by id.
     running: Vec<(Value, AbortHandle)>,
-    /// Whether the client's version has no errors without an id.
+    /// Whether the client's protocol version requires every error to have an id.
     needs_ids: bool,
 }
 
 impl Session {
-    /// Begins the reply to a message, if it gets one.
+    /// Spawns the task that produces the reply to a message. Returns `None` if the message gets no reply.
     #[allow(clippy::disallowed_methods, reason = "one answer, which the session awaits")]
     fn take(&mut self, message: Message) -> Option<JoinHandle<Value>> {
         match message {
@@ -86,7 +87,7 @@ impl Session {
     }
 }
 
-/// The answer to a line, without the requests that were cancelled.
+/// Collects the response to one line of input, leaving out cancelled requests.
 async fn gather(tasks: Vec<JoinHandle<Value>>, is_batch: bool) -> io::Result<Option<Value>> {
     let mut replies = Vec::new();
     for task in tasks {
@@ -121,20 +122,20 @@ enum Message {
         params: Value,
     },
     Cancel(Value),
-    /// A notification or a response, which needs no answer.
+    /// A notification or a response, which needs no reply.
     Other,
-    /// With its id, if it has a usable one.
+    /// An invalid message, with its id if it has a usable one.
     Invalid(Option<Value>, RpcError),
 }
 
-/// The messages of a line, and whether they are a batch.
+/// Parses a line into its messages, and also returns whether they form a batch.
 fn parse(line: &[u8]) -> (Vec<Message>, bool) {
     match serde_json::from_slice(line) {
         Ok(Value::Array(batch)) if (1..=REQUESTS_MAX).contains(&batch.len()) => {
             (batch.into_iter().map(message).collect(), true)
         }
         Ok(Value::Array(batch)) => {
-            // Its first request gets the error, so that the client does not wait.
+            // Send the error to the batch's first request, so that the client does not keep waiting.
             let error = format!("a batch must have 1 to {REQUESTS_MAX} messages");
             let error = RpcError::new(INVALID_REQUEST, error);
             (vec![Message::Invalid(batch.iter().find_map(id_of), error)], false)

@@ -1,4 +1,4 @@
-//! What a tool is, and how a call becomes a command and the command's output an answer.
+//! Defines tools, and turns a tool call into a command and the command's output into a result.
 
 use super::answer::Answer;
 use super::parameters::{self, Arguments, Parameter};
@@ -10,7 +10,8 @@ pub struct Tool {
     pub name: &'static str,
     pub description: &'static str,
     pub effect: Effect,
-    /// Two names have a meaning of their own: `node` chooses the node that is asked, and `skip` a page.
+    /// The tool's parameters. Two names are special: `node` selects the node that gets the request, and `skip` selects
+    /// a page.
     pub parameters: &'static [Parameter],
     pub action: Action,
 }
@@ -19,7 +20,7 @@ pub struct Tool {
 pub enum Effect {
     Reads,
     Adds,
-    /// It replaces a state, or interrupts clients. Programs ask their user before such a call.
+    /// The tool replaces existing state or interrupts clients. MCP clients ask their user before such a call.
     Disrupts,
 }
 
@@ -28,22 +29,23 @@ pub enum Action {
     ReadRecords,
 }
 
-/// How a command's output becomes `data`.
+/// The way in which a command's output is converted to `data`.
 #[derive(Clone, Copy)]
 pub enum Output {
     Object,
-    /// An array, or an object on each line: they become a list of this name.
+    /// An array, or one object per line. Either becomes a list with this name.
     List(&'static str),
-    /// An object, also if the command's exit code says no: the cluster is not healthy, or there is no such key.
+    /// An object that is valid even if the command exits with an error, because the cluster is not healthy or the key
+    /// does not exist.
     Verdict,
-    /// An object with topics, or one topic. Their partitions are only counted.
+    /// An object with a list of topics, or a single topic. Each list of partitions is replaced by its length.
     Topics,
-    /// An object, from the data directory.
+    /// An object from a command that reads the data directory.
     CrashReports,
 }
 
 impl Tool {
-    /// As `tools/list` shows it.
+    /// Returns the tool's entry in `tools/list`.
     pub fn listed(&self) -> Value {
         json!({
             "name": self.name,
@@ -58,7 +60,7 @@ impl Tool {
         })
     }
 
-    /// Returns the answer as JSON, or the text of an error.
+    /// Runs the tool. Returns its result as JSON, or an error message.
     pub async fn call(
         &self,
         program: &Program,
@@ -74,7 +76,7 @@ impl Tool {
                     None => None,
                 };
                 let mut answer = run(program, line, output, address.as_deref()).await?;
-                // To ask for the next page of a change would make the change again.
+                // Only reads are paginated, because requesting the next page of a change would repeat the change.
                 if self.effect == Effect::Reads {
                     let next = answer.page(arguments.number("skip").unwrap_or(0));
                     answer.next = next.map(|skip| arguments.with("skip", skip.into()));
@@ -87,7 +89,7 @@ impl Tool {
     }
 }
 
-/// Runs a command to its end, at the node with this address or else at any.
+/// Runs a command to completion, against the node at `address` if one is given and otherwise against any node.
 pub async fn run(
     program: &Program,
     line: Line,
@@ -132,7 +134,8 @@ fn count_partitions(topic: &mut Value) {
     }
 }
 
-/// Only the cluster names addresses: a client cannot have the credentials sent elsewhere.
+/// Looks up a node's address by id or name. Addresses only come from the cluster, so a client cannot have the
+/// credentials sent elsewhere.
 async fn address_of(program: &Program, wanted: &str) -> Result<String, String> {
     let listed = run(program, Line::new("node list"), Output::List("nodes"), None).await?;
     let nodes = listed.data["nodes"].as_array().into_iter().flatten();

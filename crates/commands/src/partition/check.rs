@@ -1,4 +1,4 @@
-//! `duramen partition check`: has the nodes read the files of their replicas, and waits for the result.
+//! `duramen partition check`: makes the nodes verify the files of their replicas, and waits for the result.
 
 use super::{Replicas, as_text, named, place};
 use crate::support::admin::About;
@@ -81,7 +81,7 @@ async fn check(args: &Check, progress: &Progress) -> Result<(ReplicaChecks, Name
         crate::support::admin::pause_after(&mut looks).await;
         let now = look(false).await?.replicas.into_iter().map(|one| (key(&one), one));
         let mut now: BTreeMap<_, _> = now.collect();
-        // Only those that got the request count. One that has left the cluster since needs no check.
+        // Only track the replicas that received the request. A replica that has since left the cluster needs no check.
         all.replicas.retain_mut(|one| {
             if is_running(one) {
                 let Some(newer) = now.remove(&key(one)) else { return false };

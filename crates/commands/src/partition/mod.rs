@@ -13,7 +13,7 @@ use duramen_client::{Admin, ClientError, ClusterClient};
 use duramen_ops::settings::ByteSize;
 use tonic::Code;
 
-/// A table of more replicas than this leaves out those that are intact.
+/// The maximum number of replicas that are all listed. A larger table leaves out those without known damage.
 const ROWS_MAX: usize = 30;
 
 #[derive(Debug, Args)]
@@ -37,7 +37,7 @@ pub fn run(args: PartitionArgs) -> Result<(), Failure> {
     }
 }
 
-/// Reads `TOPIC` or `TOPIC/N`.
+/// Parses `TOPIC` or `TOPIC/N`.
 fn place(text: &str) -> Result<(String, Option<u32>), String> {
     let wrong = || "expected TOPIC or TOPIC/N, such as orders/0".to_owned();
     match text.split_once('/') {
@@ -47,7 +47,7 @@ fn place(text: &str) -> Result<(String, Option<u32>), String> {
     }
 }
 
-/// The replicas that a command is about, and the way to ask about them.
+/// The replicas that a command applies to, with the client that queries them.
 struct Replicas {
     cluster: ClusterClient,
     request: CheckReplicasRequest,
@@ -70,7 +70,7 @@ impl Replicas {
         self.cluster.admin().await.map_err(failed)
     }
 
-    /// What their nodes know of them. With `start`, a check is requested first.
+    /// Fetches the replicas' check status from their nodes. With `start`, a new check is started first.
     async fn look(&self, start: bool) -> Result<ReplicaChecks, Failure> {
         let request = CheckReplicasRequest { start, ..self.request.clone() };
         in_time(async { self.admin().await?.check_replicas(request).await.map_err(refused) }).await
@@ -79,13 +79,13 @@ impl Replicas {
 
 fn refused(error: ClientError) -> Failure {
     match error.code() {
-        // The node's message says what helps.
+        // The node's error message already includes advice.
         Some(Code::FailedPrecondition) => Failure { advice: None, ..failed(error) },
         _ => failed(error),
     }
 }
 
-/// Whether asking again may succeed.
+/// Returns whether a retry may succeed.
 fn may_pass(failure: &Failure) -> bool {
     matches!(failure.class, Class::Temporary | Class::Unavailable)
 }
@@ -94,7 +94,7 @@ fn named(replica: &ReplicaCheck, names: &Names) -> String {
     format!("{} on {}", replica.name, names.full(replica.node))
 }
 
-/// A row for each replica, and a line for each damaged file.
+/// Formats a row for each replica, and a line for each damaged file.
 fn as_text(all: &ReplicaChecks, names: &Names) -> String {
     let mut rows = vec![["PARTITION", "NODE", "SIZE", "FILES"].map(String::from).to_vec()];
     let mut lines = String::new();

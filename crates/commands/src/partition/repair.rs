@@ -1,6 +1,8 @@
-//! `duramen partition repair`: asks for each damaged replica to be replaced, and waits until its partition is whole.
+//! `duramen partition repair`: requests the replacement of each damaged replica, and waits until its partition is fully
+//! replicated again.
 //!
-//! The cluster does the work. So the command may be ended at any time, and a second run waits for the same repairs.
+//! The cluster does the work, so the command can be interrupted at any time, and a second run waits for the same
+//! repairs.
 
 use super::{Replicas, may_pass, named, place, refused};
 use crate::support::admin::{About, in_time};
@@ -15,7 +17,7 @@ use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Partitions that are short of a replica at the same time.
+/// The maximum number of partitions under repair, and therefore short of a replica, at the same time.
 const REPAIRS_MAX: usize = 8;
 
 #[derive(Debug, Args)]
@@ -36,7 +38,7 @@ pub(super) struct Repair {
     about: About,
 }
 
-/// What is printed.
+/// The output of the command.
 #[derive(Debug, Default, Serialize)]
 struct Report {
     repaired: Vec<Repaired>,
@@ -48,24 +50,25 @@ struct Repaired {
     node: u32,
 }
 
-/// A partition that is not whole yet.
+/// A partition whose repair has not completed yet.
 #[derive(Debug)]
 struct Pending {
     /// The high watermark that all its replicas must reach.
     goal: u64,
-    /// Node and incarnation of the replica that must go; `None` if the change began before this command.
+    /// The node and incarnation of the replica being replaced, or `None` if the change began before this command.
     replaced: Option<(u32, u32)>,
 }
 
 #[derive(Debug, Default)]
 struct Run {
-    /// By group.
+    /// The repairs in progress, by Raft group.
     pending: BTreeMap<u64, Pending>,
-    /// Groups that cannot be repaired, and why.
+    /// The Raft groups that cannot be repaired, with the reason.
     failed: BTreeMap<u64, Failure>,
     /// Whether the named node's replica is to be replaced even without known damage, and has not been yet.
     is_forced: bool,
-    /// The groups that were looked at. Changes that begin later are not this command's.
+    /// The Raft groups that have already been checked for a change in progress. The command does not wait for changes
+    /// that others start later.
     seen: BTreeSet<u64>,
     report: Report,
     names: Names,
@@ -108,7 +111,7 @@ impl Run {
             for partition in all.replicas.chunk_by(|a, b| a.group == b.group) {
                 trouble = self.advance(&replicas, partition, all.node).await.err().or(trouble);
             }
-            // The topic of a repair may have been deleted.
+            // The topic of a pending repair may have been deleted.
             self.pending.retain(|group, _| all.replicas.iter().any(|one| one.group == *group));
             if self.pending.is_empty() && trouble.is_none() {
                 return self.finish(&all);
@@ -131,8 +134,8 @@ impl Run {
         }
     }
 
-    /// Takes the next step for one partition. `node`: the only one whose replicas are repaired; 0 for all.
-    /// Fails if the step should be tried again.
+    /// Takes the next step for one partition. Only replicas on `node` are repaired, unless it is 0. Fails if the step
+    /// should be retried.
     async fn advance(
         &mut self,
         replicas: &Replicas,
@@ -155,7 +158,7 @@ impl Run {
         let is_due = |one: &&ReplicaCheck| {
             (node == 0 || one.node == node) && (self.is_forced || !one.damage.is_empty())
         };
-        // One that is out of service comes first: the others are needed for the majority.
+        // Replace an out-of-service replica first, because the others are needed for the majority.
         let Some(one) = partition.iter().filter(is_due).min_by_key(|one| one.serving) else {
             return Ok(());
         };
@@ -178,7 +181,7 @@ impl Run {
                     .map_or(failure.error.clone(), |it| format!("{}: {it}", failure.error));
                 let failure = Failure { error, cause: Some(cause), ..failure };
                 if !is_final {
-                    // The request may have been carried out. If so, the next look shows it.
+                    // The request may have been applied. If so, the next poll shows it.
                     self.seen.remove(&group);
                     return Err(failure);
                 }
@@ -189,7 +192,7 @@ impl Run {
         Ok(())
     }
 
-    /// Fails if something is not known that the command was asked about.
+    /// Fails if the requested replica does not exist, or if the state of a selected replica is unknown.
     fn finish(&self, all: &ReplicaChecks) -> Result<(), Failure> {
         if self.is_forced {
             return Err(Failure::new(
@@ -212,7 +215,7 @@ impl Run {
         .advice("`duramen cluster health` lists the problems; then repeat the command"))
     }
 
-    /// Shows the progress, and returns values that change with it.
+    /// Updates the progress display, and returns values that change whenever a repair makes progress.
     fn show(&self, all: &ReplicaChecks, progress: &Progress) -> Vec<(u32, String, u64)> {
         let (mut done, mut total, mut marks) = (0, 0, Vec::new());
         for partition in all.replicas.chunk_by(|a, b| a.group == b.group) {
@@ -223,7 +226,7 @@ impl Run {
             total += partition.iter().map(size).max().unwrap_or(0);
             done += partition.iter().map(size).min().filter(|_| is_copied).unwrap_or(0);
             for one in partition {
-                // Members that have everything grow under load, which is no progress.
+                // Replicas that have caught up keep growing under load, which does not count as progress.
                 let is_copying = one.state == "joining" || one.high_watermark < pending.goal;
                 let mark = if is_copying { one.size_bytes + one.high_watermark } else { 0 };
                 marks.push((one.incarnation, one.state.clone(), mark));
@@ -259,8 +262,8 @@ impl Run {
     }
 }
 
-/// Whether a replica joins, leaves, is yet to be added, or has not reached `goal`. The newest one may have its vote
-/// before its copy is complete.
+/// Returns whether a replica is joining, leaving, still to be added, or has not reached `goal`. The newest replica may
+/// become a voter before its copy is complete.
 fn is_changing(partition: &[ReplicaCheck], goal: u64) -> bool {
     let is_copying = |one: &ReplicaCheck| {
         one.damage.is_empty()

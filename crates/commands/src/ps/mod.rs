@@ -1,4 +1,4 @@
-//! `duramen ps`: the parts of a node and their current state.
+//! `duramen ps`: lists the actors of a node and their current state.
 
 pub(crate) mod shards;
 
@@ -13,7 +13,7 @@ use duramen_model::escape::one_line;
 use duramen_ops::logger::rfc3339;
 use std::fmt::Write;
 
-/// The exit of an actor that stopped in order.
+/// The exit reason of an actor that stopped normally.
 const ENDED_IN_ORDER: &str = "ended normally";
 
 /// Arguments of `duramen ps`.
@@ -28,7 +28,7 @@ pub struct PsArgs {
     node: NodeAddress,
 }
 
-/// Asks the node and prints the answer.
+/// Requests the node's supervision tree and prints it.
 pub fn run(args: &PsArgs) -> Result<(), Failure> {
     let pattern = args.pattern.as_deref().unwrap_or_default();
     let tree = block_on(async {
@@ -70,7 +70,7 @@ fn as_table(tree: &TreeResponse) -> String {
     text
 }
 
-/// The node and the time, and how much was dropped of what is observed.
+/// Returns the heading: the node, the time, and the numbers of dropped tap messages and log lines.
 pub fn headline(tree: &TreeResponse) -> String {
     let TreeResponse { node_id, version, time_ms, taps, tap_dropped, log_dropped, .. } = tree;
     let at = rfc3339(Timestamp(*time_ms));
@@ -106,23 +106,23 @@ fn row(place: &Place, name: String) -> Vec<String> {
     ]
 }
 
-/// The slowest recent message.
+/// Formats the slowest recent message and its duration.
 pub fn slowest(place: &Place) -> String {
     place.slowest.as_ref().map_or_else(dash, |slowest| {
         format!("{} {}", slowest.message, time(slowest.took_us.saturating_mul(1000)))
     })
 }
 
-/// The message being handled.
+/// Formats the message currently being handled, and how long that has taken so far.
 pub fn handling(place: &Place) -> String {
     place.handling.as_ref().map_or_else(dash, |handling| {
         format!("{} for {}", handling.message, time(handling.for_us.saturating_mul(1000)))
     })
 }
 
-/// What does not fit the table: what parts look after, why they are out of service, and how their last lives ended.
+/// Appends the details that go below the table: each actor's resources, its quarantine reason and its last exit.
 pub fn remarks(text: &mut String, places: &[Place]) {
-    // All parts of a fault domain have the same reason: show it once, for the topmost.
+    // All actors of a fault domain have the same reason, so show it only for the topmost one.
     let mut listed: Vec<(&str, &str)> = Vec::new();
     for place in places.iter().filter(|place| !place.reason.is_empty()) {
         let of_one_above =

@@ -1,9 +1,10 @@
-//! The shard threads in the tables of `duramen ps` and `duramen top`. A node with one shard shows none of this.
+//! Shows shard threads in the tables of `duramen ps` and `duramen top`. Nothing is shown for a node with a single
+//! shard.
 
 use crate::support::table::{align, dash, time_ms};
 use duramen_client::wire::pb::duramen::v1::{Place, ShardThread, TreeResponse};
 
-/// Adds a column with each part's shard to a table that has a head and a row for each of `places`.
+/// Adds a column with each actor's shard. `rows` must hold a header, followed by one row for each of `places`.
 pub fn add_column(rows: &mut [Vec<String>], places: &[&Place], tree: &TreeResponse) {
     if tree.shards.len() < 2 {
         return;
@@ -14,7 +15,7 @@ pub fn add_column(rows: &mut [Vec<String>], places: &[&Place], tree: &TreeRespon
     }
 }
 
-/// A line for each shard. `BUSY` is its share of the time since `before`.
+/// Formats one row per shard. `BUSY` is the shard's CPU time as a share of the time elapsed since `before`.
 pub fn table(tree: &TreeResponse, before: Option<&TreeResponse>) -> String {
     if tree.shards.len() < 2 {
         return String::new();

@@ -1,5 +1,5 @@
-//! `duramen queue namespace`, `stats` and `purge`, and the requests that all subcommands of `duramen queue` share.
-//! Those that handle messages are in the crate `duramen-data-commands`.
+//! `duramen queue namespace`, `stats` and `purge`, and the request helpers that all subcommands of `duramen queue`
+//! share. The subcommands that handle messages are in the crate `duramen-data-commands`.
 
 pub mod namespace;
 mod status;
@@ -16,7 +16,7 @@ use duramen_model::DetailedReason;
 use serde::Serialize;
 use std::time::Duration;
 
-/// How long to look for a node that answers.
+/// The maximum time to spend finding a reachable node.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// A queue within its namespace.
@@ -79,7 +79,7 @@ pub fn purge(Purge { queue, yes, about }: Purge) -> Result<(), Failure> {
     counted(&about, done.messages, "removed")
 }
 
-/// Sends a request that does no harm if it is carried out twice.
+/// Sends an idempotent request, which is safe to retry.
 pub fn ask<T>(
     about: &About,
     question: impl AsyncFn(&mut Queue) -> Result<T, ClientError>,
@@ -87,7 +87,7 @@ pub fn ask<T>(
     block_on(in_time(async { ask_cluster(&about.cluster.connect(None).await?, question).await }))
 }
 
-/// As [`ask`], on a cluster that is already connected.
+/// Like [`ask`], but uses an existing connection to the cluster.
 pub async fn ask_cluster<T>(
     cluster: &ClusterClient,
     question: impl AsyncFn(&mut Queue) -> Result<T, ClientError>,
@@ -96,7 +96,7 @@ pub async fn ask_cluster<T>(
     with_queue_advice(async { asked.await.map_err(failed) }).await
 }
 
-/// Sends a request that is not repeated while its outcome is unknown.
+/// Sends a request that is not retried if its outcome is unknown.
 pub fn change<T>(
     about: &About,
     request: impl AsyncFn(&mut Queue) -> Result<T, ClientError>,
@@ -104,7 +104,7 @@ pub fn change<T>(
     block_on(in_time(async { change_in(&about.cluster.connect(None).await?, request).await }))
 }
 
-/// As [`change`], on a cluster that is already connected.
+/// Like [`change`], but uses an existing connection to the cluster.
 pub async fn change_in<T>(
     cluster: &ClusterClient,
     request: impl AsyncFn(&mut Queue) -> Result<T, ClientError>,

@@ -1,4 +1,4 @@
-//! `duramen queue namespace`.
+//! `duramen queue namespace`: creates, resizes, lists and deletes the namespaces of the work queue.
 
 use super::{ask, change};
 use crate::Failure;

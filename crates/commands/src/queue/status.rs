@@ -1,4 +1,4 @@
-//! What `duramen queue stats` and `duramen explain queue` print.
+//! Formats the output of `duramen queue stats` and `duramen explain queue`.
 
 use super::{QueuePath, ask};
 use crate::support::admin::About;
@@ -46,7 +46,7 @@ fn as_table(stats: &pb::DescribeQueuesResponse) -> String {
     align(&rows)
 }
 
-/// Why workers get nothing from a queue, from its numbers.
+/// Explains from a queue's statistics why its workers receive no messages.
 pub fn explained(path: &str, about: &About) -> Result<pb::Explanation, Failure> {
     let QueuePath { namespace, queue } =
         super::queue_path(path).map_err(|error| Failure::new(Class::BadInput, error))?;
@@ -68,7 +68,8 @@ pub fn explained(path: &str, about: &About) -> Result<pb::Explanation, Failure> 
     })
 }
 
-/// Adds what the dead-letter queue holds. The reason stays, as it says why workers get nothing.
+/// Adds the number of dead letters to an explanation. `reason` is left unchanged, because it says why workers receive
+/// no messages.
 fn with_dead_letters(
     known: pb::Explanation,
     path: &str,
@@ -83,7 +84,7 @@ fn with_dead_letters(
     let about_dead = format!(
         "`duramen queue peek {path}` shows the errors of dead letters, `duramen queue redrive {path}` sends them back"
     );
-    // The name of an empty queue is right if it has dead letters.
+    // The advice for an empty queue is to check its name, but dead letters prove that the name is right.
     let is_replaced = known.advice.is_empty() || known.reason == "empty";
     pb::Explanation {
         sentence: format!("{}. {subject} in the dead-letter queue {path}", known.sentence),

@@ -1,4 +1,4 @@
-//! A schema in a file, with its references.
+//! Reads a schema from a file, together with its references.
 
 use crate::support::path::path_text;
 use crate::{Class, Failure};
@@ -50,7 +50,7 @@ impl SchemaFile {
                 Box::new(std::fs::File::open(&self.file)?)
             };
             let mut bytes = Vec::new();
-            // UTF-16 takes twice as many.
+            // A file in UTF-16 takes twice as many bytes.
             input.take(2 * SCHEMA_BYTES_MAX as u64 + 4).read_to_end(&mut bytes)?;
             text_of(bytes)
         };
@@ -80,7 +80,8 @@ impl SchemaFile {
     }
 }
 
-/// Avro is often kept in `.json` files too.
+/// Guesses a schema's format from its file name and content. The name alone is not enough, because Avro is often kept
+/// in `.json` files too.
 fn format_of(file: &str, text: &str) -> Option<Format> {
     // Both Avro and Protobuf may begin with a comment.
     let text = &*without_comments(text);
@@ -90,7 +91,7 @@ fn format_of(file: &str, text: &str) -> Option<Format> {
         _ if !text.trim_start().starts_with(['{', '[', '"']) => return Some(Format::Protobuf),
         _ => {}
     }
-    // The registry says where JSON is wrong.
+    // Leave invalid JSON to the registry, which reports where the error is.
     let Ok(Value::Object(schema)) = serde_json::from_str(text) else { return Some(Format::Avro) };
     match schema.get("type").and_then(Value::as_str) {
         _ if schema.contains_key("$schema") => Some(Format::Json),

@@ -1,4 +1,4 @@
-//! `duramen schema`: the subjects of the cluster's schema registry.
+//! `duramen schema`: manages the subjects of the cluster's schema registry.
 
 mod file;
 mod import;
@@ -225,7 +225,7 @@ fn show(Show { subject, version, id, raw, about }: &Show) -> Result<(), Failure>
         )
     };
     let Definition { format, text, references } = definition;
-    // An import stores any text.
+    // An imported schema can be any text, so it may not be valid JSON.
     let is_json = format != Format::Protobuf && serde_json::from_str::<IgnoredAny>(&text).is_ok();
     let text = if is_json { indented(&text) } else { text };
     let text = format!("{}\n", text.trim_end());
@@ -244,7 +244,7 @@ fn show(Show { subject, version, id, raw, about }: &Show) -> Result<(), Failure>
     })
 }
 
-/// Indents JSON. Parsing and printing it would reorder its keys.
+/// Indents JSON text without parsing it, because parsing and printing would reorder its keys.
 fn indented(json: &str) -> String {
     let (mut text, mut depth, mut is_quoted, mut is_escaped) =
         (String::new(), 0_usize, false, false);
@@ -280,7 +280,7 @@ fn check(subject: &str, definition: &Definition, about: &About) -> Result<(), Fa
     let registry = about.registry()?;
     let verdict: Value = registry.ask(Method::POST, &target, &json!(definition))?;
     if verdict["is_compatible"] == true {
-        // A pipeline with a misspelt subject would pass for ever.
+        // Warn about an unknown subject. Otherwise a CI pipeline with a misspelt subject would always pass unnoticed.
         let versions = registry.send::<Value>(
             Method::GET,
             &format!("/subjects/{}/versions", escaped(subject)),

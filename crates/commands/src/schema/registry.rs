@@ -1,4 +1,4 @@
-//! A client of a schema registry: the cluster's by gRPC, or any other by HTTP. It blocks.
+//! A blocking schema registry client. It reaches the cluster's registry over gRPC, and any other registry over HTTP.
 
 use super::retry::{RetryLimits, is_retriable, retry_after};
 use crate::support::path::path;
@@ -26,12 +26,13 @@ use tokio::runtime::Runtime;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long a request is repeated while no node answers, and how long it may take in all.
+/// The maximum time to retry a request while no node is reachable. `ANSWER_MAX` is the overall timeout of an attempt.
 const PATIENCE: Duration = Duration::from_secs(20);
 const ANSWER_MAX: Duration = Duration::from_secs(40);
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 const JSON: &str = "application/vnd.schemaregistry.v1+json";
-/// `USER:PASSWORD` for another registry. Other users of the machine can see a URL in the arguments.
+/// The environment variable with `USER:PASSWORD` for another registry. Credentials in a URL argument would be visible
+/// to other users of the machine.
 const AUTH_VARIABLE: &str = "DURAMEN_REGISTRY_AUTH";
 
 /// Which registry has the schemas of records.
@@ -47,7 +48,7 @@ pub struct RegistryArgs {
 }
 
 impl RegistryArgs {
-    /// The registry, if it is needed. `flag` is what makes it so.
+    /// Opens the registry if `is_needed`. `flag` is the option that requires a registry, for use in the error message.
     pub fn open(
         &self,
         cluster: &ClusterAddress,
@@ -71,13 +72,14 @@ enum Transport {
     Http { origin: Origin, prefix: String, authorization: Option<String> },
 }
 
-/// Not for asynchronous code: it has a runtime of its own.
+/// A blocking registry client. It has its own runtime, so it must not be called from asynchronous code.
 pub struct Registry {
     transport: Transport,
-    /// `None` only while it is dropped.
+    /// The runtime, which is `None` only during `drop`.
     runtime: Option<Runtime>,
     retry_limits: RetryLimits,
-    /// Until the first response, a failed connection more likely means a wrong URL than an outage.
+    /// Whether the registry has responded at least once. Until then, a failed connection more likely means a wrong URL
+    /// than an outage.
     has_responded: AtomicBool,
     is_retry_noted: AtomicBool,
 }
@@ -88,7 +90,7 @@ struct Response {
     body: Bytes,
 }
 
-/// An error that the registry has answered with.
+/// An error response from the registry.
 #[derive(Debug, Deserialize)]
 pub struct Rejection {
     #[serde(rename = "error_code")]
@@ -106,7 +108,7 @@ pub struct Versioned {
     pub definition: Definition,
 }
 
-/// A subject as a part of a path.
+/// Percent-encodes a subject for use as a path segment.
 pub fn escaped(subject: &str) -> String {
     const RESERVED: &percent_encoding::AsciiSet =
         &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
@@ -148,19 +150,19 @@ impl Registry {
         })
     }
 
-    /// Sets how long reads of another registry are repeated.
+    /// Sets the limits for retrying reads from another registry.
     pub(super) fn retrying(mut self, limits: RetryLimits) -> Self {
         self.retry_limits = limits;
         self
     }
 
-    /// Connects at the first request.
+    /// Creates a client of the cluster's registry, which connects on its first request.
     pub fn of_cluster(cluster: &ClusterAddress) -> Result<Self, Failure> {
         cluster.read_password()?;
         Self::new(Transport::Cluster(cluster.clone(), OnceCell::new()))
     }
 
-    /// Errors never show the URL's password.
+    /// Creates a client of the registry at `url`. Errors never include the URL's password.
     pub fn at(url: &str, ca: Option<&Path>) -> Result<Self, Failure> {
         let wrong = || {
             Failure::new(Class::BadInput, "the registry's URL is not valid")
@@ -183,7 +185,10 @@ impl Registry {
         Self::new(Transport::Http { origin, prefix, authorization })
     }
 
-    /// The outer error: there is no answer, or the cluster has denied the request. A body of null is none.
+    /// Sends a request, without a body if `body` is null.
+    ///
+    /// The outer error means that there was no usable response, or that the cluster denied the request. The inner error
+    /// is a rejection by the registry.
     pub fn send<T: DeserializeOwned>(
         &self,
         method: Method,
@@ -193,7 +198,7 @@ impl Registry {
         self.exchange(method, target, body)?.parse()
     }
 
-    /// Returns `None` if the registry does not have what is requested.
+    /// Sends a GET request. Returns `None` if the registry does not have the resource.
     pub(super) fn get_unless_missing<T: DeserializeOwned>(
         &self,
         target: &str,
@@ -204,7 +209,7 @@ impl Registry {
         }
     }
 
-    /// Also returns `None` if the registry does not support the path or a parameter.
+    /// Like `get_unless_missing`, but also returns `None` if the registry does not support the path or a parameter.
     pub(super) fn get_optional<T: DeserializeOwned>(
         &self,
         target: &str,
@@ -216,8 +221,8 @@ impl Registry {
         Ok(Some(response.parse()??))
     }
 
-    /// Sends a request. A read of another registry is repeated after temporary failures; the cluster's client does that
-    /// by itself.
+    /// Sends a request. Reads from another registry are retried after temporary failures. The cluster's client has its
+    /// own retries.
     fn exchange(&self, method: Method, target: &str, body: &Value) -> Result<Response, Failure> {
         let body = if body.is_null() { Bytes::new() } else { body.to_string().into() };
         let may_repeat = method == Method::GET && matches!(self.transport, Transport::Http { .. });
@@ -281,7 +286,7 @@ impl Registry {
         self.ask(Method::GET, target, &Value::Null)
     }
 
-    /// `version`: a number, or `latest`.
+    /// Fetches a version of a subject. `version` is a number or `latest`.
     pub fn version(
         &self,
         subject: &str,
@@ -294,7 +299,7 @@ impl Registry {
         ))
     }
 
-    /// Fetches what a schema refers to, and parses it.
+    /// Fetches the schemas that `definition` refers to, and parses it.
     pub fn parse(&self, definition: &Definition) -> Result<Schema, Failure> {
         let imports =
             duramen_schemas::imports(definition, &mut |Reference { subject, version, .. }| {
@@ -303,7 +308,7 @@ impl Registry {
         Ok(Schema::parse(definition.format, &definition.text, &imports)?)
     }
 
-    /// Parses the schema of an id for use with that id's records.
+    /// Parses the schema with this id for use with the records that carry the id.
     pub fn parse_for_records(&self, id: u32, definition: &Definition) -> Result<Schema, Failure> {
         let mut schema = self.parse(definition)?;
         if schema.has_message_after_map() && self.has_ambiguous_indexes(id)? {
@@ -319,7 +324,7 @@ impl Registry {
         match response.status {
             // The releases of duramen that gave out ambiguous ids reject the parameter with this status.
             422 => Ok(true),
-            // Other registries give each way of counting its own id. Most ignore the parameter.
+            // Other registries assign a separate id to each way of counting. Most of them ignore the parameter.
             400 | 404 => Ok(false),
             _ => Ok(response.parse::<Value>()??["ambiguousIndexes"] == true),
         }
@@ -347,7 +352,8 @@ impl Response {
 }
 
 impl Drop for Registry {
-    /// Dropping a runtime waits, which asynchronous code must not.
+    /// Shuts the runtime down in the background, because dropping it would block, which is not allowed in asynchronous
+    /// code.
     fn drop(&mut self) {
         self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
     }
@@ -361,7 +367,7 @@ impl Transport {
                 let request =
                     pb::SchemaRequest { method: method.to_string(), target: target.into(), body };
                 let send = async |client: &Client| client.schemas(request.clone()).await;
-                // The registry recognises a schema or a setting that it has already, but not a deletion.
+                // Registering a schema or changing a setting is idempotent, but a deletion is not.
                 let answer = if method == Method::DELETE {
                     cluster
                         .change_at_any(PATIENCE, send)

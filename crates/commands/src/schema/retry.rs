@@ -1,4 +1,4 @@
-//! Decides when a read of another registry is repeated.
+//! Decides when to retry a read from another registry.
 
 use duramen_guards::RetryPolicy;
 use duramen_model::Timestamp;
@@ -8,20 +8,20 @@ use std::time::Duration;
 const BACKOFF: RetryPolicy =
     RetryPolicy::doubling(Duration::from_millis(100), Duration::from_secs(5));
 
-/// How long one request is repeated.
+/// The limits on retrying one request.
 #[derive(Debug, Clone, Copy)]
 pub struct RetryLimits {
-    /// No further attempt is planned once the request has failed for this long.
+    /// The time after which a failing request is no longer retried.
     failing_max: Duration,
-    /// The longest `Retry-After` that is waited for.
+    /// The longest `Retry-After` that is honoured.
     pause_max: Duration,
 }
 
 impl RetryLimits {
-    /// For commands whose records wait for a schema.
+    /// The limits for commands whose records are waiting for a schema.
     pub const BRIEF: Self =
         Self { failing_max: Duration::from_secs(5), pause_max: Duration::from_secs(10) };
-    /// For an import, which would have to start over.
+    /// The limits for an import. They are longer, because a failed import has to start over.
     pub const IMPORT: Self =
         Self { failing_max: Duration::from_secs(60), pause_max: Duration::from_secs(300) };
 
@@ -37,12 +37,12 @@ impl RetryLimits {
     }
 }
 
-/// Returns whether an HTTP status may pass. Confluent's client retries the same ones.
+/// Returns whether an HTTP status indicates a temporary failure. Confluent's client retries the same statuses.
 pub fn is_retriable(status: u32) -> bool {
     matches!(status, 408 | 429 | 500 | 502..=504)
 }
 
-/// Reads the header `Retry-After`, which has seconds or a date.
+/// Parses a `Retry-After` header, which holds either seconds or a date.
 pub fn retry_after(value: &str, now: Timestamp) -> Option<Duration> {
     if let Ok(seconds) = value.trim().parse() {
         return Some(Duration::from_secs(seconds));

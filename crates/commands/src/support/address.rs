@@ -1,4 +1,4 @@
-//! Finds the node, the cluster or the data directory that a command is about.
+//! Locates the node, the cluster or the data directory that a command operates on.
 
 use super::{misdirected, path, secure};
 use crate::{Class, Failure};
@@ -16,7 +16,8 @@ pub const RPC_ADDR_DEFAULT: &str = "127.0.0.1:8400";
 /// The default gRPC port.
 const RPC_PORT_DEFAULT: u16 = 8400;
 
-/// The addresses of the nodes to ask: from the flag, else from DURAMEN_ADDR, else from DURAMEN_RPC_ADDR.
+/// Returns the node addresses to connect to, taken from the flag, `DURAMEN_ADDR` or `DURAMEN_RPC_ADDR`, in that order
+/// of precedence.
 pub fn addresses(flag: &[String]) -> Vec<String> {
     addresses_of(flag, |name| Some(std::env::var_os(name)?.to_string_lossy().into_owned()))
 }
@@ -27,7 +28,7 @@ fn addresses_of(flag: &[String], variable: impl Fn(&str) -> Option<String>) -> V
         parts.map(address).collect()
     };
     let said = |name| variable(name).map(read).filter(|nodes| !nodes.is_empty());
-    // Port 0 makes a node choose a free port, so it is no address to connect to.
+    // Port 0 makes a node choose a free port, so such an address cannot be connected to.
     let of_server = || said(SERVERS_VARIABLE).filter(|of| !of.iter().any(|at| at.ends_with(":0")));
     match flag {
         [] => said(CLIENTS_VARIABLE)
@@ -37,8 +38,8 @@ fn addresses_of(flag: &[String], variable: impl Fn(&str) -> Option<String>) -> V
     }
 }
 
-/// Turns an address as people write it into one to connect to: `:8400` and `0.0.0.0:8400` mean this
-/// machine, `http://HOST:8400/` was copied from somewhere, and a host without a port gets the default port.
+/// Normalises an address as a user might write it. `:8400` and `0.0.0.0:8400` mean this machine, a pasted URL such as
+/// `http://HOST:8400/` is reduced to its host and port, and a host without a port gets the default port.
 fn address(text: &str) -> String {
     let text = text.split_once("://").map_or(text, |(_, rest)| rest).trim_end_matches('/');
     let (host, port) = match text.rsplit_once(':') {
@@ -67,22 +68,23 @@ pub struct NodeAddress {
 }
 
 impl NodeAddress {
-    /// The node at one address.
+    /// Creates a `NodeAddress` with a single address.
     pub fn one(addr: String, secure: secure::ClientArgs) -> Self {
         Self { addr: vec![addr], reached: OnceLock::new(), secure }
     }
 
-    /// As [`NodeAddress::client`], for looking inside the node.
+    /// Like [`NodeAddress::client`], but returns an `Observer` for inspecting the node.
     pub async fn connect(&self) -> Result<Observer, Failure> {
         Ok(self.client().await?.observer())
     }
 
-    /// Connects to the first node that responds, in whatever state it is: the command is about that node.
+    /// Connects to the first node that responds. The node's state does not matter, because the command is about that
+    /// node.
     pub async fn client(&self) -> Result<Client, Failure> {
         self.client_with(&self.options()?).await
     }
 
-    /// As [`NodeAddress::client`], with credentials that were read before. A pipe can be read only once.
+    /// Like [`NodeAddress::client`], but with credentials that were already read, because a pipe can be read only once.
     pub async fn client_with(&self, options: &ClientOptions) -> Result<Client, Failure> {
         let mut failed = None;
         let mut addresses = addresses(&self.addr).into_iter().peekable();
@@ -102,12 +104,12 @@ impl NodeAddress {
         Err(failed.expect("there is at least one address").into())
     }
 
-    /// How to connect to any node, with the same credentials.
+    /// Returns the options for connecting to any node with the same credentials.
     pub fn options(&self) -> Result<ClientOptions, Failure> {
         self.secure.options()
     }
 
-    /// The address that was reached, else the one that is tried first.
+    /// Returns the address that was reached or, before that, the first address to try.
     pub fn address(&self) -> String {
         self.reached.get().cloned().unwrap_or_else(|| addresses(&self.addr).swap_remove(0))
     }
@@ -121,7 +123,7 @@ impl NodeAddress {
         (!addr.is_empty()).then(|| Self { addr, reached: OnceLock::new(), secure })
     }
 
-    /// Fails if several addresses are given. For commands that change one node.
+    /// Fails if several addresses are given. Commands that change a single node call this first.
     pub fn must_be_one(&self) -> Result<(), Failure> {
         let addresses = addresses(&self.addr);
         if addresses.len() == 1 {
@@ -136,8 +138,11 @@ impl NodeAddress {
     }
 }
 
-/// Whether a node accepts connections without answering, as a frozen process does. An error is an answer too.
-/// The health service is asked, because a node that is starting or cut off lets other requests wait.
+/// Returns whether a node accepts connections but does not respond, as a frozen process does. An error counts as a
+/// response.
+///
+/// The probe uses the health service, because a node that is starting or cut off from its cluster makes other requests
+/// wait.
 async fn is_silent(client: &Client) -> bool {
     const PROBE_MAX: Duration = Duration::from_millis(1500);
     tokio::time::timeout(PROBE_MAX, client.is_ready()).await.is_err()
@@ -152,7 +157,7 @@ pub struct NodeDirectory {
 }
 
 impl NodeDirectory {
-    /// The data directory, from the flag or the node's settings.
+    /// Returns the data directory, from the flag or else from the node's settings.
     pub fn path(&self) -> Result<PathBuf, Failure> {
         Ok(match &self.data_dir {
             Some(named) => named.clone(),
@@ -194,19 +199,19 @@ impl ClusterAddress {
         self.secure.is_audited = true;
     }
 
-    /// Reads the password or token, for which a person may be asked.
+    /// Reads the password or token now, which may prompt the user.
     pub fn read_password(&self) -> Result<(), Failure> {
         self.secure.bearer().map(drop)
     }
 
-    /// Connects to the first address, and asks nothing yet.
+    /// Connects to the first address without sending a request.
     pub async fn first(&self) -> Result<Client, Failure> {
         let address = addresses(&self.addr).swap_remove(0);
         Ok(Client::connect(&address, self.secure.options()?).await?)
     }
 
-    /// Connects to the first node that can serve, or else to the best one that responds. All commands about a cluster
-    /// pass here.
+    /// Connects to the first node that can serve requests, or else to the best one that responds. All commands that
+    /// operate on a cluster connect through this method.
     pub async fn connect(&self, traceparent: Option<String>) -> Result<ClusterClient, Failure> {
         let addresses = addresses(&self.addr);
         let on_change = self.verbose.then(|| {
@@ -217,7 +222,7 @@ impl ClusterAddress {
         let client = self.secure.options()?;
         let options = ClusterOptions { told: on_change, client, ..ClusterOptions::default() };
         let cluster = ClusterClient::connect_to_fit_node(&addresses, options, traceparent).await?;
-        // A node has listed the cluster's nodes by now. With none known, the address may be an HTTP port.
+        // Connecting fetches the list of the cluster's nodes. If it is still empty, the address may be an HTTP port.
         if cluster.knows_no_node()
             && let Some(failure) = misdirected::http_port(&addresses).await
         {
@@ -226,8 +231,11 @@ impl ClusterAddress {
         Ok(cluster)
     }
 
-    /// The given addresses, that of a node which can serve first, and how to connect to any node. For commands that
-    /// open their own connections, and report themselves if there is none.
+    /// Returns the given addresses, with a node that can serve requests first, and the options for connecting to any
+    /// node.
+    ///
+    /// This is for commands that open their own connections, and that report the error themselves if no node is
+    /// reachable.
     pub async fn nodes(&self) -> Result<(Vec<String>, ClientOptions), Failure> {
         let options = self.options()?;
         let mut addresses = addresses(&self.addr);
@@ -239,7 +247,7 @@ impl ClusterAddress {
         Ok((addresses, options))
     }
 
-    /// How to connect to any node, with the same credentials.
+    /// Returns the options for connecting to any node with the same credentials.
     pub fn options(&self) -> Result<ClientOptions, Failure> {
         self.secure.options()
     }

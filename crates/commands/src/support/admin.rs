@@ -1,6 +1,7 @@
 //! Requests to `duramen.v1.Admin`, which every node serves, for the commands that administer a cluster.
 //!
-//! On a terminal these commands print tables, elsewhere JSON with the field names of `proto/duramen/v1/admin.proto`.
+//! These commands print tables on a terminal, and otherwise JSON with the field names of
+//! `proto/duramen/v1/admin.proto`.
 
 use super::names::Names;
 use super::shape::Shape;
@@ -11,7 +12,8 @@ use duramen_guards::RetryPolicy;
 use std::time::Duration;
 use tonic::Code;
 
-/// How long a change may take: a majority of the controller's nodes must commit it.
+/// The timeout of an administrative request. A change must be committed by a majority of the controller's nodes within
+/// this time.
 const ANSWER_MAX: Duration = Duration::from_secs(30);
 
 /// What these commands take beside what they are about.
@@ -24,7 +26,7 @@ pub struct About {
 }
 
 impl About {
-    /// Sends one request to any node, and waits for a limited time.
+    /// Sends one request to any node, and blocks until the response arrives or the request times out.
     pub(crate) fn ask<T>(
         &self,
         question: impl AsyncFnOnce(&mut Admin) -> Result<T, ClientError>,
@@ -32,7 +34,7 @@ impl About {
         block_on(self.asked(question))
     }
 
-    /// As `ask`, for an answer that has numbers of nodes.
+    /// Like `ask`, but also returns the node names, for a response that contains node ids.
     pub(crate) fn ask_named<T>(
         &self,
         question: impl AsyncFnOnce(&mut Admin) -> Result<T, ClientError>,
@@ -49,12 +51,12 @@ impl About {
         self.asked_of_cluster(async |cluster| question(&mut cluster.admin().await?).await).await
     }
 
-    /// As `asked`, for requests that only certain nodes answer.
+    /// Like `asked`, but passes the cluster client, for requests that only certain nodes can serve.
     pub(crate) async fn asked_of_cluster<T>(
         &self,
         question: impl AsyncFnOnce(&ClusterClient) -> Result<T, ClientError>,
     ) -> Result<T, Failure> {
-        // The time that a person takes to type a password does not count.
+        // Read the password first, so that the time spent typing it does not count against the timeout.
         self.cluster.read_password()?;
         let asked = async {
             let cluster = self.cluster.connect(None).await?;
@@ -64,7 +66,7 @@ impl About {
     }
 }
 
-/// Limits the wait for an answer.
+/// Applies the timeout for administrative requests to a future.
 pub(crate) async fn in_time<T>(
     asked: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
@@ -76,7 +78,8 @@ pub(crate) async fn in_time<T>(
     })
 }
 
-/// Converts an error. The advice differs from that of the commands that move records.
+/// Converts a client error to a failure, with advice for administrative commands rather than for those that produce or
+/// consume records.
 pub fn failed(error: ClientError) -> Failure {
     let code = error.code();
     let failure = Failure::from(error);
@@ -100,7 +103,8 @@ pub fn failed(error: ClientError) -> Failure {
     }
 }
 
-/// As [`failed`], for a request that may change something. If it may have taken effect, the failure says so.
+/// Like [`failed`], but for a request that may change something. If the request may have taken effect, the failure says
+/// so.
 pub fn change_failed(error: ClientError) -> Failure {
     let is_interrupted = match &error {
         ClientError::Refused(refusal) => refusal.may_be_interrupted(),
@@ -117,7 +121,8 @@ pub fn change_failed(error: ClientError) -> Failure {
     failure.advice(format!("{warning}{usual}"))
 }
 
-/// Waits between two questions about the progress of long work, each time twice as long. Counts the question.
+/// Sleeps between two polls of a long-running operation, with exponential backoff. Increments `looks`, the number of
+/// polls so far.
 pub(crate) async fn pause_after(looks: &mut u32) {
     const PAUSES: RetryPolicy =
         RetryPolicy::doubling(Duration::from_millis(20), Duration::from_millis(500));

@@ -1,21 +1,21 @@
-//! Asks before something that cannot be undone.
+//! Asks for confirmation before an action that cannot be undone.
 
 use crate::{Class, Failure};
 use duramen_model::escape::one_line;
 use std::io::{IsTerminal, Write};
 
-/// Whether a person has agreed.
+/// Whether the user has confirmed an action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use = "it reports what was done without asking"]
 pub enum Consent {
-    /// By typing the name, or with --yes.
+    /// The user typed the name or passed `--yes`.
     Given,
-    /// Standard input is no terminal. The command acts all the same, because scripts rely on it.
+    /// Standard input is not a terminal. The command proceeds anyway, because scripts rely on that.
     NotAsked,
 }
 
 impl Consent {
-    /// The consent, if nobody must be asked or can be. `None`: `Consent::ask` comes first.
+    /// Returns the consent if a prompt is unnecessary or impossible. On `None`, the caller must use `Consent::ask`.
     pub fn without_asking(is_sure: bool) -> Option<Self> {
         Self::of(is_sure, std::io::stdin().is_terminal())
     }
@@ -28,12 +28,12 @@ impl Consent {
         }
     }
 
-    /// The consent to remove something: asks the person at the terminal, if there is one who is not sure.
+    /// Obtains consent to remove something. Prompts unless `is_sure` is set or standard input is not a terminal.
     pub fn to(what: &str, name: &str, is_sure: bool) -> Result<Self, Failure> {
         Self::without_asking(is_sure).map_or_else(|| Self::ask(what, name), Ok)
     }
 
-    /// Asks the person at the terminal to type the name of what will be removed.
+    /// Asks the user to type the name of the object that will be removed.
     pub fn ask(what: &str, name: &str) -> Result<Self, Failure> {
         eprint!(
             "{}\ntype \"{}\" to continue: ",
@@ -54,7 +54,7 @@ impl Consent {
             .advice("repeat the command, or give --yes to skip this question"))
     }
 
-    /// Prints what was done, if nobody was asked.
+    /// Prints a note about the completed action if it ran without confirmation.
     pub fn tell(self, done: &str) {
         if let Some(note) = self.note(done) {
             eprintln!("{note}");

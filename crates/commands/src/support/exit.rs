@@ -1,4 +1,4 @@
-//! The failures of commands: what happened, why, what to try, and an exit code that scripts can test.
+//! Command failures. Each says what happened, why, and what to try, and has an exit code that scripts can test.
 
 use super::misdirected;
 use duramen_client::{ClientError, Refusal, TlsRejection};
@@ -12,12 +12,12 @@ use std::fmt;
 use std::io;
 use tonic::Code;
 
-/// The exit codes. 0 is success; for wrong usage clap exits with 2.
+/// The class of a failure, which determines the exit code. Success is 0, and clap exits with 2 on a usage error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Class {
-    /// 1: it failed while it ran.
+    /// 1: a general failure at run time.
     Runtime,
-    /// 64: the input is wrong.
+    /// 64: the input is invalid.
     BadInput,
     /// 65: the condition of a write does not hold.
     Conflict,
@@ -29,18 +29,18 @@ pub enum Class {
     CannotCreate,
     /// 74: reading or writing failed.
     Io,
-    /// 75: the same may succeed later.
+    /// 75: a temporary failure, so a retry may succeed.
     Temporary,
-    /// 77: not allowed.
+    /// 77: permission was denied.
     Permission,
-    /// 78: the configuration is wrong, or does not fit the data.
+    /// 78: the configuration is invalid, or does not match the stored data.
     Config,
-    /// 130 or 143: a signal ended it before it was done.
+    /// 130 or 143: a signal stopped the command before it completed.
     Signal(StopSignal),
 }
 
 impl Class {
-    /// The exit code.
+    /// Returns the exit code.
     pub const fn code(self) -> u8 {
         match self {
             Self::Runtime => 1,
@@ -58,23 +58,23 @@ impl Class {
     }
 }
 
-/// Why a subcommand failed, in three parts.
+/// The failure of a subcommand: an error message, its cause, and advice for the user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
-    /// Which exit code.
+    /// The class, which determines the exit code.
     pub class: Class,
-    /// What happened.
+    /// A description of what went wrong.
     pub error: String,
-    /// Why, if it is known.
+    /// The underlying cause, if it is known.
     pub cause: Option<String>,
-    /// What the user can do, if anything.
+    /// A suggestion for the user, if there is one.
     pub advice: Option<String>,
-    /// The node's refusal that caused it, for commands that add advice of their own.
+    /// The node's refusal that caused the failure, for commands that add their own advice.
     pub refusal: Option<Box<Refusal>>,
 }
 
 impl Failure {
-    /// A failure without cause and advice.
+    /// Creates a failure without a cause or advice.
     pub fn new(class: Class, error: impl Into<String>) -> Self {
         Self { class, error: error.into(), cause: None, advice: None, refusal: None }
     }
@@ -102,10 +102,10 @@ impl Failure {
         Self { advice: Some(advice.into()), ..self }
     }
 
-    /// Reading or writing failed.
+    /// Creates a failure from an I/O error.
     pub fn io(what: impl Into<String>, error: &io::Error) -> Self {
         let class = match error.kind() {
-            // Another file was meant: this one does not exist, is a directory, or is not text.
+            // The user named the wrong file: it does not exist, is a directory, or is not text.
             io::ErrorKind::NotFound | io::ErrorKind::IsADirectory | io::ErrorKind::InvalidData => {
                 Class::BadInput
             }
@@ -116,7 +116,8 @@ impl Failure {
     }
 }
 
-/// `error: …`, `cause: …`, `try: …`. Continued lines are indented, control characters escaped.
+/// Formats the failure as `error: …`, `cause: …` and `try: …` lines. Continuation lines are indented, and control
+/// characters are escaped.
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let set_in = |text: &str| escape::lines(text).replace('\n', "\n       ");
@@ -133,7 +134,7 @@ impl fmt::Display for Failure {
 
 impl Error for Failure {}
 
-/// The causes of an error, outermost first, without repeated text.
+/// Joins the causes of an error, outermost first, leaving out repeated text.
 pub fn causes(error: &dyn Error) -> Option<String> {
     let mut texts: Vec<String> = Vec::new();
     let mut source = error.source();
@@ -227,7 +228,7 @@ impl From<ClientError> for Failure {
     }
 }
 
-/// What to try where the handshake with a node has failed.
+/// Returns advice for a failed TLS handshake with a node.
 fn way_in(turned_away: &TlsRejection) -> &'static str {
     match turned_away {
         TlsRejection::NeedsTls => {
@@ -246,7 +247,7 @@ fn way_in(turned_away: &TlsRejection) -> &'static str {
     }
 }
 
-/// The failure of a request that a node has refused.
+/// Converts a node's refusal of a request to a failure.
 fn refused(refusal: &Refusal) -> Failure {
     let class = match refusal.code {
         Code::InvalidArgument | Code::NotFound | Code::OutOfRange => Class::BadInput,
@@ -273,7 +274,7 @@ fn refused(refusal: &Refusal) -> Failure {
     }
 }
 
-/// What to try after a refusal; `None` if its message says that already.
+/// Returns advice for a refusal, or `None` if the refusal's message already includes it.
 fn way_on(refusal: &Refusal, class: Class) -> Option<&'static str> {
     Some(match refusal.code {
         Code::Unauthenticated if refusal.has_reason(DetailedReason::Token) => {
@@ -304,7 +305,7 @@ fn way_on(refusal: &Refusal, class: Class) -> Option<&'static str> {
     })
 }
 
-/// A code as the gRPC documents write it.
+/// Returns the name of a status code as the gRPC documentation spells it, such as `NOT_FOUND`.
 fn code_name(code: Code) -> String {
     let mut name = String::new();
     for (position, c) in format!("{code:?}").chars().enumerate() {

@@ -1,7 +1,7 @@
-//! Sends a request that changes nothing to every member of a cluster.
+//! Sends a read-only request to every member of a cluster.
 //!
-//! A member is asked at its own address. If this machine does not reach it there, as behind a port-forward, the node
-//! that the command is connected to relays the request.
+//! Each member is contacted at its own address. If this machine cannot reach it there, as behind a port-forward, the
+//! node that the command is connected to relays the request.
 
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Client, ClientError, ClientOptions};
@@ -12,9 +12,9 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tonic::Code;
 
-/// How long a member has to respond at its own address.
+/// The timeout of a request sent directly to a member.
 const DIRECT_MAX: Duration = Duration::from_secs(3);
-/// How long it has through another node: longer than that node waits, so that its reason arrives.
+/// The timeout of a relayed request. It exceeds the relaying node's own timeout, so that this node's error can arrive.
 const RELAYED_MAX: Duration = Duration::from_secs(5);
 
 /// A member of a cluster.
@@ -37,7 +37,7 @@ impl From<&pb::NodeStatus> for Member {
     }
 }
 
-/// The result of asking one member. Reasons do not name the member.
+/// The result of a request to one member. The error messages do not name the member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MemberReply<T> {
     Response(T),
@@ -47,9 +47,9 @@ pub enum MemberReply<T> {
     NotAsked(String),
 }
 
-/// Why one way to a member gave no response.
+/// The reason why a direct or relayed request to a member failed.
 enum AskError {
-    /// No node responded, or another one than the member.
+    /// No node responded, or the node that responded is not the member.
     NotReached(String),
     /// A node returned an error.
     Rejected(String),
@@ -82,7 +82,7 @@ impl AskError {
 pub struct Members {
     entry: Client,
     entry_node: Option<u32>,
-    /// Earlier releases ignore a request to relay, and respond themselves.
+    /// Whether the entry node can relay requests. Earlier releases ignore a request to relay, and respond themselves.
     entry_relays: bool,
     options: ClientOptions,
     cluster_id: String,
@@ -90,10 +90,10 @@ pub struct Members {
 }
 
 impl Members {
-    /// Lists the members as the node of `entry` knows them.
+    /// Lists the members known to the node that `entry` is connected to.
     ///
     /// # Errors
-    /// The node does not know its cluster yet, or cannot be reached.
+    /// Fails if the node does not know its cluster yet, or cannot be reached.
     pub async fn list(mut entry: Client, options: ClientOptions) -> Result<Self, ClientError> {
         let pb::MetadataResponse { cluster_id, nodes, node, .. } =
             entry.metadata(Vec::new()).await?;
@@ -109,7 +109,7 @@ impl Members {
         Ok(Self { entry, entry_node, entry_relays: node != 0, options, cluster_id, members })
     }
 
-    /// Takes the given members of the cluster whose status the node of `entry` has sent.
+    /// Creates the set from the given members. `status` is the cluster status that `entry` returned.
     pub fn of_status(
         entry: Client,
         options: ClientOptions,
@@ -126,12 +126,13 @@ impl Members {
         }
     }
 
-    /// Returns the number of the entry node, which an earlier release may not tell.
+    /// Returns the id of the entry node, which a node of an earlier release may not report.
     pub fn entry_node(&self) -> Option<u32> {
         self.entry_node
     }
 
-    /// Asks all members at once. `request` may be sent to a member twice, and must be one that nodes relay.
+    /// Sends `request` to all members concurrently. It may be sent to a member twice, and must be a request that nodes
+    /// relay.
     pub async fn ask<T>(
         &self,
         request: impl AsyncFn(Client) -> Result<T, ClientError>,
@@ -161,7 +162,8 @@ impl Members {
             Ok(response) => return MemberReply::Response(response),
             Err(error) => error,
         };
-        // An error at the member's address may come from a node of another cluster, so the entry node is asked too.
+        // An error at the member's address may come from a node of another cluster, so try the entry node as a relay
+        // too.
         if self.entry_relays {
             let relayed = self.ask_at(self.entry.clone().through(member.id), member, request);
             match within(RELAYED_MAX, relayed).await {
@@ -178,7 +180,7 @@ impl Members {
         }
     }
 
-    /// Makes sure that `client` leads to the member, and sends the request.
+    /// Verifies that `client` reaches the expected member, and then sends the request.
     async fn ask_at<T>(
         &self,
         mut client: Client,

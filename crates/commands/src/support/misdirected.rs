@@ -1,5 +1,7 @@
-//! People confuse the ports of a node: 8400 for commands (gRPC), 8401 for gossip, 8080
-//! for HTTP. If an address does not work, this module finds out what answers there.
+//! Diagnoses an address that points at the wrong port.
+//!
+//! Users confuse the ports of a node: 8400 for commands (gRPC), 8401 for gossip and 8080 for HTTP. If an address does
+//! not work, this module detects which protocol is served there.
 
 use crate::{Class, Failure};
 use duramen_client::{ClientError, TlsRejection};
@@ -8,16 +10,16 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// How long a port may take to answer.
+/// The timeout of one probe.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
-/// The beginning of HTTP/2: the preface and an empty SETTINGS frame.
+/// The first bytes of an HTTP/2 connection: the preface and an empty SETTINGS frame.
 const HTTP2: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 /// An HTTP request that needs no permission.
 const HTTP1: &[u8] = b"GET /livez HTTP/1.1\r\nhost: duramen\r\nconnection: close\r\n\r\n";
-/// The TLS alert when client and port have no protocol in common.
+/// The TLS alert sent when client and server have no application protocol in common.
 const NOTHING_IN_COMMON: &str = "NoApplicationProtocol";
 
-/// What a port speaks.
+/// The protocol that a port serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Speaks {
     Http,
@@ -42,7 +44,7 @@ impl Speaks {
     }
 }
 
-/// The protocol that answers at `address` without TLS; `None`: none that is known here.
+/// Detects the plaintext protocol served at `address`. Returns `None` if it is not recognised.
 async fn asked(address: &str) -> Option<Speaks> {
     match answered(address, HTTP2).await {
         None => answered(address, HTTP1).await,
@@ -61,13 +63,13 @@ async fn answered(address: &str, question: &[u8]) -> Option<Speaks> {
     tokio::time::timeout(ANSWER_MAX, answer).await.ok().flatten()
 }
 
-/// The same host with another port.
+/// Returns `address` with its port replaced.
 fn with_port(address: &str, port: u16) -> String {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     format!("{host}:{port}")
 }
 
-/// The failure for a user who gave a command a node's HTTP port; `None`: no address is one.
+/// Returns a failure if one of the addresses is a node's HTTP port.
 pub async fn http_port(addresses: &[String]) -> Option<Failure> {
     for address in addresses {
         if asked(address).await == Some(Speaks::Http) {
@@ -77,7 +79,7 @@ pub async fn http_port(addresses: &[String]) -> Option<Failure> {
     None
 }
 
-/// As [`http_port`], if TLS has already shown it.
+/// Like [`http_port`], but recognises an HTTP port from the error of a TLS handshake.
 pub fn http_port_within_tls(error: &ClientError) -> Option<Failure> {
     match (error, error.turned_away()?) {
         (ClientError::Unavailable { address, .. }, TlsRejection::Shown(why))
@@ -98,8 +100,8 @@ fn is_http(address: &str) -> Failure {
     ))
 }
 
-/// The failure for a node that is to join others at ports without gossip;
-/// `None`: at least one address may be right, or cannot be reached yet.
+/// Returns a failure if none of the addresses that a node should join is a gossip port. Returns `None` if at least one
+/// address may be right, or cannot be reached yet.
 pub async fn no_gossip(join: &[HostPort]) -> Option<Failure> {
     let mut found = Vec::with_capacity(join.len());
     for address in join {

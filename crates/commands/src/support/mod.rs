@@ -1,4 +1,5 @@
-//! What the subcommands share: finding a node, credentials, argument parsers, output and failures.
+//! Code that the subcommands share: finding a node, credentials, argument parsers, output and failures. Start with
+//! `address` for connecting, `exit` for errors and `shape` for output.
 //!
 //! This crate is not optimised in the `release` profile. A function here that is called for each record or job must be
 //! generic or `#[inline]`, so that it is compiled in the optimised crate that calls it.

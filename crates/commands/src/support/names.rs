@@ -1,4 +1,4 @@
-//! The names of nodes, which commands print in place of or beside the numbers in answers.
+//! Node names, which commands print instead of, or next to, the node ids in responses.
 
 use crate::Failure;
 use crate::support::shape::Shape;
@@ -10,11 +10,11 @@ use duramen_model::escape::one_line;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// Names by number. In answers the number 0 means no node.
+/// Node names by id. In responses, the id 0 means no node.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Names(BTreeMap<u32, String>);
 
-/// An answer as JSON, with the names for its numbers.
+/// A response for JSON output, extended with the names of its node ids.
 #[derive(Serialize)]
 struct WithNames<'a, T> {
     #[serde(flatten)]
@@ -23,43 +23,43 @@ struct WithNames<'a, T> {
 }
 
 impl Names {
-    /// Those that the client has learnt by connecting. That needs no permission.
+    /// Returns the names that the client learnt while connecting, which needs no permission.
     pub fn of(cluster: &ClusterClient) -> Self {
         Self(cluster.node_names())
     }
 
-    /// Also those of removed nodes.
+    /// Returns the names in a cluster status, including those of removed nodes.
     pub fn in_status(status: &ClusterStatus) -> Self {
         Self(status.nodes.iter().map(|node| (node.id, node.name.clone())).collect())
     }
 
-    /// The nodes whose names are known.
+    /// Returns the ids of the nodes whose names are known.
     pub fn numbers(&self) -> impl Iterator<Item = u32> {
         self.0.keys().copied()
     }
 
-    /// The name, if it is known.
+    /// Returns a node's name, if it is known.
     pub fn get(&self, node: u32) -> Option<&str> {
         self.0.get(&node).map(String::as_str).filter(|name| !name.is_empty())
     }
 
-    /// For sentences: `n3 (node 2)`.
+    /// Formats a node for use in a sentence, such as `n3 (node 2)`.
     pub fn full(&self, node: u32) -> String {
         let name = one_line(self.get(node).unwrap_or_default());
         if node == 0 { dash() } else { NodeId(node).named(&name) }
     }
 
-    /// For tables: `n3`.
+    /// Formats a node for use in a table, such as `n3`.
     pub fn short(&self, node: u32) -> String {
         self.get(node).map_or_else(|| self.full(node), Into::into)
     }
 
-    /// The number in a label such as `n2`.
+    /// Parses the node id from a label such as `n2`.
     pub fn number_in(label: &str) -> Option<u32> {
         label.strip_prefix('n')?.parse().ok()
     }
 
-    /// As [`Shape::print`]. The JSON object gets the field `node_names`.
+    /// Like [`Shape::print`], but adds the field `node_names` to the JSON object.
     pub fn print<T: Serialize>(
         &self,
         shape: Shape,
@@ -70,14 +70,15 @@ impl Names {
     }
 }
 
-/// The node that has answered. Older ones say only the identity of their data directory.
+/// Returns the name of the node that responded, or its `id` if the name is empty. Older nodes report only the id of
+/// their data directory.
 pub fn name_or_id<'a>(name: &'a str, id: &'a str) -> &'a str {
     if name.is_empty() { id } else { name }
 }
 
 #[cfg(test)]
 impl Names {
-    /// Node 1 is n1, node 2 is n3, and no other is known.
+    /// Returns example names in which node 1 is `n1`, node 2 is `n3`, and no other node is known.
     pub fn example() -> Self {
         Self([(1, "n1".into()), (2, "n3".into())].into())
     }

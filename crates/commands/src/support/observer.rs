@@ -1,6 +1,7 @@
-//! Requests to `duramen.v1.Observe`, for the commands that inspect one running node and act on its parts.
+//! Requests to `duramen.v1.Observe`, for the commands that inspect one running node and control its actors.
 //!
-//! On a terminal these commands print tables, elsewhere JSON with the field names of `proto/duramen/v1/observe.proto`.
+//! These commands print tables on a terminal, and otherwise JSON with the field names of
+//! `proto/duramen/v1/observe.proto`.
 
 use super::misdirected;
 use super::shape::Shape;
@@ -11,7 +12,7 @@ use duramen_model::DetailedReason;
 use std::time::Duration;
 use tonic::Code;
 
-/// How long a node may take to answer. These requests wait for no actor, so a node that takes longer hangs.
+/// The timeout of a request. These requests do not wait for any actor, so a node that takes longer is hanging.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 /// What a command on one thing takes beside it.
@@ -27,7 +28,8 @@ pub async fn connect(node: &NodeAddress) -> Result<Observer, Failure> {
     node.connect().await
 }
 
-/// Why a node did not answer: its HTTP port may have been asked.
+/// Converts a client error to a failure. If the connection was lost, checks whether the address is the node's HTTP
+/// port.
 pub async fn explained(node: &NodeAddress, error: ClientError) -> Failure {
     let is_lost = matches!(error, ClientError::Lost { .. }) && error.turned_away().is_none();
     match is_lost {
@@ -36,13 +38,13 @@ pub async fn explained(node: &NodeAddress, error: ClientError) -> Failure {
     }
 }
 
-/// Whether the policy denied the request, rather than the place that it came from.
+/// Returns whether the request was denied by the access policy, rather than because of the address it came from.
 fn is_by_policy(failure: &Failure) -> bool {
     failure.has_reason(DetailedReason::MissingPermission)
         || failure.has_reason(DetailedReason::Forbidden)
 }
 
-/// Waits for a limited time: the thread that serves gRPC may hang.
+/// Awaits a response with a timeout, because the node's gRPC thread may hang.
 pub async fn asked<T>(
     node: &NodeAddress,
     answer: impl Future<Output = Result<T, ClientError>>,
@@ -75,7 +77,8 @@ async fn within<T>(
     }
 }
 
-/// Converts an error. The advice differs from that of the commands that move records.
+/// Converts a client error to a failure, with advice for inspection commands rather than for those that produce or
+/// consume records.
 pub fn failed(error: ClientError) -> Failure {
     let code = error.code();
     let failure = Failure::from(error);

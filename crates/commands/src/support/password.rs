@@ -1,4 +1,5 @@
-//! Reads passwords: from a terminal, a file or standard input, never from an argument, which other users can see.
+//! Reads passwords from a terminal, a file or standard input. They are never taken from an argument, which other users
+//! can see.
 
 use crate::{Class, Failure};
 use duramen_model::escape::one_line;
@@ -6,17 +7,17 @@ use duramen_model::text_of;
 use std::io::{IsTerminal, Read};
 use std::path::Path;
 
-/// More is not read: no password is as long.
+/// The maximum number of bytes to read, which exceeds the length of any password.
 const BYTES_MAX: u64 = 4 << 10;
 
-/// Asks at the terminal, without showing what is typed.
+/// Prompts for a password at the terminal, without echoing it.
 pub fn ask(name: &str) -> Result<String, Failure> {
     prompt(&format!("password of {}: ", one_line(name))).map_err(|failure| {
         failure.advice("name a file with --password-file, or set DURAMEN_PASSWORD")
     })
 }
 
-/// A new password: typed twice at a terminal, else standard input.
+/// Reads a new password. At a terminal it must be typed twice, and otherwise it is read from standard input.
 pub fn new(name: &str) -> Result<String, Failure> {
     if !std::io::stdin().is_terminal() {
         return read(&mut std::io::stdin(), "standard input");
@@ -28,7 +29,7 @@ pub fn new(name: &str) -> Result<String, Failure> {
     Ok(password)
 }
 
-/// The password in a file.
+/// Reads a password from a file.
 #[allow(clippy::disallowed_methods, reason = "the edge where the file of the password is read")]
 pub fn of_file(file: &Path) -> Result<String, Failure> {
     let from = file.display().to_string();
@@ -42,7 +43,7 @@ fn prompt(text: &str) -> Result<String, Failure> {
     })
 }
 
-/// Takes the text without its last line break. Spaces are part of a password.
+/// Reads a password and strips the trailing line break. Spaces are kept, because they are part of the password.
 fn read(source: &mut dyn Read, from: &str) -> Result<String, Failure> {
     let mut bytes = Vec::new();
     let read = source.take(BYTES_MAX).read_to_end(&mut bytes);

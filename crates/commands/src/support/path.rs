@@ -1,17 +1,17 @@
-//! Parses paths in arguments and environment variables. A leading `~` means the home
-//! directory, as in shells; these leave it alone in `--data-dir=~/x` and in quotes.
+//! Parses paths in arguments and environment variables. A leading `~` is expanded to the home directory, because shells
+//! do not expand it in `--data-dir=~/x` or inside quotes.
 
 use clap::builder::{OsStringValueParser, PathBufValueParser, TypedValueParser};
 use duramen_ops::settings::home;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-/// Reads an argument that is a path.
+/// Returns a parser for an argument that is a path.
 pub fn path() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(|path| of_home(&path))
 }
 
-/// As [`path`], but an empty name, as from an empty variable, means `default`.
+/// Like [`path`], but an empty value, such as from an empty environment variable, means `default`.
 pub fn path_or(default: &'static str) -> impl TypedValueParser<Value = PathBuf> {
     OsStringValueParser::new().try_map(move |name: OsString| match name.is_empty() {
         true => Ok(default.into()),
@@ -19,15 +19,15 @@ pub fn path_or(default: &'static str) -> impl TypedValueParser<Value = PathBuf> 
     })
 }
 
-/// As [`path`], but kept as text: the argument may also be `-`.
+/// Like [`path`], but yields a string, because the argument may also be `-`.
 pub fn path_text() -> impl TypedValueParser<Value = String> {
     path().map(|path| path.to_string_lossy().into_owned())
 }
 
-/// A path with the home directory in place of `~`.
+/// Expands a leading `~` to the home directory.
 ///
 /// # Errors
-/// There is no home directory.
+/// Fails if the path needs a home directory and there is none.
 pub fn of_home(path: &Path) -> Result<PathBuf, &'static str> {
     home::resolved(path, home::home_dir().as_deref()).ok_or(home::HOMELESS)
 }

@@ -1,11 +1,11 @@
-//! Parses the position to read from. Pure: the time is passed in.
+//! Parses the position to read from. The current time is passed in, so the parser is pure.
 
 use super::time;
 use duramen_client::Position;
 use duramen_model::Offset;
 use jiff::Zoned;
 
-/// Why a position is invalid.
+/// The error for a text that is not a valid position.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "\"{text}\" is not a position; write start, end, an offset, -N for the last N records, or @TIME, \
@@ -17,10 +17,10 @@ pub struct NotAPosition {
     pub text: String,
 }
 
-/// Reads `start`, `end`, `N`, `-N` or `@TIME`.
+/// Parses `start`, `end`, `N`, `-N` or `@TIME`.
 ///
 /// # Errors
-/// [`NotAPosition`].
+/// Returns [`NotAPosition`] for any other text.
 pub fn parse(text: &str, now: &Zoned) -> Result<Position, NotAPosition> {
     let not = || NotAPosition { text: text.into() };
     match text {

@@ -4,7 +4,7 @@ use duramen_model::escape;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use std::time::Duration;
 
-/// A line that is redrawn; nothing if standard error is no terminal.
+/// A progress line that is redrawn in place. It is hidden if standard error is not a terminal.
 #[derive(Debug, Clone)]
 pub struct Progress {
     bar: ProgressBar,
@@ -12,9 +12,9 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Begins. `bytes_total`: the length of the input, if it is known.
+    /// Starts showing progress. `bytes_total` is the length of the input, if it is known.
     pub fn begin(bytes_total: Option<u64>) -> Self {
-        // indicatif draws nothing if this is no terminal.
+        // indicatif draws nothing if standard error is not a terminal.
         let bar = ProgressBar::with_draw_target(bytes_total, ProgressDrawTarget::stderr_with_hz(5));
         let template = match bytes_total {
             Some(_) => {
@@ -27,12 +27,12 @@ impl Progress {
         Self { bar, records: 0 }
     }
 
-    /// Shows nothing.
+    /// Returns a progress line that is always hidden.
     pub fn none() -> Self {
         Self { bar: ProgressBar::hidden(), records: 0 }
     }
 
-    /// Adds records and bytes that are done.
+    /// Adds to the numbers of completed records and bytes.
     #[inline]
     pub fn advance(&mut self, records: u64, bytes: u64) {
         self.records += records;
@@ -42,7 +42,7 @@ impl Progress {
         }
     }
 
-    /// Shows how far a task is that another process does.
+    /// Shows the progress of a task that runs in another process.
     pub fn show(&self, done_bytes: u64, total_bytes: u64, message: String) {
         self.bar.set_length(total_bytes);
         self.bar.set_position(done_bytes);
@@ -54,7 +54,7 @@ impl Progress {
         self.bar.suspend(|| eprintln!("note: {}", escape::one_line(text)));
     }
 
-    /// Removes the line, before other output follows.
+    /// Clears the progress line. Call this before printing other output.
     pub fn end(&self) {
         self.bar.finish_and_clear();
     }

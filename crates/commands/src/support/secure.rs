@@ -23,18 +23,19 @@ pub struct ClientArgs {
     pub is_audited: bool,
 }
 
-/// Credentials for commands that this process starts.
+/// Credentials to pass to child processes.
 pub struct ForChildren {
     pub flags: Vec<OsString>,
-    /// Secrets are here, because other users can see a process's arguments.
+    /// The environment variables to set. Secrets are passed this way, because other users can see a process's
+    /// arguments.
     pub variables: Vec<(&'static str, String)>,
 }
 
 impl ClientArgs {
-    /// As options of a client.
+    /// Builds the client options from these arguments.
     ///
     /// # Errors
-    /// A file is missing or invalid.
+    /// Fails if a file is missing or invalid.
     pub fn options(&self) -> Result<ClientOptions, Failure> {
         let token = self.bearer()?;
         let tls = self.tls.tls(token != Bearer::default())?;
@@ -42,11 +43,13 @@ impl ClientArgs {
         Ok(ClientOptions { tls, token, ..ClientOptions::default() })
     }
 
-    /// The same credentials for child processes, which inherit the environment. They read the files of tokens
-    /// and certificates themselves, so renewed ones take effect. A password is read now, and never asked for.
+    /// Returns the same credentials for child processes, which inherit the environment.
+    ///
+    /// The children read token and certificate files themselves, so renewed ones take effect. A password is read now,
+    /// and is never prompted for.
     ///
     /// # Errors
-    /// A file is missing or invalid, or there is a user without a password.
+    /// Fails if a file is missing or invalid, or if a user is given without a password.
     pub fn for_children(&self) -> Result<ForChildren, Failure> {
         let TlsArgs { tls_dir, ca, cert, key } = &self.tls;
         let token_file = &self.token.token_file;
@@ -79,19 +82,20 @@ impl ClientArgs {
         self.options().map(|_| passed)
     }
 
-    /// As [`TokenArgs::bearer`].
+    /// Returns the token or password, as [`TokenArgs::bearer`] does.
     pub fn bearer(&self) -> Result<Bearer, Failure> {
         self.token.bearer()
     }
 }
 
-/// An environment variable; `None` if it is unset or empty. clap does not read these
-/// variables, because it would treat them like flags: two of them could then conflict.
+/// Reads an environment variable, or returns `None` if it is unset or empty.
+///
+/// These variables are not read through clap, which would treat them like flags, so that two of them could conflict.
 fn variable(name: &str) -> Option<OsString> {
     std::env::var_os(name).filter(|value| !value.is_empty())
 }
 
-/// As [`variable`], for a file or directory.
+/// Like [`variable`], but for the path of a file or directory.
 fn variable_path(name: &str) -> Result<Option<PathBuf>, Failure> {
     let path = variable(name).map(|path| of_home(path.as_ref())).transpose();
     path.map_err(|error| Failure::new(Class::Config, format!("{name}: {error}")))
@@ -117,11 +121,11 @@ struct TlsArgs {
 }
 
 impl TlsArgs {
-    /// The TLS settings; `None`: no TLS. With a password or token (`has_name`), the directory need not have a
-    /// certificate.
+    /// Returns the TLS settings, or `None` for a plaintext connection. With a password or token (`has_name`), the
+    /// directory need not contain a client certificate.
     ///
     /// # Errors
-    /// A file is missing or invalid.
+    /// Fails if a file is missing or invalid.
     pub fn tls(&self, has_name: bool) -> Result<Option<ClientTls>, Failure> {
         let Self { tls_dir, ca, cert, key } = self;
         let named = variable_path("DURAMEN_TLS_DIR")?;
@@ -174,14 +178,15 @@ pub struct TokenArgs {
     password_file: Option<PathBuf>,
 }
 
-/// The user with its password. A person is asked once, and a pipe can be read only once.
+/// The cached user name and password. The user should be prompted only once, and a pipe can be read only once.
 static USER: OnceLock<Bearer> = OnceLock::new();
 
 impl TokenArgs {
-    /// The token or password; empty if none is given. Flags come before variables, and there a token before a user.
+    /// Returns the token or password, which is empty if none is given. Flags take precedence over environment
+    /// variables, and among the variables a token takes precedence over a user.
     ///
     /// # Errors
-    /// The file cannot be read, or holds no token.
+    /// Fails if the file cannot be read or contains no token.
     #[allow(clippy::disallowed_methods, reason = "the edge where the file of the token is read")]
     pub fn bearer(&self) -> Result<Bearer, Failure> {
         if self.is_user() {
@@ -239,7 +244,7 @@ impl TokenArgs {
     }
 }
 
-/// Keeps the user for the rest of the process.
+/// Builds the user's credentials, and caches them for the rest of the process.
 fn sign_in(name: &str, password: &str) -> Result<Bearer, Failure> {
     let bearer = Bearer::password(name, password).ok_or_else(|| {
         Failure::new(Class::BadInput, "a user's name has no colon")

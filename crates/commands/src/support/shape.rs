@@ -1,4 +1,4 @@
-//! Tables on a terminal, JSON elsewhere; two flags choose.
+//! Chooses the output format: tables on a terminal and JSON otherwise, unless `--table` or `--json` is given.
 
 use super::stdout;
 use crate::Failure;
@@ -25,7 +25,7 @@ impl Shape {
         self.json || !self.table && !std::io::stdout().is_terminal()
     }
 
-    /// Prints an answer in one of its two forms.
+    /// Prints a response as JSON, or as the text that `as_text` returns.
     pub fn print<T: Serialize>(
         self,
         answer: &T,
@@ -39,7 +39,7 @@ impl Shape {
     }
 }
 
-/// An answer as one line of JSON, [escaped](escape_json) for a terminal.
+/// Serialises a response as one line of JSON, [escaped](escape_json) for a terminal.
 pub fn json_line<T: Serialize>(answer: &T) -> String {
     let written = serde_json::to_string(answer).expect("an answer has text keys and plain values");
     escape_json(&written) + "\n"

@@ -1,4 +1,4 @@
-//! Fast standard output: no lock and no flush for each line. It is no error when the reader goes away.
+//! Fast standard output, without a lock or a flush per line. A reader that goes away is not an error.
 
 use crate::{Class, Failure};
 use duramen_model::escape;
@@ -6,29 +6,31 @@ use std::fs::File;
 use std::io::{self, BufWriter, ErrorKind, Write};
 use std::os::fd::AsFd;
 
-/// How much is collected before a write.
+/// The size of the output buffer.
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// Standard output, buffered by size only.
+/// Returns a writer for standard output that flushes when its buffer is full, not at each line.
 pub fn buffered() -> Result<BufWriter<File>, Failure> {
     let owned = io::stdout().as_fd().try_clone_to_owned();
     let owned = owned.map_err(|error| Failure::io("cannot use standard output", &error))?;
     Ok(BufWriter::with_capacity(BUFFER_BYTES, File::from(owned)))
 }
 
-/// Writes bytes to standard output. A reader that went away is no failure: it had enough.
+/// Writes bytes to standard output. A closed pipe is not a failure, because it means that the reader has seen enough.
 pub fn write(bytes: &[u8]) -> Result<(), Failure> {
     let mut output = buffered()?;
     settle(output.write_all(bytes).and_then(|()| output.flush())).map(|_| ())
 }
 
-/// As [`write()`], for a command that must handle signals while nobody reads its output.
+/// Like [`write()`], but writes in the background, for a command that must handle signals even while nobody reads its
+/// output.
 pub async fn write_in_background(text: String) -> Result<(), Failure> {
     let outcome = duramen_ops::output::in_background(move || write(text.as_bytes())).await;
     outcome.map_err(|error| Failure::io("cannot write to standard output", &error))?
 }
 
-/// Writes text for people, with control characters escaped: the answer of a node can contain text from its clients.
+/// Writes human-readable text. Control characters are escaped, because a node's response can contain text from its
+/// clients.
 pub fn write_text(text: &str) -> Result<(), Failure> {
     write(escape::lines(text).as_bytes())
 }
@@ -43,7 +45,7 @@ pub fn write_as(is_json: bool, text: &str) -> Result<(), Failure> {
     if is_json { write_json(text) } else { write_text(text) }
 }
 
-/// The outcome of a write: `true` to go on, `false` if the reader has gone, or a failure.
+/// Interprets the result of a write. Returns `true` to continue, and `false` if the reader has gone away.
 #[inline]
 pub fn settle(outcome: io::Result<()>) -> Result<bool, Failure> {
     match outcome {

@@ -1,4 +1,4 @@
-//! Columns and units for people.
+//! Formats human-readable tables and durations.
 
 use duramen_model::escape::one_line;
 use std::fmt::Write;
@@ -24,7 +24,7 @@ pub fn align(rows: &[Vec<String>]) -> String {
     text
 }
 
-/// A duration in the unit that suits it: `850 ns`, `12 µs`, `1.24 ms`, `3.1 s`, `2m 10s`, `3h 05m`, `2d 04h`.
+/// Formats a duration in a suitable unit: `850 ns`, `12 µs`, `1.24 ms`, `3.1 s`, `2m 10s`, `3h 05m`, `2d 04h`.
 pub fn time(ns: u64) -> String {
     let seconds = ns / 1_000_000_000;
     match ns {
@@ -40,12 +40,12 @@ pub fn time(ns: u64) -> String {
     }
 }
 
-/// As `time`, for milliseconds; a dash for none.
+/// Like `time`, but takes milliseconds and returns a dash for `None`.
 pub fn time_ms(ms: Option<u64>) -> String {
     ms.map_or_else(dash, |ms| time(ms.saturating_mul(1_000_000)))
 }
 
-/// Shown for a missing value.
+/// Returns the placeholder for a missing value.
 pub fn dash() -> String {
     "-".into()
 }

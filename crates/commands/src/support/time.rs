@@ -1,4 +1,4 @@
-//! Times as people write them. The parsers are pure: the present time, in its zone, is passed in.
+//! Parses human-readable times. The current time and its zone are passed in, so the parsers are pure.
 
 use duramen_model::{Clock, Timestamp};
 use duramen_ops::settings::parse_duration;
@@ -6,7 +6,7 @@ use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::TimeZone;
 use jiff::{Span, ToSpan, Zoned};
 
-/// The ways to write a time, for messages and help.
+/// The accepted time formats, for error messages and help texts.
 pub const WAYS: &str = "2026-12-18, '2026-12-18 22:00', 2026-12-18T22:00Z, 22:00 (the most recent \
                         one), yesterday, 10min or 2h (ago), seconds or milliseconds since 1970";
 
@@ -14,7 +14,7 @@ pub const WAYS: &str = "2026-12-18, '2026-12-18 22:00', 2026-12-18T22:00Z, 22:00
 /// 1973 on).
 const SECONDS_BELOW: u64 = 100_000_000_000;
 
-/// The present time, in this machine's zone.
+/// Returns the current time in this machine's time zone.
 pub fn now(clock: &dyn Clock) -> Zoned {
     let now = jiff::Timestamp::from_millisecond(clock.wall().0).unwrap_or_default();
     now.to_zoned(TimeZone::system())
@@ -57,8 +57,8 @@ pub fn parse(text: &str, now: &Zoned) -> Option<Timestamp> {
     Some(Timestamp(at.timestamp().as_millisecond()))
 }
 
-/// Parses the time to end at. A time of day is the first one after
-/// `from`, if that is given: `22:00` to `2:00` is one night.
+/// Parses the end of a time range. If `from` is given, a time of day means the first such time after it, so `22:00` to
+/// `2:00` spans one night.
 pub fn parse_end(text: &str, from: Option<Timestamp>, now: &Zoned) -> Option<Timestamp> {
     let text = text.strip_prefix('@').unwrap_or(text);
     let end = parse(text, now)?;
@@ -73,14 +73,14 @@ pub fn parse_end(text: &str, from: Option<Timestamp>, now: &Zoned) -> Option<Tim
     Some(Timestamp(next.timestamp().as_millisecond()))
 }
 
-/// A time of day, such as 22:00 or 6:30:15.
+/// Parses a time of day, such as 22:00 or 6:30:15.
 fn clock_time(text: &str) -> Option<Time> {
     let is_clock = text.contains(':') && text.bytes().all(|b| b.is_ascii_digit() || b == b':');
     let padded = if text.find(':') == Some(1) { format!("0{text}") } else { text.to_owned() };
     padded.parse().ok().filter(|_| is_clock)
 }
 
-/// The last occurrence of this time of day.
+/// Returns the most recent occurrence of this time of day.
 fn last(time: Time, now: &Zoned) -> Option<Zoned> {
     let today = now.with().time(time).build().ok()?;
     if today <= *now { Some(today) } else { today.checked_sub(1.day()).ok() }
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
     use jiff::tz::offset;
 
-    /// Friday afternoon, an hour east of Greenwich.
+    /// Returns a Friday afternoon in UTC+1.
     fn now() -> Zoned {
         let time = jiff::civil::date(2026, 12, 18).at(14, 30, 0, 0);
         time.to_zoned(TimeZone::fixed(offset(1))).unwrap()

@@ -1,5 +1,5 @@
-//! The span of a client command, if the environment names a
-//! collector: the root of the spans of its requests on nodes.
+//! Traces a client command if the environment names an OpenTelemetry collector. The command's span is the root of the
+//! spans that nodes record for its requests.
 
 use crate::Failure;
 use duramen_model::Clock;
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// OpenTelemetry's variable for the address of a collector.
 const ENDPOINT_VARIABLE: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
-/// How long a command waits for its collector at the end.
+/// The maximum time that a command waits for its collector before exiting.
 const FAREWELL: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
@@ -26,7 +26,7 @@ pub struct Traced {
 }
 
 impl Traced {
-    /// Begins a span; `None` if there is no usable collector.
+    /// Starts a span. Returns `None` if there is no usable collector.
     pub fn begin(clock: &Arc<dyn Clock>) -> Option<Self> {
         let endpoint = std::env::var(ENDPOINT_VARIABLE).ok().filter(|text| !text.is_empty())?;
         let options = TelemetryOptions {
@@ -51,7 +51,7 @@ impl Traced {
         Some(Self { telemetry, endpoint, counts, tracer, place, since })
     }
 
-    /// The `traceparent` to send with requests.
+    /// Returns the `traceparent` to send with requests.
     pub fn traceparent(&self) -> String {
         self.place.to_string()
     }

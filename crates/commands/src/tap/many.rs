@@ -1,4 +1,4 @@
-//! Merges the messages of several nodes into one order, from taps or from the nodes' log files.
+//! Merges the messages of several nodes into one stream, from taps or from the nodes' log files.
 
 use super::merge::{HOLD_BACK, Merge, RECEIVED};
 use super::{TapArgs, as_text};
@@ -21,9 +21,10 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Responses that may wait to be merged. Beyond that the taps pause, and nodes drop messages.
+/// The maximum number of responses waiting to be merged. Beyond that the taps pause, and nodes drop messages.
 const WAITING_MAX: usize = 1024;
-/// Lines read ahead from each log: more than a node logs in the time by which a line can be late.
+/// The number of lines read ahead from each log. It exceeds what a node logs during the time by which a line can be out
+/// of order.
 const AHEAD: usize = 16_384;
 
 /// Writes merged messages in the requested form.
@@ -36,7 +37,7 @@ struct Page {
 }
 
 impl Page {
-    /// `members` label the participants of a diagram.
+    /// Opens the output. `members` provides the participants' labels in a sequence diagram.
     fn open(args: &TapArgs, names: Vec<String>, members: &Names) -> Result<Self, Failure> {
         let mut output = stdout::buffered()?;
         if args.sequence {
@@ -55,7 +56,7 @@ impl Page {
         })
     }
 
-    /// Writes a message. False: enough were written, or the reader has gone.
+    /// Writes a message. Returns `false` once the requested count is reached or the reader has gone away.
     fn write(&mut self, source: usize, envelope: &Envelope) -> Result<bool, Failure> {
         let name = &self.names[source];
         let line = match (self.is_diagram, self.is_json) {
@@ -79,8 +80,8 @@ impl Page {
     }
 }
 
-/// A message between replicas as a line of a Mermaid sequence diagram: `Vote(1/0 n2#4->n3#7 term 5,
-/// last 8/4)` is an arrow from n2 to n3.
+/// Formats a message between replicas as a line of a Mermaid sequence diagram. For example, `Vote(1/0 n2#4->n3#7 term
+/// 5, last 8/4)` becomes an arrow from n2 to n3.
 fn arrow(envelope: &Envelope) -> Option<String> {
     let (kind, rest) = envelope
         .shown
@@ -95,7 +96,7 @@ fn arrow(envelope: &Envelope) -> Option<String> {
     Some(format!("{}\n", one_line(&line)))
 }
 
-/// Opens a tap, and returns the node's name with it. Fills in `members`, if the node says them.
+/// Opens a tap, and returns it with the node's name. Fills in `members` if the node reports them.
 async fn open(
     address: &str,
     options: ClientOptions,
@@ -122,7 +123,7 @@ pub fn tap(args: &TapArgs, addresses: &[String], request: &TapRequest) -> Result
     })
 }
 
-/// The responses of all taps, each with the number of its node.
+/// The responses of all taps, each with the index of its source.
 type Responses = mpsc::Receiver<(usize, TapResponse)>;
 
 /// Taps the nodes, and returns the names of those that can be tapped. The others are left out with a warning.

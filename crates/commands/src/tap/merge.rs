@@ -1,41 +1,42 @@
-//! Merges messages of several nodes by time, but shows the sending
-//! of a message before its receipt, however far the clocks differ. Pure.
+//! Merges the messages of several nodes by time, but always orders the sending of a message before its receipt, however
+//! much the clocks differ. This module does no I/O.
 
 use duramen_client::wire::pb::duramen::v1::Envelope;
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
-/// How long a message is held back for earlier ones of other nodes.
+/// The time for which a message is held back, in case earlier ones arrive from other nodes.
 pub const HOLD_BACK: Duration = Duration::from_millis(300);
-/// How long a received message is held back until its sender reports it. The sender may be dead, or not tapped.
+/// The maximum time that a received message is held back until its sender reports it. The sender may be dead, or not
+/// tapped.
 const SENDER_WAIT_MAX: Duration = Duration::from_secs(5);
-/// Sent messages that are remembered until they are received. At this limit all are forgotten.
+/// The maximum number of sent messages remembered until they are received. At this limit, all are forgotten.
 const SENT_MAX: usize = 65_536;
-/// The actor message with what a peer has sent.
+/// The name of the actor message that delivers what a peer has sent.
 pub const RECEIVED: &str = "Carried";
-/// The actor message that sends to a peer.
+/// The name of the actor message that sends to a peer.
 pub const SENT: &str = "Carry";
 
 /// Merges messages of several sources, each in its own order.
 #[derive(Debug, Default)]
 pub struct Merge {
-    /// Each message with the time at which it arrived here.
+    /// One queue per source, holding each message with its local arrival time.
     sources: Vec<VecDeque<(Envelope, Duration)>>,
     /// Whether the sources report the messages that they send; a filter may exclude those.
     has_senders: bool,
-    /// How often each message is sent by queued entries.
+    /// For each peer message, the number of sends that are still queued.
     to_be_sent: HashMap<String, usize>,
-    /// How often each was sent by returned entries, and not received since.
+    /// For each peer message, the number of sends that `next` has returned and that have no matching receipt yet.
     sent: HashMap<String, usize>,
 }
 
 impl Merge {
-    /// For this many sources.
+    /// Creates a merger for the given number of sources.
     pub fn new(sources: usize) -> Self {
         Self { sources: vec![VecDeque::new(); sources], ..Self::default() }
     }
 
-    /// Takes a message. `now` is the time of a monotonic clock.
+    /// Queues a message. `now` must come from a monotonic clock.
     pub fn push(&mut self, source: usize, envelope: Envelope, now: Duration) {
         self.has_senders |= envelope.message == SENT;
         for message in messages_sent(&envelope) {
@@ -48,12 +49,13 @@ impl Merge {
         queue.insert(queue.len() - behind, (envelope, now));
     }
 
-    /// How many messages of a source are queued.
+    /// Returns the number of queued messages from a source.
     pub fn waiting(&self, source: usize) -> usize {
         self.sources[source].len()
     }
 
-    /// The next message and its source, unless it is still held back. [`Duration::MAX`] releases all.
+    /// Returns the next message and its source, unless it is still held back. Passing [`Duration::MAX`] releases all
+    /// messages.
     pub fn next(&mut self, now: Duration) -> Option<(usize, Envelope)> {
         let mut heads: Vec<(i64, usize)> = Vec::with_capacity(self.sources.len());
         for (source, queue) in self.sources.iter().enumerate() {
@@ -61,7 +63,7 @@ impl Merge {
         }
         heads.sort_unstable();
         let ready = heads.iter().find(|(_, source)| !self.is_early(&self.sources[*source][0].0));
-        // If the record of a sending was lost, all can seem early: go by time.
+        // If the record of a send was lost, every head can appear early. Fall back to timestamp order.
         let (_, source) = *ready.or(heads.first())?;
         let (envelope, arrived) = self.sources[source].front()?;
         let awaits_sender = self.has_senders && self.lacks_sending(envelope);
@@ -73,12 +75,12 @@ impl Merge {
         Some((source, envelope))
     }
 
-    /// Whether this was received, while its sending is still queued.
+    /// Returns whether this is a receipt whose send is still queued.
     fn is_early(&self, envelope: &Envelope) -> bool {
         self.lacks_sending(envelope) && self.to_be_sent.contains_key(&envelope.shown)
     }
 
-    /// Whether this was received, and its sending has not been returned.
+    /// Returns whether this is a receipt whose send has not been returned yet.
     fn lacks_sending(&self, envelope: &Envelope) -> bool {
         envelope.message == RECEIVED && !self.sent.contains_key(&envelope.shown)
     }
@@ -105,7 +107,7 @@ fn take_one(counts: &mut HashMap<String, usize>, message: &str) {
     }
 }
 
-/// The messages to replicas inside a `Carry`, as the receiver shows them.
+/// Returns the replica messages inside a `Carry`, in the form in which the receiver shows them.
 fn messages_sent(envelope: &Envelope) -> impl Iterator<Item = &str> {
     let is_sent = envelope.message == SENT;
     let inner = envelope.shown.strip_prefix("Carry(").and_then(|rest| rest.strip_suffix(')'));

@@ -1,5 +1,5 @@
-//! `duramen tap`: messages of a running node as they are handled, or one client's request as a
-//! sequence diagram.
+//! `duramen tap`: prints the messages of a running node as they are handled, or draws one client request as a sequence
+//! diagram.
 
 mod many;
 mod merge;
@@ -26,7 +26,8 @@ use std::io::{BufWriter, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Messages that may wait in the node for a diagram: enough for one request and all others at the same time.
+/// The length of the node's tap queue when drawing a diagram. It must hold the messages of one request and of all
+/// concurrent ones.
 const SEQUENCE_QUEUE: u32 = 32_768;
 
 /// Arguments of `duramen tap`.
@@ -187,7 +188,8 @@ impl Lost {
     }
 }
 
-/// Time, node (if there are several), receiver and message first; then the cause and request; then how it went.
+/// Formats a message as one line: the time, the node (if there are several), the receiver and the message, then its
+/// cause and request, and finally its outcome and timings.
 fn as_text(envelope: &Envelope, node: Option<&str>) -> String {
     let Envelope { path, message, id, cause, request, sender, .. } = envelope;
     let at = rfc3339(Timestamp(envelope.time_ms));

@@ -1,8 +1,8 @@
-//! Draws one client's request as a Mermaid sequence diagram, from the messages of a tap. Pure.
+//! Draws one client request as a Mermaid sequence diagram, from the messages of a tap. This module does no I/O.
 //!
-//! Requests share flushes, so the messages that lead to an answer may have been caused by
-//! another request. The chain is therefore followed backwards: from the message whose handler
-//! gave the answer, along the causes, to the first message handled after the request arrived.
+//! Requests share flushes, so the messages that lead to a response may have been caused by another request. The chain
+//! is therefore followed backwards: from the message whose handler sent the response, along the causes, to the first
+//! message handled after the request arrived.
 
 use crate::support::table::time;
 use duramen_client::wire::pb::duramen::v1::Envelope;
@@ -10,19 +10,19 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write;
 use std::time::Duration;
 
-/// Handled messages that are remembered; the oldest are forgotten.
+/// The maximum number of handled messages to remember. The oldest are forgotten first.
 const HANDLED_MAX: usize = 65_536;
-/// Answers that wait for missing messages; the oldest are dropped.
+/// The maximum number of responses waiting for missing messages. The oldest are dropped first.
 const ANSWERS_MAX: usize = 64;
-/// An answer is dropped when this many messages were sent after its request.
+/// A waiting response is dropped once this many messages have been sent after its request.
 const BEHIND_MAX: u64 = 16_384;
 
-/// The message that an answer still needs before it can be drawn.
+/// The message that is still missing before a response can be drawn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Missing {
-    /// The message of this number.
+    /// The message with this id.
     Id(u64),
-    /// The message whose handler gave the answer.
+    /// The message whose handler sent the response.
     Answering,
 }
 
@@ -31,17 +31,17 @@ enum Missing {
 pub struct Sequencer {
     slower_than_ns: u64,
     handled: BTreeMap<u64, Envelope>,
-    /// For each actor: when it took a message, and that message's number.
+    /// For each actor, the ids of its messages, keyed by the time at which handling began.
     taken: BTreeMap<String, BTreeMap<u64, u64>>,
     waiting: VecDeque<(Envelope, Missing)>,
-    /// When answers were given, and how many at that time.
+    /// The times of recent responses, each with the number of responses sent at that time.
     together: VecDeque<(u64, usize)>,
     #[cfg(test)]
     tries: std::cell::Cell<usize>,
 }
 
 impl Sequencer {
-    /// For the first request that took this long or longer.
+    /// Creates a sequencer that draws the first request to take at least `slower_than`.
     pub fn new(slower_than: Duration) -> Self {
         Self {
             slower_than_ns: u64::try_from(slower_than.as_nanos()).unwrap_or(u64::MAX),
@@ -54,7 +54,7 @@ impl Sequencer {
         }
     }
 
-    /// Takes a message of a tap, in any order. Returns the diagram once a request is complete.
+    /// Adds a tapped message. Messages may arrive in any order. Returns the diagram once a request is complete.
     pub fn take(&mut self, envelope: Envelope) -> Option<String> {
         let newest = self.handled.last_key_value().map_or(0, |(id, _)| *id).max(envelope.id);
         self.waiting.retain(|(answer, _)| answer.id.saturating_add(BEHIND_MAX) >= newest);
@@ -69,7 +69,7 @@ impl Sequencer {
             Missing::Id(id) => *id == envelope.id,
             Missing::Answering => is_answering(&envelope, answer),
         };
-        // Newest first: the missing message of an old answer was most likely dropped.
+        // Try the newest first, because the missing message of an old response was most likely dropped.
         let ready: Vec<usize> =
             (0..self.waiting.len()).rev().filter(|at| is_it(&self.waiting[*at])).collect();
         self.taken
@@ -132,8 +132,8 @@ impl Sequencer {
         Ok(render(request, answer, &chain, together.map_or(1, |(_, count)| *count)))
     }
 
-    /// The messages from the request's arrival to its answer, in causal
-    /// order, without the request itself. `Err`: the message that is missing.
+    /// Returns the messages between the request's arrival and its response, in causal order and without the request
+    /// itself. The error names the message that is missing.
     fn chain<'a>(
         &'a self,
         request: &Envelope,
@@ -152,8 +152,8 @@ impl Sequencer {
                 break;
             }
             chain.push(step);
-            // A message that an actor sends by itself, as on a timer, has
-            // no cause. Causes have lower numbers than their effects.
+            // A message that an actor sends on its own, such as on a timer, has no cause. Causes have lower ids than
+            // their effects.
             if step.cause == 0 || step.cause >= step.id {
                 break;
             }
@@ -164,7 +164,7 @@ impl Sequencer {
     }
 }
 
-/// Whether the answer was given while this message was handled.
+/// Returns whether the response was sent while this message was being handled.
 fn is_answering(envelope: &Envelope, answer: &Envelope) -> bool {
     let (at, taken) = (answered_at(answer), taken_at(envelope));
     envelope.id >= answer.id
@@ -173,7 +173,7 @@ fn is_answering(envelope: &Envelope, answer: &Envelope) -> bool {
         && at <= taken.saturating_add(envelope.handled_ns)
 }
 
-/// When a message's handler began, by the node's clock.
+/// Returns the time at which a message's handler began, by the node's clock.
 fn taken_at(envelope: &Envelope) -> u64 {
     envelope.sent_ns.saturating_add(envelope.waited_ns)
 }
@@ -182,7 +182,7 @@ fn answered_at(answer: &Envelope) -> u64 {
     answer.sent_ns.saturating_add(answer.answered_after_ns.unwrap_or_default())
 }
 
-/// Draws the request, the messages between, and its answer.
+/// Draws the request, the messages in between, and the response.
 fn render(request: &Envelope, answer: &Envelope, chain: &[&Envelope], together: usize) -> String {
     let mut actors = Actors::default();
     actors.name(&request.sender);
@@ -293,7 +293,7 @@ mod tests {
         Envelope { answer: Some("ok".into()), answered_after_ns, ..of.clone() }
     }
 
-    /// A pump, and the messages that follow.
+    /// Returns `pump` and the messages that follow from it.
     fn flush_from(pump: Envelope) -> Vec<Envelope> {
         let (id, at) = (pump.id, pump.sent_ns / 1000);
         vec![
@@ -344,7 +344,7 @@ mod tests {
         let joined = envelope(12, 0, "", RAFT, "Propose", 101);
         let mut story = vec![leader.clone(), joined.clone()];
         story.extend(flush_from(envelope(20, 10, RAFT, RAFT, "Pump", 103)));
-        // Both requests are answered while the last message is handled.
+        // Both responses are sent while the last message is being handled.
         story.insert(6, answer(&leader, 1010));
         story.insert(7, answer(&joined, 1010));
         let drawn = first(story).unwrap();
@@ -382,7 +382,7 @@ mod tests {
     fn an_answer_given_at_once_needs_no_further_message() {
         let propose = envelope(10, 0, "", RAFT, "Propose", 100);
         let refused = Envelope { answer: Some("refused".into()), ..answer(&propose, 102) };
-        // In the order of a handler that answers before it returns.
+        // The response comes first, as with a handler that responds before it returns.
         let drawn = first([refused, propose]).unwrap();
         assert!(drawn.ends_with("raft-->>client: refused after 2 µs\n"), "{drawn}");
     }

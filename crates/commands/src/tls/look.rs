@@ -23,7 +23,7 @@ struct Shown {
     key: String,
     serial: String,
     fingerprint: String,
-    /// Why it cannot be used, if the certificate alone shows that.
+    /// The reason why the certificate cannot be used, if that is apparent from the certificate alone.
     #[serde(skip_serializing_if = "Option::is_none")]
     problem: Option<String>,
 }
@@ -56,7 +56,7 @@ pub fn show(args: &ShowArgs) -> Result<(), Failure> {
     let mut shown = Vec::new();
     if path.is_dir() {
         for file in pem_files(path)? {
-            // Keys and lists are in such directories too.
+            // The directory also holds keys and revocation lists, which are skipped.
             let Ok(certificates) = certificates_in(&file) else { continue };
             for certificate in &certificates {
                 if let Ok(read) = describe(certificate) {
@@ -153,7 +153,8 @@ fn pem_files(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
     Ok(files)
 }
 
-/// The expired CAs that signed this certificate: it is invalid with them.
+/// Returns a message for each expired CA that signed this certificate. The certificate is invalid once its CA has
+/// expired.
 fn expired(files: &TlsFiles, loaded: &Credentials, now: Timestamp) -> Vec<String> {
     let expired = loaded.expired_authorities(now).into_iter().filter(|ca| ca.has_signed_own);
     expired.map(|ca| format!("{}: {ca}", files.ca.display())).collect()
@@ -196,7 +197,7 @@ pub fn verify(args: &VerifyArgs) -> Result<(), Failure> {
                 until.map_or_else(Default::default, |(role, until)| (role, until.rfc3339()));
             text += &format!("{}: good: {role}, until {until}\n", files.cert.display());
         }
-        // A fault in a shared file is reported once.
+        // Report a problem in a shared file only once.
         found.retain(|fault| !faults.contains(fault));
         faults.extend(found);
     }

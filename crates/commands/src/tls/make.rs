@@ -14,11 +14,12 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// For how many days a CA is valid.
+/// The validity of a CA, in days.
 pub const CA_DAYS: u32 = 3650;
-/// Apple's systems reject a server certificate that is valid for more than 825 days. Ours begin an hour in the past.
+/// The longest validity that Apple's systems accept for a server certificate. Their limit is 825 days, and our
+/// certificates are backdated by an hour.
 const APPLE_DAYS_MAX: u32 = 824;
-/// The names of a node on its own machine.
+/// The hosts by which a node is reached from its own machine.
 const OWN_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 impl From<IssueError> for Failure {
@@ -39,7 +40,7 @@ pub fn now() -> Timestamp {
     SystemClock::new().wall()
 }
 
-/// Warns if some clients will reject a node's certificate that is valid for so many days.
+/// Warns if some clients will reject a node certificate that is valid for `days` days.
 pub fn warn_of_long_validity(days: u32) {
     if days > APPLE_DAYS_MAX {
         eprintln!(
@@ -61,7 +62,7 @@ pub(super) fn init(args: InitArgs) -> Result<(), Failure> {
     let names =
         ["ca.pem", "ca-key.pem", "node.pem", "node-key.pem", "client.pem", "client-key.pem"];
     let all = names.map(file);
-    // Check before writing: half of the files would be useless.
+    // Check before writing anything, because an incomplete set of files would be useless.
     if let Some(there) = all.iter().find(|path| path.exists()) {
         return Err(exists(there));
     }
@@ -106,7 +107,7 @@ pub(super) fn client(args: ClientArgs) -> Result<(), Failure> {
     stdout::write_text(&text)
 }
 
-/// The name in the `client.pem` of a directory.
+/// Returns the subject of the `client.pem` in a directory.
 fn client_of(dir: &Path) -> Option<Arc<str>> {
     let chain = certificates_in(&dir.join("client.pem")).ok()?;
     Identity::of(chain.first()?).ok()?.subject
@@ -175,7 +176,7 @@ pub(super) fn revoke(args: &RevokeArgs) -> Result<(), Failure> {
     lists.sort_unstable();
     lists.insert(0, dir.join("crl.pem"));
     let mut before = Vec::new();
-    // Nodes' lists too: the CA's own may be an older copy, and no revocation may be lost.
+    // Read the nodes' lists too. The CA's own list may be an older copy, and no revocation may be lost.
     for list in &lists {
         match read(list) {
             Ok(bytes) => before.push((list, bytes)),
@@ -204,7 +205,7 @@ fn named<'a>(files: &'a [(&PathBuf, Vec<u8>)]) -> Vec<(&'a Path, &'a [u8])> {
     files.iter().map(|(file, bytes)| (file.as_path(), bytes.as_slice())).collect()
 }
 
-/// The CA of a directory, and its certificate.
+/// Loads the CA in a directory, and returns it together with the bytes of its certificate.
 fn authority(dir: &Path) -> Result<(Vec<u8>, Authority), Failure> {
     let (cert, key) = (dir.join("ca.pem"), dir.join("ca-key.pem"));
     let open = |file: &PathBuf| {
@@ -251,7 +252,7 @@ fn read(file: &Path) -> io::Result<Vec<u8>> {
     std::fs::read(file)
 }
 
-/// Never writes over anything.
+/// Creates a file with the given mode. Fails if the file already exists.
 #[allow(clippy::disallowed_methods, reason = "the edge where certificates and keys are written")]
 pub fn create(file: &Path, bytes: &[u8], mode: u32) -> Result<(), Failure> {
     let opened = OpenOptions::new().write(true).create_new(true).mode(mode).open(file);

@@ -13,7 +13,8 @@ use std::path::PathBuf;
 /// The default directory for certificates.
 const DIR_DEFAULT: &str = "./duramen-tls";
 
-/// A directory; an empty name, as from an empty variable, means the default.
+/// Returns a parser for a directory argument. An empty value, such as from an empty environment variable, means the
+/// default.
 fn directory() -> impl TypedValueParser<Value = PathBuf> {
     path_or(DIR_DEFAULT)
 }

@@ -1,4 +1,4 @@
-//! `duramen topic compact`, and what commands show of compaction.
+//! `duramen topic compact`, and the formatting of compaction status for other commands.
 
 use crate::support::admin::{About, failed, in_time};
 use crate::support::names::Names;
@@ -15,11 +15,11 @@ use duramen_ops::settings::ByteSize;
 use std::collections::BTreeSet;
 use tonic::Code;
 
-/// The states in which the last pass has failed.
+/// The states that mean that the last compaction run failed.
 const FAILED: [&str; 3] = ["disk_full", "damaged", "failed"];
 /// The states that need no explanation.
 const PLAIN: [&str; 3] = ["clean", "queued", "running"];
-/// So many reasons are printed below the table.
+/// The maximum number of reasons printed below the table.
 const REASONS_MAX: usize = 10;
 
 #[derive(Debug, Args)]
@@ -33,7 +33,7 @@ pub(super) struct Compact {
     about: About,
 }
 
-/// Requests a pass on every replica, and waits until all have ended.
+/// Requests a compaction run on every replica, and waits until all have completed.
 pub(super) fn run(args: Compact) -> Result<(), Failure> {
     let progress = if args.no_wait { Progress::none() } else { Progress::begin(Some(0)) };
     let state = block_on(compact(&args, &progress));
@@ -63,7 +63,7 @@ async fn compact(args: &Compact, progress: &Progress) -> Result<(TopicCompaction
     let mut admin = in_time(async { cluster.admin().await.map_err(failed) }).await?;
     let request = CompactTopicRequest { name: name.clone() };
     let refused = |error: ClientError| match error.code() {
-        // The node's message names the command that helps.
+        // The node's error message already names the command to run.
         Some(Code::FailedPrecondition) => Failure { advice: None, ..failed(error) },
         _ => failed(error),
     };
@@ -89,7 +89,7 @@ async fn compact(args: &Compact, progress: &Progress) -> Result<(TopicCompaction
         let request = DescribeCompactionRequest { name: name.clone() };
         state = in_time(async { admin.describe_compaction(request).await.map_err(failed) }).await?;
     }
-    // A replica that missed the request has run no pass, even if it answers by now.
+    // A replica that missed the request has not been compacted, even if it is reachable by now.
     for missed in first.replicas.into_iter().filter(|replica| replica.compaction.is_none()) {
         let place = (missed.partition, missed.node);
         if let Some(same) = state.replicas.iter_mut().find(|it| (it.partition, it.node) == place) {
@@ -99,7 +99,7 @@ async fn compact(args: &Compact, progress: &Progress) -> Result<(TopicCompaction
     Ok((state, Names::of(&cluster)))
 }
 
-/// A row for each replica, and why some do not shrink.
+/// Formats a row for each replica, followed by the reasons why some are not shrinking.
 pub(super) fn as_text(topic: &TopicCompaction, names: &Names) -> String {
     let heads =
         ["PARTITION", "NODE", "COMPACTION", "KEPT", "WAITING", "RECLAIMED", "REMOVED", "LAST PASS"];
@@ -112,7 +112,7 @@ pub(super) fn as_text(topic: &TopicCompaction, names: &Names) -> String {
             Some(one) => (&*one.state, &one.reason),
             None => ("", &replica.error),
         };
-        // Of the replicas of a partition that are in the same state, one speaks for all.
+        // Print only one reason for the replicas of a partition that are in the same state.
         let is_new = !PLAIN.contains(&state) && explained.insert((replica.partition, state));
         (is_new && !reason.is_empty()).then(|| {
             format!("partition {} on {}: {reason}\n", replica.partition, names.full(replica.node))

@@ -20,7 +20,7 @@ use duramen_metadata::cluster;
 use std::fmt::Write;
 use std::time::Duration;
 
-/// How long to wait for the leaders of a new topic: an election or two.
+/// The maximum time to wait for the leaders of a new topic, which allows for an election or two.
 const LEADERS_MAX: Duration = Duration::from_secs(20);
 
 /// Arguments of `duramen topic`.
@@ -215,7 +215,7 @@ fn warn_of_two_replicas(topic: &TopicDescription) {
     }
 }
 
-/// A topic, and the compaction of its replicas if it has any.
+/// A topic, and the compaction status of its replicas if the topic is compacted or has fixed-length records.
 #[derive(serde::Serialize)]
 struct Described {
     #[serde(flatten)]
@@ -251,7 +251,7 @@ fn describe(One { name, about }: One) -> Result<(), Failure> {
     )
 }
 
-/// Fails if a partition has no leader to take records.
+/// Fails if any partition of the new topic has no leader.
 pub(crate) fn led(made: &TopicDescription) -> Result<(), Failure> {
     let leaderless = made.partitions.iter().filter(|partition| partition.leader == 0);
     let count = leaderless.count();
@@ -309,7 +309,8 @@ fn settings_of(topic: &TopicDescription) -> cluster::TopicSettings {
     cluster::TopicSettings(values.collect())
 }
 
-/// Whether these changes alter the retention of a topic that is `compact` only by its unlimited retentions.
+/// Returns whether these changes alter the retention of a topic that is only reported as `compact` because its
+/// retention is unlimited.
 fn would_end_compact(about: &About, name: &str, changes: &[(String, String)]) -> bool {
     let sets = |prefix: &str| changes.iter().any(|(key, _)| key.starts_with(prefix));
     if !sets("retention_") || sets(cluster::CLEANUP) {
@@ -321,7 +322,7 @@ fn would_end_compact(about: &About, name: &str, changes: &[(String, String)]) ->
     before.is_ok_and(|topic| settings_of(&topic).looks_compacted())
 }
 
-/// When space comes free after a limit on size was set, and how to get it sooner.
+/// Returns a note on when a new size limit will free disk space, and how to free it sooner.
 fn space_note(topic: &TopicDescription, key: &str) -> Option<String> {
     let (name, settings) = (&topic.name, settings_of(topic));
     let value = settings.0.get(key)?;
@@ -347,7 +348,8 @@ fn space_note(topic: &TopicDescription, key: &str) -> Option<String> {
     Some(format!("{when}\n      `duramen explain partition {name}/0` shows what is left to free"))
 }
 
-/// A line about a topic of which it is not known whether it was meant to be compacted.
+/// Returns a note for a topic that Kafka clients see as `compact` although it is not compacted, since the user's intent
+/// is unknown.
 pub(crate) fn compact_note(topic: &TopicDescription) -> Option<String> {
     let (name, settings) = (&topic.name, settings_of(topic));
     settings.only_reports_compact().then(|| {
@@ -361,7 +363,7 @@ pub(crate) fn compact_note(topic: &TopicDescription) -> Option<String> {
     })
 }
 
-/// Replicas that are not plain members are shown with their state.
+/// Formats a partition's row. Replicas that are not ordinary members are shown with their state.
 fn row(partition: &PartitionPlacement, names: &Names) -> Vec<String> {
     let replicas: Vec<String> = partition
         .replicas

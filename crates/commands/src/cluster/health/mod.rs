@@ -1,4 +1,4 @@
-//! `duramen cluster health`: whether a cluster has all the redundancy that it was configured with.
+//! `duramen cluster health`: checks whether a cluster has all the redundancy that it was configured with.
 
 #[cfg(test)]
 mod tests;
@@ -18,9 +18,9 @@ use duramen_client::wire::pb::duramen::v1::{ClusterStatus, ClusterStatusRequest}
 use duramen_client::{Client, ClientError};
 use std::time::Duration;
 
-/// How often a watched cluster is asked.
+/// The interval at which a watched cluster is polled.
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
-/// With this many voters, the controller survives the loss of one.
+/// The number of voters that the controller needs to survive the loss of one.
 const VOTERS_ENOUGH: usize = 3;
 
 #[derive(Debug, Args)]
@@ -59,7 +59,8 @@ impl Health {
         }
     }
 
-    /// Asks any node, and then the other members: each knows best how its own disk and replicas are.
+    /// Requests the status from any node and then from the other members, because each node knows the state of its own
+    /// disk and replicas best.
     async fn verdict(&self) -> Result<Verdict, Failure> {
         let first = self.about.asked_of_cluster(async |cluster| {
             let entry = cluster.any().await?;
@@ -87,7 +88,8 @@ async fn status_at(client: Client) -> Result<ClusterStatus, ClientError> {
     Ok(status)
 }
 
-/// Why a cluster does not have `wanted` nodes yet.
+/// Returns a message if the cluster has fewer than `wanted` active nodes, or too few of them vote in the controller's
+/// group.
 fn lack_of_nodes(status: &ClusterStatus, wanted: usize) -> Option<String> {
     let active = || status.nodes.iter().filter(|node| node.state == "active");
     let (nodes, voters) = (active().count(), active().filter(|it| it.controller_voter).count());

@@ -1,4 +1,4 @@
-//! Verdicts on clusters that are described by hand.
+//! Tests of the health verdict, using hand-written cluster states.
 
 use super::verdict::{Verdict, members_to_ask};
 use crate::support::members::{Member, MemberReply};
@@ -12,7 +12,7 @@ fn topic(name: &str, nodes: &[u32]) -> pb::TopicDescription {
     pb::TopicDescription { name: name.into(), partitions, ..Default::default() }
 }
 
-/// The status that `node` gives of a healthy cluster of five.
+/// Returns the status that `node` reports for a healthy five-node cluster.
 fn status(node: u32) -> pb::ClusterStatus {
     let member = |id| pb::NodeStatus {
         id,

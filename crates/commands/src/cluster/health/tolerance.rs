@@ -1,4 +1,4 @@
-//! How many more nodes a cluster can lose before a partition or the controller has no majority.
+//! Computes how many more nodes a cluster can lose before a partition or the controller loses its majority.
 
 use duramen_client::wire::notes::{CONTROLLER_REPLICA, is_internal};
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -6,12 +6,12 @@ use duramen_metadata::access::AUDIT_TOPIC;
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// The replicas that do not count towards a majority now.
+/// The replicas that currently do not count towards a majority.
 #[derive(Debug, Default)]
 pub struct Outages {
-    /// The nodes on which no replica counts.
+    /// The nodes whose replicas are all unavailable.
     pub nodes: BTreeSet<u32>,
-    /// Single replicas, each as its node and its partition.
+    /// Individual unavailable replicas, as pairs of node id and partition name.
     pub replicas: BTreeSet<(u32, String)>,
 }
 
@@ -28,9 +28,9 @@ impl Outages {
 /// The failure tolerance of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tolerance {
-    /// How many more nodes can be lost, whichever they are.
+    /// The number of additional nodes that can be lost, whichever they are.
     pub nodes: u64,
-    /// The topic that allows no more; `None` if the controller allows less than every topic.
+    /// The topic that limits the tolerance, or `None` if the controller tolerates fewer losses than every topic.
     pub topic: Option<String>,
 }
 
@@ -45,7 +45,7 @@ impl Tolerance {
                 let voters: Vec<u32> = voters.map(|replica| replica.node).collect();
                 outages.spare_voters(&format!("{}/{}", topic.name, partition.partition), &voters)
             });
-            // Among equals, a user's topic is named before an internal one or the audit log.
+            // On a tie, name a user's topic rather than an internal topic or the audit log.
             let is_of_cluster = is_internal(topic) || topic.name == AUDIT_TOPIC;
             Some((of_partitions.min()?, is_of_cluster, &topic.name))
         });

@@ -9,7 +9,7 @@ use duramen_model::released_texts::health::{HAS_QUARANTINED_REPLICAS, NOT_THERE,
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-/// The cause of the only problem that a node cannot see in itself.
+/// The cause of the only problem that a node cannot detect in itself.
 const BEHIND: &str = "behind";
 
 /// The health of a cluster, as it is printed.
@@ -26,18 +26,18 @@ fn is_from_member(status: &pb::ClusterStatus) -> bool {
     status.nodes.iter().any(|node| node.id == status.node && node.state != "removed")
 }
 
-/// Whether the node that sent `status` cannot reach `member`. All releases say that in the same words.
+/// Returns whether the node that sent `status` cannot reach `member`. All releases report this with the same wording.
 fn misses(status: &pb::ClusterStatus, member: &Member) -> bool {
     let start = format!("{member}{NOT_THERE}");
     status.troubles.iter().any(|trouble| trouble.starts_with(&start))
 }
 
-/// Whether a trouble is about the node that reports it, and not about the cluster as that node sees it.
+/// Returns whether a problem concerns the reporting node itself, rather than the cluster as that node sees it.
 fn is_about_reporter(trouble: &str) -> bool {
     trouble.starts_with(THIS_NODE) || trouble.contains(HAS_QUARANTINED_REPLICAS)
 }
 
-/// Returns the members whose reports can add to `status`: all others that its node reaches.
+/// Returns the members whose reports can add to `status`: all other members that the reporting node can reach.
 pub fn members_to_ask(status: &pb::ClusterStatus) -> Vec<Member> {
     if !is_from_member(status) {
         return Vec::new();
@@ -49,18 +49,19 @@ pub fn members_to_ask(status: &pb::ClusterStatus) -> Vec<Member> {
 /// Collects the reports of members.
 #[derive(Default)]
 struct Reports {
-    /// What the first node that sees any finds wrong with the cluster. The others would repeat it in their own words.
+    /// The cluster-wide problems, taken from the first node that reports any. The other nodes would repeat them with
+    /// different wording.
     cluster_troubles: Vec<String>,
     node_troubles: Vec<String>,
-    /// The nodes and causes that are listed.
+    /// The pairs of node id and cause that are already in `node_troubles`.
     listed: BTreeSet<(u32, String)>,
     outages: Outages,
-    /// The members that report their own problems, which are newer than what others know of them.
+    /// The members that report their own problems. Their reports are more recent than what other nodes know about them.
     self_reporting: BTreeSet<u32>,
 }
 
 impl Reports {
-    /// Adds a node's status. `prefix` goes before sentences that depend on who says them.
+    /// Adds a node's status. `prefix` is prepended to messages whose meaning depends on which node reported them.
     fn add(&mut self, status: &pb::ClusterStatus, prefix: &str) {
         for problem in &status.node_problems {
             let is_second_hand =
@@ -95,7 +96,7 @@ impl Reports {
 }
 
 impl Verdict {
-    /// Judges a cluster by the status of one node, and the replies of [`members_to_ask`].
+    /// Builds the verdict from the status of one node and the replies of the [`members_to_ask`].
     pub fn of_cluster(
         first: &pb::ClusterStatus,
         replies: &[(Member, MemberReply<pb::ClusterStatus>)],
@@ -138,7 +139,7 @@ impl Verdict {
         Self { troubles, notes, tolerance }
     }
 
-    /// The verdict when no node gives a status.
+    /// Builds the verdict for the case that no node returned a status.
     pub fn of_failure(failure: Failure) -> Self {
         let cause = failure.cause.map(|cause| format!(": {cause}")).unwrap_or_default();
         Self { troubles: vec![format!("{}{cause}", failure.error)], ..Self::default() }

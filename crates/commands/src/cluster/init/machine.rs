@@ -1,4 +1,4 @@
-//! The nodes of a new cluster, from arguments of the form `NAME=HOST`, and their addresses.
+//! Parses the `NAME=HOST` arguments that describe the nodes of a new cluster, and derives their addresses.
 
 use super::ADMIN_DIR;
 use crate::{Class, Failure};
@@ -12,11 +12,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 pub struct Machine {
     pub name: String,
     host: Host,
-    /// The addresses of a host name, as far as they are known. Loopback addresses say nothing about other machines.
+    /// The known addresses of the host name. Loopback addresses are left out, because they say nothing about other
+    /// machines.
     resolved: Vec<IpAddr>,
 }
 
-/// Reads the arguments, and checks that the nodes can form a cluster. `resolve` looks host names up.
+/// Parses the arguments and checks that the nodes can form a cluster. `resolve` resolves host names.
 pub fn read_all(
     arguments: &[String],
     resolve: impl FnOnce(Vec<&str>) -> HostAddresses,
@@ -40,7 +41,7 @@ pub fn read_all(
     Ok(all)
 }
 
-/// Whether this machine has the address. Nothing is sent.
+/// Returns whether `ip` is an address of this machine. The check sends no packets.
 pub fn is_own_address(ip: IpAddr) -> bool {
     let bound = std::net::UdpSocket::bind((ip, 0));
     !bound.is_err_and(|error| error.kind() == std::io::ErrorKind::AddrNotAvailable)
@@ -99,7 +100,7 @@ impl Machine {
         })
     }
 
-    /// The host's address, unless it is given by name.
+    /// Returns the host's IP address, or `None` if the host was given by name.
     pub fn ip(&self) -> Option<IpAddr> {
         match self.host {
             Host::Address(ip) => Some(ip),
@@ -114,7 +115,7 @@ impl Machine {
         }
     }
 
-    /// Whether the host's addresses are known, and all of this family.
+    /// Returns whether the host's addresses are known and all belong to the given address family.
     fn has_only(&self, is_of_family: fn(&IpAddr) -> bool) -> bool {
         match self.ip() {
             Some(ip) => is_of_family(&ip),
@@ -126,7 +127,8 @@ impl Machine {
         self.ip().is_some_and(|ip| ip.is_loopback())
     }
 
-    /// How to add the node's loopback address, if this machine lacks it. macOS has only 127.0.0.1 by default.
+    /// Returns instructions for adding the node's loopback address, if this machine lacks it. macOS has only 127.0.0.1
+    /// by default.
     pub fn alias_note(&self, exists: impl Fn(IpAddr) -> bool) -> Option<String> {
         let ip = self.ip().filter(|ip| ip.is_loopback() && ip.is_ipv4() && !exists(*ip))?;
         Some(format!(
@@ -136,7 +138,7 @@ impl Machine {
         ))
     }
 
-    /// The host, as in a certificate.
+    /// Returns the host as it appears in a certificate.
     pub fn host(&self) -> String {
         match &self.host {
             Host::Address(ip) => ip.to_string(),
@@ -144,7 +146,7 @@ impl Machine {
         }
     }
 
-    /// Where others reach this port.
+    /// Returns the address at which other machines reach `port` on this node.
     pub fn address(&self, port: u16) -> String {
         match &self.host {
             Host::Address(ip) => SocketAddr::new(*ip, port).to_string(),
@@ -152,8 +154,10 @@ impl Machine {
         }
     }
 
-    /// The address to listen on. Behind NAT the host's address is not the machine's own, so it is all of them. Nodes
-    /// on loopback share a machine.
+    /// Returns the address to listen on.
+    ///
+    /// This is normally the wildcard address, because behind NAT the host's address is not one of the machine's own.
+    /// Nodes with loopback addresses share a machine, so each listens on its own address.
     pub fn listens_on(&self, all: &[Self]) -> IpAddr {
         match self.ip() {
             Some(ip) if ip.is_loopback() => ip,

@@ -1,5 +1,5 @@
-//! `duramen cluster init`: writes certificates and settings for the nodes of a new cluster. It looks host names up,
-//! but contacts no node.
+//! `duramen cluster init`: writes certificates and settings for the nodes of a new cluster. The command resolves host
+//! names, but contacts no node.
 
 mod machine;
 mod texts;
@@ -22,13 +22,13 @@ use std::path::{Path, PathBuf};
 
 /// The administrator's directory, beside those of the nodes.
 const ADMIN_DIR: &str = "admin";
-/// The client that may do everything.
+/// The name of the client that has all permissions.
 const ADMIN: &str = "root";
 const DAY_MS: i64 = 86_400_000;
-/// The time between the expiries of two nodes' certificates. If nobody renews them, one node fails, and a weekend
-/// passes before the cluster loses its majority.
+/// The maximum gap between the expiry times of two nodes' certificates. If nobody renews them, one node fails first,
+/// and a weekend passes before the cluster loses its majority.
 const EXPIRY_GAP_MS_MAX: i64 = 3 * DAY_MS;
-/// All gaps together take at most one part in so many of the validity.
+/// All expiry gaps together take at most the validity period divided by this number.
 const EXPIRY_SPREAD_DIVISOR: i64 = 10;
 
 #[derive(Debug, Args)]
@@ -55,7 +55,7 @@ pub(super) fn run(Init { nodes, dir, days }: &Init) -> Result<(), Failure> {
             .advice("choose another directory with --dir; `duramen tls node` adds a node"));
     }
     let target = std::path::absolute(dir).map_err(failed)?;
-    // Under another name until it is complete. A failure removes it.
+    // Build the directory under a temporary name until it is complete. It is removed on failure.
     let mut aside = tempfile::Builder::new()
         .prefix(".duramen-init-")
         .permissions(Permissions::from_mode(0o700))
@@ -71,7 +71,7 @@ pub(super) fn run(Init { nodes, dir, days }: &Init) -> Result<(), Failure> {
     stdout::write_text(&texts::steps(&machines, dir, &target.join(ADMIN_DIR), *days))
 }
 
-/// Fills an empty directory.
+/// Writes the certificates, keys and settings into the empty directory `dir`.
 fn write(dir: &Path, machines: &[Machine], days: u32) -> Result<(), Failure> {
     let (now, gossip_key, admin) = (make::now(), gossip_key()?, dir.join(ADMIN_DIR));
     let (authority, ca) =
@@ -88,7 +88,8 @@ fn write(dir: &Path, machines: &[Machine], days: u32) -> Result<(), Failure> {
         let owner = CertificateOwner::Node { name, hosts, also_client: false };
         let node = authority.issue(&owner, Timestamp(now.0 - number * gap_ms), days)?;
         let settings = texts::settings(machine, machines, &gossip_key);
-        // Only the nodes' own rules know all limits, such as the length of the list to join.
+        // Validate the settings as a node would, because only that code knows all limits, such as the length of the
+        // join list.
         let file = Some((Path::new(&machine.name).join("node.toml"), settings.clone()));
         Sources { file, ..Sources::default() }.layer()?;
         let own = dir.join(&machine.name);
@@ -96,7 +97,7 @@ fn write(dir: &Path, machines: &[Machine], days: u32) -> Result<(), Failure> {
         make::create(&own.join("node.toml"), settings.as_bytes(), 0o600)?;
         make::create(&own.join("ca.pem"), ca.certificate.as_bytes(), 0o644)?;
         make::put(&own, "node", &node)?;
-        // A certificate can only be revoked by its file, which may be lost with its machine.
+        // Keep a copy, because revoking a certificate needs its file, which may be lost with its machine.
         let copy = issued.join(format!("{}.pem", machine.name));
         make::create(&copy, node.certificate.as_bytes(), 0o644)?;
     }
@@ -115,7 +116,8 @@ fn gossip_key() -> Result<String, Failure> {
     Ok(BASE64.encode(key))
 }
 
-/// Fails if a file, or a directory with content, has appeared at `to` meanwhile.
+/// Moves the finished directory into place. Fails if a file or a non-empty directory has appeared at `to` in the
+/// meantime.
 #[allow(clippy::disallowed_methods, reason = "the edge where certificates and keys are written")]
 fn publish(from: &Path, to: &Path) -> std::io::Result<()> {
     std::fs::rename(from, to)

@@ -1,4 +1,4 @@
-//! What `duramen cluster init` writes for people to read: each node's settings, and the remaining steps.
+//! The human-readable output of `duramen cluster init`: each node's settings, and the remaining setup steps.
 
 use super::machine::Machine;
 use super::{ADMIN, ADMIN_DIR};
@@ -9,10 +9,11 @@ const RPC_PORT: u16 = 8400;
 const GOSSIP_PORT: u16 = 8401;
 const HTTP_PORT: u16 = 8080;
 const KAFKA_PORT: u16 = 9092;
-/// With fewer nodes, a cluster survives the loss of none.
+/// The minimum number of nodes with which a cluster survives the loss of one.
 const NODES_ENOUGH: usize = 3;
 
-/// The `node.toml` of one of `all`. Names and hosts have no characters that TOML would have to escape.
+/// Returns the `node.toml` of `machine`, which is one of `all`. Names and hosts contain no characters that TOML would
+/// have to escape.
 pub fn settings(machine: &Machine, all: &[Machine], gossip_key: &str) -> String {
     let listen = |port| SocketAddr::new(machine.listens_on(all), port);
     let gossip_advertise = match machine.ip() {
@@ -43,7 +44,8 @@ fn addresses(all: &[Machine], port: u16) -> Vec<String> {
     all.iter().map(|machine| machine.address(port)).collect()
 }
 
-/// What is left to do. `dir` is as the user gave it; `admin` is an absolute path.
+/// Returns the instructions for the remaining setup steps. `dir` is as the user gave it, and `admin` is an absolute
+/// path.
 pub fn steps(all: &[Machine], dir: &Path, admin: &Path, days: u32) -> String {
     let count = all.len();
     let too_few = match count < NODES_ENOUGH {
@@ -90,7 +92,7 @@ fn start(all: &[Machine], dir: &Path) -> String {
     )
 }
 
-/// One word for a shell, in quotes if it needs them.
+/// Quotes `word` for a shell, if necessary.
 fn for_shell(word: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-:,".contains(&byte);
     if word.bytes().all(is_plain) {

@@ -1,4 +1,5 @@
-//! `duramen schema import`: copies another registry, with its ids. It only reads there, and can be repeated.
+//! `duramen schema import`: copies the contents of another registry, preserving its ids. The import only reads from the
+//! source, and can be repeated.
 
 mod source;
 
@@ -11,7 +12,7 @@ use serde_json::{Value, json};
 use source::{Snapshot, SourceVersion, UNLISTED_SUBJECT, VersionKey};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How many of the problems an error names.
+/// The maximum number of problems listed in an error.
 const NAMED_MAX: usize = 10;
 /// Error codes of the cluster's registry.
 const ALREADY_DELETED: u32 = 40406;
@@ -27,14 +28,15 @@ pub struct Imported {
 pub fn run(source: &Registry, own: &Registry) -> Result<Imported, Failure> {
     let mode = own.get::<Value>("/mode")?["mode"].clone();
     let snapshot = source::read(source)?;
-    // Old records may name an id that is not imported. It must never mean another schema.
+    // Reserve all of the source's ids. Old records may carry an id that is not imported, and it must never refer to
+    // another schema.
     let target = format!("/mode?force=true&reserveIds={}", snapshot.last_id);
     let set_mode = |mode: &Value| own.ask::<Value>(Method::PUT, &target, &json!({"mode": mode}));
-    // Meanwhile no client gets an id that the import needs.
+    // Import mode prevents clients from being assigned an id that the import needs.
     set_mode(&"IMPORT".into())?;
     let mut writer = Writer { own, rejections: Vec::new(), rejected_versions: BTreeSet::new() };
     let written = writer.write(&snapshot);
-    // An import that was killed has left its mode.
+    // If the registry was already in import mode, an earlier import was killed before it could restore the mode.
     let restored = set_mode(&if mode == "IMPORT" { "READWRITE".into() } else { mode });
     written?;
     restored.map_err(|failure| {
@@ -50,7 +52,7 @@ fn note(text: &str) {
     eprintln!("note: {}", one_line(text));
 }
 
-/// Writes a snapshot to the cluster's registry, and collects what that rejects.
+/// Writes a snapshot to the cluster's registry, and collects the registry's rejections.
 struct Writer<'r> {
     own: &'r Registry,
     rejections: Vec<Rejection>,
@@ -166,7 +168,7 @@ impl Writer<'_> {
     }
 }
 
-/// Returns each version after those that it refers to.
+/// Orders the versions so that each comes after the versions it refers to.
 fn in_order(versions: &BTreeMap<VersionKey, SourceVersion>) -> Vec<&VersionKey> {
     let mut ordered = Vec::new();
     let mut seen = BTreeSet::new();

@@ -1,7 +1,8 @@
-//! Reads all of another registry.
+//! Reads the entire contents of another registry.
 //!
-//! Registries truncate their lists without a sign, and older ones cannot page. So lists are only the starting point:
-//! the ids next to the known ones are requested too, and each one that exists leads to the subjects that have it.
+//! Registries truncate their lists silently, and older ones do not support paging. The lists are therefore only a
+//! starting point: the ids next to the known ones are probed too, and each id that exists leads to the subjects that
+//! use it.
 
 use super::note;
 use crate::schema::registry::{Registry, escaped};
@@ -12,29 +13,30 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Holds the ids that the source serves without naming a subject, each as the soft-deleted version of its number.
+/// The subject that holds the ids for which the source names no subject. Each is stored as a soft-deleted version whose
+/// number is the id.
 pub const UNLISTED_SUBJECT: &str = "_unlisted";
-/// The entries that are requested for one page of a list. The source may send fewer.
+/// The number of entries requested per page of a list. The source may send fewer.
 const PAGE_ENTRIES: usize = 1_000;
-/// The entries of a list, and the versions in all. The cluster's registry holds no more.
+/// The maximum number of entries in a list, and of versions in total. The cluster's registry cannot hold more.
 const ENTRIES_MAX: usize = 100_000;
-/// How many ids are requested on either side of a known one, and above the highest.
+/// The number of ids probed on either side of a known id. `PROBES_ABOVE` is the number probed above the highest.
 const PROBES_BESIDE: u32 = 2;
 const PROBES_ABOVE: u32 = 16;
-/// The ids that are skipped if the source does not report its highest. Deleted schemas may have had them.
+/// The number of ids to skip if the source does not report its highest id. Deleted schemas may have used them.
 const ID_GAP: u32 = 1_000_000;
 const ID_MAX: u32 = i32::MAX as u32;
-/// The beginning of a subject in another context, which has its own series of ids.
+/// The prefix of a subject in another context, which has its own sequence of ids.
 const CONTEXT_PREFIX: &str = ":.";
 
 /// A subject and a version number.
 pub type VersionKey = (String, i32);
 
-/// A version, as it is sent to the cluster's registry. That judges the format and the text.
+/// A version as it is sent to the cluster's registry, which validates the format and the text.
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SourceVersion {
-    /// A response for an id does not repeat it.
+    /// The schema's id. It is missing from the response to a lookup by id.
     #[serde(default)]
     id: u32,
     schema: String,
@@ -61,11 +63,11 @@ impl SourceVersion {
 #[derive(Default)]
 pub struct Snapshot {
     pub versions: BTreeMap<VersionKey, SourceVersion>,
-    /// The levels of compatibility, by the path that sets them.
+    /// The compatibility levels, keyed by the request path that sets them.
     pub levels: BTreeMap<String, String>,
-    /// No id that the source has given out is higher.
+    /// An upper bound on the ids that the source has assigned.
     pub last_id: u32,
-    /// Why the snapshot may be incomplete.
+    /// The reasons why the snapshot may be incomplete.
     pub problems: Vec<String>,
 }
 
@@ -111,7 +113,7 @@ pub fn read(source: &Registry) -> Result<Snapshot, Failure> {
 /// All pages of a list.
 struct Listing<T> {
     entries: BTreeSet<T>,
-    /// The source has sent an empty page, so it supports paging and has listed everything.
+    /// Whether the source sent an empty page, which proves that it supports paging and has listed everything.
     is_complete: bool,
 }
 
@@ -120,7 +122,7 @@ struct Reader<'r> {
     snapshot: Snapshot,
     /// The subjects whose lists of versions were read.
     subjects: BTreeSet<String>,
-    /// The ids that are known to exist, those that are yet to be requested, and those that were.
+    /// The ids that are known to exist. The next two fields hold the ids still to be probed and those already probed.
     ids: BTreeSet<u32>,
     pending_ids: BTreeSet<u32>,
     probed_ids: BTreeSet<u32>,
@@ -181,7 +183,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Returns whether the source has the version.
+    /// Reads a version into the snapshot. Returns whether the source has it.
     fn read_version(&mut self, subject: &str, number: i32, deleted: bool) -> Result<bool, Failure> {
         let target = format!("/subjects/{}/versions/{number}?deleted=true", escaped(subject));
         let Some(version) = self.source.get_unless_missing::<SourceVersion>(&target)? else {
@@ -196,7 +198,8 @@ impl Reader<'_> {
         Ok(true)
     }
 
-    /// Reads a version that something other than a list has named. Returns whether the source has it.
+    /// Reads a version that was found through a reference or an id, rather than a list. Returns whether the source has
+    /// it.
     fn follow(&mut self, key: &VersionKey) -> Result<bool, Failure> {
         let (subject, number) = key;
         self.read_subject(subject)?;
@@ -231,7 +234,7 @@ impl Reader<'_> {
         self.ids.last().copied().unwrap_or(0)
     }
 
-    /// Returns the highest id that the source has given out, if it reports one that can be right.
+    /// Returns the highest id that the source has assigned, if it reports a plausible one.
     fn max_id(&self) -> Result<Option<u32>, Failure> {
         let Some(highest) = self.ids.last() else { return Ok(None) };
         let target = format!("/schemas/ids/{highest}?fetchMaxId=true");
@@ -262,7 +265,7 @@ impl Reader<'_> {
             return Ok(());
         }
         if !subjects.is_complete || self.snapshot.versions.len() > listed_versions {
-            // A list may be truncated, and a missing subject may have only ids that others have too.
+            // A list may be truncated, and a missing subject may only use ids that other subjects use too.
             for id in self.ids.clone() {
                 self.follow_uses(id)?;
             }
@@ -287,7 +290,8 @@ impl Reader<'_> {
         Some(id)
     }
 
-    /// Reads an id that no known version has. Returns `false` if it exists and the source cannot tell its subjects.
+    /// Probes an id that no known version has. Returns `false` if the id exists but the source cannot list its
+    /// subjects.
     fn probe(&mut self, id: u32) -> Result<bool, Failure> {
         let Some(schema) = self.get_permitted::<SourceVersion>(&format!("/schemas/ids/{id}"))?
         else {
@@ -305,14 +309,14 @@ impl Reader<'_> {
             let key = (UNLISTED_SUBJECT.to_owned(), id.cast_signed());
             self.insert(key, SourceVersion { id, deleted: true, ..schema })?;
         } else {
-            // Apicurio numbers other documents, such as OpenAPI, in the same series.
+            // Apicurio assigns ids to other documents, such as OpenAPI, from the same sequence.
             self.add_id(id);
             check_size(self.ids.len())?;
         }
         Ok(has_uses)
     }
 
-    /// Reads the versions that have an id. Returns whether the source can list them.
+    /// Reads the versions that use `id`. Returns whether the source can list them.
     fn follow_uses(&mut self, id: u32) -> Result<bool, Failure> {
         let target = format!("/schemas/ids/{id}/versions?deleted=true");
         let Some(uses) = self.get_permitted::<Vec<IdUse>>(&target)? else { return Ok(false) };
@@ -322,7 +326,8 @@ impl Reader<'_> {
         Ok(true)
     }
 
-    /// A user who may read only some subjects imports those.
+    /// Like `get_optional`, but treats a denied request as `None`, so that a user who may read only some subjects can
+    /// import those.
     fn get_permitted<T: DeserializeOwned>(&mut self, target: &str) -> Result<Option<T>, Failure> {
         match self.source.get_optional(target) {
             Err(Failure { class: Class::Permission, .. }) => {
@@ -337,7 +342,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Reads the levels, and notes the settings that are not copied.
+    /// Reads the compatibility levels, and prints a note about the settings that are not copied.
     fn read_settings(&mut self) -> Result<(), Failure> {
         self.read_config("/config".into())?;
         let subjects = self.snapshot.versions.keys().map(|(subject, _)| subject.clone());
@@ -369,7 +374,10 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Modes are not copied: operators freeze the source for the move, and a read-only subject takes no further import.
+    /// Prints a note for each subject with its own mode.
+    ///
+    /// Modes are not copied, because operators make the source read-only for the migration, and a read-only subject
+    /// would reject further imports.
     fn note_modes(&self, subjects: &BTreeSet<String>) -> Result<(), Failure> {
         let mode_at = |path: &str| -> Result<Option<String>, Failure> {
             let response = self.source.get_optional::<Value>(path)?.unwrap_or_default();
