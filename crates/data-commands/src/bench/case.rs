@@ -1,4 +1,4 @@
-//! The rows of the benchmark: a kind of load and a record size each.
+//! The benchmark's cases. Each combines a kind of load with a record size, and becomes one row of the report.
 
 use super::connects;
 use super::steady::{STAMP_BYTES, Steady};
@@ -29,7 +29,7 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// Whether the load can go to several partitions.
+    /// Whether the load can be spread over several partitions.
     pub fn spreads(self) -> bool {
         !matches!(self, Self::CatchUp | Self::Tail | Self::Connect)
     }
@@ -42,19 +42,19 @@ pub enum Load {
     LockStep { connections: usize, unary: bool },
     /// A producer of whole batches.
     Pipe { batch_records: usize, outstanding: usize },
-    /// A reader.
+    /// A consumer that reads stored records.
     CatchUp { message_bytes: usize },
-    /// A producer and a follower, one record at a time.
+    /// A producer and a tailing consumer, one record at a time.
     Tail,
     /// Clients that connect, send one request and disconnect, `at_once` at a time.
     Visits { at_once: usize },
-    /// One producer in lock step, while crowds of clients connect, start a handshake and disconnect.
+    /// One lock-step producer, while bursts of other clients connect, start a handshake and disconnect.
     Beside,
-    /// Producers that keep a rate, and a consumer.
+    /// Producers that send at a fixed rate, and a consumer.
     Steady(Steady),
 }
 
-/// One row.
+/// One benchmark case, which is one row of the report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Case {
     pub name: String,
@@ -64,7 +64,7 @@ pub struct Case {
 }
 
 impl Case {
-    /// The topic that the row loads.
+    /// Returns the topic that this case uses.
     pub fn topic(&self) -> String {
         match self.partitions {
             1 => FIRST_TOPIC.into(),
@@ -72,7 +72,7 @@ impl Case {
         }
     }
 
-    /// The row for this many partitions.
+    /// Returns a copy of this case that uses the given number of partitions.
     pub fn over(&self, partitions: u32) -> Self {
         let name = match partitions {
             1 => self.name.clone(),
@@ -81,7 +81,7 @@ impl Case {
         Self { name, partitions, ..*self }
     }
 
-    /// The share of the plain node's rate that a guarded node must reach.
+    /// Returns the fraction of the plain node's throughput that a node with TLS or access control must reach.
     pub fn floor(&self) -> Option<f64> {
         match self.load {
             Load::Pipe { .. } | Load::CatchUp { .. } => Some(0.7),
@@ -90,7 +90,7 @@ impl Case {
         }
     }
 
-    /// The rows that the arguments ask for.
+    /// Returns the cases that the arguments select.
     pub fn of(
         modes: &[Mode],
         size: Option<u32>,
@@ -103,7 +103,7 @@ impl Case {
         let sizes = size.map_or_else(|| vec![100, 1024], |size| vec![size as usize]);
         let mut cases = Vec::new();
         for mode in modes {
-            // These modes vary something else than the size.
+            // These modes vary something other than the record size.
             let one_size = matches!(mode, Mode::LeaderCost | Mode::Connect);
             let sizes = if one_size { &[100][..] } else { &sizes };
             for bytes in sizes {
@@ -139,7 +139,7 @@ impl Case {
                         format!("p1-pipe {batch_records} x {record_bytes} B, {outstanding} out");
                     case(name, Load::Pipe { batch_records, outstanding })
                 };
-                // Large records also in batches of 64 KiB.
+                // Large records are also measured in batches of 64, which is 64 KiB for records of 1 KiB.
                 let small = (record_bytes >= 512).then_some((64, 8));
                 small.into_iter().chain([(1000, 4)]).map(row).collect()
             }

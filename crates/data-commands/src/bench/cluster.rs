@@ -1,5 +1,5 @@
-//! Several nodes on this machine, as real processes that share its
-//! disk. They get the same load as a single node, in the same run.
+//! A cluster of real processes on this machine, which share its disk. The cluster gets the same load as the single
+//! node, in the same run.
 
 use super::BenchError;
 use super::process::{Gossip, READY_MAX, Target};
@@ -9,7 +9,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::time::Duration;
 
-/// A cluster under load. Its processes die with this value.
+/// A cluster under load. Dropping it kills its processes.
 #[derive(Debug)]
 pub struct Cluster {
     nodes: Vec<Target>,
@@ -42,7 +42,7 @@ impl Cluster {
 
     async fn is_formed(&self) -> bool {
         for node in &self.nodes {
-            // A node that has just joined does not know the topic yet, and says so.
+            // A node that has just joined does not know the topic yet, and returns an error.
             let seen = node.describe().await;
             if seen.is_ok_and(|seen| is_complete(&seen, self.nodes.len())) {
                 return true;
@@ -51,7 +51,7 @@ impl Cluster {
         false
     }
 
-    /// The nodes, the leader first, because producers send to the leader.
+    /// Returns the nodes with the leader first, because producers send to the leader.
     pub async fn leader_first(&self) -> Result<Vec<&Target>, BenchError> {
         let clock = SystemClock::new();
         loop {
@@ -71,7 +71,7 @@ impl Cluster {
     }
 }
 
-/// Whether this is the leader's answer, and all replicas are active and up to date.
+/// Returns whether this description comes from the leader, and all replicas are active and up to date.
 fn is_complete(seen: &pb::Partition, count: usize) -> bool {
     let has_all = |replica: &pb::ReplicaProgress| {
         replica.role == "voter" && replica.active && replica.lag == 0
@@ -79,7 +79,8 @@ fn is_complete(seen: &pb::Partition, count: usize) -> bool {
     seen.role == "leader" && seen.replicas.len() == count && seen.replicas.iter().all(has_all)
 }
 
-/// The gossip address of the first node: the others must know it before it listens.
+/// Picks a free gossip address for the first node. The other nodes must know the address before that node listens on
+/// it.
 fn free_addr() -> Result<String, BenchError> {
     let found = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
     Ok(found.map_err(BenchError::io("no port is free"))?.to_string())

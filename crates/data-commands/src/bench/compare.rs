@@ -1,4 +1,5 @@
-//! One run of one row: the node first, then the floors under the same load, within the same minute.
+//! Runs one case once: first against the node, and then against the baselines with the same load, within the same
+//! minute.
 
 use super::BenchError;
 use super::case::{Case, Load};
@@ -15,7 +16,7 @@ use pb::fetch_request::Position;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// How often the threads of the nodes are counted during a load.
+/// The interval at which the nodes' threads are counted during a load.
 const COUNT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The settings that all rows share.
@@ -26,7 +27,7 @@ pub struct Plan {
     pub floor_dir: PathBuf,
 }
 
-/// What one process spent on a run.
+/// The resources that one process used during a run.
 #[derive(Debug)]
 pub struct Spent {
     /// CPU seconds per million records; `None` if the process is unknown.
@@ -38,11 +39,11 @@ pub struct Spent {
     bytes_per_flush: Option<f64>,
     /// Syncs of the whole disk, those of other nodes and programs included.
     pub disk_syncs_per_record: Option<f64>,
-    /// The most that were seen.
+    /// The highest number of threads observed.
     pub threads: Option<u64>,
 }
 
-/// The result of a load, and what each node spent. The first node was the one under load.
+/// The result of a load, and the resources that each node used. The first node received the load.
 #[derive(Debug)]
 pub struct Measured {
     pub sample: Sample,
@@ -55,13 +56,13 @@ pub struct Run {
     pub node: Sample,
     pub spent: Spent,
     pub cluster: Option<Measured>,
-    /// The same load on a node behind each guard.
+    /// The results of the same load on a node with each security configuration.
     pub guarded: Vec<(Guard, Measured)>,
     pub echo: Option<Sample>,
     pub disk: Vec<(FileState, DiskFloor)>,
 }
 
-/// Runs a row on the node, and on the floors if there is an echo server.
+/// Runs a case against the node, and against the baselines if there is an echo server.
 pub async fn run(
     case: &Case,
     plan: &Plan,
@@ -86,8 +87,8 @@ pub async fn run(
     Ok(run)
 }
 
-/// As `run`, and also on the guarded nodes. The order changes with each
-/// turn, because a load leaves the disk in another state than before.
+/// Like `run`, but also runs the case against the secured nodes. The order rotates with `turn`, because each load
+/// changes the state of the disk for the next.
 pub async fn run_guarded(
     case: &Case,
     plan: &Plan,
@@ -150,7 +151,7 @@ pub async fn measure(case: &Case, plan: &Plan, nodes: &[&Target]) -> Result<Meas
     Ok(Measured { sample, spent })
 }
 
-/// What a node has done so far, for all partitions of a topic.
+/// A snapshot of a node's cumulative counters, summed over all partitions of a topic.
 struct Counters {
     cpu_seconds: Option<f64>,
     disk_syncs: Option<u64>,
@@ -195,7 +196,7 @@ impl Spent {
     }
 }
 
-/// The connections of producers in lock step on one partition.
+/// Opens the connections for lock-step producers on a single partition. Other loads connect by themselves.
 async fn connected(case: &Case, route: &Route) -> Result<Vec<LogGrpc>, BenchError> {
     match case.load {
         Load::LockStep { connections, .. } if case.partitions == 1 => {
@@ -205,7 +206,7 @@ async fn connected(case: &Case, route: &Route) -> Result<Vec<LogGrpc>, BenchErro
     }
 }
 
-/// `producers`: the connections of producers in lock step.
+/// Runs any load other than a catch-up. `producers` are the connections of lock-step producers.
 async fn produce(
     case: &Case,
     plan: &Plan,
@@ -252,7 +253,7 @@ async fn echo_floor(
                 ..Default::default()
             };
             let mut sample = load::read(&echo.reach, request).await?;
-            // The echo server knows no records: count those that the same bytes held.
+            // The echo server has no records, so count as many as the same bytes held on the node.
             sample.records = node.records;
             Ok(Some(sample))
         }

@@ -1,5 +1,5 @@
-//! What a connection costs: clients that connect, send one request and disconnect. Also how
-//! a crowd that only starts handshakes slows another client, which was connected before.
+//! Measures the cost of a connection, with clients that connect, send one request and disconnect. Also measures how
+//! bursts of unfinished handshakes slow down a client that is already connected.
 
 use super::BenchError;
 use super::load::{self, Sample, Window};
@@ -14,19 +14,19 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-/// Connections opened at once: half of the handshakes that a port allows at a time.
+/// The number of connections in a burst, which is half of the concurrent handshakes that a port allows.
 pub const CROWD: u32 = 256;
-/// The time between two such crowds.
+/// The interval between bursts.
 pub const CROWD_EVERY: Duration = Duration::from_millis(200);
 
 /// Connects, sends one request and disconnects.
 async fn visit(reach: &ServerAccess) -> Result<(), BenchError> {
-    // Only the answer proves that the node accepted the client: with TLS 1.3 the handshake does not.
+    // Only a response proves that the node accepted the client. With TLS 1.3, the handshake alone does not.
     connect(reach).await?.describe(pb::DescribeRequest { topic: "log".into() }).await?;
     Ok(())
 }
 
-/// Runs `at_once` clients at a time; each connects again and again.
+/// Runs `at_once` concurrent clients, each of which reconnects in a loop.
 pub async fn visits(
     reach: &ServerAccess,
     at_once: usize,
@@ -56,8 +56,8 @@ pub async fn visits(
     Ok(sample)
 }
 
-/// The first bytes that a client sends: the TLS ClientHello, or the HTTP/2 preface.
-/// Replaying them costs the crowd nothing, and the node the work of an answer.
+/// Captures the first bytes that a client sends: the TLS ClientHello, or the HTTP/2 preface. Replaying them costs the
+/// benchmark almost nothing, while the node has to compute a response.
 async fn greeting(reach: &ServerAccess) -> Result<Vec<u8>, BenchError> {
     let odd = "cannot listen to a client's greeting";
     let listener = TcpListener::bind("127.0.0.1:0").await.map_err(BenchError::io(odd))?;
@@ -70,12 +70,12 @@ async fn greeting(reach: &ServerAccess) -> Result<Vec<u8>, BenchError> {
         Ok(said)
     };
     let here = ServerAccess { addr, ..reach.clone() };
-    // No answer comes, so an error is expected.
+    // The listener never responds, so connecting is expected to fail.
     let (said, _) = tokio::join!(listening, connect(&here));
     said.map_err(BenchError::io(odd))
 }
 
-/// Sends the greeting, reads the first byte of the answer, and disconnects.
+/// Sends the captured bytes, reads the first byte of the response, and disconnects.
 async fn greet(addr: &str, greeting: &[u8]) -> Result<(), BenchError> {
     let lost = || BenchError::io(format!("{addr} does not answer a greeting"));
     let mut stream = TcpStream::connect(addr).await.map_err(lost())?;
@@ -84,7 +84,8 @@ async fn greet(addr: &str, greeting: &[u8]) -> Result<(), BenchError> {
     Ok(())
 }
 
-/// One producer in lock step, while crowds on another thread connect, greet and disconnect.
+/// Measures one lock-step producer while, on another thread, bursts of clients connect, start a handshake and
+/// disconnect.
 pub async fn beside(
     reach: &ServerAccess,
     record_bytes: usize,

@@ -1,4 +1,4 @@
-//! The floor of the disk: write some bytes and sync, again and again; no server, no log, no other thread.
+//! The disk baseline: a loop that writes some bytes and syncs them, without a server, a log or another thread.
 
 use super::{BenchError, load};
 use duramen_model::{Clock, SystemClock};
@@ -7,14 +7,14 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
-/// What the file contains before the write.
+/// The contents of the file before the measured writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FileState {
-    /// Nothing: the file grows with every write.
+    /// The file is empty, and grows with every write.
     Append,
-    /// Zeros that were written and synced before.
+    /// The file is filled with zeros, which have been synced.
     Zeroed,
-    /// Other data: each block was written twice before.
+    /// The file holds other data, and each block has been written twice.
     Written,
 }
 
@@ -30,17 +30,17 @@ impl FileState {
     }
 }
 
-/// The speed of the disk.
+/// The measured flush rate and latency of the disk.
 #[derive(Debug, Clone, Copy)]
 pub struct DiskFloor {
     pub flushes_per_second: f64,
     pub p50_us: f64,
 }
 
-/// The largest file (unit: bytes). At its end writing starts again; preparing the file is not timed.
+/// The maximum size of the file. Writing wraps around at its end, and preparing the file is not timed.
 const FILE_BYTES_MAX: u64 = 128 << 20;
 
-/// Writes and syncs `bytes` again and again for `time`. Blocks.
+/// Repeatedly writes and syncs `bytes` bytes for the duration `time`, blocking the current thread.
 pub fn measure(
     directory: &Path,
     place: FileState,
@@ -49,7 +49,7 @@ pub fn measure(
 ) -> Result<DiskFloor, BenchError> {
     let failed = || BenchError::io(format!("cannot write in {}", directory.display()));
     let block = vec![0xA5; bytes];
-    // Small files for small writes: a file holds 4096 flushes, and is prepared quickly.
+    // Size the file for 4096 flushes, so that it is quick to prepare when writes are small.
     let file_bytes = (bytes as u64 * 4096).clamp(1 << 20, FILE_BYTES_MAX).max(bytes as u64);
     let clock = SystemClock::new();
     let mut latency = load::histogram();

@@ -1,5 +1,5 @@
-//! The floor of the network: a bare tonic server with the node's messages and wiring (one thread,
-//! the same windows) and no log. It answers a produce at once and a fetch from memory.
+//! The network baseline: a bare tonic server without a log, but with the node's messages and transport settings (one
+//! thread, the same windows). It acknowledges a produce request immediately, and serves a fetch from memory.
 
 use super::BenchError;
 use bytes::Bytes;
@@ -47,7 +47,7 @@ impl Log for Echo {
     type FetchStream =
         Pin<Box<dyn Stream<Item = Result<pb::FetchResponse, Status>> + Send + 'static>>;
 
-    /// As many messages as `before_end` says, of `max_bytes` each.
+    /// Streams `before_end` messages of `max_bytes` bytes each.
     async fn fetch(
         &self,
         request: Request<pb::FetchRequest>,
@@ -97,7 +97,7 @@ pub async fn serve() -> Result<(), BenchError> {
     written.map_err(BenchError::io("the echo server cannot report its address"))?;
     let incoming = tokio_stream::wrappers::TcpListenerStream::new(listener).map(|accepted| {
         accepted.inspect(|stream| {
-            // If this fails, the floor is only slower.
+            // A failure here only makes the baseline slower.
             let _ = stream.set_nodelay(true);
         })
     });

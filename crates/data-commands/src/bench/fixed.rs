@@ -13,12 +13,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 const TOPIC: &str = "measured";
-/// Random reads with the files in the page cache, and without.
+/// The number of random reads with the files in the page cache. `COLD_READS` is the number without.
 const WARM_READS: u32 = 5000;
 const COLD_READS: u32 = 200;
-/// How long a new topic may take to get its leader.
+/// The maximum time for a new topic to elect its leader.
 const LEADER_MAX: Duration = Duration::from_secs(20);
-/// The time between two checks whether the segments are converted.
+/// The interval at which the conversion of segments is polled.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Arguments of `duramen bench fixed`.
@@ -41,7 +41,7 @@ pub struct FixedArgs {
     json: bool,
 }
 
-/// The names of the figures, in the order of [`measure`].
+/// The names of the metrics, in the order in which [`measure`] returns them.
 const FIGURES: [&str; 5] = [
     "stored_bytes_per_record",
     "disk_mib",
@@ -50,7 +50,7 @@ const FIGURES: [&str; 5] = [
     "sequential_records_per_s",
 ];
 
-/// Measures and prints.
+/// Runs the benchmark and prints the results.
 pub async fn run(args: FixedArgs) -> Result<(), BenchError> {
     let (ordinary, fixed) = (measure(&args, false).await?, measure(&args, true).await?);
     let rows = FIGURES.into_iter().zip(ordinary.into_iter().zip(fixed));
@@ -72,9 +72,9 @@ impl From<ClientError> for BenchError {
     }
 }
 
-/// Fills a topic on a node of its own, and reads it.
+/// Starts a fresh node, fills a topic on it, and measures reads from the topic.
 async fn measure(args: &FixedArgs, is_fixed: bool) -> Result<[f64; 5], BenchError> {
-    // Appends are not measured.
+    // Appends are not measured, so they need no fsync.
     let target = Target::start(&args.dir, "os").await?;
     let mut admin = Client::connect(&target.reach.addr, ClientOptions::default()).await?.admin();
     let disk_before = target.disk_bytes();
@@ -114,7 +114,7 @@ async fn measure(args: &FixedArgs, is_fixed: bool) -> Result<[f64; 5], BenchErro
     ])
 }
 
-/// Has all segments converted to rows.
+/// Compacts the topic, and waits until all segments have been converted to fixed-length rows.
 async fn convert(admin: &mut Admin) -> Result<(), BenchError> {
     let mut state = admin.compact_topic(pb::CompactTopicRequest { name: TOPIC.into() }).await?;
     loop {
@@ -130,7 +130,7 @@ async fn convert(admin: &mut Admin) -> Result<(), BenchError> {
     }
 }
 
-/// The median time to read one record (unit: microseconds). `before` runs before each read, and is not measured.
+/// Returns the median time to read one record, in microseconds. `before` runs before each read, and is not measured.
 async fn read_at_random(
     log: &mut LogGrpc,
     records: u64,

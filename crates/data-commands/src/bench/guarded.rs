@@ -1,5 +1,5 @@
-//! Nodes behind guards: fresh certificates, a token, and a policy of the largest
-//! allowed size, in which the rule that permits the benchmark is found late.
+//! Nodes with security enabled: fresh certificates, a token, and a policy of the maximum size in which the ACL that
+//! permits the benchmark is found late.
 
 use super::BenchError;
 use super::process::{Extra, READY_MAX, ServerAccess, Target, connect, empty_home};
@@ -17,14 +17,14 @@ use std::path::Path;
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// What protects a node.
+/// The security configuration of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Guard {
     /// A token over a plain connection, and access control.
     Access,
-    /// Mutual TLS and access control: the certificate names the client.
+    /// Mutual TLS and access control. The certificate identifies the client.
     Tls,
-    /// The same, but a token names the client.
+    /// Mutual TLS and access control, but a token identifies the client.
     TlsToken,
 }
 
@@ -44,7 +44,7 @@ impl Guard {
     }
 }
 
-/// A node behind each guard. Its processes die with this value.
+/// One node for each security configuration. Dropping this value kills their processes.
 #[derive(Debug)]
 pub struct Guarded {
     pub nodes: Vec<(Guard, Target)>,
@@ -60,7 +60,7 @@ const MEMBERS_OF_A_ROLE: usize = 8;
 const DAYS: u32 = 2;
 
 impl Guarded {
-    /// Starts them on empty directories below `parent`. Returns once each permits this benchmark and nobody else.
+    /// Starts the nodes on empty directories below `parent`. Returns once each permits this benchmark and nobody else.
     pub async fn start(parent: &Path, durability: &str) -> Result<Self, BenchError> {
         let home = empty_home(parent)?;
         let secrets = Secrets::make(home.path())?;
@@ -133,8 +133,8 @@ fn put(file: &Path, text: &str) -> Result<(), BenchError> {
     written.map_err(BenchError::io(format!("cannot write {}", file.display())))
 }
 
-/// A policy of the largest allowed size, for many topics and names.
-/// It permits the benchmark by a prefix rule of the last role.
+/// Returns a policy of the maximum size, covering many topics and clients. It permits the benchmark through a prefix
+/// ACL of the last role.
 fn policy() -> Policy {
     let rule = |subject: String, object: String, action: &str, effect| {
         let action = action.parse().expect("it is one of the actions");
@@ -142,7 +142,7 @@ fn policy() -> Policy {
     };
     let mut policy = Policy::default();
     policy.rules.insert(rule("*".into(), "secret-*".into(), "*", Effect::Deny));
-    // Needed to switch access control on. Records are still permitted by the prefix rule alone.
+    // This ACL is needed to switch access control on. Access to records still depends on the prefix ACL alone.
     policy.rules.insert(rule(CLIENT.into(), "*".into(), "admin", Effect::Allow));
     for team in 0..ROLES {
         let role = format!("role:team-{team:02}");
@@ -167,7 +167,8 @@ fn policy() -> Policy {
     policy
 }
 
-/// Puts the policy in force, and checks that it denies other topics: a guard that permits everything costs nothing.
+/// Enforces the policy, and checks that other topics are denied. A node that permitted everything would show no
+/// overhead.
 async fn close(reach: &ServerAccess) -> Result<(), BenchError> {
     let clock = SystemClock::new();
     for change in [Change::Load(policy().to_string()), Change::Switch(true)] {

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 const TOPIC: &str = "measured";
 const VALUE_BYTES: usize = 32;
-/// About the 16 KiB of a batch of Kafka's producer.
+/// The number of records per batch, which approximates the 16 KiB batches of Kafka's producer.
 const BATCH_RECORDS: u64 = 300;
 const BATCHES_AT_ONCE: u64 = 64;
 const READS: u32 = 10_000;
@@ -44,7 +44,7 @@ pub struct KeysArgs {
     json: bool,
 }
 
-/// The names of the figures, in the order of [`measure`].
+/// The names of the metrics, in the order in which [`measure`] returns them.
 const FIGURES: [&str; 8] = [
     "keys",
     "read_median_us",
@@ -56,7 +56,7 @@ const FIGURES: [&str; 8] = [
     "conditional_writes_per_s",
 ];
 
-/// Measures and prints.
+/// Runs the benchmark and prints the results.
 pub async fn run(args: KeysArgs) -> Result<(), BenchError> {
     let mut columns = Vec::new();
     for keys in &args.keys {
@@ -79,11 +79,11 @@ fn key(number: u64) -> Bytes {
     format!("key-{number:010}").into()
 }
 
-/// Fills a compacted topic on a node of its own, makes it a table, and uses it.
+/// Starts a fresh node, fills a compacted topic, turns the topic into a table, and measures it.
 async fn measure(args: &KeysArgs, keys: u64) -> Result<[f64; 8], BenchError> {
     let target = Target::start(&args.dir, "fsync").await?;
     let mut client = Client::connect(&target.reach.addr, ClientOptions::default()).await?;
-    // No pass begins meanwhile: it would take memory and time of its own.
+    // Prevent compaction runs during the benchmark, because they would use memory and time.
     let settings = settings_of(&[("cleanup", "compact"), ("min.compaction.lag.ms", "86400000")]);
     let topic = pb::CreateTopicRequest {
         name: TOPIC.into(),
@@ -147,7 +147,8 @@ fn put(key: Bytes, condition: Option<pb::put_key_request::Condition>) -> pb::Put
     pb::PutKeyRequest { topic: TOPIC.into(), record: Some(record), condition, ..Default::default() }
 }
 
-/// The seconds until a condition is judged, the appends that were stored meanwhile, and the milliseconds of the slowest.
+/// Appends until the key index is built, which is when a conditional write can first be evaluated. Returns the seconds
+/// that took, the number of appends stored meanwhile, and the slowest append in milliseconds.
 async fn append_until_indexed(client: &Client) -> Result<[f64; 3], BenchError> {
     let (clock, mut appends, mut slowest) = (SystemClock::new(), 0.0, Duration::ZERO);
     let began = clock.monotonic();
@@ -177,7 +178,7 @@ async fn append_until_indexed(client: &Client) -> Result<[f64; 3], BenchError> {
     Ok([(clock.monotonic() - began).as_secs_f64(), appends, slowest.as_secs_f64() * 1e3])
 }
 
-/// The median and the 99th percentile (unit: microseconds).
+/// Returns the median and the 99th percentile of the read latency, in microseconds.
 async fn read_at_random(client: &Client, keys: u64) -> Result<[f64; 2], BenchError> {
     let (clock, mut chance, mut times) =
         (SystemClock::new(), chance_of_machine(), load::histogram());
@@ -199,7 +200,7 @@ async fn read_at_random(client: &Client, keys: u64) -> Result<[f64; 2], BenchErr
     Ok([0.5, 0.99].map(|quantile| times.value_at_quantile(quantile) as f64 / 1e3))
 }
 
-/// Each client has a connection and a key of its own, and waits for each answer.
+/// Returns the conditional writes per second. Each client has its own connection and key, and waits for each response.
 async fn write_conditionally(target: &Target) -> Result<f64, BenchError> {
     let clock = SystemClock::new();
     let began = clock.monotonic();

@@ -1,5 +1,5 @@
-//! The loads themselves: producers in lock step, a producer of batches, a reader, a follower.
-//! The same code loads a node and the echo server.
+//! The load generators: lock-step producers, a pipelined batch producer, a catch-up consumer and a tailing consumer.
+//! The same code runs against a node and against the echo server.
 
 use super::BenchError;
 use super::process::{LogGrpc, ServerAccess, connect};
@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-/// How long a load runs.
+/// The durations of a load's warm-up and measurement.
 #[derive(Debug, Clone, Copy)]
 pub struct Window {
     pub warmup: Duration,
@@ -23,7 +23,7 @@ pub struct Window {
 /// The results of a load.
 #[derive(Debug, Clone)]
 pub struct Sample {
-    /// Records in the measured time.
+    /// The number of records within the measured time.
     pub records: u64,
     /// The measured time.
     pub seconds: f64,
@@ -33,13 +33,13 @@ pub struct Sample {
     pub received_bytes: u64,
     /// Messages received, for loads that read.
     pub messages: u64,
-    /// Clients that connected and disconnected beside the load.
+    /// The number of clients that connected and disconnected while the load ran.
     pub visits: u64,
-    /// Nanoseconds; empty where the load has no latency.
+    /// The latencies in nanoseconds. Empty for loads that do not measure latency.
     pub latency: Histogram<u64>,
 }
 
-/// For nanoseconds up to ten minutes; what takes longer counts as ten minutes.
+/// Creates a histogram of nanoseconds. Values above ten minutes are recorded as ten minutes.
 pub fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, 600_000_000_000, 3).expect("the bounds are in order")
 }
@@ -58,7 +58,7 @@ impl Sample {
         }
     }
 
-    /// Records a second.
+    /// Returns the records per second.
     pub fn rate(&self) -> f64 {
         self.records as f64 / self.seconds
     }
@@ -78,7 +78,7 @@ impl Sample {
     }
 }
 
-/// A value that neither compresses nor repeats.
+/// Returns pseudo-random bytes, which do not compress.
 pub fn value(bytes: usize) -> Bytes {
     let mut state = 0x9E37_79B9_7F4A_7C15_u64;
     let next = || {
@@ -95,7 +95,7 @@ pub fn one_record(bytes: usize) -> pb::ProduceRequest {
     pb::ProduceRequest { topic: "log".into(), records: vec![record], ..Default::default() }
 }
 
-/// A whole batch as a producer would send it.
+/// Encodes a whole batch as a producer would send it.
 pub fn encoded_batch(records: usize, record_bytes: usize) -> Bytes {
     let mut builder = BatchBuilder::new();
     let record = Record::of_value(value(record_bytes), Timestamp(1_700_000_000_000));
@@ -128,7 +128,7 @@ pub async fn connected(
     Ok(clients)
 }
 
-/// Producers on connections of their own that wait for each acknowledgement.
+/// Runs one producer per connection. Each waits for an acknowledgement before it sends its next record.
 #[allow(clippy::disallowed_methods, reason = "a client of a benchmark")]
 pub async fn lock_step(
     clients: Vec<LogGrpc>,
@@ -195,7 +195,7 @@ async fn lock_step_unary(
     Ok(sample)
 }
 
-/// When a producer of batches ends.
+/// The condition that stops a batch producer.
 #[derive(Debug, Clone, Copy)]
 pub enum Until {
     /// After the window.
@@ -204,7 +204,7 @@ pub enum Until {
     Batches(u64),
 }
 
-/// One producer of whole batches, with `outstanding` of them in flight.
+/// Runs one producer of whole batches, with `outstanding` batches in flight.
 pub async fn pipe(
     reach: &ServerAccess,
     batch_records: usize,
@@ -234,7 +234,7 @@ pub async fn pipe(
         let Some(began) = sent.pop_front() else { break };
         acknowledged(acks.message().await?)?;
         now = clock.monotonic();
-        // Acknowledged after the window: the records were sent, but do not count for the rate.
+        // Records acknowledged after the window count as sent, but not towards the rate.
         if now <= stop {
             sample.count(batch_records as u64, began, now, warm);
             if began >= warm {
@@ -266,7 +266,7 @@ pub async fn read(reach: &ServerAccess, request: pb::FetchRequest) -> Result<Sam
     Ok(sample)
 }
 
-/// The time from sending a record to its receipt by a follower, one record at a time.
+/// Measures the time from sending a record until a tailing consumer receives it, one record at a time.
 pub async fn tail(
     reach: &ServerAccess,
     record_bytes: usize,

@@ -1,9 +1,11 @@
-//! `duramen bench`: measures a node, beside the floors of the same machine.
+//! `duramen bench`: measures a node against the network and disk baselines of the same machine.
 //!
-//! A client on one thread loads a node in another process. With `--baseline` the same load also
-//! goes to a bare tonic server without a log, and the same bytes to the disk without a server, row
-//! by row in the same run. `--cluster 3` adds three nodes that replicate, and `--guarded` adds
-//! nodes with certificates, tokens and a policy. On a shared machine only the ratios mean anything.
+//! A single-threaded client puts load on a node in another process. With `--baseline`, each case is also run against a
+//! bare tonic server without a log, and the same bytes are written to the disk without a server, all in the same run.
+//! `--cluster 3` adds three replicating nodes, and `--guarded` adds nodes with certificates, tokens and a policy. On a
+//! shared machine, only the ratios are meaningful.
+//!
+//! Start reading at `run_loads`. `case` defines the cases, and `compare` runs one.
 
 mod case;
 mod cluster;
@@ -158,13 +160,13 @@ fn seconds(text: &str) -> Result<f64, String> {
     }
 }
 
-/// Why a benchmark failed.
+/// An error that stops a benchmark.
 #[derive(Debug, thiserror::Error)]
 pub enum BenchError {
     /// A file or process could not be used.
     #[error("{what}")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         what: String,
         /// The system's error.
         source: std::io::Error,
@@ -172,7 +174,7 @@ pub enum BenchError {
     /// The process to be measured did not start.
     #[error("the {what} did not become ready: {why}")]
     NotReady {
-        /// Which process.
+        /// The kind of process.
         what: &'static str,
         /// The reason.
         why: String,
@@ -180,12 +182,12 @@ pub enum BenchError {
     /// The node cannot be reached.
     #[error("cannot reach {addr}")]
     Connect {
-        /// Its address.
+        /// The node's address.
         addr: String,
-        /// What went wrong.
+        /// The underlying error.
         source: Box<dyn Error + Send + Sync>,
     },
-    /// A load for one partition was named together with several.
+    /// A single-partition load was requested together with several partitions.
     #[error("catch-up, tail and connect use one partition: run them without --partitions")]
     OnePartition,
     /// The node refused a call.
@@ -194,10 +196,10 @@ pub enum BenchError {
         /// The node's message.
         message: String,
     },
-    /// The node broke a guarantee: that matters more than any figure.
+    /// The node violated a guarantee, which matters more than any measurement.
     #[error("the node broke a guarantee: {what}")]
     Broken {
-        /// Which one, and how.
+        /// The guarantee, and how it was violated.
         what: String,
     },
 }
@@ -214,10 +216,10 @@ impl From<tonic::Status> for BenchError {
     }
 }
 
-/// Runs the benchmark and prints its figures. Blocks; must not be called inside a runtime.
+/// Runs the benchmark and prints its results. This function blocks, and must not be called inside a runtime.
 ///
 /// # Errors
-/// [`BenchError`]; earlier results are lost.
+/// Fails on any [`BenchError`], in which case earlier results are lost.
 pub fn run(args: Args) -> Result<(), Failure> {
     let reached = args.loads.client.options()?;
     if args.loads.rpc_addr.is_none() && reached != ClientOptions::default() {

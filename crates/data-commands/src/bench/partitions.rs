@@ -1,4 +1,5 @@
-//! What empty partitions cost: the time to create them and to start with them, memory and disk.
+//! Measures the cost of empty partitions: the time to create them, the time to start a node with them, and their memory
+//! and disk usage.
 
 use super::BenchError;
 use super::process::{LogGrpc, Target};
@@ -33,7 +34,7 @@ pub struct PartitionsArgs {
     json: bool,
 }
 
-/// The figures of one number of partitions.
+/// The results for one partition count.
 struct Figures {
     partitions: u32,
     created_ms: f64,
@@ -44,7 +45,7 @@ struct Figures {
     disk_kib_each: f64,
 }
 
-/// Measures and prints.
+/// Runs the benchmark and prints the results.
 pub async fn run(args: PartitionsArgs) -> Result<(), BenchError> {
     let mut all = Vec::new();
     for partitions in &args.counts {
@@ -102,7 +103,8 @@ async fn measure(args: &PartitionsArgs, partitions: u32) -> Result<Figures, Benc
     let began = clock.monotonic();
     let home = target.stop()?;
     let stopped = clock.monotonic() - began;
-    // Without a journal, ext4 searches long for a free inode if many were freed in the last seconds.
+    // Wait before restarting. Without a journal, ext4 is slow to find a free inode if many were freed in the last few
+    // seconds.
     rest().await;
     let began = clock.monotonic();
     let target = Target::start_on(home, "fsync").await?;
@@ -158,7 +160,7 @@ async fn leading(client: &mut LogGrpc, topic: &str) -> Result<u32, BenchError> {
     let request = pb::DescribeRequest { topic: topic.to_owned() };
     let described = match client.describe(request).await {
         Ok(described) => described.into_inner(),
-        // Not all parts of the node know the topic yet.
+        // Not all components of the node know the topic yet.
         Err(status)
             if matches!(status.code(), tonic::Code::NotFound | tonic::Code::Unavailable) =>
         {

@@ -1,4 +1,4 @@
-//! The processes that are measured: started or attached to, watched through `/proc`, killed.
+//! Manages the processes under test: starts or attaches to them, monitors them through `/proc`, and kills them.
 
 use super::BenchError;
 use duramen_client::wire::dial;
@@ -17,17 +17,17 @@ use tempfile::TempDir;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 
-/// Largest message either way: a batch of the largest size and its frame.
+/// The maximum message size in either direction, which fits the largest batch and its frame.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
-/// How long a process may take to come up.
+/// The maximum time for a process to become ready.
 pub const READY_MAX: Duration = Duration::from_secs(120);
 /// `/proc` counts processor time in hundredths of a second on every Linux (`USER_HZ`).
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// The program of the nodes, if it is not this one.
+/// The executable that nodes are started from, if it is not the current one.
 pub static NODE_PROGRAM: OnceLock<PathBuf> = OnceLock::new();
 
-/// A node's name, its gossip address, and the address to join; `None`: it founds a cluster.
+/// A node's name, its gossip address, and the address to join. Without an address to join, the node founds a cluster.
 #[derive(Debug)]
 pub struct Gossip {
     pub name: String,
@@ -41,20 +41,20 @@ impl Gossip {
     }
 }
 
-/// A connection of the benchmark.
+/// The gRPC client that the benchmark uses.
 pub type LogGrpc = LogClient<InterceptedService<Channel, Bearer>>;
 
 /// The address of a server, and the credentials for it.
 #[derive(Debug, Clone, Default)]
 pub struct ServerAccess {
     pub addr: String,
-    /// `Some`: connect with TLS.
+    /// The TLS settings, or `None` for a plaintext connection.
     pub tls: Option<ClientTls>,
-    /// Sent with each call.
+    /// The token sent with each call.
     pub token: Bearer,
 }
 
-/// Further arguments for a node, and the credentials to reach it then.
+/// Additional arguments for a node, and the credentials that they make necessary.
 #[derive(Debug, Clone, Default)]
 pub struct Extra {
     pub arguments: Vec<OsString>,
@@ -62,28 +62,28 @@ pub struct Extra {
     pub token: Bearer,
 }
 
-/// A server under load. A process that was started for the benchmark dies with this value.
+/// A server under load. Dropping it kills the process, if the benchmark started it.
 #[derive(Debug)]
 pub struct Target {
     pub reach: ServerAccess,
     pid: Option<u32>,
     child: Option<Child>,
-    /// Its data directory, if it was started here.
+    /// The directory that holds the node's data, if the benchmark started the node.
     home: Option<TempDir>,
 }
 
 impl Target {
-    /// A node that somebody else runs.
+    /// Attaches to a node that is already running.
     pub fn attached(reach: ServerAccess, pid: Option<u32>) -> Self {
         Self { reach, pid, child: None, home: None }
     }
 
-    /// A node of this very program on an empty directory below `parent`.
+    /// Starts a single node on an empty directory below `parent`.
     pub async fn start(parent: &Path, durability: &str) -> Result<Self, BenchError> {
         Self::start_member(parent, durability, &Gossip::alone()).await
     }
 
-    /// As `start`, with further arguments.
+    /// Like `start`, but with additional arguments.
     pub async fn start_extra(
         parent: &Path,
         durability: &str,
@@ -92,7 +92,7 @@ impl Target {
         Self::start_with(empty_home(parent)?, durability, &Gossip::alone(), extra).await
     }
 
-    /// A node of a cluster, on an empty directory below `parent`.
+    /// Starts a cluster member on an empty directory below `parent`.
     pub async fn start_member(
         parent: &Path,
         durability: &str,
@@ -101,7 +101,7 @@ impl Target {
         Self::start_with(empty_home(parent)?, durability, gossip, Extra::default()).await
     }
 
-    /// A node on a directory that may hold data.
+    /// Starts a node on a directory that may already hold data.
     pub async fn start_on(home: TempDir, durability: &str) -> Result<Self, BenchError> {
         Self::start_with(home, durability, &Gossip::alone(), Extra::default()).await
     }
@@ -125,7 +125,7 @@ impl Target {
         Ok(target)
     }
 
-    /// The bare server of the baseline.
+    /// Starts the echo server for the baseline.
     pub async fn start_echo() -> Result<Self, BenchError> {
         let mut child = Command::new(own_program()?)
             .args(["bench", "echo-server"])
@@ -167,31 +167,31 @@ impl Target {
         }
     }
 
-    /// A connection of its own, with windows as large as the server's.
+    /// Opens a new connection, with flow control windows as large as the server's.
     pub async fn connect(&self) -> Result<LogGrpc, BenchError> {
         connect(&self.reach).await
     }
 
-    /// The state of the partition.
+    /// Returns the state of the first partition of the topic `log`.
     pub async fn describe(&self) -> Result<pb::Partition, BenchError> {
         let message = "it describes no partition".to_owned();
         self.partitions("log").await?.into_iter().next().ok_or(BenchError::Refused { message })
     }
 
-    /// The state of the node's replicas of a topic.
+    /// Returns the state of the node's replicas of a topic.
     pub async fn partitions(&self, topic: &str) -> Result<Vec<pb::Partition>, BenchError> {
         let request = pb::DescribeRequest { topic: topic.into() };
         Ok(self.connect().await?.describe(request).await?.into_inner().partitions)
     }
 
-    /// Syncs that the disk under its data directory has carried out, for any program.
+    /// Returns the number of syncs performed by the disk that holds the data directory, on behalf of any program.
     pub fn disk_syncs(&self) -> Option<u64> {
-        /// The place of "flush I/Os" in a block device's `stat`.
+        /// The index of the "flush I/Os" field in a block device's `stat` file.
         const FLUSHES: usize = 15;
         let device = rustix::fs::stat(self.home.as_ref()?.path()).ok()?.st_dev;
         let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
         let device = PathBuf::from(format!("/sys/dev/block/{major}:{minor}"));
-        // Only whole disks count them.
+        // Only whole disks count flushes, not their partitions.
         let stat = if device.join("partition").exists() { "../stat" } else { "stat" };
         read_text(&device.join(stat))?.split_whitespace().nth(FLUSHES)?.parse().ok()
     }
@@ -231,13 +231,13 @@ impl Target {
         evicted.map_err(BenchError::io("cannot remove the node's files from the page cache"))
     }
 
-    /// `kill -9`; returns the data directory.
+    /// Kills the node with SIGKILL, and returns its data directory.
     pub fn kill(mut self) -> TempDir {
         self.end();
         self.home.take().expect("only a node that was started here is killed")
     }
 
-    /// Stops it in order; returns the data directory.
+    /// Shuts the node down gracefully, and returns its data directory.
     pub fn stop(mut self) -> Result<TempDir, BenchError> {
         let child = self.child.as_mut().expect("only a node that was started here is stopped");
         let pid = rustix::process::Pid::from_child(child);
@@ -250,7 +250,7 @@ impl Target {
 
     fn end(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // Both fail only when it is dead already.
+            // Both calls fail only if the process has already exited.
             let _ = child.kill();
             let _ = child.wait();
         }
@@ -275,7 +275,7 @@ pub async fn connect(reach: &ServerAccess) -> Result<LogGrpc, BenchError> {
         .max_encoding_message_size(MESSAGE_BYTES_MAX))
 }
 
-/// A directory below `parent` that is removed when the value is dropped.
+/// Creates a directory below `parent` that is removed when the value is dropped.
 pub fn empty_home(parent: &Path) -> Result<TempDir, BenchError> {
     let home = tempfile::Builder::new().prefix(".duramen-bench-").tempdir_in(parent);
     home.map_err(BenchError::io(format!(

@@ -1,5 +1,5 @@
-//! The work queue: messages through the full cycle of enqueue, dequeue and acknowledgement; and what many waiting
-//! messages cost.
+//! Benchmarks the work queue: the throughput of the full cycle of enqueue, dequeue and acknowledgement, and the cost of
+//! a large backlog.
 
 use super::process::Target;
 use super::{BenchError, seconds};
@@ -17,12 +17,12 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 const NAMESPACE: &str = "bench";
-/// How long a consumer waits for a message at a time.
+/// The time that one dequeue request waits for a message.
 const WAIT_MS: u64 = 1_000;
 
-/// How long to wait for the node to remove the segments that it no longer needs.
+/// The maximum time to wait for the node to remove the segments that it no longer needs.
 const RELEASE_SECONDS_MAX: u32 = 15;
-/// A producer waits while its consumer is so many batches behind.
+/// The maximum number of batches by which a producer may be ahead of its consumer.
 const BATCHES_AHEAD: u32 = 10;
 
 /// Arguments of `duramen bench queue`.
@@ -69,7 +69,7 @@ async fn connect(target: &Target) -> Result<Queue, BenchError> {
     Ok(client.map_err(refused)?.queue())
 }
 
-/// A new node with an empty namespace.
+/// Starts a new node with an empty namespace.
 async fn start(args: &QueueArgs) -> Result<Target, BenchError> {
     let target = Target::start(&args.dir, "fsync").await?;
     let request = pb::CreateNamespaceRequest { name: NAMESPACE.into(), shards: args.shards };
@@ -77,7 +77,7 @@ async fn start(args: &QueueArgs) -> Result<Target, BenchError> {
     Ok(target)
 }
 
-/// Measures and prints.
+/// Runs the benchmark and prints the results.
 pub async fn run(args: QueueArgs) -> Result<(), BenchError> {
     let target = start(&args).await?;
     let batched = batched(&target, &args).await?;
@@ -85,7 +85,7 @@ pub async fn run(args: QueueArgs) -> Result<(), BenchError> {
     drop(target);
     let waiting = match args.waiting {
         0 => None,
-        // On a new node: this one has freed memory that the messages would use unnoticed.
+        // Use a new node, because the messages would reuse the first node's freed memory and hide their cost.
         _ => Some(waiting(start(&args).await?, &args).await?),
     };
     if args.json {
@@ -152,7 +152,7 @@ async fn done(queue: &mut Queue, messages: Vec<pb::DeliveredMessage>) -> Result<
     Err(BenchError::Broken { what: "a leased message could not be acknowledged".into() })
 }
 
-/// Messages a second through the full cycle, in batches.
+/// Measures messages per second through the full cycle, in batches.
 async fn batched(target: &Target, args: &QueueArgs) -> Result<f64, BenchError> {
     let clock = SystemClock::new();
     let each = args.messages.div_ceil(args.queues);
@@ -194,7 +194,7 @@ async fn batched(target: &Target, args: &QueueArgs) -> Result<f64, BenchError> {
     Ok((each * args.queues) as f64 / (clock.monotonic() - began).as_secs_f64())
 }
 
-/// Full cycles a second of clients that send one message after another.
+/// Measures full cycles per second, with clients that send one message at a time.
 async fn one_by_one(target: &Target, args: &QueueArgs) -> Result<f64, BenchError> {
     let (clock, cycles) = (SystemClock::new(), AtomicU64::new(0));
     let mut clients = Vec::new();
@@ -227,7 +227,7 @@ struct Waiting {
     disk_bytes_done: u64,
 }
 
-/// Memory, dequeues and a restart with many waiting messages.
+/// Measures memory, dequeue latency and restart time with a large backlog.
 async fn waiting(target: Target, args: &QueueArgs) -> Result<Waiting, BenchError> {
     let clock = SystemClock::new();
     let mut queue = connect(&target).await?;
@@ -271,7 +271,7 @@ async fn waiting(target: Target, args: &QueueArgs) -> Result<Waiting, BenchError
     })
 }
 
-/// Finishes the waiting messages. Returns the disk space that is in use once the node has given some back.
+/// Acknowledges all waiting messages. Returns the disk usage once the node has released some space.
 async fn finish_all(target: &Target, disk_bytes: u64) -> Result<u64, BenchError> {
     let mut queue = connect(target).await?;
     loop {
@@ -291,7 +291,7 @@ async fn finish_all(target: &Target, disk_bytes: u64) -> Result<u64, BenchError>
     Ok(target.disk_bytes())
 }
 
-/// The median time of dequeues, one after another (unit: µs).
+/// Returns the median latency of sequential dequeues, in microseconds.
 async fn median_dequeue(
     queue: &mut Queue,
     name: &str,

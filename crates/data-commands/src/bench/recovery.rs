@@ -1,4 +1,4 @@
-//! How long from the start of a node on the data of a killed one to the first record read.
+//! Measures the time from restarting a killed node until the first record is read.
 
 use super::BenchError;
 use super::load::{self, Until};
@@ -28,7 +28,7 @@ pub struct RecoveryArgs {
     json: bool,
 }
 
-/// Measures and prints.
+/// Runs the benchmark and prints the results.
 pub async fn run(args: RecoveryArgs) -> Result<(), BenchError> {
     let mut target = Target::start(&args.dir, "fsync").await?;
     let batches = args.records.div_ceil(BATCH_RECORDS);

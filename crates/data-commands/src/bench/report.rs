@@ -14,7 +14,7 @@ pub struct Row {
     pub runs: Vec<Run>,
 }
 
-/// A figure over all runs.
+/// The median and range of a metric over all runs.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Spread {
     pub median: f64,
@@ -23,7 +23,7 @@ pub struct Spread {
 }
 
 impl Spread {
-    /// `None` where no run has the figure.
+    /// Summarises the values, or returns `None` if no run has the metric.
     pub fn of(figures: impl Iterator<Item = f64>) -> Option<Self> {
         let mut sorted: Vec<f64> = figures.filter(|figure| figure.is_finite()).collect();
         sorted.sort_unstable_by(f64::total_cmp);
@@ -42,7 +42,7 @@ impl Spread {
 }
 
 impl Row {
-    /// A row without runs.
+    /// Creates a row without any runs.
     pub fn new(case: Case) -> Self {
         Self { case, runs: Vec::new() }
     }
@@ -85,7 +85,7 @@ impl Row {
         ]
     }
 
-    /// The results of the node behind this guard, and their ratios to the plain node.
+    /// Returns the results of the node with this security configuration, and their ratios to the plain node.
     fn guarded_figures(&self, guard: Guard) -> Figures {
         let of = |figure: &dyn Fn(&Run, &Measured) -> Option<f64>| {
             self.figure(|run| figure(run, &run.guarded.iter().find(|(at, _)| *at == guard)?.1))
@@ -111,7 +111,7 @@ impl Row {
         ]
     }
 
-    /// The guarded node's rate as a share of the plain node's, over the runs.
+    /// Returns the secured node's rate as a fraction of the plain node's, over all runs.
     fn of_plain(&self, guard: Guard) -> Option<Spread> {
         let found = self.guarded_figures(guard);
         found.into_iter().find(|(name, _)| *name == "rate_ratio_to_plain")?.1
@@ -144,7 +144,8 @@ impl Row {
         })
     }
 
-    /// For one outstanding record: the latency beyond one echo and one flush (on the zeroed disk).
+    /// Returns how much the latency of a single outstanding record exceeds one echo round trip plus one flush of a
+    /// zeroed file.
     fn over_floors_us(&self) -> Option<Spread> {
         let Load::LockStep { connections: 1, .. } = self.case.load else { return None };
         self.figure(|run| {
@@ -220,7 +221,7 @@ fn visits(sample: &Sample) -> Option<f64> {
     (sample.visits > 0).then_some(sample.visits as f64)
 }
 
-/// The mean over the followers.
+/// Returns the mean of a metric over the followers.
 fn of_followers(cluster: &Measured, figure: fn(&Spent) -> Option<f64>) -> Option<f64> {
     let followers: Option<Vec<f64>> = cluster.spent.iter().skip(1).map(figure).collect();
     followers.map(|all| all.iter().sum::<f64>() / all.len() as f64)
@@ -232,7 +233,8 @@ pub fn print_json(rows: &[Row]) {
     println!("{:#}", Value::Array(rows));
 }
 
-/// Prints a table of all rows, and more for the cluster and the guards. Columns without values are left out.
+/// Prints a table of all rows, and further tables for the cluster and the secured nodes. Columns without values are
+/// left out.
 pub fn print_table(rows: &[Row]) {
     let headings = [
         "rec/s",
@@ -277,7 +279,7 @@ pub fn print_table(rows: &[Row]) {
     }
 }
 
-/// A table for each guard, and a line for each floor.
+/// Prints a table for each security configuration, and a line for each throughput target.
 fn print_guarded(rows: &[Row]) {
     let headings = [
         "rec/s",
@@ -333,7 +335,7 @@ fn cell(figure: Option<Spread>) -> String {
     format!(" {:>10}", figure.map_or_else(|| "-".into(), |spread| number(spread.median)))
 }
 
-/// Three significant digits below a thousand, whole numbers above.
+/// Formats a number with two decimals below 10, one below 100, and none from there on.
 fn number(figure: f64) -> String {
     match figure.abs() {
         large if large >= 100.0 => format!("{figure:.0}"),

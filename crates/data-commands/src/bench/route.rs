@@ -1,4 +1,4 @@
-//! The topic of a row, and the node that leads each of its partitions.
+//! Finds the topic of a benchmark case, and the leader of each of its partitions.
 
 use super::BenchError;
 use super::case::Case;
@@ -10,17 +10,17 @@ use std::time::Duration;
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Where a load sends its records.
+/// The topic and the nodes to which a load sends its records.
 #[derive(Debug, Clone)]
 pub struct Route {
     pub topic: String,
     pub nodes: Vec<ServerAccess>,
-    /// For each partition, an index into `nodes`.
+    /// The leader of each partition, as an index into `nodes`.
     pub leaders: Vec<usize>,
 }
 
 impl Route {
-    /// All partitions at one server.
+    /// Routes all partitions to one server.
     pub fn to(server: &ServerAccess, case: &Case) -> Self {
         let leaders = vec![0; case.partitions as usize];
         Self { topic: case.topic(), nodes: vec![server.clone()], leaders }
@@ -68,7 +68,7 @@ impl Route {
         let mut leaders = vec![None; self.leaders.len()];
         for (index, node) in nodes.iter().enumerate() {
             for partition in node.partitions(&self.topic).await.ok()? {
-                // The node of --rpc-addr may be one of a cluster, and then forwards.
+                // The node given by `--rpc-addr` may belong to a cluster, in which case it forwards to the leader.
                 let forwards = nodes.len() == 1 && partition.leader.is_some();
                 if partition.state == "serving" && (partition.role == "leader" || forwards) {
                     *leaders.get_mut(partition.id as usize)? = Some(index);

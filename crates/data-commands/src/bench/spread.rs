@@ -1,4 +1,5 @@
-//! The producers of `load.rs` for a topic of several partitions: each request goes to another one, at its leader.
+//! The producers of `load.rs`, for a topic with several partitions. Each request goes to a different partition,
+//! directly to its leader.
 
 use super::BenchError;
 use super::load::{self, Sample, Window, acknowledged};
@@ -12,15 +13,15 @@ use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-/// What each producer sends.
+/// The requests that each producer sends.
 #[derive(Debug, Clone)]
 pub struct Requests {
-    /// Its topic and partition are replaced.
+    /// The request template. Its topic and partition are replaced.
     pub request: pb::ProduceRequest,
-    /// The records in it.
+    /// The number of records in one request.
     pub records: u64,
     pub outstanding: usize,
-    /// One call for each request, not a stream.
+    /// Whether to make one unary call per request instead of using a stream.
     pub unary: bool,
 }
 
@@ -41,7 +42,7 @@ impl Stream {
     }
 }
 
-/// Runs `producers` producers. Together they take the partitions in turn.
+/// Runs `producers` producers, which together cycle through the partitions.
 pub async fn produce(
     route: &Route,
     producers: usize,
@@ -72,12 +73,12 @@ pub async fn produce(
 }
 
 impl Requests {
-    /// Single records, each after the acknowledgement of the one before.
+    /// Creates requests of a single record, each sent after the previous one is acknowledged.
     pub fn lock_step(record_bytes: usize, unary: bool) -> Self {
         Self { request: load::one_record(record_bytes), records: 1, outstanding: 1, unary }
     }
 
-    /// Whole batches.
+    /// Creates pipelined requests of whole batches.
     pub fn pipe(batch_records: usize, record_bytes: usize, outstanding: usize) -> Self {
         let batch = load::encoded_batch(batch_records, record_bytes);
         let request = pb::ProduceRequest { batch, ..Default::default() };
@@ -86,7 +87,7 @@ impl Requests {
 }
 
 struct Producer {
-    /// One for each node.
+    /// One stream per node.
     streams: Vec<Stream>,
     leaders: Vec<usize>,
     next: usize,

@@ -27,7 +27,7 @@ pub struct StartupArgs {
     json: bool,
 }
 
-/// Measures and prints.
+/// Runs the benchmark and prints the results.
 pub async fn run(args: StartupArgs) -> Result<(), BenchError> {
     let (mut times, mut memory, mut disk) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..args.runs {

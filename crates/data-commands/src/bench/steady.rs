@@ -1,5 +1,7 @@
-//! A steady rate of records over all partitions, and a consumer of them all. A record's time counts from when it was
-//! due, not from when it could be sent, so a node that holds up its producers does not hide the delay.
+//! Produces records at a fixed rate over all partitions, and consumes all of them.
+//!
+//! A record's latency is measured from when it was due, not from when it could be sent, so a node that stalls its
+//! producers cannot hide the delay.
 
 use super::BenchError;
 use super::load::{self, Sample, Window, acknowledged};
@@ -16,28 +18,29 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tonic::Streaming;
 
-/// A value begins with the time at which its record was due, in nanoseconds.
+/// The size of the prefix of each value, which holds the time at which the record was due, in nanoseconds.
 pub const STAMP_BYTES: usize = 8;
-/// Most bytes of values that a producer that is behind sends in one round.
+/// The maximum number of value bytes that a producer sends in one round when it has fallen behind.
 const ROUND_BYTES_MAX: usize = 4 << 20;
-/// How long the last record may take to arrive.
+/// The maximum time to wait for the last record to arrive.
 const ARRIVAL_MAX: Duration = Duration::from_secs(60);
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
-/// Calls that stay safely below the default of `rpc.calls_max`.
+/// The maximum number of concurrent calls, which is safely below the default of `rpc.calls_max`.
 const CALLS_MAX: usize = 900;
-/// Fetches on one connection: below the default of `rpc.streams_max`, and what a node allows beyond `rpc.calls_max`.
+/// The number of fetches per connection. The first value applies up to `CALLS_MAX` calls, and is below the default of
+/// `rpc.streams_max`. The second is what a node still allows beyond `rpc.calls_max`.
 const FETCHES_EACH: (usize, usize) = (100, 8);
 
-/// The load of a row.
+/// The parameters of a steady load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Steady {
-    /// Records a second.
+    /// The number of records per second.
     pub rate: u32,
-    /// Most connections of producers to one node. A partition has one.
+    /// The maximum number of producer connections to one node. Each partition uses a single connection.
     pub connections: usize,
 }
 
-/// Tasks that end only if something has failed.
+/// The tasks that read responses. They only exit if something has failed.
 type Readers = JoinSet<Result<(), BenchError>>;
 
 /// Runs the load. Records that are still unsent at the end of the window lower the rate.
@@ -77,7 +80,7 @@ pub async fn run(
     Ok(sample)
 }
 
-/// The stream of appends for each partition.
+/// Opens the produce streams, and returns the sender for each partition.
 async fn producers(
     route: &Route,
     connections: usize,
@@ -102,7 +105,7 @@ async fn producers(
     Ok(senders)
 }
 
-/// Follows each partition from its end.
+/// Opens a fetch that tails each partition from its end.
 async fn fetches(
     route: &Route,
     other_calls: usize,

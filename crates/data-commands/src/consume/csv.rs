@@ -1,15 +1,16 @@
-//! Writes cells of CSV (RFC 4180) that no spreadsheet takes for a formula. Pure.
+//! Writes CSV cells (RFC 4180) such that no spreadsheet interprets them as formulas. This module does no I/O.
 
 use super::format::push_escaped;
 use duramen_model::escape;
 
-/// The first line.
+/// The header row.
 pub const HEADER: &str = "partition,offset,timestamp,key,value,headers\n";
 
-/// A spreadsheet that expects semicolons or tabs does not see our quotes, and begins a cell after each of these.
+/// Other characters that can start a new cell. A spreadsheet that expects semicolons or tabs ignores our quotes, and
+/// splits at each of these.
 const OTHER_SEPARATORS: [char; 4] = [';', '\t', '\r', '\n'];
 
-/// Writes one cell. Null is nothing, and an empty text is `""`.
+/// Writes one cell. Null is written as nothing, and an empty string as `""`.
 pub fn push_cell(output: &mut Vec<u8>, bytes: Option<&[u8]>, for_terminal: bool) {
     let Some(bytes) = bytes else { return };
     let mut escaped = Vec::with_capacity(bytes.len());
@@ -40,7 +41,8 @@ pub fn push_cell(output: &mut Vec<u8>, bytes: Option<&[u8]>, for_terminal: bool)
     }
 }
 
-/// Whether a spreadsheet might calculate a cell with this text. Some trim it first, or accept full-width signs.
+/// Returns whether a spreadsheet might evaluate this text as a formula. Some spreadsheets trim the text first, or
+/// accept full-width signs.
 fn is_formula(text: &str) -> bool {
     let is_trimmed = |c: char| c.is_whitespace() || matches!(c, '"' | '\u{feff}' | '\u{200b}');
     let signs = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];

@@ -1,4 +1,4 @@
-//! `--decode`: replaces keys and values in Confluent's wire format by their JSON.
+//! `--decode`: converts keys and values from Confluent's wire format to JSON.
 
 use duramen_commands::schema::Registry;
 use duramen_commands::support::progress::Progress;
@@ -8,21 +8,21 @@ use duramen_schemas::{Decoded, Decoder, Definition, Error};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// After this time, schemas that could not be fetched are asked for again.
+/// The time after which schemas that could not be fetched are requested again.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(60);
-/// Different reasons that are noted.
+/// The maximum number of distinct notes about records that could not be decoded.
 const NOTES_MAX: usize = 20;
 
-/// What became of a record's key and value. `None`: it is null, or not in the wire format.
+/// The decoding results for a record's key and value. Each is `None` if the field is null or not in the wire format.
 pub type Decodings = [Option<Decoded>; 2];
 
 pub struct Decoding {
     registry: Registry,
     decoder: Decoder,
     clock: SystemClock,
-    /// When the last schema could not be fetched.
+    /// The time of the last failure to fetch a schema.
     failed_at: Option<Duration>,
-    /// Set while the registry is away, so that no further id waits for it.
+    /// The error that is reused while the registry is unavailable, so that further ids do not wait for it.
     outage: Option<Error>,
     noted: BTreeSet<(&'static str, Option<u32>)>,
 }
@@ -33,7 +33,8 @@ impl Decoding {
         Self { registry, decoder, clock, failed_at: None, outage: None, noted }
     }
 
-    /// A string is left without its quotes. What cannot be decoded stays as it is; the first case of each id is noted.
+    /// Decodes a record's key and value in place. A decoded string loses its quotes. A field that cannot be decoded is
+    /// left unchanged, and the first such failure for each schema id is noted.
     pub fn apply(
         &mut self,
         record: &mut Record,
@@ -66,7 +67,7 @@ impl Decoding {
         })
     }
 
-    /// Gives a decoded string its quotes back where `produce --encode` would misread the line without them.
+    /// Restores the quotes of a decoded string if `produce --encode` would misread the line without them.
     pub fn quote_value(&self, record: &mut Record, decodings: &Decodings) {
         let [_, Some(Decoded { id, json: Ok(json) })] = decodings else { return };
         if json.starts_with('"')

@@ -1,14 +1,14 @@
-//! Writes fields of JSON values as the columns of CSV. Pure.
+//! Writes selected fields of JSON values as CSV columns. This module does no I/O.
 
 use super::csv::push_cell;
 use crate::input::values_at;
 use duramen_model::Offset;
 
-/// The fields that `--columns` names, and what was noted about them.
+/// The fields that `--columns` names, and which notes about them have been printed.
 #[derive(Debug)]
 pub struct Fields {
     paths: Vec<String>,
-    /// For each field: whether a record has lacked it.
+    /// For each field, whether any record has lacked it so far.
     was_missing: Vec<bool>,
     has_met_other: bool,
 }
@@ -24,7 +24,7 @@ impl Fields {
         header
     }
 
-    /// Writes the row of a value. Returns notes for the user, each kind once.
+    /// Writes the row for a value. Returns notes for the user, each kind only once.
     pub fn write(
         &mut self,
         output: &mut Vec<u8>,
@@ -58,7 +58,7 @@ impl Fields {
     }
 }
 
-/// A string without its quotes, nothing for null, and other values as they are written.
+/// Returns the text of a cell: a string without its quotes, nothing for null, and any other value verbatim.
 fn text_of(json: Option<&str>) -> String {
     match json {
         None | Some("null") => String::new(),
@@ -74,7 +74,7 @@ fn push_row<'c>(
     cells: impl ExactSizeIterator<Item = &'c str>,
     for_terminal: bool,
 ) {
-    // Readers leave out an empty line, so a lone empty cell is quoted.
+    // CSV readers skip empty lines, so a lone empty cell is quoted.
     let is_lone = cells.len() == 1;
     for (column, cell) in cells.enumerate() {
         if column > 0 {

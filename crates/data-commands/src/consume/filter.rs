@@ -1,4 +1,4 @@
-//! Chooses records by key and value. Pure.
+//! Filters records by key and value. This module does no I/O.
 
 use clap::Args;
 use duramen_client::{KEYS_MAX, Selection};
@@ -20,7 +20,8 @@ pub struct Filter {
 }
 
 impl Filter {
-    /// What the nodes need to send. `decodes`: keys are compared after they were decoded.
+    /// Returns the selection that nodes apply before they send records. `decodes` means that keys are compared after
+    /// decoding.
     pub fn selection(&self, decodes: bool) -> Selection {
         let keys = self.keys.iter().filter(|_| self.keys.len() <= KEYS_MAX);
         let keys = keys.map(|key| key.as_bytes().to_vec().into()).collect();

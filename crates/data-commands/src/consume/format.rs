@@ -1,4 +1,4 @@
-//! Formats records for standard output. Pure.
+//! Formats records for standard output. This module does no I/O.
 
 use super::csv;
 use super::decode::Decodings;
@@ -10,50 +10,50 @@ use serde::Serialize;
 use std::io::Write;
 use std::str::FromStr;
 
-/// What a record looks like.
+/// The output format of a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Format {
-    /// The value and a newline.
+    /// The value and a newline. On a terminal, control characters are escaped.
     Text,
     /// The value and a newline, byte for byte.
     Raw,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
     /// One row of CSV, after a header.
     Csv,
-    /// A template.
+    /// A user-defined template, such as `%o %v%n`.
     Template(Vec<Piece>),
 }
 
 /// A piece of a template.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Piece {
-    /// Printed as it is.
+    /// Literal bytes, which are printed unchanged.
     Literal(Vec<u8>),
-    /// `%p`
+    /// The partition (`%p`).
     Partition,
-    /// `%o`
+    /// The offset (`%o`).
     Offset,
-    /// `%k`
+    /// The key (`%k`).
     Key,
-    /// `%v`
+    /// The value (`%v`).
     Value,
-    /// `%t`
+    /// The timestamp in milliseconds (`%t`).
     TimestampMs,
-    /// `%T`
+    /// The timestamp in RFC 3339 format (`%T`).
     TimestampText,
-    /// `%h`
+    /// The headers (`%h`).
     Headers,
-    /// `%s`
+    /// The size of the value (`%s`).
     ValueBytes,
-    /// `%K`
+    /// The size of the key (`%K`).
     KeyBytes,
 }
 
-/// Why a format is invalid.
+/// The error for an invalid format.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FormatError {
-    /// It is neither a name nor a template.
+    /// The text is neither the name of a format nor a template.
     #[error(
         "\"{text}\" is not a format; write text, raw, json, csv, or a template such as '%o %v%n'"
     )]
@@ -137,7 +137,8 @@ fn parse_template(template: &str) -> Result<Vec<Piece>, FormatError> {
     Ok(pieces)
 }
 
-/// The meaning of a backslash and the next character. An unknown escape stays as it is.
+/// Reads the character after a backslash, and returns what the escape sequence stands for. An unknown escape is kept as
+/// it is.
 fn unescape(rest: &mut std::str::Chars<'_>) -> String {
     match rest.next() {
         Some('n') => "\n".into(),
@@ -150,10 +151,10 @@ fn unescape(rest: &mut std::str::Chars<'_>) -> String {
     }
 }
 
-/// Where a record is.
+/// The partition and offset of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordPosition {
-    /// `None`: read from a file, which does not say.
+    /// The partition, or `None` for a record read from a file that does not name it.
     pub partition: Option<u32>,
     pub offset: Offset,
 }
@@ -165,12 +166,12 @@ impl From<Offset> for RecordPosition {
 }
 
 impl Format {
-    /// What is written once, before the records.
+    /// Returns the header that is written once, before the records.
     pub fn header(&self) -> &'static str {
         if *self == Self::Csv { csv::HEADER } else { "" }
     }
 
-    /// Writes one record. `for_terminal`: all formats but [`Format::Raw`] escape its control characters.
+    /// Writes one record. With `for_terminal`, all formats except [`Format::Raw`] escape control characters.
     pub fn write(
         &self,
         output: &mut Vec<u8>,
@@ -238,7 +239,7 @@ fn bytes_of(payload: &Option<Payload>) -> &[u8] {
     payload.as_deref().unwrap_or_default()
 }
 
-/// Writes a line of [`Format::Json`]. A key or value that was decoded is JSON there, and not a string.
+/// Writes a line of [`Format::Json`]. A decoded key or value is embedded as JSON rather than as a string.
 pub fn write_json(
     output: &mut Vec<u8>,
     place: RecordPosition,
@@ -291,8 +292,8 @@ fn push_row(output: &mut Vec<u8>, place: RecordPosition, record: &Record, for_te
     output.push(b'\n');
 }
 
-/// Escapes, from `start` on, the characters that JSON permits and a terminal obeys. They occur only in
-/// strings, so the JSON means the same.
+/// Escapes the characters from `start` on that JSON permits but a terminal would interpret. They occur only inside
+/// strings, so the meaning of the JSON does not change.
 pub fn escape_json(output: &mut Vec<u8>, start: usize) {
     let json = output.split_off(start);
     for c in String::from_utf8_lossy(&json).chars() {
@@ -304,7 +305,7 @@ pub fn escape_json(output: &mut Vec<u8>, start: usize) {
     }
 }
 
-/// Writes bytes of a record: as they are, or for a terminal with control characters (except tabs) escaped.
+/// Writes bytes of a record unchanged or, for a terminal, with all control characters except tabs escaped.
 fn push_bytes(output: &mut Vec<u8>, bytes: &[u8], for_terminal: bool) {
     if for_terminal {
         push_escaped(output, bytes, |c| escape::is_odd(c) && c != '\t');
@@ -331,7 +332,7 @@ pub(super) fn push_escaped(output: &mut Vec<u8>, bytes: &[u8], is_escaped: impl 
     }
 }
 
-/// A record as JSON. Bytes that are UTF-8 are a string; others are base64 under another name.
+/// A record as JSON. Valid UTF-8 is written as a string, and other bytes as base64 under a different field name.
 #[derive(Serialize)]
 struct JsonRecord<'r> {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -359,7 +360,7 @@ struct JsonHeader<'r> {
     value_base64: Option<String>,
 }
 
-/// The payload as text or null; else as base64.
+/// Returns the payload as text or null if possible, and otherwise as base64.
 fn text_or_base64(payload: &Option<Payload>) -> (Option<Option<&str>>, Option<String>) {
     match payload {
         None => (Some(None), None),

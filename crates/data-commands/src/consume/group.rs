@@ -1,5 +1,7 @@
-//! Reads as a member of a consumer group. Positions are committed after their records were written to standard
-//! output: whatever happens, no record is left out, and few are read twice.
+//! Consumes as a member of a consumer group.
+//!
+//! Offsets are committed only after their records have been written to standard output, so no record is ever skipped,
+//! and few are read twice.
 
 use super::print::{Piece, Printed};
 use super::read::{FOLLOWED_BY_CONNECTION, Part, Reading};
@@ -17,13 +19,13 @@ use tokio::sync::mpsc::Sender;
 use tokio::sync::watch;
 use tonic::Code;
 
-/// How long to retry while no node answers.
+/// The maximum time to retry while no node is reachable.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How often positions are committed: about as much is read again if this command is killed.
+/// The interval at which offsets are committed. If the command is killed, about this much is read again.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the partitions that can be read wait for others to get their first position.
+/// The maximum time that partitions which are ready wait for the others to resolve their initial offset.
 const PLACING_MAX: Duration = Duration::from_secs(5);
-/// How long the last records may take to be printed, and their positions to be committed.
+/// The maximum time, on exit, for printing the last records and committing their offsets.
 const LAST_COMMIT_MAX: Duration = Duration::from_secs(5);
 
 /// The reads of all assigned partitions.
@@ -34,9 +36,9 @@ pub struct GroupReader<'r> {
     member: GroupMember,
     to_print: Sender<Piece>,
     printed: Printed,
-    /// The positions that the group has, of the assigned partitions.
+    /// The group's committed offsets for the assigned partitions.
     stored: BTreeMap<u32, Offset>,
-    /// Positions that were sent, and may not be stored yet.
+    /// The offsets of the commit in flight, which may not be stored yet.
     sent: Option<BTreeMap<u32, Offset>>,
 }
 
@@ -53,14 +55,14 @@ impl<'r> GroupReader<'r> {
         Self { reading, member, to_print, printed, stored, sent }
     }
 
-    /// Takes part until everything is read or printed, or a signal comes; that is returned. Then the member
-    /// commits and leaves.
+    /// Consumes until everything is read or printed, or until a signal arrives, and then commits and leaves the group.
+    /// Returns the signal, if there was one.
     pub async fn run(mut self, follow: bool) -> Result<Option<StopSignal>, Failure> {
         let ended = tokio::select! {
             signal = stopped() => Ok(Some(signal)),
             ended = self.take_part(follow) => ended.map(|()| None),
         };
-        // Whatever the end was, what is printed by now counts.
+        // Commit whatever has been printed, regardless of why consuming stopped.
         let _ = tokio::time::timeout(LAST_COMMIT_MAX, self.commit_last()).await;
         self.member.leave().await;
         ended
@@ -103,7 +105,7 @@ impl<'r> GroupReader<'r> {
         }
     }
 
-    /// Reads the assigned partitions from the group's positions on.
+    /// Starts reading the assigned partitions from the group's committed offsets.
     async fn begin(
         &mut self,
         partitions: Vec<(Target, Option<Offset>)>,
@@ -116,7 +118,7 @@ impl<'r> GroupReader<'r> {
         let unplaced = partitions.iter().filter(|(_, stored)| stored.is_none()).count();
         let unplaced = watch::Sender::new(unplaced);
         for (count, (at, stored)) in (1..).zip(partitions) {
-            // After a lost connection, more may be printed than the group knows.
+            // After a lost connection, more may have been printed than was committed.
             let next = stored.max(self.printed.borrow().get(&at.partition).copied());
             let (reading, client) = (self.reading, cluster.clone());
             let or = reading.position_in(at.partition);
@@ -125,13 +127,13 @@ impl<'r> GroupReader<'r> {
             let read = async move {
                 let partition = at.partition;
                 let first = first(&client, at, next, or).await?;
-                // Also if no record comes: the group has a position from now on.
+                // Record the initial offset, so that it is committed even if no record arrives.
                 printed.send_if_modified(|printed| {
                     printed.entry(partition).or_insert(first);
                     false
                 });
-                // With --count, the first partition that is read may end the command. Any other that had no
-                // position by then would be missing from the group and its lag.
+                // Wait for the other partitions. With `--count`, the first partition that is read may finish the
+                // command, and a partition without an offset by then would be missing from the group and its lag.
                 unplaced.send_modify(|count| *count -= usize::from(stored.is_none()));
                 let mut others = unplaced.subscribe();
                 let _ =
@@ -147,7 +149,7 @@ impl<'r> GroupReader<'r> {
         Ok(reads)
     }
 
-    /// Waits until everything that was read is printed, or nothing more will be.
+    /// Waits until everything that was read has been printed, or the printer has stopped.
     async fn until_printed(&self) {
         let handed = self.reading.take_handed();
         let is_printed = |printed: &BTreeMap<u32, Offset>| {
@@ -160,7 +162,7 @@ impl<'r> GroupReader<'r> {
         }
     }
 
-    /// Sends the positions of what was printed and is not stored.
+    /// Sends a commit for the offsets that were printed but not yet committed.
     async fn commit(&mut self) {
         let is_news = |at: &(u32, Offset)| self.stored.get(&at.0) < Some(&at.1);
         let printed = self.printed.borrow().clone();
@@ -177,13 +179,13 @@ impl<'r> GroupReader<'r> {
     }
 
     fn answered(&mut self, outcome: Result<(), String>) {
-        // Positions that could not be stored are sent again.
+        // If the commit failed, the next one includes its offsets again.
         if let (Some(sent), Ok(())) = (self.sent.take(), outcome) {
             self.stored.extend(sent);
         }
     }
 
-    /// Commits what is printed by now, and waits for the answer. An earlier commit may be under way.
+    /// Commits everything printed so far, and waits for the response. An earlier commit may still be in flight.
     async fn commit_last(&mut self) {
         self.until_printed().await;
         for _ in 0..2 {
@@ -201,8 +203,8 @@ impl<'r> GroupReader<'r> {
     }
 }
 
-/// The first record to read: the group's next one, or the start of the log if that one is deleted. `or` is for
-/// partitions without a position.
+/// Returns the first offset to read: the group's next offset, or the start of the log if that record has been deleted.
+/// `or` applies to a partition without a committed offset.
 async fn first(
     cluster: &ClusterClient,
     at: Target,
@@ -221,7 +223,7 @@ async fn first(
     Ok(next.max(start))
 }
 
-/// Converts an error of the membership.
+/// Converts a group membership error to a failure.
 fn failed(error: ClientError) -> Failure {
     let code = error.code();
     let failure = Failure::from(error);

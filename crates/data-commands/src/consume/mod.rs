@@ -1,4 +1,7 @@
-//! `duramen consume`: prints records of a log.
+//! `duramen consume`: prints the records of a topic.
+//!
+//! `read` fetches chunks of batches and passes them to a separate thread, on which `print` filters and formats the
+//! records. `group` adds membership in a consumer group. Start reading at `consume`, which connects them.
 
 mod csv;
 pub(crate) mod decode;
@@ -33,7 +36,7 @@ use std::sync::Arc;
 use std::thread;
 use tokio::sync::mpsc;
 
-/// Chunks that have arrived and are not yet printed.
+/// The maximum number of chunks that have arrived but are not yet printed.
 const CHUNKS_WAITING_MAX: usize = 4;
 
 /// Arguments of `duramen consume`.
@@ -108,7 +111,7 @@ pub struct ConsumeArgs {
     cluster: ClusterAddress,
 }
 
-/// Which partitions are read.
+/// The partitions to read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Partition {
     Number(u32),
@@ -227,7 +230,8 @@ fn start_printer(
 ) -> Result<thread::JoinHandle<Result<(), Failure>>, Failure> {
     let for_terminal = io::stdout().is_terminal();
     let output = stdout::buffered()?;
-    // Progress only for files: else the terminal may show the records, or another program's output.
+    // Show progress only when writing to a file. Otherwise the terminal may be showing the records, or another
+    // program's output.
     let is_file = output.get_ref().metadata().is_ok_and(|metadata| metadata.is_file());
     let (filter, format, wanted) = (args.filter.clone(), args.format.clone(), args.count);
     let fields = args.columns.clone().map(|columns| Fields::new(columns.0));

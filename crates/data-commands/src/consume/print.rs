@@ -1,5 +1,5 @@
-//! Prints chunks of records: verifies checksums, and skips records outside the requested
-//! range, filter and count. Runs on a thread of its own, beside the one that receives.
+//! Prints chunks of records. The printer verifies checksums, and skips records outside the requested range, filter and
+//! count. It runs on its own thread, separate from the one that receives chunks.
 
 use super::decode::{Decoding, Decodings};
 use super::fields::Fields;
@@ -16,57 +16,57 @@ use std::io::Write;
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 
-/// Formatted records are handed on in pieces of about this size.
+/// The approximate amount of formatted output that is collected before a write.
 const PIECE_BYTES: usize = 64 << 10;
 
 /// A chunk, and which of its records to print.
 #[derive(Debug)]
 pub struct Piece {
     pub partition: u32,
-    /// The first offset to print: batches are whole, and may begin earlier.
+    /// The first offset to print. Batches arrive whole, and may begin earlier.
     pub first: Offset,
     /// The offset to stop before.
     pub end: Offset,
     pub chunk: Chunk,
 }
 
-/// How far each partition is printed or filtered out: the next offset. Others may follow it.
+/// For each partition, the next offset after the records that were printed or filtered out. Other tasks can watch it.
 pub type Printed = Arc<watch::Sender<BTreeMap<u32, Offset>>>;
 
 /// Prints records.
 pub struct Printer<W> {
-    /// Where to write.
+    /// The destination of the output.
     pub output: W,
-    /// Set if records are decoded first.
+    /// The decoder, if records are decoded before they are printed.
     pub decoding: Option<Decoding>,
-    /// Which records are printed.
+    /// The filter that selects the records to print.
     pub filter: Filter,
-    /// What a record looks like.
+    /// The output format.
     pub format: Format,
-    /// The columns, in place of those of the format.
+    /// The columns from `--columns`, which replace those of the format.
     pub fields: Option<Fields>,
     /// Whether the output is a terminal.
     pub for_terminal: bool,
-    /// How many more are wanted; `None`: all.
+    /// The number of records still to print, or `None` for no limit.
     pub wanted: Option<u64>,
-    /// Progress for people.
+    /// The progress display.
     pub progress: Progress,
-    /// Set if each piece is to be flushed, and reported after that.
+    /// If set, each piece is flushed and its next offset is then published here.
     pub printed: Option<Printed>,
 }
 
 /// Whether more pieces are wanted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Demand {
-    /// Yes.
+    /// The printer wants more pieces.
     More,
-    /// No: enough was printed, or the reader is gone.
+    /// Enough records were printed, or the reader of the output has gone away.
     Enough,
 }
 
 impl<W: Write> Printer<W> {
-    /// Prints pieces until there are no more, or no more are wanted.
-    /// Flushes whenever no further piece is waiting. Blocks.
+    /// Prints pieces until there are no more, or no more are wanted. Flushes whenever no further piece is waiting. This
+    /// method blocks.
     pub fn run(mut self, mut pieces: mpsc::Receiver<Piece>) -> Result<(), Failure> {
         let outcome = self.run_through(&mut pieces);
         self.progress.end();
@@ -103,7 +103,7 @@ impl<W: Write> Printer<W> {
     /// Prints one piece.
     ///
     /// # Errors
-    /// A batch has a wrong checksum or offset: none of its records are printed.
+    /// Fails if a batch has a wrong checksum or offset. None of that batch's records are printed.
     pub fn print(&mut self, piece: Piece) -> Result<Demand, Failure> {
         let Piece { partition, first, end, chunk } = piece;
         let mut next = chunk.base;
@@ -226,7 +226,7 @@ mod tests {
         Chunk { base: Offset(base), next: Offset(next), high_watermark: Offset(next), batches }
     }
 
-    /// All records of a chunk, as of partition 0.
+    /// Returns a piece of partition 0 that covers all records of a chunk.
     fn everything(chunk: Chunk) -> Piece {
         Piece { partition: 0, first: Offset(0), end: Offset(u64::MAX), chunk }
     }
@@ -309,7 +309,7 @@ mod tests {
         }
     }
 
-    /// A reader that has gone away.
+    /// An output whose reader has gone away.
     struct Closed;
 
     impl Write for Closed {

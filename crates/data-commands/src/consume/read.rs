@@ -15,17 +15,17 @@ use std::time::Duration;
 use tokio::sync::mpsc::Sender;
 use tonic::Code;
 
-/// How long to retry while no node answers.
+/// The maximum time to retry while no node is reachable.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How soon to ask again if no node knows the topic yet.
+/// The retry interval while no node knows the topic yet.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(100);
 /// The size requested for a response: large enough to make its overhead negligible.
 const CHUNK_BYTES: u32 = 256 << 10;
-/// Partitions whose first offsets are requested at the same time.
+/// The maximum number of partitions whose start offsets are looked up concurrently.
 const LOCATED_AT_ONCE: usize = 16;
-/// Partitions followed over one connection: a node allows 128 calls on each.
+/// The maximum number of partitions followed over one connection. A node allows 128 calls per connection.
 pub const FOLLOWED_BY_CONNECTION: usize = 100;
-/// The most partitions that one command follows.
+/// The maximum number of partitions that one command follows.
 const FOLLOWED_MAX: usize = 500;
 /// How often to check for new partitions when following all of them.
 const LOOK_INTERVAL: Duration = Duration::from_secs(10);
@@ -35,16 +35,16 @@ pub struct Reading<'a> {
     cluster: ClusterClient,
     topic: &'a str,
     partitions: Vec<u32>,
-    /// `partitions` are all partitions of the topic.
+    /// Whether `partitions` holds all partitions of the topic.
     are_all: bool,
     position: Position,
     until: Option<Timestamp>,
     follow: bool,
     consistency: Consistency,
     selection: Selection,
-    /// How far each partition was handed to the printer: the next offset.
+    /// For each partition, the next offset after the records handed to the printer.
     handed: RefCell<BTreeMap<u32, Offset>>,
-    /// Whether it has said that it waits for the object store.
+    /// Whether the note about waiting for the object store has been printed.
     has_waited: Cell<bool>,
 }
 
@@ -53,12 +53,12 @@ pub struct Reading<'a> {
 pub struct Part {
     pub partition: u32,
     pub position: Position,
-    /// Where to stop; `None`: at the end.
+    /// The offset to stop before, or `None` to read to the end.
     pub end: Option<Offset>,
 }
 
 impl<'a> Reading<'a> {
-    /// Connects, and finds out which partitions are meant.
+    /// Connects, and determines which partitions to read.
     pub async fn begin(
         args: &'a ConsumeArgs,
         position: Position,
@@ -146,7 +146,7 @@ impl<'a> Reading<'a> {
             located.map_err(|error| self.failed(partition, error))
         };
         let position = match self.position {
-            // A single partition is located when it is opened.
+            // With a single partition, the fetch itself resolves the position.
             position if self.partitions.len() == 1 => position,
             position @ (Position::Start | Position::Offset(_)) => position,
             position => Position::Offset(offset_of(position).await?),
@@ -158,7 +158,7 @@ impl<'a> Reading<'a> {
         Ok(Part { partition, position, end })
     }
 
-    /// All partitions at the same time, and those added meanwhile.
+    /// Follows all partitions concurrently, including those that are added later.
     async fn follow(&self, to_print: &Sender<Piece>) -> Result<(), Failure> {
         let mut clients = vec![self.cluster.clone()];
         let mut readers = FuturesUnordered::new();
@@ -199,7 +199,7 @@ impl<'a> Reading<'a> {
         let options = FetchOptions {
             position,
             chunk_bytes_max: CHUNK_BYTES,
-            // No limit here: the node would also count records of the first batch that are skipped.
+            // Do not limit the records here, because the node would also count the skipped records of the first batch.
             records_max: None,
             follow: self.follow,
             consistency: self.consistency,
@@ -229,7 +229,8 @@ impl<'a> Reading<'a> {
         Ok(())
     }
 
-    /// Whether to go on after this error: a read that follows outlasts an outage of the object store, and says so once.
+    /// Returns whether to retry after this error. When following, the command waits out an outage of the object store,
+    /// and prints a note once.
     fn waits_out(&self, error: &ClientError) -> bool {
         let waits = self.follow && error.waits_for_store();
         if waits && !self.has_waited.replace(true) {
@@ -242,27 +243,28 @@ impl<'a> Reading<'a> {
         waits
     }
 
-    /// The first connection to the cluster.
+    /// Returns the first connection to the cluster.
     pub fn cluster(&self) -> &ClusterClient {
         &self.cluster
     }
 
-    /// Another one, because a node limits the calls of each.
+    /// Opens another connection, because a node limits the number of calls per connection.
     pub async fn connect(&self) -> Result<ClusterClient, Failure> {
         self.address.connect(None).await
     }
 
-    /// Where to begin in a partition. All records of a new one were added after this command began.
+    /// Returns the position at which to start in a partition. A new partition is read from its start, because all its
+    /// records were added after this command began.
     pub fn position_in(&self, partition: u32) -> Position {
         if self.partitions.contains(&partition) { self.position } else { Position::Start }
     }
 
-    /// The topic.
+    /// Returns the topic.
     pub fn topic(&self) -> &str {
         self.topic
     }
 
-    /// How far each partition was handed to the printer since the last call.
+    /// Returns the next offset of each partition that has handed records to the printer since the last call.
     pub fn take_handed(&self) -> BTreeMap<u32, Offset> {
         self.handed.take()
     }
@@ -290,7 +292,7 @@ impl<'a> Reading<'a> {
     }
 }
 
-/// How many partitions a topic has.
+/// Returns the number of partitions of a topic.
 async fn count(cluster: &ClusterClient, topic: &str) -> Result<u32, Failure> {
     if let Some(count) = cluster.partitions(topic).await {
         return Ok(count);

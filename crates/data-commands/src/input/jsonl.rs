@@ -1,4 +1,4 @@
-//! JSON Lines: checks each line, and finds its key. Values are stored as they are written.
+//! The JSON Lines reader. It validates each line and extracts its key. Values are stored verbatim.
 
 use super::text::Line;
 use super::{Entry, InputError, Options, Sink, listed, quoted};
@@ -14,7 +14,7 @@ pub struct Jsonl {
     allows_text: bool,
     allows_lone_array: bool,
     values: u64,
-    /// A first value that is an array. If no other follows, the file is not JSON Lines.
+    /// The first value, held back if it is an array. If no other value follows, the file is not JSON Lines.
     held: Option<(u64, String)>,
     has_seen_field: bool,
     has_noted_keyless: bool,
@@ -77,7 +77,7 @@ impl Jsonl {
         sink.record(Entry { line, last_line: line, key, value, ..Entry::default() })
     }
 
-    /// A string without its quotes; a number or boolean as it is written.
+    /// Extracts a line's key: a string without its quotes, or a number or boolean verbatim.
     fn key(
         &mut self,
         line: u64,
@@ -118,7 +118,7 @@ impl Jsonl {
     }
 }
 
-/// The JSON at each of these fields or paths; `None` if the text is no JSON object or array.
+/// Returns the JSON at each of the given fields or paths, or `None` if the text is not a JSON object or array.
 pub fn values_at<'j>(json: &'j str, paths: &[String]) -> Option<Vec<Option<&'j str>>> {
     let fields = match fields(json) {
         Some(fields) => fields,
@@ -133,7 +133,8 @@ fn fields(json: &str) -> Option<BTreeMap<String, &RawValue>> {
     serde_json::from_str(json).ok()
 }
 
-/// The JSON at a path such as `user.id` or `$.items[0].id`. A name with dots wins over a path.
+/// Returns the JSON at a path such as `user.id` or `$.items[0].id`. A field name that contains dots takes precedence
+/// over a path.
 fn find<'j>(mut json: &'j str, mut path: &str) -> Option<&'j str> {
     loop {
         let fields = fields(json);
@@ -156,12 +157,12 @@ fn find<'j>(mut json: &'j str, mut path: &str) -> Option<&'j str> {
     }
 }
 
-/// The parser's message, without a line number that is not the file's.
+/// Returns the parser's message without its line number, which does not refer to the file.
 pub fn reason(error: &serde_json::Error) -> String {
     error.to_string().replace(" at line 1 column ", " at byte ")
 }
 
-/// The error for a line that is not one JSON value.
+/// Builds the error for a line that is not a single JSON value.
 pub fn not_json(line: u64, text: &str, error: &serde_json::Error) -> InputError {
     let is_open = error.is_eof();
     let (cause, advice) = if text.starts_with('[') && is_open {

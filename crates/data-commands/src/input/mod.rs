@@ -1,8 +1,9 @@
-//! Reads the files that `duramen produce --input` takes: CSV, JSON Lines, and exported records. Pure.
+//! Parses the files that `duramen produce --input` accepts: CSV, JSON Lines, and exported records. This module does no
+//! I/O. Start reading at `Reader`, which passes records to a `Sink`.
 //!
-//! The input arrives in pieces, and the result does not depend on where they are cut. Memory is
-//! bounded by one line or row, and by the first lines of a CSV file. Whatever is not certain
-//! becomes a note or an error. The module is public so that fuzz targets can reach it.
+//! The input arrives in pieces, and the result does not depend on where they are split. Memory use is bounded by one
+//! line or row, plus the first lines of a CSV file. Anything ambiguous results in a note or an error. The module is
+//! public so that fuzz targets can reach it.
 
 mod csv;
 mod jsonl;
@@ -19,30 +20,30 @@ pub use text::unicode_of;
 use duramen_model::{Header, Timestamp};
 use text::{Line, Lines};
 
-/// The limit for a line or a row, above that of any record (unit: bytes).
+/// The maximum size of a line or a row, which exceeds that of any record.
 const ROW_BYTES_MAX: usize = 16 << 20;
-/// The limit for an exported record, in which one byte can take six (unit: bytes).
+/// The maximum size of an exported record, in which an escaped byte can take six bytes.
 const EXPORTED_BYTES_MAX: usize = 64 << 20;
 
-/// A kind of file.
+/// The format of an input file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
-    /// Each row becomes a JSON object of texts.
+    /// Each row becomes a JSON object whose values are strings.
     Csv,
-    /// Each line is a JSON value, and is stored as it is written.
+    /// Each line is a JSON value, and is stored verbatim.
     Jsonl,
-    /// What `duramen consume --format json` writes.
+    /// The output of `duramen consume --format json`.
     Records,
 }
 
-/// What the user said about the file.
+/// The user's options for reading a file.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
-    /// The encoding, if the file has no byte-order mark; `None`: UTF-8.
+    /// The encoding to use if the file has no byte-order mark. The default is UTF-8.
     pub encoding: Option<&'static Encoding>,
     /// The column or JSON path of the key.
     pub key_field: Option<String>,
-    /// Records before this line are left out.
+    /// The first line to import. Records before it are skipped.
     pub from_line: u64,
     /// CSV: the names of the columns, if the file has no header.
     pub columns: Option<Vec<String>>,
@@ -50,22 +51,22 @@ pub struct Options {
     pub separator: Option<u8>,
     /// CSV: the line of the header.
     pub header_line: Option<u64>,
-    /// CSV: cells that are missing at the end of a row are empty.
+    /// CSV: whether cells that are missing at the end of a row count as empty.
     pub pads_rows: bool,
-    /// CSV: what encloses cells; `None`: `"`, with a note or an error where that is doubtful.
+    /// CSV: the quote character. `None` means `"`, with a note or an error where that is ambiguous.
     pub quote: Option<Quote>,
-    /// CSV: what backslashes mean; `None`: nothing, with a note where that is doubtful.
+    /// CSV: the escape style. `None` means no escapes, with a note where that is ambiguous.
     pub escapes: Option<Escapes>,
-    /// JSON Lines: a line that is not JSON is a record too, and lines keep their white space.
+    /// JSON Lines: whether a line that is not JSON is a record too. Lines then keep their white space.
     pub allows_text: bool,
-    /// JSON Lines: a file that is one array is a record, and not a mistake.
+    /// JSON Lines: whether a file that is a single array is a record, rather than an error.
     pub allows_lone_array: bool,
 }
 
-/// What encloses the cells of a CSV file.
+/// The character that encloses the cells of a CSV file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Quote {
-    /// Nothing: quotes are text.
+    /// No quoting, so quotes are ordinary characters.
     None,
     /// ASCII punctuation other than the separator and the backslash.
     Character(u8),
@@ -80,62 +81,62 @@ impl Quote {
     }
 }
 
-/// What backslashes mean in a CSV file.
+/// The style of backslash escapes in a CSV file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Escapes {
-    /// Nothing: they are text.
+    /// Backslashes are ordinary characters.
     None,
-    /// Within quotes, one stands before a quote or a backslash. Elsewhere they are text.
+    /// Inside quotes, a backslash escapes a quote or a backslash. Elsewhere it is an ordinary character.
     Spark,
-    /// One escapes the next character in any cell, as in `\t`. A cell that is `\N` is null.
+    /// A backslash escapes the next character in any cell, as in `\t`. A cell that is `\N` is null.
     Mysql,
 }
 
 /// A record that was read.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Entry<'e> {
-    /// Its first line, counted from 1.
+    /// The record's first line in the file, counted from 1.
     pub line: u64,
-    /// Its last line.
+    /// The record's last line in the file.
     pub last_line: u64,
-    /// Its key.
+    /// The record's key.
     pub key: Option<&'e [u8]>,
-    /// Its value; `None` is null.
+    /// The record's value, or `None` for null.
     pub value: Option<&'e [u8]>,
-    /// Its headers.
+    /// The record's headers.
     pub headers: &'e [Header],
-    /// Its time, if the file has one.
+    /// The record's timestamp, if the file has one.
     pub timestamp: Option<Timestamp>,
-    /// Its partition, if the file has one.
+    /// The record's partition, if the file has one.
     pub partition: Option<u32>,
 }
 
-/// Takes what a reader finds, in the order of the file.
+/// Receives the records and notes of a reader, in file order.
 pub trait Sink {
-    /// Ends the reading.
+    /// The error that stops reading.
     type Error: From<InputError>;
 
-    /// Takes a record.
+    /// Receives a record.
     ///
     /// # Errors
-    /// If no more records are wanted.
+    /// Fails if no more records are wanted.
     fn record(&mut self, entry: Entry<'_>) -> Result<(), Self::Error>;
 
-    /// Takes a note for the user. Each kind comes once. It may quote the file, unescaped.
+    /// Receives a note for the user. Each kind of note is sent once. The text may quote the file without escaping.
     fn note(&mut self, text: &str);
 }
 
-/// Why the file cannot be read further. The user must correct it, or give a flag.
+/// An error that prevents reading the rest of the file. The user must correct the file or pass a flag.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("line {line} {problem}")]
 pub struct InputError {
-    /// Counted from 1.
+    /// The line number, counted from 1.
     pub line: u64,
-    /// Completes a sentence that begins with the line.
+    /// The problem, worded to follow "line N" in a sentence.
     pub problem: String,
-    /// Why.
+    /// The cause of the problem.
     pub cause: String,
-    /// What to do.
+    /// Advice on how to fix the problem.
     pub advice: String,
 }
 
@@ -163,7 +164,7 @@ enum Parser {
 }
 
 impl Reader {
-    /// A reader at the start of a file.
+    /// Creates a reader at the start of a file.
     pub fn new(format: Format, options: &Options) -> Self {
         let (parser, line_bytes_max) = match format {
             Format::Csv => (Parser::Csv(Box::new(csv::Csv::new(options))), ROW_BYTES_MAX),
@@ -180,15 +181,15 @@ impl Reader {
     /// Reads the next piece of the file.
     ///
     /// # Errors
-    /// If the file is wrong, or the sink fails.
+    /// Fails if the file is malformed, or if the sink fails.
     pub fn take<S: Sink>(&mut self, piece: &[u8], sink: &mut S) -> Result<(), S::Error> {
         self.lines.take(piece, false, sink, |line, sink| self.parser.take(line, sink))
     }
 
-    /// The input has been silent for a while: gives out the rows that were held to find the header.
+    /// Emits the rows that were buffered to detect the header. Call this when the input has been idle for a while.
     ///
     /// # Errors
-    /// As [`Reader::take`].
+    /// Fails in the same cases as [`Reader::take`].
     pub fn pause<S: Sink>(&mut self, sink: &mut S) -> Result<(), S::Error> {
         match &mut self.parser {
             Parser::Csv(csv) => csv.pause(sink),
@@ -196,10 +197,10 @@ impl Reader {
         }
     }
 
-    /// The file has ended.
+    /// Processes the remaining input at the end of the file.
     ///
     /// # Errors
-    /// As [`Reader::take`].
+    /// Fails in the same cases as [`Reader::take`].
     pub fn finish<S: Sink>(&mut self, sink: &mut S) -> Result<(), S::Error> {
         self.lines.take(&[], true, sink, |line, sink| self.parser.take(line, sink))?;
         match &mut self.parser {
@@ -221,7 +222,7 @@ impl Parser {
     }
 }
 
-/// The beginning of a text from the file, in quotes, for a message.
+/// Quotes text from the file for use in a message, truncating it if it is long.
 fn quoted(text: &str) -> String {
     const CHARS_MAX: usize = 40;
     match text.char_indices().nth(CHARS_MAX) {
@@ -230,7 +231,7 @@ fn quoted(text: &str) -> String {
     }
 }
 
-/// The first names of a list, for a message.
+/// Formats the first names of a list for use in a message.
 fn listed<'n>(names: impl IntoIterator<Item = &'n String>) -> String {
     const NAMES_MAX: usize = 12;
     let mut names = names.into_iter().filter(|name| !name.is_empty());

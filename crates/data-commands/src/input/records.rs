@@ -1,4 +1,4 @@
-//! Reads what `duramen consume --format json` writes.
+//! Parses the output of `duramen consume --format json`.
 
 use super::jsonl::{not_json, reason};
 use super::text::Line;
@@ -8,14 +8,14 @@ use base64::engine::general_purpose::STANDARD;
 use duramen_model::{Header, Timestamp};
 use serde::{Deserialize, Deserializer};
 
-/// The outer `None`: the field is absent. The inner one: it is null.
+/// A field that may be absent (the outer `None`) or null (the inner `None`).
 type Nullable = Option<Option<String>>;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Exported {
     partition: Option<u32>,
-    /// The log gives each record a new one.
+    /// The original offset. It is ignored, because the log assigns a new one.
     #[serde(rename = "offset")]
     _offset: Option<u64>,
     timestamp: Option<i64>,
@@ -55,7 +55,7 @@ pub fn take<S: Sink>(line: Line<'_>, sink: &mut S) -> Result<(), S::Error> {
         true => wrong(reason(&error).chars().take(CAUSE_CHARS_MAX).collect()),
         false => not_json(line, text, &error),
     })?;
-    // A null value deletes its key in a compacted topic, so it is never assumed.
+    // A null value deletes its key in a compacted topic, so a missing value is never treated as null.
     if record.value.is_none() && record.value_base64.is_none() {
         return Err(wrong("it has neither value nor value_base64".into()).into());
     }
@@ -77,7 +77,7 @@ pub fn take<S: Sink>(line: Line<'_>, sink: &mut S) -> Result<(), S::Error> {
     })
 }
 
-/// The parser's messages quote the file without a limit.
+/// The maximum length of a parser error, which can quote an unlimited amount of the file.
 const CAUSE_CHARS_MAX: usize = 300;
 
 fn present<'de, D: Deserializer<'de>>(field: D) -> Result<Nullable, D::Error> {

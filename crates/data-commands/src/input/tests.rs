@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 #[derive(Debug, Default, PartialEq)]
 struct Found {
-    /// Each as `KEY VALUE`, with `-` for null.
+    /// Each record as `KEY VALUE`, with `-` for null.
     records: Vec<String>,
     notes: String,
     error: String,
@@ -26,7 +26,7 @@ impl Sink for Found {
     }
 }
 
-/// Reads a file whole and byte by byte, which must give the same.
+/// Reads a file both in one piece and byte by byte, and checks that the results are equal.
 fn read(format: Format, options: &Options, file: impl AsRef<[u8]>) -> Found {
     let [whole, cut] = [usize::MAX, 1].map(|piece_bytes| {
         let (mut reader, mut found) = (Reader::new(format, options), Found::default());
@@ -121,7 +121,7 @@ fn flags_settle_what_a_csv_file_leaves_open() {
     }
 }
 
-/// The values of column `b`, as JSON.
+/// Returns the values of column `b`, as JSON.
 fn column_b(found: &Found) -> String {
     let values = found.records.iter().map(|record| {
         let object: serde_json::Value =
@@ -332,7 +332,7 @@ proptest! {
         }
         let options = Options { separator: Some(separator.as_bytes()[0]), ..by("a") };
         prop_assert_eq!(&read(Format::Csv, &options, &file).records, &expected);
-        // Without the flag: the same records, or none and an error.
+        // Without the flag, the reader must return either the same records, or no records and an error.
         let found = read(Format::Csv, &by("a"), &file);
         prop_assert!(found.records == expected || (found.records.is_empty() && !found.error.is_empty()));
     }

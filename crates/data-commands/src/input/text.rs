@@ -3,15 +3,15 @@
 use super::{InputError, Sink};
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
-/// How many bytes show the kind of a file.
+/// The number of leading bytes that identify the type of a file.
 const SIGNATURE_BYTES: usize = 4;
-/// How much text is decoded at once (unit: bytes).
+/// The number of bytes of text that are decoded at once.
 const DECODED_BYTES: usize = 16 << 10;
 
 const SAVE_AS_CSV: &str = "save the sheet as \"CSV UTF-8\", or unpack the archive";
 const CONVERT: &str = "convert it: iconv -f UTF-32 -t UTF-8 FILE | duramen produce …";
 
-/// Files that cannot be read: their first bytes, what they are, and what to do.
+/// The file types that cannot be read, each with its magic bytes, a description and advice.
 const UNREADABLE: [(&[u8], &str, &str); 7] = [
     (b"\x1f\x8b", "compressed with gzip", "unpack it: gzip -dc FILE | duramen produce …"),
     (b"\x28\xb5\x2f\xfd", "compressed with zstd", "unpack it: zstd -dc FILE | duramen produce …"),
@@ -22,8 +22,8 @@ const UNREADABLE: [(&[u8], &str, &str); 7] = [
     (b"\0\0\xfe\xff", "UTF-32", CONVERT),
 ];
 
-/// The encoding that the first bytes of a text show, and the length of its byte-order mark.
-/// UTF-16 without a mark is recognised by the zero bytes of two ASCII characters.
+/// Detects the encoding from the first bytes of a text, and returns it with the length of its byte-order mark. UTF-16
+/// without a mark is recognised by the zero bytes of two ASCII characters.
 pub fn unicode_of(start: &[u8]) -> Option<(&'static Encoding, usize)> {
     Encoding::for_bom(start).or(match start {
         [1..=127, 0, 1..=127, 0, ..] => Some((UTF_16LE, 0)),
@@ -35,14 +35,14 @@ pub fn unicode_of(start: &[u8]) -> Option<(&'static Encoding, usize)> {
 /// A line of the file.
 #[derive(Debug, Clone, Copy)]
 pub struct Line<'l> {
-    /// Counted from 1.
+    /// The line number, counted from 1.
     pub number: u64,
-    /// Always ends with its only newline.
+    /// The text of the line. It contains exactly one newline, at its end.
     pub text: &'l str,
 }
 
 impl<'l> Line<'l> {
-    /// Without the byte-order mark that a file leaves when it is appended to another one.
+    /// Returns the text without a leading byte-order mark, which remains when one file is appended to another.
     pub fn unmarked(self) -> &'l str {
         self.text.trim_start_matches('\u{feff}')
     }
@@ -50,14 +50,14 @@ impl<'l> Line<'l> {
 
 pub struct Lines {
     given: Option<&'static Encoding>,
-    /// The first bytes, until there is a decoder.
+    /// The first bytes of the file, buffered until the decoder is chosen.
     start: Vec<u8>,
     decoder: Option<Decoder>,
-    /// The line that has not ended yet, and its number.
+    /// The incomplete current line. `number` is its line number.
     line: String,
     number: u64,
     line_bytes_max: usize,
-    /// Only LF and CRLF end a line.
+    /// Whether a lone CR is ordinary text, so that only LF and CRLF end a line.
     is_cr_text: bool,
     is_after_cr: bool,
 }
@@ -77,7 +77,8 @@ impl Lines {
         }
     }
 
-    /// Calls `take` with every line that ends in this piece, or with the file.
+    /// Calls `take` for every line that this piece completes. With `is_last`, that includes a final line without a
+    /// newline.
     pub fn take<S: Sink>(
         &mut self,
         mut piece: &[u8],
@@ -88,7 +89,7 @@ impl Lines {
         let mut decoder = match self.decoder.take() {
             Some(decoder) => decoder,
             None => {
-                // A short first line does not wait for the next one.
+                // Stop at a newline, so that a short first line is not delayed until more input arrives.
                 while self.start.len() < SIGNATURE_BYTES && !self.start.ends_with(b"\n") {
                     match piece.split_off_first() {
                         Some(byte) => self.start.push(*byte),

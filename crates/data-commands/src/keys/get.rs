@@ -1,4 +1,4 @@
-//! `duramen get`: prints the newest record of keys.
+//! `duramen get`: prints the newest record for each of the given keys.
 
 use super::{PATIENCE, bytes_of, schema_hint};
 use crate::consume::decode::Decoding;
@@ -17,7 +17,7 @@ use std::ffi::{OsStr, OsString};
 use std::io::{self, IsTerminal};
 use std::os::unix::ffi::OsStrExt;
 
-/// How many missing keys the error names.
+/// The maximum number of missing keys listed in the error.
 const NAMED_MAX: usize = 5;
 
 /// Arguments of `duramen get`.

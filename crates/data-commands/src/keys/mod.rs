@@ -1,4 +1,6 @@
-//! `duramen get`, `put` and `delete`: reads and writes by key.
+//! `duramen get`, `put` and `delete`: read and write records by key.
+//!
+//! `get` implements the read, and `write` the other two commands.
 
 pub mod get;
 mod schema_hint;
@@ -9,7 +11,8 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
-/// How long to retry while no node can answer. A little more than a node's own deadline, whose error says more.
+/// The maximum time to retry while no node can serve the request. It slightly exceeds a node's own deadline, whose
+/// error is more informative.
 const PATIENCE: Duration = Duration::from_secs(32);
 
 fn bytes_of(argument: &OsStr) -> Bytes {

@@ -5,7 +5,8 @@ use duramen_client::ClusterClient;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use std::time::Duration;
 
-/// The hint is optional, so a registry without a leader delays the command only this long.
+/// The timeout of the registry lookup. The hint is optional, so a registry without a leader must not delay the command
+/// for long.
 const REGISTRY_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Whether the cluster's registry has a key schema for the topic. False if the registry does not respond in time.

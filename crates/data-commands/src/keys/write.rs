@@ -11,7 +11,7 @@ use serde_json::json;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal, Read};
 
-/// No node's settings allow a larger record.
+/// The maximum size of a value. No node can be configured to accept a larger record.
 const VALUE_BYTES_MAX: u64 = 1 << 30;
 
 /// Arguments of `duramen put`.

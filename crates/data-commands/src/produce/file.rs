@@ -1,4 +1,4 @@
-//! The flags that say how a file is read, and which of them go together.
+//! The flags that control how an input file is parsed, and the validation of their combinations.
 
 use crate::input::{Encoding, Escapes, Format, Options, Quote};
 use clap::builder::NonEmptyStringValueParser;
@@ -73,7 +73,7 @@ pub struct FileArgs {
 pub struct Columns(pub Vec<String>);
 
 impl FileArgs {
-    /// `None`: plain lines.
+    /// Returns the input format, or `None` for plain lines.
     pub fn format(&self) -> Option<Format> {
         match self.input? {
             Kind::Lines => None,

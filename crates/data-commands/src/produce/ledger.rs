@@ -1,34 +1,34 @@
-//! The outcome of everything that was sent, in the order of the input. Pure.
+//! Tracks the outcome of every run that was sent, in input order. This module does no I/O.
 //!
-//! Invariant: the totals count acknowledged lines from the first on,
-//! without a gap. So their last line is the one after which to continue.
+//! Invariant: the totals cover a prefix of the input in which every line is acknowledged, so the user can resume after
+//! its last line.
 
 use super::encode::{Encoded, Largest};
 use duramen_client::{ClientError, Delivered};
 use duramen_model::{Durability, Offset};
 
-/// What was acknowledged so far.
+/// The totals of the acknowledged prefix of the input.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Totals {
-    /// Records, from the first line on, without a gap.
+    /// The number of records in the prefix.
     pub records: u64,
-    /// Their size in the input (unit: bytes).
+    /// The size of those records in the input.
     pub input_bytes: u64,
-    /// The last one's last line.
+    /// The last input line of the last record.
     pub last_line: u64,
-    /// The first one's offset.
+    /// The offset of the first record.
     pub first: Option<Offset>,
-    /// The last one's offset, in its partition.
+    /// The offset of the last record, within its partition.
     pub last: Option<Offset>,
-    /// The last one's partition.
+    /// The partition of the last record.
     pub partition: Option<u32>,
-    /// They are in several partitions, so `first` and `last` form no range.
+    /// Whether the records are in several partitions, in which case `first` and `last` do not form a range.
     pub is_spread: bool,
-    /// The weakest durability among them.
+    /// The weakest durability with which any of the records was acknowledged.
     pub durability: Option<Durability>,
 }
 
-/// The size of a run, until its outcome is known.
+/// The size of a run that was sent, kept until its outcome is known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sent {
     records: u64,
@@ -40,9 +40,9 @@ pub struct Sent {
 #[derive(Debug, Default)]
 pub struct Ledger {
     totals: Totals,
-    /// Records without an answer, or whose outcome is unknown.
+    /// The number of records that have no response yet, or whose outcome is unknown.
     open_records: u64,
-    /// Records that were stored after a failed one. No total counts them.
+    /// The number of records that were stored after a failed run. They are not included in the totals.
     overtaking_records: u64,
     failure: Option<Failed>,
 }
@@ -51,43 +51,43 @@ pub struct Ledger {
 #[derive(Debug)]
 pub struct Failed {
     pub error: ClientError,
-    /// A later run was stored.
+    /// Whether a later run was stored.
     pub is_overtaken: bool,
-    /// Its largest line.
+    /// The largest line of the failed run.
     pub largest: Largest,
 }
 
 impl Ledger {
-    /// What is acknowledged without a gap.
+    /// Returns the totals of the acknowledged prefix.
     pub fn totals(&self) -> Totals {
         self.totals
     }
 
-    /// Records whose outcome is not known, or that were stored after a gap.
+    /// Returns the number of records whose outcome is unknown, or that were stored after a gap.
     pub fn unanswered_records(&self) -> u64 {
         self.open_records + self.overtaking_records
     }
 
-    /// Whether a run failed. Nothing more must be sent then.
+    /// Returns whether a run has failed, after which nothing more may be sent.
     pub fn has_failed(&self) -> bool {
         self.failure.is_some()
     }
 
-    /// The first failure. It can be taken only once.
+    /// Takes the first failure. A second call returns `None`.
     pub fn failure(&mut self) -> Option<Failed> {
         let is_overtaken = self.overtaking_records > 0;
         self.failure.take().map(|failed| Failed { is_overtaken, ..failed })
     }
 
-    /// Notes that a run is sent, after all others.
+    /// Records that the next run in input order is being sent.
     pub fn sent(&mut self, encoded: &Encoded) -> Sent {
         self.open_records += encoded.records;
         let Encoded { records, input_bytes, largest, last_line, .. } = *encoded;
         Sent { records, input_bytes, largest, last_line }
     }
 
-    /// Notes the outcome of a run, after those of all earlier runs.
-    /// Returns its records and bytes if all was acknowledged.
+    /// Records the outcome of a run. Runs must be settled in the order in which they were sent. Returns the run's
+    /// records and bytes if it extends the acknowledged prefix.
     pub fn settle(
         &mut self,
         sent: Sent,
@@ -98,7 +98,7 @@ impl Ledger {
         let delivered = match delivered {
             Ok(delivered) => delivered,
             Err(error) => {
-                // Stored parts of this run follow a gap, so they stay open.
+                // If some batches of this run were stored, they follow a gap, so the run's records still count as open.
                 if error.is_definite() && !is_stored {
                     self.open_records -= sent.records;
                 }

@@ -1,11 +1,11 @@
-//! Splits a stream of bytes into lines, wherever its pieces begin and end. Pure.
+//! Splits a byte stream into lines, regardless of where its pieces begin and end. This module does no I/O.
 //!
 //! A line ends with a newline (`\n`) and may contain any other byte, carriage returns
 //! included. Bytes after the last newline are a line too, unless there are none.
 
 use std::io::BufRead;
 
-/// Splits lines; keeps the bytes after the last newline so far.
+/// An incremental line splitter, which buffers the bytes after the last newline.
 #[derive(Debug, Default)]
 pub struct LineSplitter {
     rest: Vec<u8>,
@@ -15,7 +15,7 @@ impl LineSplitter {
     /// Calls `take` with every line that ends in this piece.
     ///
     /// # Errors
-    /// The first error of `take`. The lines after it are lost.
+    /// Returns the first error of `take`. The lines after it are lost.
     pub fn split<E>(
         &mut self,
         piece: &[u8],
@@ -24,7 +24,7 @@ impl LineSplitter {
         let mut ahead = piece;
         while !ahead.is_empty() {
             let begins = ahead;
-            // Never fails on a slice. It uses the fast search of the standard library.
+            // `skip_until` never fails on a slice, and uses the standard library's fast byte search.
             let length = ahead.skip_until(b'\n').expect("a slice is always readable");
             let line = &begins[..length];
             let Some(line) = line.strip_suffix(b"\n") else {
@@ -45,13 +45,13 @@ impl LineSplitter {
     /// Calls `take` for the bytes after the last newline, if there are any.
     ///
     /// # Errors
-    /// The error of `take`.
+    /// Returns the error of `take`.
     pub fn finish<E>(&mut self, take: impl FnOnce(&[u8]) -> Result<(), E>) -> Result<(), E> {
         let rest = std::mem::take(&mut self.rest);
         if rest.is_empty() { Ok(()) } else { take(&rest) }
     }
 
-    /// The length so far of a line that has not ended yet (unit: bytes).
+    /// Returns the length of the incomplete last line.
     pub fn unfinished_bytes(&self) -> usize {
         self.rest.len()
     }

@@ -1,4 +1,7 @@
 //! `duramen produce`: appends lines, values or the rows of a file as records.
+//!
+//! Start reading at `run`. `encode` turns the input into batches, `send` sends them, `ledger` tracks which were
+//! acknowledged, and `report` tells the user how to resume after a failure.
 
 mod encode;
 mod file;
@@ -117,20 +120,20 @@ pub struct ProduceArgs {
     schemas: SchemaArgs,
 }
 
-/// Which partition lines go to.
+/// The choice of partition for the records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Partition {
     Number(u32),
     /// By the record's key.
     Key,
-    /// Each in turn.
+    /// Round-robin over all partitions.
     Any,
-    /// The one that an exported record names.
+    /// The partition that an exported record names.
     Own,
 }
 
 impl ProduceArgs {
-    /// The partition that was asked for, or that follows from the input.
+    /// Returns the partitioning that `--partition` requests, or that the input implies.
     fn chosen(&self) -> Option<Partition> {
         let is_export = self.format.format() == Some(Format::Records);
         let by_field = self.format.has_key_field().then_some(Partition::Key);
@@ -153,7 +156,7 @@ impl ProduceArgs {
         Ok(())
     }
 
-    /// The one partition for all records; `None`: they are spread.
+    /// Returns the single partition for all records, or `None` if they are spread over several.
     fn number(&self) -> Option<u32> {
         match self.chosen() {
             None => Some(0),
@@ -208,7 +211,7 @@ pub fn run(mut args: ProduceArgs) -> Result<(), Failure> {
         progress,
     };
     let outcome = block_on(async {
-        // Connect before reading: without a node, nothing must be taken out of a pipe.
+        // Connect before reading, so that nothing is consumed from a pipe if no node is reachable.
         let traced = Traced::begin(&clock);
         let traceparent = traced.as_ref().map(Traced::traceparent);
         let outcome = send(&args, (input, schemas), &mut sending, traceparent).await;
@@ -277,8 +280,8 @@ async fn send(
     sending.run(&mut producer, &mut batches).await
 }
 
-/// How records are spread; the number of partitions is fixed at the
-/// start. Prints a note if the user chose none and there are several.
+/// Determines how records are spread over partitions. The number of partitions is fixed when the command starts. Prints
+/// a note if the topic has several partitions and the user chose none.
 async fn spread(cluster: &ClusterClient, args: &ProduceArgs) -> Result<Option<Spread>, Failure> {
     let topic = &args.topic;
     if let Some(Partition::Number(_)) = args.partition {
@@ -350,7 +353,7 @@ mod tests {
     use super::*;
     use clap::{Args, FromArgMatches};
 
-    /// The arguments of `duramen produce log`.
+    /// Parses the arguments that follow `duramen produce log`.
     pub(super) fn parse(rest: &[&str]) -> Result<ProduceArgs, clap::Error> {
         let command = ProduceArgs::augment_args(clap::Command::new("produce"));
         ProduceArgs::from_arg_matches(

@@ -1,10 +1,11 @@
-//! Notes about plain lines whose bytes may not be what the user meant. They change no record. Pure.
+//! Notes about plain lines whose bytes may not be what the user intended. Notes never change a record. This module does
+//! no I/O.
 
 use crate::input::unicode_of;
 
 const DECODED: &str = "--input csv and --input jsonl";
 
-/// Gives each note once.
+/// Tracks which notes have been returned, so that each appears only once.
 #[derive(Debug, Default)]
 pub struct LineNotes {
     has_noted_crlf: bool,
@@ -12,7 +13,7 @@ pub struct LineNotes {
 }
 
 impl LineNotes {
-    /// The note on how a file's first line is encoded.
+    /// Returns a note if the first line has a byte-order mark or looks like UTF-16.
     pub fn encoding(first_line: &[u8]) -> Option<String> {
         let name = unicode_of(first_line)?.0.name();
         Some(match name {
@@ -27,7 +28,7 @@ impl LineNotes {
         })
     }
 
-    /// The note on the first line that ends with CRLF.
+    /// Returns a note for the first line that ends with CRLF.
     pub fn line_end(&mut self, number: u64, line: &[u8]) -> Option<String> {
         (line.ends_with(b"\r") && !std::mem::replace(&mut self.has_noted_crlf, true)).then(|| {
             format!(
@@ -37,7 +38,7 @@ impl LineNotes {
         })
     }
 
-    /// The note on the first line that lacks the key separator.
+    /// Returns a note for the first line that lacks the key separator.
     pub fn lacks_separator(&mut self, number: u64, separator: &[u8]) -> Option<String> {
         if std::mem::replace(&mut self.has_noted_separator, true) {
             return None;

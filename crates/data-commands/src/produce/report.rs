@@ -1,4 +1,4 @@
-//! What `duramen produce` says at its end: the totals, or a failure and how to continue. Pure.
+//! Formats the final output of `duramen produce`: the totals, or a failure and how to resume. This module does no I/O.
 
 use super::ProduceArgs;
 use super::ledger::Totals;
@@ -48,7 +48,7 @@ pub fn as_json(topic: &str, totals: Totals, elapsed: Duration, complete: bool) -
     format!("{object}\n")
 }
 
-/// Adds to a failure what was acknowledged, and how to go on.
+/// Extends a failure with the number of acknowledged records and with advice on how to resume.
 pub fn with_place(
     failure: Failure,
     totals: Totals,
@@ -87,7 +87,7 @@ pub fn with_place(
         advice.push(format!("see which of them are stored: duramen consume {}{which}", args.topic));
     }
     if is_input_bad {
-        // First what to do about the line, then how to go on.
+        // The advice on fixing the line goes before the advice on resuming.
         advice.extend(failure.advice.clone());
     }
     let line = totals.last_line + 1;

@@ -86,7 +86,7 @@ impl Latest {
 }
 
 impl Schemas {
-    /// Lets the reader of JSON Lines pass what `consume --decode` prints for the values' schema.
+    /// Adjusts the options so that the JSON Lines reader accepts what `consume --decode` prints for the value schema.
     pub fn adjust(&self, options: Options) -> Options {
         let Some(latest) = &self.value else { return options };
         let top_level = latest.schema.top_level();
@@ -94,7 +94,7 @@ impl Schemas {
         Options { allows_text, allows_lone_array: top_level.arrays, ..options }
     }
 
-    /// `None`: it stays as it is.
+    /// Encodes a key with the key schema. Returns `None` if the key is to be left unchanged.
     pub fn key(&self, line: u64, key: Option<&[u8]>) -> Result<Option<Vec<u8>>, Failure> {
         let Some((latest, key)) = self.key.as_ref().zip(key) else { return Ok(None) };
         let encoded = latest.schema.encode(latest.id, key).or_else(|error| {
@@ -105,7 +105,7 @@ impl Schemas {
         encoded.map(Some).map_err(|error| latest.misfit(format!("the key of line {line}"), &error))
     }
 
-    /// `None`: it stays as it is.
+    /// Encodes a value with the value schema. Returns `None` if the value is to be left unchanged.
     pub fn value(&self, line: u64, value: Option<&[u8]>) -> Result<Option<Vec<u8>>, Failure> {
         let Some((latest, value)) = self.value.as_ref().zip(value) else { return Ok(None) };
         let encoded = match self.input {

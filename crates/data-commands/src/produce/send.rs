@@ -12,22 +12,22 @@ use futures_util::stream::FuturesOrdered;
 use tokio::sync::mpsc;
 use tonic::Code;
 
-/// Runs that may wait for their outcome: more than partitions can have outstanding.
+/// The maximum number of runs awaiting their outcome, which is more than the partitions can have in flight.
 const UNSETTLED_MAX: usize = 1024;
 
 /// The batches to send.
 pub type Batches = mpsc::Receiver<Result<Encoded, Failure>>;
 
-/// The state of one command, from the first batch to the last answer.
+/// The state of one `produce` command, from the first batch to the last response.
 #[derive(Debug)]
 pub struct Sending {
-    /// The partition of batches without one; `None`: each in turn.
+    /// The partition for batches that do not name one, or `None` for round-robin.
     pub partition: Option<u32>,
-    /// The input could not be read to its end, or made into records.
+    /// Whether the input could not be read to its end or converted to records.
     pub is_input_bad: bool,
     /// The outcome of each run.
     pub ledger: Ledger,
-    /// Progress for people.
+    /// The progress display.
     pub progress: Progress,
 }
 
@@ -47,8 +47,8 @@ impl Sending {
         }
     }
 
-    /// Sends runs until the input ends or one fails, and waits for every answer. An
-    /// input error is returned last, after the answers for everything before it.
+    /// Sends runs until the input is exhausted or a run fails, and waits for every response. An input error is returned
+    /// only after the responses for everything before it have arrived.
     async fn send_all(
         &mut self,
         producer: &mut ClusterProducer,
@@ -116,7 +116,8 @@ impl Sending {
     }
 }
 
-/// Whether the node has a lower limit for records than the one checked here.
+/// Returns whether the node rejected a record as too large. Its limit can be lower than the one that the encoder
+/// checks.
 fn is_too_large(error: &ClientError) -> bool {
     error.code() == Some(Code::InvalidArgument) && error.has_reason(DetailedReason::RecordTooLarge)
 }

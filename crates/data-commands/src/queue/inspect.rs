@@ -1,4 +1,4 @@
-//! `duramen queue peek`, `show`, `redrive` and `delete`: looking at messages, and dealing with dead letters.
+//! `duramen queue peek`, `show`, `redrive` and `delete`: inspect messages and handle dead letters.
 
 use super::printed::{self, print_with_details};
 use clap::Args;
@@ -12,7 +12,7 @@ use duramen_model::DetailedReason;
 use duramen_model::escape::one_line;
 use std::collections::HashSet;
 
-/// Delayed or leased messages that one request asks for.
+/// The maximum number of delayed or leased messages per request.
 const PAGE_MAX: u32 = 1_000;
 
 #[derive(Debug, Args)]
@@ -75,13 +75,13 @@ pub(super) fn peek(args: Peek) -> Result<(), Failure> {
     print_with_details(&about, &peeked.messages).map(drop)
 }
 
-/// Prints page after page. Asks for one message more than `limit`, to tell whether there are more.
+/// Prints messages page by page. Requests one message more than `limit`, to detect whether there are more.
 fn list(about: &About, mut request: pb::ListMessagesRequest, limit: u32) -> Result<(), Failure> {
     let (mut seen, mut left) = (HashSet::new(), limit as usize);
     loop {
         request.limit = u32::try_from(left + 1).map_or(PAGE_MAX, |wanted| wanted.min(PAGE_MAX));
         let mut page = ask(about, async |queue| queue.list_messages(request.clone()).await)?;
-        // A message comes again if its lease was extended meanwhile.
+        // A message is listed again if its lease was extended in the meantime.
         page.messages.retain(|message| seen.insert(message.id.clone()));
         let (wanted, more) = page.messages.split_at(left.min(page.messages.len()));
         if print_with_details(about, wanted)? < wanted.len() {
@@ -122,7 +122,7 @@ pub(super) fn delete(Delete { id, yes, about }: Delete) -> Result<(), Failure> {
     let pb::DeliveredMessage { namespace, current_queue: queue, .. } = get(&about, id)?;
     let what = format!("this removes message {id} of {namespace}/{}", one_line(&queue));
     let consent = Consent::to(&what, &queue, yes)?;
-    // With its queue: a dead letter that was sent back meanwhile stays.
+    // Name the queue in the request, so that a dead letter that was redriven in the meantime is not deleted.
     let request = pb::MessageRequest { namespace, queue, id: id.to_string() };
     let done = change(&about, async |queue| queue.delete_message(request.clone()).await)
         .map_err(advised)?;
@@ -135,7 +135,7 @@ fn get(about: &About, id: MessageId) -> Result<pb::DeliveredMessage, Failure> {
     ask(about, async |queue| queue.get_message(request.clone()).await).map_err(advised)
 }
 
-/// The usual advice after a refusal is about topics and nodes, which does not help with a message.
+/// Replaces the default advice, which is about topics and nodes, if the refusal concerns a message.
 fn advised(failure: Failure) -> Failure {
     if !failure.has_reason(DetailedReason::QueueMessage) {
         return failure;

@@ -1,5 +1,5 @@
-//! `duramen queue enqueue` without a text: each line of standard input is a message. Lines are sent as soon as the input
-//! pauses, and after a signal those that were read are still sent.
+//! `duramen queue enqueue` without a message argument, where each line of standard input is a message. Lines are sent
+//! as soon as the input pauses. After a signal, the lines that were already read are still sent.
 
 use super::warn;
 use crate::produce::LineSplitter;
@@ -20,18 +20,18 @@ use tokio::net::unix::pipe;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, mpsc};
 
-/// Lines that are sent at a time.
+/// The maximum number of lines per request.
 const LINES_AT_ONCE: usize = 1_000;
-/// Bytes that are sent at a time, but for a longer line.
+/// The maximum number of bytes per request, unless a single line is longer.
 const BYTES_AT_ONCE: usize = 1 << 20;
-/// How much is read at once.
+/// The number of bytes read at once.
 const PIECE_BYTES: usize = 64 << 10;
-/// Pieces that were read and not yet sent.
+/// The maximum number of pieces that have been read but not yet sent.
 const PIECES_WAITING_MAX: usize = 16;
 
 type Pieces = mpsc::Receiver<io::Result<Vec<u8>>>;
 
-/// Enqueues each line as a message like `template`.
+/// Enqueues each line as the payload of a copy of `template`.
 pub(super) fn enqueue(
     about: &About,
     namespace: String,
@@ -41,7 +41,7 @@ pub(super) fn enqueue(
         if is_input_empty().await {
             return Ok(0);
         }
-        // Connect before reading: without a node, nothing must be taken out of a pipe.
+        // Connect before reading, so that nothing is consumed from a pipe if no node is reachable.
         let cluster = about.cluster.connect(None).await?;
         let mut sender =
             Sender { cluster, namespace, template, lines: 0, added: 0, is_sending: false };
@@ -55,16 +55,16 @@ struct Sender {
     cluster: ClusterClient,
     namespace: String,
     template: pb::QueueMessage,
-    /// Lines that the node has confirmed.
+    /// The number of lines that the node has acknowledged.
     lines: u64,
-    /// Those of them whose unique key was free.
+    /// The number of acknowledged lines that were added, because their unique key was not in use.
     added: u64,
-    /// Whether a request has no positive answer.
+    /// Whether a request was sent and has not succeeded.
     is_sending: bool,
 }
 
 impl Sender {
-    /// The first signal ends the reading, and a second one the wait for the node.
+    /// Sends all lines. The first signal stops reading, and a second one stops waiting for the node.
     async fn until_signal(&mut self) -> Result<(), Failure> {
         let listen =
             |kind| signal(kind).map_err(|error| Failure::io("cannot listen for signals", &error));
@@ -107,7 +107,7 @@ impl Sender {
             let is_end = read.is_empty();
             let mut outcome =
                 read.into_iter().try_for_each(|piece| splitter.split(&piece?, &mut take));
-            // After a signal, the bytes behind the last newline are only a part of a line.
+            // After a signal, the bytes after the last newline are an incomplete line, and are not sent.
             if is_end && !is_stopped {
                 outcome = splitter.finish(&mut take);
             }
@@ -142,7 +142,7 @@ impl Sender {
             let done = change_in(&self.cluster, async |queue| queue.enqueue(request.clone()).await);
             let done = done.await?;
             self.is_sending = false;
-            // All lines have the same times, so later requests get the same warnings.
+            // All lines have the same delay and TTL, so later requests would get the same warnings.
             if self.lines == 0 {
                 warn(&done.warnings);
             }
@@ -159,7 +159,7 @@ impl Sender {
             .advice("keep large data elsewhere, and enqueue its name")
     }
 
-    /// Adds to a failure what was enqueued, and how to go on.
+    /// Extends a failure with the number of enqueued lines and with advice on how to resume.
     fn with_place(&self, failure: Failure) -> Failure {
         let is_unknown =
             self.is_sending && !matches!(failure.class, Class::BadInput | Class::Permission);
@@ -175,18 +175,19 @@ impl Sender {
     }
 }
 
-/// Waits until standard input has bytes or ends, and takes nothing out of it. False if that cannot be told.
+/// Waits until standard input has data or is closed, and returns whether it is empty, without consuming anything.
+/// Returns `false` if that cannot be determined.
 async fn is_input_empty() -> bool {
     let Ok(input) = io::stdin().as_fd().try_clone_to_owned().map(File::from) else { return false };
     if let Ok(read) = (&input).stream_position().and_then(|at| input.read_at(&mut [0], at)) {
         return read == 0;
     }
-    // A pipe, a socket or a terminal. It may stay in blocking mode, as nothing is read here.
+    // The input is a pipe, a socket or a terminal. It can stay in blocking mode, because nothing is read here.
     let Ok(input) = pipe::Receiver::from_file_unchecked(input) else { return false };
     input.readable().await.is_ok() && matches!(rustix::io::ioctl_fionread(&input), Ok(0))
 }
 
-/// Starts a thread that reads standard input. If that fails, the error comes last.
+/// Starts a thread that reads standard input. A read error is the last item in the channel.
 fn read() -> Result<Pieces, Failure> {
     let (sender, pieces) = mpsc::channel(PIECES_WAITING_MAX);
     let reading = move || {

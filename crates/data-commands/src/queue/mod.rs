@@ -1,5 +1,7 @@
-//! `duramen queue`: the work queue from a shell. The subcommands that handle no messages, `namespace`, `stats` and
-//! `purge`, are in [`duramen_commands::queue`].
+//! `duramen queue`: uses the work queue from a shell.
+//!
+//! Start reading at `run`, which dispatches the subcommands. Those that handle no messages (`namespace`, `stats` and
+//! `purge`) are in [`duramen_commands::queue`].
 
 mod inspect;
 mod lines;
@@ -19,7 +21,7 @@ use pb::settled_message::Verdict;
 use printed::print;
 use std::time::Duration;
 
-/// The longest wait of one request; a longer one is made of several.
+/// The maximum wait of one dequeue request. A longer wait is split into several requests.
 const WAIT_AT_ONCE: Duration = Duration::from_secs(10);
 
 /// Arguments of `duramen queue`.
@@ -217,7 +219,7 @@ fn dequeue(args: Dequeue) -> Result<(), Failure> {
             .advice("give --wait; `duramen queue stats NAMESPACE` shows what there is"));
     }
     let printed = print(&about, &messages)?;
-    // Messages that nobody has read go back.
+    // Release the messages that could not be printed, so that they are delivered again.
     let settled = messages.into_iter().enumerate().filter_map(|(number, message)| {
         let is_printed = number < printed;
         let verdict = if is_printed { Verdict::Done(true) } else { Verdict::Release(true) };
@@ -234,7 +236,7 @@ fn settled(id: String, attempt: u32, verdict: Verdict) -> pb::SettledMessage {
     pb::SettledMessage { id, attempt, verdict: Some(verdict), ..Default::default() }
 }
 
-/// Settles each message as `template` says.
+/// Settles each of the messages with the verdict in `template`.
 fn settle(about: &About, ids: Vec<String>, template: &pb::SettledMessage) -> Result<(), Failure> {
     let messages = ids.iter().map(|id| pb::SettledMessage { id: id.clone(), ..template.clone() });
     let request = pb::SettleRequest { messages: messages.collect() };

@@ -1,4 +1,4 @@
-//! How `duramen queue` prints messages, as text and as JSON.
+//! Prints the messages of `duramen queue`, as text or as JSON.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -52,7 +52,8 @@ pub(super) fn print(about: &About, messages: &[pb::DeliveredMessage]) -> Result<
     print_lines(about, messages, false)
 }
 
-/// As [`print`]. In text, times and errors follow on standard error, so that a pipe still gets a line for each message.
+/// Like [`print`], but in text mode also prints times and errors. They go to standard error, so that a pipe still gets
+/// one line per message.
 pub(super) fn print_with_details(
     about: &About,
     messages: &[pb::DeliveredMessage],
@@ -60,7 +61,7 @@ pub(super) fn print_with_details(
     print_lines(about, messages, !about.shape.is_json())
 }
 
-/// Prints all that is known of one message.
+/// Prints all details of one message.
 pub(super) fn show(about: &About, delivered: &pb::DeliveredMessage) -> Result<(), Failure> {
     let message = delivered.message.clone().unwrap_or_default();
     let (metadata, metadata_base64) = text_and_base64(&message.metadata);
@@ -130,7 +131,7 @@ impl Printed {
         }
     }
 
-    /// Its times and its failure, each with a name. Not yet escaped.
+    /// Returns the message's times and last failure as labelled values, which are not yet escaped.
     fn details(&self) -> Vec<(&'static str, String)> {
         let mut details = Vec::new();
         details.extend(self.delay_ends_ms.map(|ends| ("delay ends", time(ends))));
@@ -164,7 +165,7 @@ impl Shown {
         rows.extend(printed.details());
         rows.push(("metadata", as_text(&self.metadata, self.metadata_base64.as_deref())));
         rows.push(("payload", as_text(&printed.payload, printed.payload_base64.as_deref())));
-        // Further lines are indented, so that no text of a message passes for a row.
+        // Continuation lines are indented, so that a message's text cannot be mistaken for a row.
         let row = |(name, value): &(&str, String)| {
             format!("{name:14}{}\n", escape::lines(value).replace('\n', &format!("\n{:14}", "")))
         };
@@ -176,7 +177,7 @@ fn time(millis: i64) -> String {
     Timestamp(millis).rfc3339()
 }
 
-/// Bytes as text, and also in base 64 if they are not UTF-8.
+/// Returns the bytes as lossy text, and also as base64 if they are not valid UTF-8.
 fn text_and_base64(bytes: &[u8]) -> (String, Option<String>) {
     let encoded = str::from_utf8(bytes).is_err().then(|| STANDARD.encode(bytes));
     (String::from_utf8_lossy(bytes).into_owned(), encoded)

@@ -1,21 +1,21 @@
-//! Tells the comments at the top of a file from a header or rows that begin with `#`, such as `#id,name`.
+//! Distinguishes comments at the top of a file from a header or rows that begin with `#`, such as `#id,name`.
 
 use super::layout::{Head, Row, column_of, extent, is_numeric, separator, split};
 use super::rows::Dialect;
 use crate::input::{Options, Sink};
 
-/// The text after a line's `#`. A spreadsheet may have put the comment in quotes.
+/// Returns the text after a line's leading `#`. A spreadsheet may have put the comment in quotes.
 fn after_mark(line: &str) -> Option<&str> {
     let is_closed = |rest: &&str| !rest.matches('"').count().is_multiple_of(2);
     line.strip_prefix('"').filter(is_closed).unwrap_or(line).strip_prefix('#')
 }
 
-/// Whether a line begins as comments do and names rarely do: with `# ` or `##`.
+/// Returns whether a line begins with `# ` or `##`, which is typical of comments and rare in column names.
 pub fn is_prose(line: &str) -> bool {
     after_mark(line).is_some_and(|rest| rest.starts_with([' ', '#', '\n']))
 }
 
-/// The lines after the comments.
+/// Returns the lines after the leading comments.
 pub fn below_comments<'h>(head: &'h Head, options: &Options, sink: &mut impl Sink) -> &'h Head {
     let is_marked =
         |(_, text): &&(u64, String)| after_mark(text).is_some() || text.trim().is_empty();
@@ -42,7 +42,7 @@ pub fn below_comments<'h>(head: &'h Head, options: &Options, sink: &mut impl Sin
     &head[comments..]
 }
 
-/// How many of the `marked` lines are comments. The others have the cells of the rows in `body`.
+/// Returns how many of the `marked` lines are comments. The remaining ones have the same shape as the rows in `body`.
 fn count(marked: &Head, body: &Head, options: &Options, sink: &mut impl Sink) -> usize {
     // If two separators fit, the file is rejected in any case.
     let found = options.separator.or_else(|| separator(body, options).ok());

@@ -1,4 +1,5 @@
-//! Notices rows that another quote or backslash escapes would read differently, unless flags have settled that.
+//! Detects rows that would be parsed differently with another quote character or with backslash escapes, unless flags
+//! have specified those.
 
 use super::layout::Layout;
 use super::rows::{BACKSLASHES_ESCAPE, NULL, QUOTES_ARE_TEXT, Rows};
@@ -6,7 +7,7 @@ use crate::input::{InputError, Options, Sink};
 
 const APOSTROPHES_QUOTE: &str = "if apostrophes enclose the cells of this file, give --quote \"'\"";
 
-/// The doubts that are still open. Each is noted for its first row only.
+/// The ambiguities that may still be reported. Each is reported only for the first row that shows it.
 pub struct Doubts {
     is_quote_given: bool,
     are_escapes_given: bool,
@@ -33,7 +34,7 @@ impl Doubts {
         }
     }
 
-    /// Looks at a row that has ended. Fails if a quote has probably joined rows.
+    /// Checks a completed row. Fails if a stray quote has probably joined several rows.
     pub fn check(
         &mut self,
         layout: &Layout,
@@ -52,7 +53,7 @@ impl Doubts {
         {
             let cells = rows.cells(false).len().min(layout.width).max(layout.columns());
             let are_whole = fewest >= cells && most <= layout.width;
-            // A cell in quotes of its own shows that the file's writer quotes.
+            // Another quoted cell without a line break shows that the file really uses quoting.
             let is_only_quoting = rows.quoted_cells().all(|cell| cell.contains('\n'));
             if !self.is_quote_given && has_tabs && are_whole && fewest > 1 && is_only_quoting {
                 return Err(InputError::new(
@@ -89,7 +90,7 @@ impl Doubts {
         Ok(())
     }
 
-    /// Further lines of advice for a row whose cells do not fit the columns.
+    /// Returns additional lines of advice for a row whose cells do not match the columns.
     pub fn advice(&self, rows: &Rows) -> String {
         let is_open = !self.is_quote_given;
         let hints = [

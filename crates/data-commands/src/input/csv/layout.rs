@@ -6,36 +6,36 @@ use crate::input::text::Line;
 use crate::input::{InputError, Options, Sink, listed, quoted};
 use std::collections::BTreeSet;
 
-/// The separators that are found without a flag.
+/// The separators that are detected automatically.
 const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
-/// The most rows of a title that is left out without a flag.
+/// The maximum number of title rows that are skipped automatically.
 const TITLE_ROWS_MAX: usize = 5;
-/// The name of a first column without one, as pandas and R write their index.
+/// The name given to an unnamed first column, which is how pandas and R write their index.
 pub const FIRST_NAME: &str = "column1";
 
 /// The first lines of a file, with their numbers.
 pub type Head = [(u64, String)];
 
-/// How the rows of a file are read.
+/// The layout of a CSV file, which determines how its rows are parsed.
 pub struct Layout {
     pub dialect: Dialect,
-    /// The name of each column. A column without one must have no values.
+    /// The name of each column. An unnamed column must have no values.
     pub names: Vec<String>,
     /// The first line after the header, and not before `--from-line`.
     pub first_line: u64,
     /// Whether spaces around cells are removed.
     pub trims: bool,
-    /// The number of cells that all first rows have; else that of the names.
+    /// The number of cells that all of the first rows have in common, but at least the number of names.
     pub width: usize,
     pub key_column: Option<usize>,
     pub has_quoted_header: bool,
 }
 
-/// A row of the first lines.
+/// A row parsed from the first lines of the file.
 pub struct Row {
     pub line: u64,
     last_line: u64,
-    /// Without spaces around them. A row that cannot be split is one cell.
+    /// The trimmed cells. A row that cannot be split is a single cell.
     pub cells: Vec<String>,
     is_spaced: bool,
     is_quoted: bool,
@@ -48,18 +48,18 @@ impl Row {
     }
 }
 
-/// The number of cells up to the last one that is not empty.
+/// Returns the number of cells up to and including the last non-empty one.
 pub fn extent(cells: &[String]) -> usize {
     cells.iter().rposition(|cell| !cell.is_empty()).map_or(0, |last| last + 1)
 }
 
 impl Layout {
-    /// The number of cells that a row must have.
+    /// Returns the number of cells that a row must have.
     pub fn columns(&self) -> usize {
         extent(&self.names)
     }
 
-    /// `None` if the lines have no row with content.
+    /// Detects the layout from the first lines. Returns `None` if they contain no non-empty row.
     pub fn of(
         head: &Head,
         options: &Options,
@@ -78,7 +78,7 @@ impl Layout {
             Some(columns) => (columns.clone(), first.line),
             None => (first.cells.clone(), first.last_line + 1),
         };
-        // Rows before `--from-line` count too, so that a continued file has the same layout.
+        // Rows before `--from-line` count too, so that a resumed import detects the same layout.
         let data: Vec<&Row> =
             rows.iter().filter(|row| row.line >= first_line && row.error.is_none()).collect();
         let names = match options.columns {
@@ -132,7 +132,7 @@ pub fn split(head: &Head, dialect: Dialect) -> Vec<Row> {
     found
 }
 
-/// The separator that gives most rows the same number of cells, above one.
+/// Returns the separator that splits the most rows into the same number of cells, which must be more than one.
 pub fn separator(head: &Head, options: &Options) -> Result<u8, InputError> {
     let named = options.columns.as_ref().map(Vec::len);
     let score = |dialect| {
@@ -146,7 +146,8 @@ pub fn separator(head: &Head, options: &Options) -> Result<u8, InputError> {
     let begins_with_tabs = head.first().is_some_and(|(_, text)| text.contains('\t'));
     let mut scores = SEPARATORS.map(|separator| {
         let dialect = Dialect::new(separator, options);
-        // Else quotes that are text would hide the tabs, and the error would not name their flag.
+        // Also score tabs without quoting. Otherwise literal quotes would hide the tabs, and the error would not
+        // suggest `--quote`.
         let may_be_text = separator == b'\t' && begins_with_tabs && options.quote.is_none();
         let unquoted = may_be_text.then(|| score(Dialect { quote: None, ..dialect }));
         (score(dialect).max(unquoted.unwrap_or_default()), separator)
@@ -165,7 +166,7 @@ pub fn separator(head: &Head, options: &Options) -> Result<u8, InputError> {
     Ok(first)
 }
 
-/// A separator as it is typed after `--separator`.
+/// Formats a separator as it is typed after `--separator`.
 pub fn flag_value(separator: u8) -> String {
     if separator == b'\t' { "tab".into() } else { format!("'{}'", char::from(separator)) }
 }
@@ -185,7 +186,7 @@ fn skip_title(rows: &mut Vec<Row>, sink: &mut impl Sink) {
     }
 }
 
-/// The names in a header, if the rows below it show that it is one.
+/// Returns the column names in a header row. Fails if the row, or the rows below it, suggest that it is not a header.
 fn header(
     row: &Row,
     data: &[&Row],
@@ -260,7 +261,7 @@ pub fn is_numeric(text: &str) -> bool {
     text.contains(|c: char| c.is_ascii_digit()) && !text.contains(char::is_alphabetic)
 }
 
-/// The column of this name, or else the only one whose name differs just in case.
+/// Returns the column with exactly this name, or else the only column whose name differs just in case.
 pub fn column_of(name: &str, names: &[String]) -> Option<usize> {
     let lower = name.to_lowercase();
     let mut alike = (0..names.len()).filter(|column| names[*column].to_lowercase() == lower);

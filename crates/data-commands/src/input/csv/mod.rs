@@ -1,4 +1,4 @@
-//! CSV: holds the first lines until they show the file's layout, then passes rows on as they come.
+//! The CSV reader. It buffers the first lines until they reveal the file's layout, and then streams the rows.
 
 mod comments;
 mod doubts;
@@ -12,16 +12,16 @@ use layout::Layout;
 use rows::Dialect;
 use table::Table;
 
-/// The most lines that are held to find the layout, after the comments at the top.
+/// The maximum number of lines buffered to detect the layout, not counting leading comments.
 const HEAD_LINES_MAX: usize = 100;
-/// No further line is held once they have this size (unit: bytes).
+/// The number of buffered bytes at which no further line is buffered.
 const HEAD_BYTES_MAX: usize = 1 << 20;
 
 pub struct Csv {
     options: Options,
     head: Vec<(u64, String)>,
     head_bytes: usize,
-    /// The first lines of `head` that are empty or look like comments.
+    /// The number of leading lines of `head` that are empty or look like comments.
     comments: usize,
     table: Option<Table>,
 }
@@ -57,7 +57,7 @@ impl Csv {
         if is_full { self.release(sink) } else { Ok(()) }
     }
 
-    /// Releases the first lines, if they can hold a record and do not end within quotes.
+    /// Processes the buffered lines, if they can contain a record and do not end inside quotes.
     pub fn pause<S: Sink>(&mut self, sink: &mut S) -> Result<(), S::Error> {
         let texts = self.head[self.comments..].iter().map(|(_, text)| text);
         let quotes: usize = texts.clone().map(|text| self.quotes_in(text)).sum();
@@ -79,7 +79,7 @@ impl Csv {
         }
     }
 
-    /// The quotes of a line that no backslash escapes.
+    /// Counts the quotes in a line that are not escaped by a backslash.
     fn quotes_in(&self, line: &str) -> usize {
         let Dialect { quote, escapes, .. } = Dialect::new(b',', &self.options);
         let (mut bytes, mut quotes) = (line.bytes(), 0);
@@ -101,7 +101,7 @@ impl Csv {
     }
 }
 
-/// The separator in Excel's first line, such as `sep=;`.
+/// Parses the separator from a first line such as `sep=;`, as Excel writes it.
 fn declared_separator(line: &str) -> Option<u8> {
     let line = line.trim_end_matches('\n').trim_matches('"');
     let (word, rest) = line.split_at_checked(4)?;

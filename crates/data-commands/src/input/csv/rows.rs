@@ -1,22 +1,22 @@
 //! Splits lines into rows of cells.
 //!
-//! A quoted cell must end with its quote: otherwise a quote that is never closed would join rows
-//! unnoticed, up to the next quoted cell.
+//! A quoted cell must end at its closing quote. Otherwise an unclosed quote would silently join rows, up to the next
+//! quoted cell.
 
 use crate::input::text::Line;
 use crate::input::{Escapes, InputError, Options, Quote, ROW_BYTES_MAX};
 
-/// The most cells in a row: as many as a spreadsheet has.
+/// The maximum number of cells in a row, which is the column limit of spreadsheets.
 const CELLS_MAX: usize = 16_384;
 
-/// How MySQL and PostgreSQL write null.
+/// The null marker of MySQL and PostgreSQL.
 pub const NULL: &str = "\\N";
 pub const QUOTES_ARE_TEXT: &str =
     "if quotes are ordinary characters in this file, give --quote none";
 pub const BACKSLASHES_ESCAPE: &str =
     "if backslashes escape characters in this file, give --escapes spark or --escapes mysql";
 
-/// The characters that have a meaning in a file.
+/// The special characters of a CSV file.
 #[derive(Debug, Clone, Copy)]
 pub struct Dialect {
     pub separator: u8,
@@ -40,7 +40,7 @@ struct Cell {
     is_null: bool,
 }
 
-/// Holds one row at a time.
+/// An incremental row parser, which holds one row at a time.
 pub struct Rows {
     pub dialect: Dialect,
     /// The cells, without their quotes and escapes.
@@ -52,7 +52,8 @@ pub struct Rows {
     pub line: u64,
     /// The row's last line so far.
     pub last_line: u64,
-    /// Of a row with several lines: the fewest and the most cells that one of them has, if quotes are text.
+    /// For a row that spans several lines, the minimum and maximum number of cells per line if quotes were ordinary
+    /// characters.
     pub line_cells: Option<(usize, usize)>,
     /// Whether a line of the row has a backslash.
     pub has_backslash: bool,
@@ -72,7 +73,7 @@ impl Rows {
         }
     }
 
-    /// Adds a line. Returns whether a row ends with it. After an error the next line begins a row.
+    /// Adds a line, and returns whether it completes a row. After an error, the next line starts a new row.
     pub fn push(&mut self, line: Line<'_>) -> Result<bool, InputError> {
         self.last_line = line.number;
         let mut text = line.text;
@@ -103,7 +104,7 @@ impl Rows {
         }
     }
 
-    /// The cells of the row. `trims`: without the spaces around those that are not quoted.
+    /// Returns the cells of the row. With `trims`, spaces around unquoted cells are removed.
     pub fn cells(&self, trims: bool) -> impl ExactSizeIterator<Item = &str> {
         self.cells.iter().map(move |cell| {
             let text = str::from_utf8(&self.text[cell.start..cell.end]);
@@ -112,7 +113,7 @@ impl Rows {
         })
     }
 
-    /// The cells that were in quotes.
+    /// Returns the cells that were quoted.
     pub fn quoted_cells(&self) -> impl Iterator<Item = &str> {
         self.cells(false).zip(&self.cells).filter(|(_, cell)| cell.is_quoted).map(|(text, _)| text)
     }
@@ -150,7 +151,7 @@ impl Rows {
         }
     }
 
-    /// Takes a cell's opening quote, or its mark of null.
+    /// Starts a cell, consuming its opening quote or its null marker.
     fn begin(&mut self, rest: &mut &[u8]) -> Cell {
         let Dialect { separator, quote, escapes } = self.dialect;
         let spaces = spaces(rest);
@@ -163,14 +164,15 @@ impl Rows {
             && let Some(after) = rest.strip_prefix(NULL.as_bytes())
             && after.first().is_some_and(|byte| [separator, b'\n'].contains(byte))
         {
-            // With a text, so that a row of nulls is not taken for an empty one.
+            // Keep the marker as the cell's text, so that a row of nulls is not mistaken for an empty row.
             self.text.extend_from_slice(NULL.as_bytes());
             (cell.is_null, *rest) = (true, after);
         }
         cell
     }
 
-    /// Reads to the end of a cell, and returns the separator or newline there. `None`: the cell has a further line.
+    /// Reads to the end of a cell, and returns the separator or newline that terminates it. Returns `None` if the cell
+    /// continues on the next line.
     fn read(&mut self, cell: Cell, rest: &mut &[u8]) -> Result<Option<u8>, InputError> {
         let Dialect { separator, quote, escapes } = self.dialect;
         let quote = quote.filter(|_| cell.is_quoted);
@@ -199,7 +201,7 @@ impl Rows {
         Ok(None)
     }
 
-    /// Takes the spaces after a closing quote, and the separator or newline.
+    /// Consumes the spaces after a closing quote, and the separator or newline that follows.
     fn after_quote(&self, cell: Cell, rest: &mut &[u8]) -> Result<u8, InputError> {
         *rest = &rest[spaces(rest)..];
         match rest.split_off_first() {
@@ -240,7 +242,7 @@ fn spaces(text: &[u8]) -> usize {
     text.iter().take_while(|byte| **byte == b' ').count()
 }
 
-/// What MySQL and PostgreSQL mean by a backslash and this byte.
+/// Returns the byte that a backslash followed by `byte` stands for in MySQL and PostgreSQL.
 fn unescaped(byte: u8) -> u8 {
     match byte {
         b'0' => 0,

@@ -7,10 +7,10 @@ use crate::input::text::Line;
 use crate::input::{Entry, InputError, Options, Sink, listed, quoted};
 use std::collections::BTreeSet;
 
-/// First cells that mark a row of sums.
+/// The values of a first cell that mark a row of totals.
 const TOTALS: [&str; 4] = ["total", "totals", "grand total", "sum"];
 
-/// The kinds of notes about rows. Each is given for its first row only.
+/// The kinds of notes about rows. Each is reported only for the first row that it applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Note {
     RepeatedHeader,
@@ -24,7 +24,7 @@ pub struct Table {
     pads_rows: bool,
     rows: Rows,
     doubts: Doubts,
-    /// Each name as JSON, with its colon; empty for a column without a name.
+    /// Each column name as a JSON key, including the colon. Empty for an unnamed column.
     labels: Vec<Vec<u8>>,
     object: Vec<u8>,
     noted: BTreeSet<Note>,
@@ -103,8 +103,8 @@ impl Table {
     }
 }
 
-/// Fails unless each cell has its column. A surplus cell is an error even if it is empty: an
-/// unquoted separator may have moved the others.
+/// Fails unless the cells match the columns. A surplus cell is an error even if it is empty, because an unquoted
+/// separator may have shifted the others.
 fn check(layout: &Layout, cells: &[&str], line: u64, pads_rows: bool) -> Result<(), InputError> {
     let (names, count) = (&layout.names, cells.len());
     let wrong_length = |advice: &str| {
@@ -134,8 +134,8 @@ fn check(layout: &Layout, cells: &[&str], line: u64, pads_rows: bool) -> Result<
     }
 }
 
-/// Whether a row repeats the header, as in files that were joined. It is an error if the names
-/// have another order there: the rows below would get the wrong ones.
+/// Returns whether a row repeats the header, as in concatenated files. Fails if the names are in a different order,
+/// because the rows below would get the wrong names.
 fn is_header_again(names: &[String], cells: &[&str], line: u64) -> Result<bool, InputError> {
     let is_name = |name: &String, cell: &str| {
         name == cell.trim() || (name == FIRST_NAME && cell.trim().is_empty())

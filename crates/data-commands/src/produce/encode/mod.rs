@@ -1,8 +1,8 @@
-//! Encodes lines, values or files as record batches. One thread reads and one
-//! encodes, so that neither waits for the network, nor the network for them.
+//! Encodes lines, values or files as record batches. One thread reads and another encodes, so that both overlap with
+//! sending over the network.
 //!
-//! Batches are sent in runs. A run holds consecutive lines, even if keys spread them
-//! over several partitions. So the number of acknowledged lines shows where to continue.
+//! Batches are sent in runs. A run holds consecutive input lines, even if their keys spread them over several
+//! partitions, so the number of acknowledged lines tells the user where to resume.
 
 mod writer;
 
@@ -28,67 +28,68 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use writer::Writer;
 
-/// How much is read at once.
+/// The number of bytes read at once.
 const PIECE_BYTES: usize = 256 << 10;
-/// Pieces that were read and not yet split.
+/// The maximum number of pieces that have been read but not yet split.
 const PIECES_WAITING_MAX: usize = 4;
-/// Runs that may wait to be sent.
+/// The maximum number of runs waiting to be sent.
 const BATCHES_WAITING_MAX: usize = 2;
-/// After this silence of the input, rows are no longer held to find a header.
+/// The time for which the input may be idle before the rows buffered for header detection are released.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
-/// A longer line exceeds any node's limit, so it is not read further.
+/// The maximum length of an incomplete line. A longer line exceeds any node's limit, so reading stops.
 const UNFINISHED_BYTES_MAX: usize = 1 << 30;
 
 /// The source of the records.
 pub enum Input {
     /// Each line is a record.
     Lines(Box<dyn Read + Send>),
-    /// The reader finds the records.
+    /// A file, and the reader that parses its records.
     File(Box<dyn Read + Send>, Box<Reader>),
     /// Each value is a record, newlines included.
     Values(Vec<Vec<u8>>),
 }
 
-/// How lines become batches.
+/// Options for encoding the input as batches.
 #[derive(Debug, Clone)]
 pub struct EncodeOptions {
     /// A batch is sent when it has this many records.
     pub records_max: usize,
     /// A batch is sent when it has this many bytes, or one larger record.
     pub bytes_max: usize,
-    /// The part of a line before the first of these is the key.
+    /// The separator between key and value. A line is split at its first occurrence.
     pub key_separator: Option<Vec<u8>>,
     /// The key of records whose line has none.
     pub key: Option<Vec<u8>>,
-    /// Each line is a key, and its record has no value.
+    /// Whether each line is a key, whose record has no value.
     pub are_tombstones: bool,
     /// The headers of every record.
     pub headers: Vec<(String, Vec<u8>)>,
-    /// How records are spread over partitions; `None`: all go to one.
+    /// The partitioning of records, or `None` if all go to one partition.
     pub spread: Option<Spread>,
-    /// How batches are compressed.
+    /// The compression of batches.
     pub compression: Compression,
     /// The schemas that keys and values are written with.
     pub schemas: Arc<Schemas>,
-    /// Prints the notes.
+    /// The progress display, through which notes are printed.
     pub progress: Progress,
 }
 
-/// How records are spread over partitions.
+/// The way in which records are distributed over partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Spread {
     pub partitions: NonZeroU32,
     pub by: By,
-    /// The first partition: random, so that many single records are spread as well.
+    /// The partition at which round-robin starts. It is random, so that many invocations with a single record each are
+    /// spread too.
     pub turn: u32,
 }
 
-/// What chooses a record's partition.
+/// The strategy that chooses a record's partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum By {
-    /// Each partition has its turn.
+    /// Round-robin over all partitions.
     Turn,
-    /// The key; records without one take turns.
+    /// By the record's key. Records without a key are distributed round-robin.
     Key,
     /// The partition that the record names, or else 0.
     Record,
@@ -99,25 +100,25 @@ pub enum By {
 pub struct Encoded {
     /// The batches as they are stored, each with its partition if records are spread.
     pub batches: Vec<(Option<u32>, Bytes)>,
-    /// How many records it holds.
+    /// The number of records in the run.
     pub records: u64,
-    /// Their size in the input, newlines included (unit: bytes).
+    /// The size of the run's records in the input, including newlines.
     pub input_bytes: u64,
-    /// Its largest line.
+    /// The run's largest line.
     pub largest: Largest,
-    /// The last line of its last record.
+    /// The last input line of the run's last record.
     pub last_line: u64,
 }
 
 /// The largest line of a run, which may exceed a node's limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Largest {
-    /// Counted from 1.
+    /// The line number, counted from 1.
     pub line: u64,
     pub bytes: usize,
 }
 
-/// Starts to read and encode `input`. If that fails, the error comes last.
+/// Starts the threads that read and encode `input`. If either fails, the error is the last item in the channel.
 pub fn start(
     input: Input,
     options: EncodeOptions,
@@ -140,11 +141,11 @@ pub fn start(
             outcome = encode(&mut encoder, &cut, &mut send);
         }
         if let Err(Stop::Failed(failure)) = outcome {
-            // Send everything before the failed line first, so that this line is always the one to continue with.
+            // Send everything before the failed line first, so that the user can always resume from that line.
             if encoder.flush(&mut send).is_err() {
                 return;
             }
-            // If nobody receives any more, another failure was reported first.
+            // If the receiver is gone, another failure has already been reported.
             let _ = batches.blocking_send(Err(failure));
         }
     })?;
@@ -174,7 +175,7 @@ fn read(mut input: Box<dyn Read + Send>, pieces: &SyncSender<io::Result<Vec<u8>>
     }
 }
 
-/// Why encoding stops early.
+/// The reason why encoding stops early.
 enum Stop {
     Failed(Failure),
     /// The receiver is gone.
@@ -191,7 +192,7 @@ fn encode(
         let piece = match pieces.try_recv() {
             Ok(piece) => piece,
             Err(TryRecvError::Empty) => {
-                // The input pauses: send what there is now, without waiting for more.
+                // No input is ready, so send what has been encoded instead of waiting for a full batch.
                 encoder.flush(send)?;
                 let mut next = pieces.recv_timeout(SILENCE_MAX);
                 if matches!(next, Err(RecvTimeoutError::Timeout)) {
@@ -226,7 +227,7 @@ impl From<InputError> for Stop {
 /// Finds the records in the input, and encodes them.
 struct Encoder {
     splitter: LineSplitter,
-    /// Takes the place of the splitter, unless the input is plain lines.
+    /// The file reader, which replaces `splitter` unless the input is plain lines.
     reader: Option<Box<Reader>>,
     output: Output,
 }
@@ -237,7 +238,7 @@ struct Output {
     options: EncodeOptions,
 }
 
-/// Takes the records that a reader finds in one piece.
+/// The sink for the records that a reader finds in one piece.
 struct FileSink<'s> {
     output: &'s mut Output,
     now: Timestamp,
@@ -265,7 +266,7 @@ impl Encoder {
     fn take(&mut self, piece: &[u8], now: Timestamp, send: Emit<'_>) -> Result<(), Stop> {
         let Self { splitter, reader, output } = self;
         if let Some(reader) = reader {
-            // Counted by piece: after decoding, a row no longer has its size in the file.
+            // Count bytes per piece, because a decoded row no longer has the size that it had in the file.
             output.writer.input_bytes += piece.len() as u64;
             return reader.take(piece, &mut FileSink { output, now, send });
         }

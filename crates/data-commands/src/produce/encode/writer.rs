@@ -1,4 +1,4 @@
-//! Gathers records into a batch for each partition, and gives them out in runs.
+//! Collects records into one batch per partition, and emits the batches in runs.
 
 use super::{By, Emit, EncodeOptions, Encoded, Largest, Spread, Stop, too_large};
 use crate::input::Entry;
@@ -8,7 +8,7 @@ use duramen_model::Timestamp;
 use duramen_model::batch::{BatchBuilder, BatchError, HEADER_BYTES};
 use std::collections::BTreeMap;
 
-/// The most that the records of a run hold, however many batches it has (unit: bytes).
+/// The maximum size of a run's records, summed over all its batches.
 const RUN_BYTES_MAX: usize = 16 << 20;
 
 pub struct Writer {
@@ -17,12 +17,12 @@ pub struct Writer {
     options: EncodeOptions,
     records: u64,
     run_bytes: usize,
-    /// The input that the next run accounts for (unit: bytes).
+    /// The number of input bytes that the next run accounts for.
     pub input_bytes: u64,
     largest: Largest,
     /// The last line of the last record.
     pub last_line: u64,
-    /// The next partition in turn.
+    /// The next partition for round-robin.
     turn: u32,
 }
 
@@ -40,7 +40,7 @@ impl Writer {
         }
     }
 
-    /// Adds a record, which takes `input_bytes` in the input.
+    /// Adds a record that occupies `input_bytes` bytes of the input.
     pub fn push(
         &mut self,
         entry: Entry<'_>,
@@ -104,7 +104,7 @@ impl Writer {
         send(Encoded { batches, records, input_bytes, largest, last_line })
     }
 
-    /// The partition for a record; 0 if records are not spread.
+    /// Returns the partition for a record, or 0 if records are not spread.
     fn place(&mut self, entry: &Entry<'_>) -> Result<u32, Stop> {
         let Some(Spread { partitions, by, .. }) = self.options.spread else { return Ok(0) };
         match (by, entry.key.or(self.options.key.as_deref())) {
@@ -133,7 +133,7 @@ impl Writer {
         }
     }
 
-    /// Returns by how much the batch has grown, without its header (unit: bytes).
+    /// Appends a record to a partition's batch. Returns the number of bytes added, not counting the batch header.
     fn push_to(
         &mut self,
         place: u32,

@@ -1,5 +1,7 @@
-//! Waits for all children of this process, not only for those that it has started: as the first process of a
-//! container it inherits every orphan, which would stay a zombie. Nothing else in the process may wait for a child.
+//! Reaps all children of this process, not only those that it started.
+//!
+//! As PID 1 in a container, the process inherits every orphan, which would otherwise remain a zombie. Nothing else in
+//! the process may wait for a child.
 
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, wait};
@@ -27,7 +29,7 @@ pub struct Child {
 }
 
 impl Children {
-    /// Waits for children from now on, in a task of its own.
+    /// Spawns a task that reaps children from now on.
     #[allow(clippy::disallowed_methods, reason = "ends with the command")]
     pub fn watch() -> io::Result<Self> {
         let (children, mut ends) = (Self::default(), signal(SignalKind::child())?);
@@ -42,7 +44,7 @@ impl Children {
     }
 
     pub fn spawn(&self, command: &mut Command) -> io::Result<Child> {
-        // Locked first, so that no status is collected before its process is listed.
+        // Take the lock before spawning, so that the child cannot be reaped before it is registered.
         let mut running = self.0.lock();
         let mut child = command.spawn()?;
         let (id, (sender, status)) = (Pid::from_child(&child), watch::channel(None));
@@ -68,12 +70,12 @@ impl Children {
 }
 
 impl Child {
-    /// Its exit status; `None` if nothing waits for children any more.
+    /// Waits for the exit status. Returns `None` if children are no longer being reaped.
     pub async fn wait(&mut self) -> Option<ExitStatus> {
         *self.status.wait_for(Option::is_some).await.ok()?
     }
 
-    /// Sends SIGKILL, unless it has ended: its id may then be that of another process.
+    /// Sends SIGKILL unless the process has exited, in which case its id may belong to another process.
     pub fn kill(&self) {
         if self.status.borrow().is_none() {
             let _ = kill_process(self.id, Signal::KILL);

@@ -1,8 +1,8 @@
-//! Ends the commands of a worker that dies, even by `kill -9`.
+//! Kills the running commands when a worker dies, even by `kill -9`.
 //!
-//! The guard is a second process of this program. The worker writes the number of each command's process group to the
-//! guard's standard input when the command starts, and the negated number when it has ended. The system closes that pipe
-//! when the worker ends, and the guard then kills the groups that are left.
+//! The guard is a second process of this program. The worker writes the id of each command's process group to the
+//! guard's standard input when the command starts, and the negated id when it has exited. The kernel closes that pipe
+//! when the worker exits, and the guard then kills the remaining groups.
 
 use super::children::{Child, Children};
 use duramen_commands::{Failure, block_on};
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// How often a group that was asked to end is looked at. No event tells when it is empty.
+/// The interval at which a terminating process group is polled, since no event signals that it is empty.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The worker's connection to its guard.
@@ -24,7 +24,7 @@ pub struct Guard {
     children: Children,
 }
 
-/// A command with the processes that it has started. They are killed when this is dropped, or the worker dies.
+/// The process group of a command. Its processes are killed when this value is dropped or the worker dies.
 pub struct ProcessGroup {
     id: Pid,
     pipe: Arc<PipeWriter>,
@@ -36,7 +36,8 @@ impl Guard {
         let (reader, writer) = io::pipe()?;
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["queue", "work", "--guard"]);
-        // It needs no credentials. In a group of its own it outlives a signal to the worker's group.
+        // The guard needs no credentials. It runs in its own process group, so that it survives a signal to the
+        // worker's group.
         for (name, _) in std::env::vars_os() {
             if name.as_encoded_bytes().starts_with(b"DURAMEN_") {
                 command.env_remove(name);
@@ -50,7 +51,7 @@ impl Guard {
 
     /// Starts a command in a process group of its own, so that Ctrl-C reaches only the worker.
     pub fn spawn(&self, command: &mut Command) -> io::Result<(Child, ProcessGroup)> {
-        // 0 is no group. Without a guard, no command starts.
+        // Check that the guard is alive by sending 0, which is not a group id. No command may start without a guard.
         send(&self.pipe, 0)
             .map_err(|_| io::Error::other("the worker's guard process has ended"))?;
         let child = self.children.spawn(command.process_group(0))?;
@@ -61,12 +62,12 @@ impl Guard {
 }
 
 impl ProcessGroup {
-    /// Sends a signal to all its processes; there may be none left.
+    /// Sends a signal to all processes in the group, if any are left.
     pub fn signal(&self, signal: Signal) {
         let _ = kill_process_group(self.id, signal);
     }
 
-    /// Resolves when all its processes have ended.
+    /// Resolves when all processes in the group have exited.
     pub async fn emptied(&self) {
         while test_kill_process_group(self.id).is_ok() {
             tokio::time::sleep(LOOK_INTERVAL).await;
@@ -85,16 +86,17 @@ fn send(mut pipe: &PipeWriter, number: i32) -> io::Result<()> {
     pipe.write_all(&number.to_ne_bytes())
 }
 
-/// Runs the guard until its worker has ended. Blocks.
+/// Runs the guard, blocking until its worker has exited.
 pub fn run() -> Result<(), Failure> {
     block_on(async {
-        // Caught and never read: `killall duramen` must leave the guard to a worker that is finishing its commands.
+        // Catch and ignore these signals, so that `killall duramen` does not stop the guard while its worker is
+        // finishing commands.
         let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
         let _caught = kinds.map(signal);
         let (mut groups, mut bytes) = (BTreeSet::new(), [0; 4]);
         while io::stdin().read_exact(&mut bytes).is_ok() {
             match i32::from_ne_bytes(bytes) {
-                // To `kill`, group 1 means all processes.
+                // Group 1 is excluded, because `kill` interprets it as all processes.
                 started @ 2.. => groups.insert(started),
                 ended => groups.remove(&ended.saturating_neg()),
             };

@@ -24,9 +24,10 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-/// The most commands at the same time. Each takes three open files, of the 1,024 that a process usually has.
+/// The maximum number of concurrent commands. Each uses three file descriptors, out of the usual limit of 1,024.
 const CONCURRENCY_MAX: i64 = 256;
-/// How long the messages of killed commands may take to be returned. Else their leases end by themselves.
+/// The maximum time to spend returning the messages of killed commands. Any that remain come back when their leases
+/// expire.
 const LAST_SETTLE_MAX: Duration = Duration::from_secs(2);
 
 /// Arguments of `duramen queue work`.
@@ -71,7 +72,7 @@ fn time_limit(text: &str) -> Result<Duration, String> {
     if limit.is_zero() { Err("for no limit, leave the flag out".into()) } else { Ok(limit) }
 }
 
-/// How far the worker is with stopping. It only advances.
+/// The worker's shutdown stage, which only ever advances.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     Working,
@@ -79,7 +80,7 @@ enum Stage {
     Killing,
 }
 
-/// Resolves at this stage or a later one.
+/// Returns a future that resolves once the stage is `wanted` or later.
 fn reached(stage: &watch::Sender<Stage>, wanted: Stage) -> impl Future<Output = ()> + use<> {
     let mut stage = stage.subscribe();
     async move { drop(stage.wait_for(|stage| *stage >= wanted).await) }
@@ -89,7 +90,7 @@ fn advance(stage: &watch::Sender<Stage>, to: Stage) {
     stage.send_modify(|stage| *stage = to.max(*stage));
 }
 
-/// Works until a signal or a failure.
+/// Runs the worker until a signal or a failure stops it.
 pub fn run(args: WorkArgs) -> Result<(), Failure> {
     match (&args.queue, args.command.split_first()) {
         (Some(queue), Some((name, arguments))) if !args.guard => {
@@ -117,7 +118,7 @@ async fn work(
     note(format!("working on {namespace}/{queue}; Ctrl-C stops it")).await;
     let worker = cluster.worker(namespace, queue).concurrency(args.concurrency).lease(args.lease);
     let working = worker.until(reached(&stage, Stage::Finishing)).run(|job: Job| {
-        // Started here and not in the future, so that a failure stops the worker before it leases more.
+        // Start the command outside the future, so that a failure stops the worker before it leases more messages.
         let started = program.start(&job).map_err(|error| {
             start_failure.get_or_init(|| cannot_start(&program.name, &error));
             advance(&stage, Stage::Finishing);
@@ -145,19 +146,22 @@ async fn work(
     start_failure.into_inner().map_or(Ok(()), Err)
 }
 
-/// Gives a wrong name or a missing permission the same advice as in other commands.
+/// Peeks at the queue, so that a wrong name or a missing permission fails with the same advice as in other commands.
 async fn check_access(cluster: &ClusterClient, path: &QueuePath) -> Result<(), Failure> {
     let (namespace, queue) = (path.namespace.clone(), path.queue.clone());
     let peek = pb::PeekQueueRequest { namespace, queue, limit: 1 };
     ask_cluster(cluster, async |queue| match queue.peek_queue(peek.clone()).await {
-        // A shard does not answer. The others do, and the worker can wait for their messages.
+        // One shard is unavailable, but the worker can still wait for messages from the others.
         Err(error) if error.has_reason(DetailedReason::ShardUnavailable) => Ok(()),
         peeked => peeked.map(drop),
     })
     .await
 }
 
-/// What a failed command means for its message. After `| head` has ended, each command that writes would fail.
+/// Returns the error to report for a message whose command failed.
+///
+/// If standard output is closed, as after `| head` has exited, every command that writes would fail. The worker then
+/// stops, and the message does not lose an attempt.
 async fn error_of(
     job: &Job,
     failed: Failed,
@@ -176,7 +180,8 @@ async fn error_of(
     failed.text().into()
 }
 
-/// Listens from now on. The future advances the stage at each signal, and returns the second one.
+/// Installs the signal handlers. The returned future advances the stage at each signal, and resolves to the second
+/// signal.
 #[allow(clippy::disallowed_methods, reason = "prints one line")]
 fn stop_at_signals(
     stage: &watch::Sender<Stage>,
@@ -205,7 +210,7 @@ async fn note(text: String) {
     write_stderr(format!("note: {}\n", escape::one_line(&text)).into_bytes()).await;
 }
 
-/// Looks for the program as its start will, so that a wrong name is noticed also while the queue is empty.
+/// Checks that the program can be found and executed, so that a wrong name is reported even while the queue is empty.
 fn find(name: &OsStr) -> io::Result<()> {
     let usable = |path: &Path| -> io::Result<()> {
         if path.is_dir() {

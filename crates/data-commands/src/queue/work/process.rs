@@ -22,20 +22,23 @@ use tokio::time::{sleep, timeout};
 
 /// Time between SIGTERM and SIGKILL at the time limit.
 const STOP_GRACE: Duration = Duration::from_secs(5);
-/// The end of standard error that is kept. With the exit status it fits the 1,024 bytes that a node stores.
+/// The number of trailing bytes of standard error to keep. Together with the exit status, they fit the 1,024 bytes that
+/// a node stores.
 const TAIL_BYTES_MAX: usize = 900;
-/// Linux starts no program with a variable above 128 KiB.
+/// The maximum size of an environment variable. Linux refuses to start a program with one above 128 KiB.
 const VARIABLE_BYTES_MAX: usize = 64 << 10;
-/// How much of standard error is read at once.
+/// The number of bytes of standard error read at once.
 const PIECE_BYTES: usize = 64 << 10;
-/// After the command's end, a process that has left its group may keep standard error open. So that is read only
-/// until it pauses this long, and only so many more times; they cover the largest buffer of a pipe.
+/// The pause after which standard error is no longer read once the command has exited. A process that has left the
+/// command's group may keep the pipe open. `LATE_PIECES_MAX` also limits the number of such reads, to enough for the
+/// largest pipe buffer.
 const LATE_PAUSE_MAX: Duration = Duration::from_millis(200);
 const LATE_PIECES_MAX: usize = 17;
-/// Standard output that reports nothing for this long is full, so it still has a reader.
+/// The timeout for checking standard output. If it reports no readiness for this long, it is full, and so still has a
+/// reader.
 const OUTPUT_CHECK_MAX: Duration = Duration::from_millis(100);
 
-/// What is run for each message.
+/// The program that is run for each message.
 pub struct Program {
     pub name: OsString,
     pub arguments: Vec<OsString>,
@@ -53,7 +56,8 @@ pub struct Running {
 }
 
 impl Program {
-    /// Starts the command for a message. No content of a message makes this fail, or one message would end all workers.
+    /// Starts the command for a message. The message's content must never make this fail, or one message could stop all
+    /// workers.
     pub fn start(&self, job: &Job) -> io::Result<Running> {
         let mut command = Command::new(&self.name);
         command.args(&self.arguments).stdin(Stdio::piped()).stderr(Stdio::piped());
@@ -91,21 +95,21 @@ fn saved(metadata: &[u8]) -> io::Result<TempPath> {
     save().map_err(|error| io::Error::other(format!("cannot save the metadata in TMPDIR: {error}")))
 }
 
-/// Why a command has failed.
+/// The failure of a command.
 pub struct Failed {
-    /// How it ended.
+    /// A description of how the command exited.
     pub status: String,
-    /// Whether it ended by itself, and was not stopped by the worker.
+    /// Whether the command exited by itself, rather than being stopped by the worker.
     pub is_own_end: bool,
-    /// The end of its standard error.
+    /// The last bytes of the command's standard error.
     tail: Vec<u8>,
 }
 
 impl Failed {
-    /// The error that is stored with the message.
+    /// Returns the error text that is stored with the message.
     pub fn text(&self) -> String {
         let tail = String::from_utf8_lossy(&self.tail);
-        // The cut may have split a character.
+        // Truncation may have split a character.
         match tail.trim_start_matches(char::REPLACEMENT_CHARACTER).trim() {
             "" => self.status.clone(),
             tail => format!("{}: {tail}", self.status),
@@ -113,11 +117,12 @@ impl Failed {
     }
 }
 
-/// Why the worker has stopped a command.
+/// The reason why the worker stopped a command.
 struct Stopped(String);
 
 impl Running {
-    /// Waits for the command's end, and kills what it has left running. When `kill` resolves, the command is killed.
+    /// Waits for the command to exit, and kills any processes that it left running. If `kill` resolves first, the
+    /// command is killed.
     pub async fn finish(self, kill: impl Future<Output = ()>) -> Result<(), Failed> {
         let Self { mut child, group, payload, time_limit, metadata_file: _kept } = self;
         let (stdin, stderr) = (child.stdin.take(), child.stderr.take());
@@ -130,7 +135,7 @@ impl Running {
                 never = feed(stdin, &payload) => match never {},
             };
             drop(group);
-            // It may have moved to another group.
+            // The command may have moved to another process group, so kill it directly too.
             child.kill();
             child.wait().await;
             has_ended.send_replace(true);
@@ -162,9 +167,10 @@ async fn wait_within(
         return Ok(status);
     }
     group.signal(Signal::TERM);
-    // A shell ends at once, while the programs that it has started still clean up.
+    // Wait for the whole group, because a shell exits immediately while the programs that it started are still cleaning
+    // up.
     let ended = async { tokio::join!(child.wait(), group.emptied()) };
-    // Its exit code no longer counts: many programs answer SIGTERM with 0.
+    // Ignore the exit code, because many programs exit with 0 on SIGTERM.
     let _ = timeout(STOP_GRACE, ended).await;
     Err(Stopped(format!("timed out after {limit:?}")))
 }
@@ -178,7 +184,7 @@ fn verdict(status: Option<ExitStatus>) -> Result<(), String> {
     }
 }
 
-/// Copies the command's standard error to the worker's, and returns its end.
+/// Copies the command's standard error to the worker's, and returns its last bytes.
 async fn pass_on(stderr: Option<ChildStderr>, mut has_ended: watch::Receiver<bool>) -> Vec<u8> {
     let (mut tail, mut late_pieces) = (Vec::new(), 0);
     let Some(mut stderr) = stderr else { return tail };
