@@ -317,7 +317,7 @@ async fn moved_to(
     let wanted = match to {
         ResetTarget::At(Position::Offset(offset)) => offset.0,
         ResetTarget::At(position) => return offset_of(position).await,
-        // A group without a committed offset begins at the start of the log.
+        // Without a committed offset, the shift is relative to offset 0.
         ResetTarget::By(count) => {
             let before = before.and_then(|before| u64::try_from(before).ok()).unwrap_or(0);
             before.saturating_add_signed(count)
