@@ -47,7 +47,7 @@ impl IndexEntry {
 const HELD_BYTES_MAX: u64 = 512;
 pub(super) const HELD_ENTRIES_MAX: usize = HELD_BYTES_MAX as usize / INDEX_ENTRY_BYTES;
 
-/// The newest entries, which are not in the file yet. A crash may lose them, like all entries after the checkpoint.
+/// The newest entries, which are not in the file yet. A crash loses them, like all entries after the checkpoint.
 #[derive(Debug, Clone, Default)]
 struct Held {
     first: u64,

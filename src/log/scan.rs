@@ -41,7 +41,7 @@ pub(super) struct Found {
     pub batches: u32,
 }
 
-/// The state of a store after its last intact frame.
+/// The content of a segment's store file after its last intact frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the doc of each variant describes its field")]
 pub enum Tail {

@@ -17,8 +17,8 @@ const SEGMENT_AGE: Duration = Duration::from_secs(24 * 60 * 60);
 /// The space that compaction leaves free beyond the log's reserve, so that it stops before appends are rejected.
 const SPARE_BYTES: u64 = 48 << 20;
 
-/// If any duration in a replica's settings is below this, the replica is checked in every housekeeping round even while
-/// idle.
+/// A compacted replica is checked in every housekeeping round, even while idle, if one of its compaction lags,
+/// retention times or its segment age is below this.
 const SHORT: Duration = Duration::from_secs(600);
 
 /// The configuration of a replica's log. In a tiered topic, the limits of its retention are the local ones. If all

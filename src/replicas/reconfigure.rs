@@ -15,8 +15,8 @@ pub(super) struct SettingsChange {
 }
 
 impl SettingsChange {
-    /// Returns `None` if the replica was not started, or if it already runs with these settings and is recorded with
-    /// them.
+    /// Returns the change that gives a replica these settings. Returns `None` if the replica was not started, if the
+    /// settings are already in use and saved in the data directory, or if they would turn tiering off.
     pub fn of(local: &LocalReplica, settings: TopicSettings) -> Option<Self> {
         let replica = local.started()?;
         let is_known = settings == local.plan.settings && replica.has_settings(&settings);

@@ -14,8 +14,8 @@ impl Marker {
         Self { key: format!("{cluster_id}/marker-{id}") }
     }
 
-    /// Whether the store has the marker. This reads the object, because a process of another user may be unable to do
-    /// that.
+    /// Whether the store has the marker. This reads the object instead of only checking that it exists, so it also
+    /// fails if the process runs as another user who may not read the store's objects.
     pub async fn is_in(&self, store: &Store) -> Result<bool, StoreError> {
         match store.get(&self.key).await {
             Err(error) if error.is_not_found() => Ok(false),

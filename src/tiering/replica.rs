@@ -14,7 +14,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The maximum size of an object, unless segments are smaller. An upload holds its object in memory.
+/// The size at which an object is closed, unless segments are smaller. Its last batch may take it beyond this size.
+/// An upload holds its object in memory.
 const OBJECT_BYTES_MAX: u64 = 32 << 20;
 /// The retry delay for readers.
 const RETRY_AFTER: Duration = Duration::from_millis(500);

@@ -26,7 +26,8 @@ const LOG_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Unreported {
     number: u64,
     measured: Measured,
-    /// Counts this append among those that could use the journal.
+    /// A guard that includes this append in the node's count of pending appends that could use the journal. That count
+    /// decides whether the journal is worth using.
     counted: Option<Counted>,
 }
 

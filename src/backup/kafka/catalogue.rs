@@ -33,6 +33,7 @@ const GROUPS: TopicId = TopicId(2);
 const GROUPS_REPLICAS: u32 = 3;
 /// The maximum number of topics in one request for settings.
 const TOPICS_MAX: usize = 200;
+/// The maximum number of committed offsets in one record batch.
 const POSITIONS_MAX: usize = 200;
 /// Kafka's resource type for topics. `TOMBSTONES_KEPT` is Kafka's default for `delete.retention.ms`.
 const TOPIC: i8 = 2;

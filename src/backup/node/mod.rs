@@ -184,8 +184,8 @@ impl NodeBackups {
         let open: Vec<_> = open.collect();
         let max_bytes = if from.next() == end { 1 } else { READ_BYTES };
         let chunk = replica.read_at_cut((from, end), &open, max_bytes).await?;
-        // Check this after the read. It can happen if the hold has expired, or if a snapshot from another replica was
-        // installed.
+        // Check this after the read. It can happen if the hold was released, for example for lack of space, or if a
+        // snapshot from another replica was installed.
         if replica.compacted().0 > cut.compacted.max(cut.stable) {
             return Err(Refusal::not_found("the partition was compacted beyond the cut"));
         }

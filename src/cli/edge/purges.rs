@@ -100,7 +100,7 @@ impl PurgeTopic {
     }
 }
 
-/// Appends a purge.
+/// Appends a URL to the purge topic, which tells the edges to drop it from their caches.
 pub async fn purge(PurgeArgs { url, topic }: PurgeArgs) -> Result<(), Failure> {
     let cluster = topic.connect().await?;
     let mut batch = BatchBuilder::new();

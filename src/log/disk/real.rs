@@ -172,7 +172,7 @@ impl DiskFile for RealFile {
         if len_bytes == 0 {
             return Ok(()); // The kernel refuses an empty range.
         }
-        // On other systems, `fallocate` also shortens a file that is longer.
+        // Outside Linux, `fallocate` would also truncate a file that is longer than `len_bytes`.
         if !cfg!(target_os = "linux") {
             return self.allocate_by_writing(len_bytes);
         }

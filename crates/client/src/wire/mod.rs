@@ -24,7 +24,7 @@ mod unary;
 pub mod pb {
     /// The proglog API.
     pub mod log {
-        /// `log.v1`
+        /// The generated code for the protobuf package `log.v1`.
         pub mod v1 {
             include!("generated/log.v1.rs");
         }
@@ -33,12 +33,12 @@ pub mod pb {
     pub mod duramen {
         /// The API that plugins implement.
         pub mod plugin {
-            /// `duramen.plugin.v1`
+            /// The generated code for the protobuf package `duramen.plugin.v1`.
             pub mod v1 {
                 include!("generated/duramen.plugin.v1.rs");
             }
         }
-        /// `duramen.v1`
+        /// The generated code for the protobuf package `duramen.v1`.
         pub mod v1 {
             include!("generated/duramen.v1.rs");
             include!("generated/duramen.v1.peer.rs");

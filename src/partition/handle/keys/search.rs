@@ -72,8 +72,8 @@ impl Search<'_> {
     async fn backwards(&mut self, mut end: Offset) -> Result<(), ReadError> {
         let mut offsets = FIRST_RANGE_OFFSETS;
         while self.newest.contains(&None) {
-            // Use the possibly unknown start, so that recent records can be found while the object store is
-            // unreachable.
+            // Unlike `known_start`, this does not fail before the partition's objects are listed, so recent records can
+            // be found while the object store is unreachable.
             let start = self.partition.start_offset();
             if end <= start {
                 return self.partition.known_start().map(drop);
