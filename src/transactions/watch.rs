@@ -36,7 +36,7 @@ const REPORTED_AFTER: Duration = Duration::from_secs(2);
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// The interval between searches for transactions that block readers.
 const NAMING_INTERVAL: Duration = Duration::from_secs(2);
-/// The maximum number of such transactions whose transactional id is looked up.
+/// The maximum number of transactions that block readers for which one search looks up the transactional id.
 const NAMED_MAX: usize = 100;
 
 impl NodeTransactions {

@@ -35,7 +35,7 @@ impl Observer {
         self.client.address()
     }
 
-    /// Returns the node's actors that match a pattern, or all actors if the pattern is empty.
+    /// Returns the node's components (supervisors, actors and workers) that match a pattern, or all if it is empty.
     ///
     /// # Errors
     /// Nothing matches the pattern, or the node cannot be reached.
@@ -69,10 +69,10 @@ impl Observer {
         self.client.read(answered)
     }
 
-    /// Performs an action on the actor at `path`.
+    /// Performs an action on the actor or supervisor at `path`.
     ///
     /// # Errors
-    /// The actor does not exist, the action is not possible now, or the node cannot be reached.
+    /// The path does not exist, the action is not possible now, or the node cannot be reached.
     pub async fn act(
         &mut self,
         action: pb::Action,

@@ -46,7 +46,7 @@ pub struct Supervisor {
     pub(super) shared: Arc<Shared>,
     pub(super) id: u64,
     pub(super) path: ActorPath,
-    /// Whether the children that are added through this handle are vital.
+    /// Whether children added through this handle are vital: the supervisor escalates instead of quarantining them.
     pub(super) adds_vital: bool,
 }
 

@@ -105,7 +105,7 @@ impl Rounds {
     }
 }
 
-/// A log whose append waits for a round.
+/// A log whose append is waiting for the journal's next round, which syncs the appends of several logs together.
 pub(super) struct InRound {
     pub log: Box<OpenLog>,
     pub queue: Arc<Queue>,

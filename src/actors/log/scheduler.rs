@@ -195,7 +195,7 @@ impl<T, L, W> Scheduler<T, L, W> {
     ) -> AfterSleep {
         let next = match self.idle.iter().rposition(is_mine) {
             None => {
-                // It was counted when it was woken.
+                // Waking the thread has already removed it from `idle` and counted it in `running`.
                 thread.0 = (self.running > 0).then_some(self.epoch);
                 AfterSleep::Work
             }

@@ -10,7 +10,7 @@ use slog::{info, warn};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// The maximum number of published nodes. Larger clusters are not supported.
+/// The maximum number of nodes that this node tracks from gossip. Larger clusters are not supported.
 const PRESENT_MAX: usize = 1024;
 
 impl MembershipActor {

@@ -133,7 +133,8 @@ impl Backlog {
         })
     }
 
-    /// Adds stable bytes that end at `end` to the young or the dirty bytes.
+    /// Counts a segment that ends at `end`, at or below the stable offset. Its bytes go to `young_bytes` if it or an
+    /// earlier segment is too young to compact, and to `dirty_bytes` otherwise.
     fn add(&mut self, end: Offset, bytes: u64, is_young: bool) {
         if is_young || self.young_bytes > 0 {
             self.young_bytes += bytes;

@@ -140,8 +140,8 @@ impl ClusterChunks {
         }
     }
 
-    /// Resolves a position whose offset may change over time, and fetches the topic id for a following read. Returns
-    /// the offset if a node had to resolve it.
+    /// Resolves a position whose offset may change over time, and fetches the topic id for a read that follows the
+    /// log. Returns the offset if a node had to resolve it.
     async fn locate(&mut self) -> Result<Option<Offset>, ClientError> {
         let position = self.options.position;
         if let Position::Start | Position::Offset(_) = position {
@@ -246,7 +246,7 @@ impl ClusterChunks {
         loop {
             self.ensure_open().await?;
             let Some((_, chunks)) = &mut self.chunks else { continue };
-            // Only a following read may wait indefinitely.
+            // Only a read that follows the log may wait indefinitely.
             let received = if self.options.follow {
                 chunks.next().await
             } else {
@@ -261,7 +261,7 @@ impl ClusterChunks {
                     }
                 }
                 Ok(None) if !self.options.follow => return Ok(None),
-                // A following read never completes by itself, so the replica must be shutting down.
+                // A read that follows the log never completes by itself, so the replica must be shutting down.
                 Ok(None) => {
                     let address = self.drop_replica();
                     let source = "it ended a read that has no end".into();
@@ -397,7 +397,7 @@ impl ClusterChunks {
         let has_others = self.cluster.routes().replicas(&self.target).len() > 1;
         let may_pass = match &error {
             ClientError::Refused(refusal) => self.may_pass(refusal, has_others, waited),
-            // Without another replica, only an open following read is retried. Other reads fail immediately.
+            // Without another replica, only an open read that follows the log is retried. Others fail immediately.
             ClientError::Unavailable { .. } | ClientError::Lost { .. } => {
                 has_others || self.is_under_way()
             }

@@ -19,7 +19,7 @@ use tokio::time::timeout;
 /// A shard with its offer or error.
 type Answer = (u32, Result<pb::ShardOffer, Refusal>);
 
-/// Limits the wait for one of several shards.
+/// Applies a timeout to a request to one shard, so that an unresponsive shard does not block a request to several.
 pub(super) async fn in_time<T>(
     asking: impl Future<Output = Result<T, Refusal>>,
 ) -> Result<T, Refusal> {

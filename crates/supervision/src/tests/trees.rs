@@ -1,4 +1,4 @@
-//! Groups, nesting, quarantine, and operators' commands to a running tree.
+//! Tests of siblings that restart together, nested supervisors, quarantine, and operators' commands to a running tree.
 
 use super::*;
 use std::task::Wake;

@@ -183,8 +183,8 @@ fn corpora_are_small_enough_to_be_kept() {
     assert!(total <= CORPUS_BYTES_MAX, "{total} bytes in all");
 }
 
-/// Regenerates the seed inputs, and keeps the inputs that a fuzzer found (`found-…`). Run it with `cargo test --lib
-/// fuzz::replay::write -- --ignored`.
+/// Regenerates the seed inputs, and keeps the inputs that a fuzzer found (`found-…`). Run it with
+/// `cargo test --lib fuzz::replay::write -- --ignored`.
 #[test]
 #[ignore = "writes into the repository"]
 fn write_the_inputs_to_begin_with() {

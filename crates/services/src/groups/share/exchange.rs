@@ -128,8 +128,8 @@ impl Share {
         self.waiters.extract_if(.., is_due).for_each(|(_, waiter)| waiter.wake(turn));
     }
 
-    /// Responds as soon as records are available. A session has at most one waiter, because an earlier one has lost its
-    /// caller.
+    /// Responds as soon as records are available, or when the wait times out. A session has at most one waiter, because
+    /// an earlier one has lost its caller.
     pub(super) fn wait(&mut self, ticket: Ticket, wait: Wait, turn: &mut GroupStep) {
         let Wait { by, partitions, at_most } = wait;
         let names = self.members.get(&by.member).map(|member| &member.names);
