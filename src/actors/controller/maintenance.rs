@@ -308,13 +308,18 @@ fn news_of(
     term: Term,
     members: &Membership,
 ) -> Option<GroupReport> {
+    // During a joint change, the group still needs a majority of its old voters. If the new voters were reported now,
+    // they would be shown as members, and the group would seem to survive failures that it does not survive yet.
+    if members.is_joint() {
+        return None;
+    }
     // Reports only change replicas that join or leave.
     let is_member = |replica: &Replica| replica.state == ReplicaState::Member;
     if placement.is_some_and(|known| known.replicas.iter().all(is_member)) {
         return None;
     }
-    let voters: Vec<_> = members.voters.union(&members.outgoing).copied().collect();
-    let learners: Vec<_> = members.learners.union(&members.learners_next).copied().collect();
+    let voters: Vec<_> = members.voters.iter().copied().collect();
+    let learners: Vec<_> = members.learners.iter().copied().collect();
     let differs = if let Some(known) = placement {
         term >= known.term && known.with_members(known.term, &voters, &learners) != *known
     } else {
@@ -327,6 +332,32 @@ fn news_of(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn new_voters_are_reported_only_after_the_joint_change_has_ended() {
+        let ids: Vec<_> = (1..=5).map(|node| ReplicaId::new(NodeId(node), node)).collect();
+        let (old, new) = ids.split_at(3);
+        let members = old.iter().map(|&id| Replica { id, state: ReplicaState::Member });
+        let joining = new.iter().map(|&id| Replica { id, state: ReplicaState::Joining });
+        let placement = Placement {
+            replicas: members.chain(joining).collect(),
+            founders: Vec::new(),
+            term: Term(1),
+            start: duramen_model::Offset(0),
+        };
+        let grown = Membership::of(ids.iter().copied());
+        let joint = Membership {
+            outgoing: old.iter().copied().collect(),
+            auto_leave: true,
+            ..grown.clone()
+        };
+        let catalogue = Catalogue::default();
+        for group in [(GroupId::LOG, Some(&placement)), (GroupId::CONTROLLER, None)] {
+            let voters = |members| Some(news_of(&catalogue, group, Term(1), members)?.voters);
+            assert_eq!(voters(&joint), None);
+            assert_eq!(voters(&grown), Some(ids.clone()));
+        }
+    }
 
     #[test]
     fn a_newer_protocol_waits_for_a_day_so_that_nodes_can_go_back() {
