@@ -178,12 +178,25 @@ impl Drop for CompactorActor {
             cancel.store(true, Ordering::SeqCst);
         }
         let tasks: Vec<PassTask> = self.queue.drain(..).map(|request| request.task).collect();
-        // Closing the files that the tasks hold can block.
-        if !tasks.is_empty()
-            && let Ok(runtime) = tokio::runtime::Handle::try_current()
-        {
-            runtime.spawn_blocking(move || drop(tasks));
+        if !tasks.is_empty() {
+            drop_in_background(tasks);
         }
+    }
+}
+
+impl QueuePass {
+    /// Replies that the run was cancelled before it began.
+    fn abandon(self) {
+        self.reply.send(PassOutcome::Abandoned { has_changed: false });
+        drop_in_background(vec![self.task]);
+    }
+}
+
+/// Drops tasks on the blocking pool. They may hold the last references to a deleted partition's files, and closing those
+/// can block.
+fn drop_in_background(tasks: Vec<PassTask>) {
+    if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+        runtime.spawn_blocking(move || drop(tasks));
     }
 }
 
@@ -202,7 +215,7 @@ impl Handler<QueuePass> for CompactorActor {
     fn handle(&mut self, request: QueuePass, context: &mut Self::Context) {
         // The `CancelPass` for this request may have arrived first.
         if request.task.cancel.load(Ordering::SeqCst) {
-            request.reply.send(PassOutcome::Abandoned { has_changed: false });
+            request.abandon();
             return;
         }
         self.queue.push_back(request);
@@ -216,7 +229,7 @@ impl Handler<CancelPass> for CompactorActor {
     fn handle(&mut self, CancelPass { cancel }: CancelPass, _: &mut Self::Context) {
         let index = self.queue.iter().position(|queued| Arc::ptr_eq(&queued.task.cancel, &cancel));
         if let Some(request) = index.and_then(|index| self.queue.remove(index)) {
-            request.reply.send(PassOutcome::Abandoned { has_changed: false });
+            request.abandon();
         }
     }
 }
