@@ -18,14 +18,18 @@ fn a_cluster_of_f550718c_that_grows_to_five_nodes_survives_the_loss_of_two() {
     let variables = [("DURAMEN_STORE_URL", store.as_str()), ("DURAMEN_CLUSTER_TICK", "300ms")];
     let mut nodes = start_cluster_in(fixture.path(), &variables);
     let rpc = nodes[2].rpc.clone();
-    let status: Value =
-        serde_json::from_str(&command(&rpc, "cluster status --json").unwrap()).unwrap();
-    let seed = status["nodes"][0]["gossip_addr"].as_str().unwrap();
+    // The catalogue has the fixture's addresses until the nodes have registered again.
+    let seed = until_ok("the first node's new address is known", || {
+        let text = command(&rpc, "cluster status --json")?;
+        let status: Value = serde_json::from_str(&text).unwrap();
+        let address = status["nodes"][0]["gossip_addr"].as_str().unwrap();
+        if address.ends_with(":8401") { Ok(address.to_owned()) } else { Err(text) }
+    });
     let network = Subnet::allocate();
     for number in 3..5 {
         let name = format!("node-{number}");
         let gossip = format!("{}:8401", network.host(number));
-        let flags = ["--node-name", &name, "--gossip-addr", &gossip, "--join", seed];
+        let flags = ["--node-name", &name, "--gossip-addr", &gossip, "--join", &seed];
         let directory = fixture.path().join(format!("n{number}"));
         let mut program = serve(&directory, &flags);
         nodes.push(Binary::start_as(&directory, program.envs(variables).stderr(Stdio::null())));
