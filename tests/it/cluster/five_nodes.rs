@@ -23,8 +23,8 @@ pub fn command(rpc: &str, line: &str) -> Result<String, String> {
     if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
 }
 
-/// Waits until each partition of the topic and of all internal topics has five voters. Then it does not matter which
-/// two nodes are lost.
+/// Waits until the controller, and each partition of the topic and of all internal topics, has five voters. Then it
+/// does not matter which two nodes are lost.
 pub fn until_five_voters(rpc: &str) {
     // Each step of progress has its own time limit, because there are many on a loaded machine.
     let mut missing = usize::MAX;
@@ -35,6 +35,14 @@ pub fn until_five_voters(rpc: &str) {
             if now < missing { Ok(now) } else { Err(listed) }
         });
     }
+    // `cluster health` is content with three of them.
+    until_ok("all nodes vote in the controller's group", || {
+        let text = command(rpc, "cluster status --json")?;
+        let status: Value = serde_json::from_str(&text).unwrap();
+        let nodes = status["nodes"].as_array().unwrap();
+        let voters = nodes.iter().filter(|node| node["controller_voter"] == true).count();
+        if voters == 5 { Ok(()) } else { Err(text) }
+    });
     until_ok("the cluster is healthy", || command(rpc, "cluster health --nodes 5"));
 }
 
