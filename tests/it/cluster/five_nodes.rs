@@ -97,8 +97,9 @@ pub fn assert_services_work(rpc: &str, kafka: SocketAddr) {
     until_ok("a job is enqueued", || {
         command(rpc, &format!("queue enqueue {NAMESPACE}/after-losses work"))
     });
+    // An election can cost the response, but not the lease. The default lease would outlast the wait.
     let job = until_ok("it is delivered", || {
-        command(rpc, &format!("queue dequeue {NAMESPACE}/after-losses --ack"))
+        command(rpc, &format!("queue dequeue {NAMESPACE}/after-losses --ack --lease 10s"))
     });
     assert!(job.contains("work"), "{job}");
 }
