@@ -110,13 +110,20 @@ impl Issuer {
 
 /// Changes the policy as its administrator, once there is a cluster.
 pub fn change(admin: &mut Admin, change: Change) -> pb::AccessState {
+    let is_removal = matches!(change, Change::Remove(_));
     let request = pb::ChangeAccessRequest { change: Some(change) };
     let mut state = None;
+    let mut may_be_stored = false;
     until("there is a cluster, and root may change its policy", || {
-        let changed = block_on(admin.change_access(request.clone()));
+        let mut changed = block_on(admin.change_access(request.clone()));
+        // An earlier attempt has removed the lines.
+        if is_removal && may_be_stored && code(&changed) == Some(Code::NotFound) {
+            changed = block_on(admin.get_access(pb::GetAccessRequest {}));
+        }
         let is_early = matches!(code(&changed), Some(Code::FailedPrecondition | Code::Unavailable));
-        // The controller's leader has changed, and the change may be stored. It is the same if it is stored twice.
+        // The controller's leader has changed, and the change may be stored. Only a removal fails if it is repeated.
         let is_unknown = code(&changed) == Some(Code::Unknown);
+        may_be_stored |= is_unknown;
         assert!(changed.is_ok() || is_early || is_unknown, "{changed:?}");
         state = changed.ok();
         state.is_some()
