@@ -1,18 +1,25 @@
 // Commands that have the addresses of several nodes, of which the first cannot serve.
 
 use crate::harness::binary::run;
-use duramen::testing::{Cluster, TestNode, until};
+use duramen::testing::{Cluster, TestNode, until, until_ok};
 use serde_json::Value;
 use std::io::{Read, Write, copy};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::thread;
 
-/// Runs a command that must succeed, and returns its JSON.
-fn succeed(line: &str, addresses: &str) -> Value {
+/// Runs a command. Returns its JSON, or its error.
+fn attempt(line: &str, addresses: &str) -> Result<Value, String> {
     let line = format!("{line} --json --addr {addresses}");
     let output = run(&line.split(' ').collect::<Vec<_>>(), b"");
-    assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
-    serde_json::from_slice(&output.stdout).unwrap()
+    if !output.status.success() {
+        return Err(format!("{line}: {}", String::from_utf8_lossy(&output.stderr)));
+    }
+    Ok(serde_json::from_slice(&output.stdout).unwrap())
+}
+
+/// Runs a command that must succeed, and returns its JSON.
+fn succeed(line: &str, addresses: &str) -> Value {
+    attempt(line, addresses).unwrap()
 }
 
 #[test]
@@ -26,9 +33,14 @@ fn commands_pass_over_a_node_that_hangs_is_cut_off_or_was_removed() {
         let deleted = run(&["topic", "delete", "none", "--addr", &address(1).to_string()], b"");
         deleted.status.code() == Some(64)
     });
-    assert_eq!(succeed("cluster status", &all)["node"], 1);
-    succeed("quota set reader --read-bytes 1MiB", &all);
-    assert_eq!(succeed("quota list", &all)["quotas"].as_array().unwrap().len(), 1);
+    // During an election the first node has no majority either, and then the earlier address wins.
+    until("the first node is chosen", || {
+        attempt("cluster status", &all).is_ok_and(|status| status["node"] == 1)
+    });
+    until_ok("the quota is set", || attempt("quota set reader --read-bytes 1MiB", &all));
+    until("the quota is listed", || {
+        attempt("quota list", &all).is_ok_and(|list| list["quotas"].as_array().unwrap().len() == 1)
+    });
 
     cluster.heal();
     succeed("node remove n3", &address(1).to_string());
