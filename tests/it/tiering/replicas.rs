@@ -7,8 +7,17 @@ use duramen::testing::Cluster;
 /// Appends each record at the node that leads then: on a loaded machine the leader can change.
 fn append_at_leader(cluster: &Cluster, numbers: Range<u64>) {
     for number in numbers {
+        let mut was_proposed = false;
         cluster.until("the record is stored", |cluster| {
             let leader = replica(cluster.node(cluster.leader_of(TOPIC, 0)));
+            // An attempt that failed with its leader may have stored the record.
+            if was_proposed {
+                let Ok(end) = block_on(leader.read_index()) else { return false };
+                if end.0 > number {
+                    return true;
+                }
+            }
+            was_proposed = true;
             leader.propose_records(vec![record(number)]).and_then(block_on).is_ok()
         });
     }
