@@ -36,6 +36,7 @@ fn a_replacement_takes_only_the_local_part_from_its_leader_and_serves_all() {
     let leader = cluster.leader_of(TOPIC, 0);
     append_at_leader(&cluster, 30..RECORDS);
     for (_, node) in cluster.nodes() {
+        node.until("all records are committed", |node| replica(node).stable_offset().0 >= RECORDS);
         until_local_from(node, RECORDS - 9);
         assert_eq!(numbers(node), Vec::from_iter(0..RECORDS));
     }
