@@ -120,7 +120,8 @@ fn the_commands_report_an_ambiguous_message_index() {
     let nested = "message Paid { int64 paid = 1; } message Refunded { int64 refunded = 1; }";
     let map = "map<string, string> tags = 1;";
     let file = |body: String| format!("syntax = \"proto3\"; message Event {{ {body} }}");
-    assert_eq!(http(&address, "PUT", "/mode", r#"{"mode":"IMPORT"}"#).0, 200);
+    // The first change creates the registry's topic, which can take longer than a request waits for a leader.
+    until("the mode is set", || http(&address, "PUT", "/mode", r#"{"mode":"IMPORT"}"#).0 == 200);
     let import = json!({
         "id": 1, "schemaType": "PROTOBUF", "schema": file(format!("{map} {nested}")), "ambiguousIndexes": true
     });
