@@ -117,14 +117,13 @@ fn settings_that_cannot_be_recorded_apply_except_for_the_start_of_tiering() {
     set(&node, "segment_bytes_max=64KiB").unwrap();
     append(&node, 0..30);
     let record = node.data_dir().join("replicas.json");
-    let aside = node.data_dir().join("aside");
-    std::fs::rename(&record, &aside).unwrap();
+    std::fs::remove_file(&record).unwrap();
     std::fs::create_dir(&record).unwrap();
     set(&node, "retention_bytes=400kB local_retention_bytes=128KiB").unwrap();
     node.until("retention has run", |node| replica(node).start_offset().0 == 12);
     assert!(replica(&node).tiering().is_none());
+    // The node's next attempt writes the whole file.
     std::fs::remove_dir(&record).unwrap();
-    std::fs::rename(&aside, &record).unwrap();
     until_local_from(&node, 24);
     assert!(std::fs::read_to_string(&record).unwrap().contains("local_retention_bytes"));
     assert_eq!(numbers(&node), Vec::from_iter(12..30));
