@@ -14,6 +14,7 @@
 # readers do not see:
 #   <!-- check: values differ -->   numbers, names of nodes and kinds of messages do
 #   <!-- check: lines differ -->    only how the output begins is compared
+#   <!-- check: soon -->            a command is typed again until it does what the page shows
 #   <!-- check: example: WHY -->    it is not typed
 #   <!-- check: takes at least N s -->
 #   <!-- check: takes at most half as long -->   as the last block with the comment above
@@ -133,12 +134,14 @@ typed() { # COMMAND EXPECTED-FILE
   local code wanted=0 tries=1
   ! grep -q '^error:' "$2" || wanted=1
   # Whoever looks for what comes soon looks again.
-  [[ $1 != "duramen node list" ]] || tries=20
+  [[ $1 != "duramen node list" && $mode != soon ]] || tries=20
   for ((; tries > 0; tries--)); do
     code=0
     timeout -k 5 60 bash -c "$(declare -f terminal); terminal \"\$1\" now" - "$1" </dev/null >now.out || code=$?
     cat now.err >>now.out
-    [ $tries = 1 ] || ! matches "$(values <"$2")" "$(values <now.out)" || break
+    if [ $tries != 1 ] && [ $((code != 0)) = $wanted ]; then
+      if ! says "$2" || matches "$(values <"$2")" "$(values <now.out)"; then break; fi
+    fi
     [ $tries = 1 ] || sleep 0.5
   done
   [ -z "${README_SHOW:-}" ] || cat now.out
