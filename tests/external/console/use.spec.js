@@ -122,6 +122,9 @@ test("a certificate signs in, and its permissions hold at other nodes", async ({
     await expect(page.getByLabel("Positions").getByRole("link")).toHaveText(["orders/0"]);
   }
   nodes.run("acl add alice * observe,describe");
+  // The page does not repeat a denied request, so the second node must have the rule before it is asked.
+  const second = JSON.parse(nodes.run("cluster status --json")).nodes[1].rpc_addr;
+  await expect.poll(() => nodes.run(`acl explain alice observe --table --addr ${second}`)).toContain("now: it passes");
   await page.goto(`${nodes.urls[0]}#/cluster`);
   await expect(page.locator("dd", { hasText: /iB of .*iB/ })).toHaveCount(2, { timeout: 60_000 });
   await page.goto(`${nodes.urls[0]}#/alerts`);
