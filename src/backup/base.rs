@@ -1,29 +1,29 @@
 //! Finds the base of an incremental backup: the cluster's newest backup, and the files that a failed backup has
 //! uploaded since then.
 
-use super::check::quick_faults;
+use super::check::check_file_sizes;
 use super::layout::{manifest_key, open};
-use super::unfinished::{self, Change, Notes, Stored, Unfinished, note_key};
-use super::{BackupError, Manifest, Meter, Partition, index};
+use super::unfinished::{self, PartitionUploadDelta, ProgressNoteWriter, StoredPartitions, UnfinishedBackup, note_key};
+use super::{BackupError, Manifest, ProgressReporter, Partition, index};
 use duramen_store::Store;
 use std::collections::BTreeSet;
 
 /// The maximum number of recent backups that are searched for one of the same cluster.
 pub(super) const EARLIER_MAX: usize = 100;
 
-pub(super) struct Base {
+pub(super) struct IncrementalBase {
     earlier: Option<Manifest>,
-    pub failed: Option<Unfinished>,
+    pub failed: Option<UnfinishedBackup>,
 }
 
-impl Base {
+impl IncrementalBase {
     /// Finds the base for a new backup. `complete` lists the store's complete backups, oldest first. A full backup
     /// builds only on a failed full backup.
     pub async fn find(
         store: &Store,
         complete: &[String],
         (cluster_id, is_full): (&str, bool),
-        meter: &Meter,
+        meter: &ProgressReporter,
     ) -> Result<Self, BackupError> {
         let mut base = Self { earlier: None, failed: None };
         for name in complete.iter().rev().take(if is_full { 0 } else { EARLIER_MAX }) {
@@ -34,15 +34,15 @@ impl Base {
                 }
                 Ok(_) | Err(BackupError::Unknown { .. }) => {}
                 Err(error) if error.is_of_store() => return Err(error),
-                Err(error) => meter.note(error.to_string()),
+                Err(error) => meter.add_warning(error.to_string()),
             }
         }
         let mut others = index::read(store).await?;
-        others.extend(unfinished::listed(store).await?.into_keys());
+        others.extend(unfinished::list_notes(store).await?.into_keys());
         let since = base.earlier.as_ref().map(|earlier| &earlier.name);
         others.retain(|name| Some(name) > since && complete.binary_search(name).is_err());
         for name in others.iter().rev().take(EARLIER_MAX) {
-            let read = Unfinished::read(store, name, |note| {
+            let read = UnfinishedBackup::read(store, name, |note| {
                 note.cluster_id == cluster_id && (note.is_full || !is_full)
             });
             base.failed = read.await?;
@@ -62,12 +62,12 @@ impl Base {
 
     /// Returns the partitions whose files are all present. Those that come from the failed backup are also added to
     /// `notes`. The caller must hold the lease.
-    pub async fn take_whole(
+    pub async fn take_complete_partitions(
         &mut self,
         store: &Store,
-        notes: &Notes,
-        meter: &Meter,
-    ) -> Result<Stored, BackupError> {
+        notes: &ProgressNoteWriter,
+        meter: &ProgressReporter,
+    ) -> Result<StoredPartitions, BackupError> {
         // A deletion removes manifests and progress notes before it checks for leases. If they still exist, a deletion
         // has either not begun or will see our lease.
         let mut partitions: Vec<Partition> = Vec::new();
@@ -80,22 +80,22 @@ impl Base {
         if let Some(failed) = &mut self.failed
             && store.has(&note_key(&failed.name, 0)).await?
         {
-            meter.note(format!(
+            meter.add_warning(format!(
                 "the backup goes on with what the unfinished {} stored",
                 failed.name
             ));
             partitions.extend(std::mem::take(&mut failed.partitions).into_values());
         }
-        let mut faults = quick_faults(store, &partitions).await?.into_iter().peekable();
-        let mut stored = Stored::new();
+        let mut faults = check_file_sizes(store, &partitions).await?.into_iter().peekable();
+        let mut stored = StoredPartitions::new();
         for (number, partition) in partitions.into_iter().enumerate() {
             if let Some((_, fault)) = faults.next_if(|(of, _)| *of == number) {
                 while faults.next_if(|(of, _)| *of == number).is_some() {}
-                meter.note(format!("a partition is stored anew, because {fault}"));
+                meter.add_warning(format!("a partition is stored anew, because {fault}"));
                 continue;
             }
             if number >= of_earlier {
-                notes.add(Change { kept: 0, partition: partition.clone() });
+                notes.add(PartitionUploadDelta { kept: 0, partition: partition.clone() });
             }
             stored.insert((partition.topic, partition.partition), partition);
         }

@@ -16,7 +16,7 @@ const OLDEST_ASKED_MAX: usize = 64;
 
 /// The thoroughness of a backup check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Depth {
+pub enum VerifyDepth {
     /// Checks that each file exists, has the expected length and is not archived. This costs one listing and a one-byte
     /// read of some files.
     Sizes,
@@ -54,7 +54,7 @@ fn check_length(object: String, file: &StoredFile, found: Option<u64>) -> Result
 
 /// Returns an error for each file that is missing, archived or of the wrong length, with the index of its partition.
 /// The result is sorted by that index.
-pub(super) async fn quick_faults(
+pub(super) async fn check_file_sizes(
     store: &Store,
     partitions: &[Partition],
 ) -> Result<Vec<(usize, BackupError)>, BackupError> {
@@ -84,16 +84,16 @@ pub(super) async fn quick_faults(
             false => others.push((key, at, file)),
         }
     }
-    let mut faults = ask(store, &listing, asked).await?;
+    let mut faults = request_file_sizes(store, &listing, asked).await?;
     if faults.iter().any(|(_, fault)| matches!(fault, BackupError::Store(_))) {
-        faults.extend(ask(store, &listing, others).await?);
+        faults.extend(request_file_sizes(store, &listing, others).await?);
     }
     faults.sort_by_key(|(at, _)| *at);
     Ok(faults)
 }
 
 /// Requests the length of each file from the store, and returns the problems found.
-async fn ask(
+async fn request_file_sizes(
     store: &Store,
     listing: &StoredObjects,
     files: Vec<(String, usize, &StoredFile)>,
@@ -145,11 +145,11 @@ pub async fn load(store: &Store, of: &Partition, file: &StoredFile) -> Result<By
 pub async fn check(
     store: &Store,
     manifest: &Manifest,
-    depth: Depth,
+    depth: VerifyDepth,
     progress: &mut dyn FnMut(u64),
 ) -> Result<Vec<BackupError>, BackupError> {
-    if depth == Depth::Sizes {
-        let faults = quick_faults(store, &manifest.partitions).await?;
+    if depth == VerifyDepth::Sizes {
+        let faults = check_file_sizes(store, &manifest.partitions).await?;
         return Ok(faults.into_iter().map(|(_, fault)| fault).collect());
     }
     let read = |(of, file)| async move { (file, load(store, of, file).await.map(drop)) };

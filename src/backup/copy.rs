@@ -1,11 +1,11 @@
 //! Copies one partition up to its cut, from the replica that reported the cut. That replica does not have to remain the
 //! leader. Batches are copied unchanged.
 
-use super::cut::PartitionAt;
+use super::cut::PartitionAtCut;
 use super::error::{failed, interrupted};
-use super::history::shared;
-use super::nodes::judged;
-use super::run::Destination;
+use super::history::matching_files;
+use super::nodes::classify_client_error;
+use super::run::BackupDestination;
 use super::writer::Writer;
 use super::{BackupError, Partition};
 use crate::log::batch;
@@ -24,15 +24,15 @@ const PAUSE: Duration = Duration::from_millis(500);
 const READ_MAX: Duration = Duration::from_secs(120);
 
 pub(super) async fn copy(
-    to: Destination<'_>,
+    to: BackupDestination<'_>,
     admin: Admin,
-    at: &PartitionAt,
+    at: &PartitionAtCut,
     earlier: Option<Partition>,
 ) -> Result<Partition, BackupError> {
     let cut = &at.cut;
     // A full backup must not contain records that were deleted before it began.
     let earlier = earlier.filter(|it| !to.is_full || it.start.0 == cut.start && cut.compacted == 0);
-    let files = shared(to, &admin, at, earlier).await?;
+    let files = matching_files(to, &admin, at, earlier).await?;
     let from = files.last().map_or(Offset(cut.start), |last| last.end);
     let mut counted: u64 = files.iter().map(|file| file.bytes).sum::<u64>().min(cut.size_bytes);
     to.meter.advance(counted);
@@ -63,7 +63,7 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    pub fn new(admin: Admin, at: &PartitionAt, from: Offset, end: Offset) -> Self {
+    pub fn new(admin: Admin, at: &PartitionAtCut, from: Offset, end: Offset) -> Self {
         let cut = Some(pb::PartitionCut { end: end.0, ..at.cut.clone() });
         let request = pb::ReadCutRequest { topic: at.topic.clone(), cut, from: from.0 };
         Self { admin, request, end, chunks: None }
@@ -83,7 +83,7 @@ impl Reader {
                     self.chunks = None;
                     sleep(PAUSE).await;
                 }
-                Err(error) => return Err(judged(self.admin.address(), error)),
+                Err(error) => return Err(classify_client_error(self.admin.address(), error)),
             }
         }
         Ok(None)

@@ -1,12 +1,12 @@
 //! Backs up a running cluster: places a hold on the nodes' records, takes a cut, and copies the records into files.
 
 use super::copy::copy;
-use super::cut::{self, Cut};
+use super::cut::{self, ConsistentCut};
 use super::error::failed;
-use super::nodes::{HeldCluster, asking};
-use super::run::{COPIES_MAX, Destination, leased};
-use super::unfinished::Stored;
-use super::{BackupError, Manifest, Meter, Partition, Source};
+use super::nodes::{ClusterRetentionHold, hold_request};
+use super::run::{COPIES_MAX, BackupDestination, run_with_lease};
+use super::unfinished::StoredPartitions;
+use super::{BackupError, Manifest, ProgressReporter, Partition, BackupSource};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::TopicId;
 use duramen_store::Store;
@@ -28,58 +28,58 @@ const HOLD_IDLE_MAX: Duration = Duration::from_secs(30);
 /// [`BackupError`]. Earlier backups are unchanged, and the next backup reuses the files that this one uploaded.
 pub async fn create(
     store: &Store,
-    source: &Source,
-    meter: &Meter,
+    source: &BackupSource,
+    meter: &ProgressReporter,
 ) -> Result<Manifest, BackupError> {
-    let mut attempts = Attempts { source: source.clone(), meter, left: ATTEMPTS_MAX };
+    let mut attempts = BackupAttempts { source: source.clone(), meter, left: ATTEMPTS_MAX };
     let cluster = attempts.hold().await?;
     let held_at = Instant::now();
     let cluster_id = cluster.cluster_id.clone();
-    let copy = async |to: Destination<'_>, stored| {
+    let copy = async |to: BackupDestination<'_>, stored| {
         let cluster = match held_at.elapsed() < HOLD_IDLE_MAX {
             true => cluster,
             false => attempts.hold_again(&cluster_id).await?,
         };
         attempts.copy_all(to, cluster, stored).await
     };
-    let published = async |manifest: &Manifest, mut cluster: HeldCluster| {
+    let published = async |manifest: &Manifest, mut cluster: ClusterRetentionHold| {
         let (backup, taken_ms) = (manifest.name.clone(), manifest.taken_ms);
-        let finish = pb::HoldRequest { backup, taken_ms, ..asking(pb::HoldStep::Finish) };
+        let finish = pb::HoldRequest { backup, taken_ms, ..hold_request(pb::HoldStep::Finish) };
         if let Err(error) = cluster.step(&finish).await {
-            meter.note(format!("a node has not learnt of the backup: {error}"));
+            meter.add_warning(format!("a node has not learnt of the backup: {error}"));
         }
     };
-    Box::pin(leased(store, (&cluster_id, source.is_full), meter, copy, published)).await
+    Box::pin(run_with_lease(store, (&cluster_id, source.is_full), meter, copy, published)).await
 }
 
-struct Attempts<'m> {
-    source: Source,
-    meter: &'m Meter,
+struct BackupAttempts<'m> {
+    source: BackupSource,
+    meter: &'m ProgressReporter,
     left: usize,
 }
 
-impl Attempts<'_> {
+impl BackupAttempts<'_> {
     /// Prepares the next attempt after `error`, or returns the error if it is not retriable or no attempts are left.
-    async fn after(&mut self, error: BackupError) -> Result<(), BackupError> {
+    async fn prepare_retry(&mut self, error: BackupError) -> Result<(), BackupError> {
         self.left -= 1;
         if self.left == 0 || !matches!(error, BackupError::Interrupted { .. }) {
             return Err(error);
         }
-        self.meter.note(format!("the backup starts over: {error}"));
+        self.meter.add_warning(format!("the backup starts over: {error}"));
         self.source.addresses.rotate_left(1);
         tokio::time::sleep(PAUSE).await;
         Ok(())
     }
 
-    async fn hold(&mut self) -> Result<HeldCluster, BackupError> {
+    async fn hold(&mut self) -> Result<ClusterRetentionHold, BackupError> {
         let cluster = loop {
-            match Box::pin(HeldCluster::hold(&self.source)).await {
+            match Box::pin(ClusterRetentionHold::hold(&self.source)).await {
                 Ok(cluster) => break cluster,
-                Err(error) => self.after(error).await?,
+                Err(error) => self.prepare_retry(error).await?,
             }
         };
         for reason in &cluster.absent {
-            self.meter.note(format!("the backup goes on without a node: {reason}"));
+            self.meter.add_warning(format!("the backup goes on without a node: {reason}"));
         }
         // Remember all members' addresses, because the nodes that the user named may be the ones that fail.
         for address in cluster.nodes.iter().map(|node| node.admin.address().to_owned()) {
@@ -90,17 +90,17 @@ impl Attempts<'_> {
         Ok(cluster)
     }
 
-    async fn hold_again(&mut self, cluster_id: &str) -> Result<HeldCluster, BackupError> {
+    async fn hold_again(&mut self, cluster_id: &str) -> Result<ClusterRetentionHold, BackupError> {
         let cluster = Some(self.hold().await?).filter(|cluster| cluster.cluster_id == cluster_id);
         cluster.ok_or_else(|| failed("another cluster answers at the same addresses now"))
     }
 
     async fn copy_all(
         &mut self,
-        to: Destination<'_>,
-        mut cluster: HeldCluster,
-        mut stored: Stored,
-    ) -> Result<(Manifest, HeldCluster), BackupError> {
+        to: BackupDestination<'_>,
+        mut cluster: ClusterRetentionHold,
+        mut stored: StoredPartitions,
+    ) -> Result<(Manifest, ClusterRetentionHold), BackupError> {
         let cluster_id = cluster.cluster_id.clone();
         loop {
             let error = match attempt(to, &mut cluster, &mut stored).await {
@@ -108,7 +108,7 @@ impl Attempts<'_> {
                 Err(error) => error,
             };
             drop(cluster);
-            self.after(error).await?;
+            self.prepare_retry(error).await?;
             stored.extend(to.notes.stored());
             cluster = self.hold_again(&cluster_id).await?;
         }
@@ -117,10 +117,10 @@ impl Attempts<'_> {
 
 /// Takes a cut, and extends the partitions in `stored` up to that cut.
 async fn attempt(
-    to: Destination<'_>,
-    cluster: &mut HeldCluster,
-    stored: &mut Stored,
-) -> Result<Cut, BackupError> {
+    to: BackupDestination<'_>,
+    cluster: &mut ClusterRetentionHold,
+    stored: &mut StoredPartitions,
+) -> Result<ConsistentCut, BackupError> {
     let cut = Box::pin(cut::take(cluster)).await?;
     to.meter.set(0, cut.partitions.iter().map(|at| at.cut.size_bytes).sum());
     let admins: Vec<_> = cluster.nodes.iter().map(|node| node.admin.clone()).collect();
@@ -140,7 +140,7 @@ async fn attempt(
     let keeping = cluster.nodes.iter_mut().enumerate().map(|(number, node)| {
         let is_needed = is_read(number);
         Box::pin(async move {
-            let ended = node.keep().await;
+            let ended = node.keep_alive().await;
             if is_needed { ended } else { std::future::pending().await }
         })
     });
@@ -151,12 +151,12 @@ async fn attempt(
     stored.extend(copied.into_iter().map(|it: Partition| ((it.topic, it.partition), it)));
     outcome?;
     let read = cluster.nodes.iter_mut().enumerate().filter(|(number, _)| is_read(*number));
-    let checks = join_all(read.map(|(_, node)| node.step(asking(pb::HoldStep::Check)))).await;
+    let checks = join_all(read.map(|(_, node)| node.step(hold_request(pb::HoldStep::Check)))).await;
     checks.into_iter().try_for_each(|checked| checked.map(drop))?;
     Ok(cut)
 }
 
-fn manifest(to: Destination<'_>, cluster_id: String, cut: Cut, mut stored: Stored) -> Manifest {
+fn manifest(to: BackupDestination<'_>, cluster_id: String, cut: ConsistentCut, mut stored: StoredPartitions) -> Manifest {
     let of_cut = cut.partitions.iter().map(|at| (TopicId(at.cut.topic_id), at.cut.partition));
     let partitions = of_cut.filter_map(|at| stored.remove(&at)).collect();
     let manifest = to.manifest(cluster_id, cut.taken_ms, partitions, cut.catalogue);

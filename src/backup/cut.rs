@@ -10,7 +10,7 @@ use super::BackupError;
 use super::error::{failed, interrupted};
 use super::lease::now_ms;
 use super::manifest::{SettingsAccess, snapshot_in};
-use super::nodes::{HeldCluster, asking};
+use super::nodes::{ClusterRetentionHold, hold_request};
 use bytes::Bytes;
 use duramen_api::schemas::SERVICE as SCHEMAS;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -35,7 +35,7 @@ const NAMED_MAX: usize = 5;
 const TRANSACTIONS: &str = "transactions";
 
 /// A partition at the cut, and where to read it.
-pub(super) struct PartitionAt {
+pub(super) struct PartitionAtCut {
     pub topic: String,
     pub cut: pb::PartitionCut,
     /// The index of the partition's leader among the held nodes.
@@ -46,34 +46,34 @@ pub(super) struct PartitionAt {
     pub noted: Option<Arc<pb::NotedCuts>>,
 }
 
-pub(super) struct Cut {
+pub(super) struct ConsistentCut {
     pub taken_ms: i64,
     pub catalogue: Bytes,
-    pub partitions: Vec<PartitionAt>,
+    pub partitions: Vec<PartitionAtCut>,
     pub settings_access: Option<SettingsAccess>,
 }
 
-type Ends = BTreeMap<(u32, u32), (usize, pb::PartitionCut)>;
+type CutEndOffsets = BTreeMap<(u32, u32), (usize, pb::PartitionCut)>;
 
-enum Miss {
+enum CutAttemptError {
     /// The cut can be retried under the same holds.
     Again(String),
     Ended(BackupError),
 }
 
-impl From<BackupError> for Miss {
+impl From<BackupError> for CutAttemptError {
     fn from(error: BackupError) -> Self {
         Self::Ended(error)
     }
 }
 
-pub(super) async fn take(cluster: &mut HeldCluster) -> Result<Cut, BackupError> {
+pub(super) async fn take(cluster: &mut ClusterRetentionHold) -> Result<ConsistentCut, BackupError> {
     let mut why = String::new();
     for _ in 0..TRIES_MAX {
         match try_once(cluster).await {
-            Ok(cut) => return noted(cluster, cut).await,
-            Err(Miss::Again(reason)) => why = reason,
-            Err(Miss::Ended(error)) => return Err(error),
+            Ok(cut) => return record_cut_id(cluster, cut).await,
+            Err(CutAttemptError::Again(reason)) => why = reason,
+            Err(CutAttemptError::Ended(error)) => return Err(error),
         }
         tokio::time::sleep(PAUSE).await;
     }
@@ -83,9 +83,9 @@ pub(super) async fn take(cluster: &mut HeldCluster) -> Result<Cut, BackupError> 
 
 /// Makes all nodes record the cut's id. This is the last step, so any copy of a leader's disk that contains the id also
 /// contains the records.
-async fn noted(cluster: &mut HeldCluster, mut cut: Cut) -> Result<Cut, BackupError> {
+async fn record_cut_id(cluster: &mut ClusterRetentionHold, mut cut: ConsistentCut) -> Result<ConsistentCut, BackupError> {
     let cut_id = uuid::Uuid::new_v4().as_u64_pair().1;
-    let answers = cluster.step(&pb::HoldRequest { cut_id, ..asking(pb::HoldStep::Check) }).await?;
+    let answers = cluster.step(&pb::HoldRequest { cut_id, ..hold_request(pb::HoldStep::Check) }).await?;
     let any_has = |setting| answers.iter().any(|answer| answer.access_setting() == setting);
     cut.settings_access = match () {
         () if any_has(pb::AccessSetting::Enabled) => Some(SettingsAccess::Enabled),
@@ -101,11 +101,11 @@ async fn noted(cluster: &mut HeldCluster, mut cut: Cut) -> Result<Cut, BackupErr
 }
 
 /// Checks for conditions that would make a cut fail, without pausing any commits.
-async fn check_obstacles(cluster: &mut HeldCluster, catalogue: &Catalogue) -> Result<(), Miss> {
+async fn check_obstacles(cluster: &mut ClusterRetentionHold, catalogue: &Catalogue) -> Result<(), CutAttemptError> {
     let topics = catalogue.topics.values().map(|topic| topic.id.0).collect();
-    let step = pb::HoldRequest { topics, stuck_commits: true, ..asking(pb::HoldStep::Ends) };
+    let step = pb::HoldRequest { topics, stuck_commits: true, ..hold_request(pb::HoldStep::Ends) };
     let began = Instant::now();
-    let answers = agreed(cluster, &step).await?;
+    let answers = run_on_all_nodes(cluster, &step).await?;
     let took = began.elapsed();
     let cuts = answers.iter().flat_map(|answer| &answer.cuts);
     let led: BTreeSet<_> = cuts.map(|cut| (TopicId(cut.topic_id), cut.partition)).collect();
@@ -126,11 +126,11 @@ async fn check_obstacles(cluster: &mut HeldCluster, catalogue: &Catalogue) -> Re
             "the leaders need {took:.1?} to report, which is longer than commits wait"
         ));
     }
-    if obstacles.is_empty() { Ok(()) } else { Err(Miss::Again(obstacles.join("; "))) }
+    if obstacles.is_empty() { Ok(()) } else { Err(CutAttemptError::Again(obstacles.join("; "))) }
 }
 
-async fn try_once(cluster: &mut HeldCluster) -> Result<Cut, Miss> {
-    let (before, _) = catalogue(cluster).await?;
+async fn try_once(cluster: &mut ClusterRetentionHold) -> Result<ConsistentCut, CutAttemptError> {
+    let (before, _) = fetch_catalogue(cluster).await?;
     let transactions = before.topics.values().find(|it| it.internal() == Some(TRANSACTIONS));
     let Some(transactions) = transactions.filter(|_| !is_injected(InjectedBug::CutWithoutPause))
     else {
@@ -138,23 +138,23 @@ async fn try_once(cluster: &mut HeldCluster) -> Result<Cut, Miss> {
     };
     check_obstacles(cluster, &before).await?;
     let cut = async {
-        let paused = agreed(cluster, &asking(pb::HoldStep::Pause)).await?;
+        let paused = run_on_all_nodes(cluster, &hold_request(pb::HoldStep::Pause)).await?;
         let paused: BTreeSet<u32> = paused.into_iter().flat_map(|it| it.coordinators).collect();
         if paused.len() < transactions.partitions.len() {
-            return Err(Miss::Again("a coordinator of transactions has no leader".into()));
+            return Err(CutAttemptError::Again("a coordinator of transactions has no leader".into()));
         }
         while_paused(cluster, &before).await
     };
     let cut = match cut.await {
-        Err(Miss::Ended(error)) => return Err(error.into()),
+        Err(CutAttemptError::Ended(error)) => return Err(error.into()),
         cut => cut,
     };
-    let resumed = agreed(cluster, &asking(pb::HoldStep::Resume)).await;
+    let resumed = run_on_all_nodes(cluster, &hold_request(pb::HoldStep::Resume)).await;
     cut.and_then(|cut| resumed.map(|_| cut))
 }
 
-async fn while_paused(cluster: &mut HeldCluster, before: &Catalogue) -> Result<Cut, Miss> {
-    let (taken_ms, mut ends) = (now_ms(), Ends::new());
+async fn while_paused(cluster: &mut ClusterRetentionHold, before: &Catalogue) -> Result<ConsistentCut, CutAttemptError> {
+    let (taken_ms, mut ends) = (now_ms(), CutEndOffsets::new());
     let of_users: fn(&Topic) -> bool = |topic| topic.internal().is_none();
     if is_injected(InjectedBug::CutTopicsFirst) {
         add_ends(cluster, before, of_users, &mut ends).await?;
@@ -164,9 +164,9 @@ async fn while_paused(cluster: &mut HeldCluster, before: &Catalogue) -> Result<C
         |topic| topic.internal().is_some_and(|it| it != GROUPS && it != SCHEMAS);
     add_ends(cluster, before, of_others, &mut ends).await?;
     // Read the catalogue again, so that it contains every topic that committed offsets and job results refer to.
-    let (mut catalogue, users) = catalogue(cluster).await?;
-    if !services(before).eq(services(&catalogue)) {
-        return Err(Miss::Again("an internal topic was created, resized or deleted".into()));
+    let (mut catalogue, users) = fetch_catalogue(cluster).await?;
+    if !internal_topic_shapes(before).eq(internal_topic_shapes(&catalogue)) {
+        return Err(CutAttemptError::Again("an internal topic was created, resized or deleted".into()));
     }
     add_ends(cluster, &catalogue, of_users, &mut ends).await?;
     add_schemas(cluster, &catalogue, &mut ends).await?;
@@ -175,13 +175,13 @@ async fn while_paused(cluster: &mut HeldCluster, before: &Catalogue) -> Result<C
     for (name, topic) in &catalogue.topics {
         for (number, placement) in (0..).zip(&topic.partitions) {
             let missing =
-                || Miss::Again(format!("no leader of {name}/{number} reports its offsets"));
+                || CutAttemptError::Again(format!("no leader of {name}/{number} reports its offsets"));
             let (node, mut cut) = ends.remove(&(topic.id.0, number)).ok_or_else(missing)?;
             // Transactional ids are not restored.
             let is_dropped = topic.internal() == Some(TRANSACTIONS);
             cut.start = if is_dropped { cut.end } else { cut.start.max(placement.start.0) };
             cut.start = cut.start.min(cut.end);
-            partitions.push(PartitionAt {
+            partitions.push(PartitionAtCut {
                 topic: name.to_string(),
                 cut,
                 node,
@@ -191,20 +191,20 @@ async fn while_paused(cluster: &mut HeldCluster, before: &Catalogue) -> Result<C
         }
     }
     let catalogue = CatalogueRecord::Snapshot { catalogue, users, at: Offset(0) }.encode();
-    Ok(Cut { taken_ms, catalogue, partitions, settings_access: None })
+    Ok(ConsistentCut { taken_ms, catalogue, partitions, settings_access: None })
 }
 
 async fn add_schemas(
-    cluster: &mut HeldCluster,
+    cluster: &mut ClusterRetentionHold,
     known: &Catalogue,
-    ends: &mut Ends,
-) -> Result<(), Miss> {
+    ends: &mut CutEndOffsets,
+) -> Result<(), CutAttemptError> {
     let of_schemas: fn(&Topic) -> bool = |topic| topic.internal() == Some(SCHEMAS);
     if known.topics.values().any(of_schemas) {
         return add_ends(cluster, known, of_schemas, ends).await;
     }
-    match catalogue(cluster).await?.0.topics.values().any(of_schemas) {
-        true => Err(Miss::Again("the first schema was registered".into())),
+    match fetch_catalogue(cluster).await?.0.topics.values().any(of_schemas) {
+        true => Err(CutAttemptError::Again("the first schema was registered".into())),
         false => Ok(()),
     }
 }
@@ -220,22 +220,22 @@ fn keep_starts(before: &Catalogue, catalogue: &mut Catalogue) {
 }
 
 /// Returns the id, partition count and resize state of each internal topic.
-fn services(catalogue: &Catalogue) -> impl Iterator<Item = (TopicId, usize, impl PartialEq)> {
+fn internal_topic_shapes(catalogue: &Catalogue) -> impl Iterator<Item = (TopicId, usize, impl PartialEq)> {
     let internal = catalogue.topics.values().filter(|topic| topic.internal().is_some());
     internal.map(|topic| (topic.id, topic.partitions.len(), topic.resized))
 }
 
 /// Requests the end offsets of the selected topics from their leaders. The first report for a partition wins.
 async fn add_ends(
-    cluster: &mut HeldCluster,
+    cluster: &mut ClusterRetentionHold,
     catalogue: &Catalogue,
     is_wanted: fn(&Topic) -> bool,
-    ends: &mut Ends,
-) -> Result<(), Miss> {
+    ends: &mut CutEndOffsets,
+) -> Result<(), CutAttemptError> {
     let topics = catalogue.topics.values().filter(|topic| is_wanted(topic));
     let topics = topics.map(|topic| topic.id.0).collect();
-    let step = pb::HoldRequest { topics, ..asking(pb::HoldStep::Ends) };
-    for (node, answer) in agreed(cluster, &step).await?.into_iter().enumerate() {
+    let step = pb::HoldRequest { topics, ..hold_request(pb::HoldStep::Ends) };
+    for (node, answer) in run_on_all_nodes(cluster, &step).await?.into_iter().enumerate() {
         for cut in answer.cuts {
             ends.entry((cut.topic_id, cut.partition)).or_insert((node, cut));
         }
@@ -244,19 +244,19 @@ async fn add_ends(
 }
 
 /// Runs a step that must succeed on all nodes.
-async fn agreed(
-    cluster: &mut HeldCluster,
+async fn run_on_all_nodes(
+    cluster: &mut ClusterRetentionHold,
     step: &pb::HoldRequest,
-) -> Result<Vec<pb::HoldResponse>, Miss> {
+) -> Result<Vec<pb::HoldResponse>, CutAttemptError> {
     let answers = cluster.step(step).await?;
     match answers.iter().find(|answer| !answer.again.is_empty()) {
-        Some(answer) => Err(Miss::Again(answer.again.clone())),
+        Some(answer) => Err(CutAttemptError::Again(answer.again.clone())),
         None => Ok(answers),
     }
 }
 
-async fn catalogue(cluster: &mut HeldCluster) -> Result<(Catalogue, Users), Miss> {
-    let answer = cluster.nodes[0].step(asking(pb::HoldStep::Catalogue)).await?;
+async fn fetch_catalogue(cluster: &mut ClusterRetentionHold) -> Result<(Catalogue, Users), CutAttemptError> {
+    let answer = cluster.nodes[0].step(hold_request(pb::HoldStep::Catalogue)).await?;
     if !answer.again.is_empty() {
         // This node may be partitioned from the others. The next attempt starts with another node.
         return Err(interrupted(answer.again).into());

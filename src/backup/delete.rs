@@ -8,10 +8,10 @@ use super::check::StoredObjects;
 use super::error::interrupted;
 use super::layout::{
     DELETIONS_MAX, LEASES, MANIFESTS, is_name, listed_names, manifest_key, name_in, names, open,
-    unknown, writer_of,
+    unknown_backup_error, writer_of,
 };
 use super::unfinished::{self, note_key};
-use super::{BackupError, Depth, Manifest, check, index};
+use super::{BackupError, VerifyDepth, Manifest, check, index};
 use bytes::Bytes;
 use duramen_guards::RetryPolicy;
 use duramen_store::{Object, Store, StoreError};
@@ -27,7 +27,7 @@ const SEARCH_RETRIES: RetryPolicy =
 
 /// The result of [`collect`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Collected {
+pub struct GarbageCollectionStats {
     /// The number of files that were removed.
     pub files: u64,
     /// The total size of the removed files.
@@ -42,7 +42,7 @@ pub struct Collected {
 /// # Errors
 /// A manifest cannot be read, or the store failed. Also fails if a cluster's newest backup lacks a file, because the
 /// older backups may then be the only restorable ones.
-pub async fn surplus(
+pub async fn surplus_backups(
     store: &Store,
     keep: u32,
     cluster_id: Option<&str>,
@@ -64,7 +64,7 @@ pub async fn surplus(
         }
     }
     for (newest, _) in clusters.values().filter(|(_, count)| *count > keep) {
-        if let Some(fault) = check(store, newest, Depth::Sizes, &mut |_| {}).await?.pop() {
+        if let Some(fault) = check(store, newest, VerifyDepth::Sizes, &mut |_| {}).await?.pop() {
             return Err(fault);
         }
     }
@@ -80,7 +80,7 @@ pub async fn delete(store: &Store, backups: &[String]) -> Result<(), BackupError
     let known = names(store).await?;
     for name in backups.iter().filter(|name| !known.contains(name)) {
         if !is_name(name) || !store.has(&manifest_key(name)).await? {
-            return Err(unknown(store, name));
+            return Err(unknown_backup_error(store, name));
         }
     }
     // Add the known backups to the index first, because a later listing may omit those that remain.
@@ -95,16 +95,16 @@ pub async fn delete(store: &Store, backups: &[String]) -> Result<(), BackupError
 ///
 /// # Errors
 /// A manifest cannot be read, or the listings stay incomplete, and no file was removed. Or the store failed.
-pub async fn collect(store: &Store, lease: Duration) -> Result<Collected, BackupError> {
+pub async fn collect(store: &Store, lease: Duration) -> Result<GarbageCollectionStats, BackupError> {
     // List the files before the leases: any backup that wrote one of these files had already taken its lease.
     let listing = StoredObjects::of(store).await?;
     let mut searches = 0;
-    let Found { unused, running, present, gone } = loop {
+    let UnusedFileScan { unused, running, present, gone } = loop {
         let doubt = match search(store, &listing, lease).await {
             Ok(found) => break found,
-            Err(Miss::Ended(error)) => return Err(error),
-            Err(Miss::Unlisted(key)) => StoreError::unlisted(store.name(&key)).into(),
-            Err(Miss::Changed) => interrupted(
+            Err(UnusedScanError::Ended(error)) => return Err(error),
+            Err(UnusedScanError::Unlisted(key)) => StoreError::unlisted(store.name(&key)).into(),
+            Err(UnusedScanError::Changed) => interrupted(
                 "no unused file was removed: the store's listings are incomplete, or backups are \
                  made or deleted all the time",
             ),
@@ -119,10 +119,10 @@ pub async fn collect(store: &Store, lease: Duration) -> Result<Collected, Backup
     let deleting = stream::iter(&unused).map(|object| store.delete(&object.key));
     deleting.buffer_unordered(DELETIONS_MAX).try_collect::<()>().await?;
     let bytes = unused.iter().map(|object| object.bytes).sum();
-    Ok(Collected { files: unused.len() as u64, bytes, running })
+    Ok(GarbageCollectionStats { files: unused.len() as u64, bytes, running })
 }
 
-struct Found<'l> {
+struct UnusedFileScan<'l> {
     unused: Vec<&'l Object>,
     running: u64,
     /// The names of the backups that are complete or running. `gone` names those of which at most data files remain.
@@ -131,7 +131,7 @@ struct Found<'l> {
 }
 
 /// The reason why a search for unused files has no result.
-enum Miss {
+enum UnusedScanError {
     /// Backups were created or deleted during the search.
     Changed,
     /// A listing lacked the object with this key.
@@ -139,7 +139,7 @@ enum Miss {
     Ended(BackupError),
 }
 
-impl<E: Into<BackupError>> From<E> for Miss {
+impl<E: Into<BackupError>> From<E> for UnusedScanError {
     fn from(error: E) -> Self {
         Self::Ended(error.into())
     }
@@ -149,15 +149,15 @@ async fn search<'l>(
     store: &Store,
     listing: &'l StoredObjects,
     lease: Duration,
-) -> Result<Found<'l>, Miss> {
-    let (backups, noted) = (listed_names(store).await?, unfinished::listed(store).await?);
+) -> Result<UnusedFileScan<'l>, UnusedScanError> {
+    let (backups, noted) = (listed_names(store).await?, unfinished::list_notes(store).await?);
     let Leases { running, leased } = leases(store, &backups, lease).await?;
     // A run that has finished in the meantime has left a manifest or progress notes. A run that starts later builds on
     // the backups that are known here.
     if listed_names(store).await? != backups
-        || !unfinished::listed(store).await?.keys().eq(noted.keys())
+        || !unfinished::list_notes(store).await?.keys().eq(noted.keys())
     {
-        return Err(Miss::Changed);
+        return Err(UnusedScanError::Changed);
     }
     let failed: Vec<_> = noted.into_iter().filter(|(name, _)| !running.contains(name)).collect();
     if !failed.is_empty() {
@@ -165,14 +165,14 @@ async fn search<'l>(
             // Expired leases have been removed by now, so a lease that exists was omitted from the listing.
             let lease_key = format!("{LEASES}/{name}");
             if store.has(&lease_key).await? {
-                return Err(Miss::Unlisted(lease_key));
+                return Err(UnusedScanError::Unlisted(lease_key));
             }
             unfinished::remove(store, &name, numbers.into_iter()).await?;
         }
         // A new run may have started to build on the failed backups, so search again.
-        return Err(Miss::Changed);
+        return Err(UnusedScanError::Changed);
     }
-    let is_needed = needed(store, &backups, listing).await?.ok_or(Miss::Changed)?;
+    let is_needed = mark_needed_files(store, &backups, listing).await?.ok_or(UnusedScanError::Changed)?;
     let (mut unused, mut gone) = (Vec::new(), index::read(store).await?);
     for (object, _) in listing.0.iter().zip(is_needed).filter(|(_, is_needed)| !is_needed) {
         if let Some(writer) = writer_of(&object.key).filter(|writer| !leased.contains(*writer)) {
@@ -185,42 +185,42 @@ async fn search<'l>(
         // Check the lease first, because a run removes it last.
         for key in [format!("{LEASES}/{name}"), manifest_key(name), note_key(name, 0)] {
             if store.has(&key).await? {
-                return Err(Miss::Unlisted(key));
+                return Err(UnusedScanError::Unlisted(key));
             }
         }
     }
     // Verify the listing with a probe, because the index may lack backups made by older versions.
     if !unused.is_empty() {
-        let (listed, _) = probed(store, MANIFESTS, "probe").await?;
+        let (listed, _) = list_with_probe(store, MANIFESTS, "probe").await?;
         if !listed
             .iter()
             .filter_map(|it| name_in(&it.key, MANIFESTS))
             .eq(backups.iter().map(String::as_str))
         {
-            return Err(Miss::Changed);
+            return Err(UnusedScanError::Changed);
         }
     }
     let count = running.len() as u64;
     let present = backups.into_iter().chain(running).collect();
-    Ok(Found { unused, running: count, present, gone: gone.into_iter().collect() })
+    Ok(UnusedFileScan { unused, running: count, present, gone: gone.into_iter().collect() })
 }
 
 /// Lists `prefix`, and verifies that the listing includes a newly written probe object that sorts after all backups.
 /// Returns the listing and the store's current time.
-async fn probed(store: &Store, prefix: &str, name: &str) -> Result<(Vec<Object>, i64), Miss> {
+async fn list_with_probe(store: &Store, prefix: &str, name: &str) -> Result<(Vec<Object>, i64), UnusedScanError> {
     let key = format!("{prefix}/{name}");
     store.put(&key, Bytes::new()).await?;
     let listed = store.list(prefix).await?;
     store.delete(&key).await?;
     match listed.iter().find(|object| object.key == key).map(|object| object.modified_ms) {
         Some(now_ms) => Ok((listed, now_ms)),
-        None => Err(Miss::Unlisted(key)),
+        None => Err(UnusedScanError::Unlisted(key)),
     }
 }
 
 /// Returns, for each listed file, whether one of the backups needs it. Returns `None` if one of the backups has
 /// disappeared, because a run may still be building on it.
-async fn needed(
+async fn mark_needed_files(
     store: &Store,
     backups: &[String],
     listing: &StoredObjects,
@@ -246,13 +246,13 @@ struct Leases {
 }
 
 /// Reads the leases of running backups, and removes all other leases.
-async fn leases(store: &Store, complete: &[String], lease: Duration) -> Result<Leases, Miss> {
+async fn leases(store: &Store, complete: &[String], lease: Duration) -> Result<Leases, UnusedScanError> {
     let mut found = Leases::default();
     if store.list(LEASES).await?.is_empty() {
         return Ok(found);
     }
     // Ages are measured by the store's clock, which need not agree with this machine's.
-    let (leases, now_ms) = probed(store, LEASES, "clock").await?;
+    let (leases, now_ms) = list_with_probe(store, LEASES, "clock").await?;
     for object in &leases {
         let Some(name) = name_in(&object.key, LEASES) else { continue };
         let age_ms = now_ms.saturating_sub(object.modified_ms).max(0);

@@ -5,7 +5,7 @@
 use super::error::failed;
 use super::layout::{DATA, DELETIONS_MAX, listed_names, manifest_key, names, open};
 use super::run::COPIES_MAX;
-use super::{BackupError, Manifest, Meter, load};
+use super::{BackupError, Manifest, ProgressReporter, load};
 use duramen_metadata::cluster::PROTOCOL;
 use duramen_model::escape::one_line;
 use duramen_store::Store;
@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 
 /// Maintains a local copy of the newest backup in a remote store.
 #[derive(Debug)]
-pub struct Follower {
+pub struct BackupFollower {
     local: Store,
     held: Option<Manifest>,
     /// The cluster to follow, once it has been chosen.
@@ -26,7 +26,7 @@ pub struct Follower {
     verified: usize,
 }
 
-impl Follower {
+impl BackupFollower {
     /// Opens the local store, and resumes from the backup that it contains.
     ///
     /// # Errors
@@ -42,7 +42,7 @@ impl Follower {
     }
 
     /// Returns the manifest of the complete backup in the local store, if there is one.
-    pub fn held(&self) -> Option<&Manifest> {
+    pub fn local_manifest(&self) -> Option<&Manifest> {
         self.held.as_ref()
     }
 
@@ -71,7 +71,7 @@ impl Follower {
         &mut self,
         remote: &Store,
         free_bytes: &dyn Fn() -> u64,
-        meter: &Meter,
+        meter: &ProgressReporter,
     ) -> Result<bool, BackupError> {
         let Some(next) = self.newest(remote, meter).await? else { return Ok(false) };
         if next.snapshot().map_err(failed)?.0.protocol > PROTOCOL {
@@ -97,7 +97,7 @@ impl Follower {
         self.held = Some(next);
         // If the cleanup fails, the next call retries it.
         if let Err(error) = self.keep_only(None).await {
-            meter.note(format!("files of the earlier backup stay for now: {error}"));
+            meter.add_warning(format!("files of the earlier backup stay for now: {error}"));
         }
         Ok(true)
     }
@@ -126,7 +126,7 @@ impl Follower {
     async fn newest(
         &mut self,
         remote: &Store,
-        meter: &Meter,
+        meter: &ProgressReporter,
     ) -> Result<Option<Manifest>, BackupError> {
         let mut names = names(remote).await?;
         if names.is_empty() {
@@ -142,12 +142,12 @@ impl Follower {
                 }
                 Ok(other) if self.other_clusters.insert(other.cluster_id.clone()) => {
                     let cluster = one_line(&other.cluster_id);
-                    meter.note(format!(
+                    meter.add_warning(format!(
                         "the backups of the other cluster {cluster} are not followed"
                     ));
                 }
                 Ok(_) | Err(BackupError::Unknown { .. }) => {}
-                Err(error @ BackupError::Damaged { .. }) => meter.note(error.to_string()),
+                Err(error @ BackupError::Damaged { .. }) => meter.add_warning(error.to_string()),
                 Err(error) => return Err(error),
             }
             self.passed.insert(name);

@@ -2,9 +2,9 @@
 //! disks has the same id, but may have different records at the same offsets.
 
 use super::copy::Reader;
-use super::cut::PartitionAt;
-use super::reuse::{doubtful, reusable};
-use super::run::Destination;
+use super::cut::PartitionAtCut;
+use super::reuse::{files_to_compare, reusable};
+use super::run::BackupDestination;
 use super::{BackupError, Partition, StoredFile, load};
 use crate::log::batch::{self, BatchLimits};
 use crate::log::cold::ColdReader;
@@ -19,10 +19,10 @@ use std::ops::Range;
 const READ_BYTES: usize = 1 << 20;
 
 /// Returns the files of the earlier backup that match the beginning of the partition.
-pub(super) async fn shared(
-    to: Destination<'_>,
+pub(super) async fn matching_files(
+    to: BackupDestination<'_>,
     admin: &Admin,
-    at: &PartitionAt,
+    at: &PartitionAtCut,
     earlier: Option<Partition>,
 ) -> Result<Vec<StoredFile>, BackupError> {
     let Some(earlier) = earlier else { return Ok(Vec::new()) };
@@ -31,14 +31,14 @@ pub(super) async fn shared(
     let batches = Reader::new(admin.clone(), at, Offset(last.end.0 - 1), last.end).next().await?;
     let mut is_same = batches.and_then(|it| checksum_at(it, last.end)) == Some(last.last_crc);
     // Check the newest files first, because a diverged history differs at its end.
-    for number in (0..files.len()).rev().take(doubtful(earlier.cut_id, at.noted.as_deref())) {
+    for number in (0..files.len()).rev().take(files_to_compare(earlier.cut_id, at.noted.as_deref())) {
         // Include the offset gap before the file, where the partition must not have any records either.
         let from = number.checked_sub(1).map_or(Offset(at.cut.start), |before| files[before].end);
         is_same =
             is_same && has_same_records(to, admin, at, (&earlier, &files[number]), from).await?;
     }
     if !is_same {
-        to.meter.note(format!(
+        to.meter.add_warning(format!(
             "{}/{} does not have the records of the earlier backup, and is stored anew",
             at.topic, at.cut.partition
         ));
@@ -58,9 +58,9 @@ pub(super) fn checksum_at(batches: Bytes, end: Offset) -> Option<u32> {
 
 /// Returns whether the partition has the same records as a stored file. A missing or damaged file counts as different.
 async fn has_same_records(
-    to: Destination<'_>,
+    to: BackupDestination<'_>,
     admin: &Admin,
-    at: &PartitionAt,
+    at: &PartitionAtCut,
     (earlier, file): (&Partition, &StoredFile),
     from: Offset,
 ) -> Result<bool, BackupError> {
@@ -72,7 +72,7 @@ async fn has_same_records(
         return Ok(false);
     };
     let mut reader = Reader::new(admin.clone(), at, from, file.end);
-    let mut digest = Digest { left: from..file.end, hasher: DefaultHasher::new() };
+    let mut digest = RecordRangeDigest { left: from..file.end, hasher: DefaultHasher::new() };
     while let Some(batches) = reader.next().await? {
         digest.add(batches);
     }
@@ -80,7 +80,7 @@ async fn has_same_records(
 }
 
 fn digest_of_file(file: &StoredFile, bytes: Bytes, from: Offset) -> Option<u64> {
-    let mut digest = Digest { left: from..file.end, hasher: DefaultHasher::new() };
+    let mut digest = RecordRangeDigest { left: from..file.end, hasher: DefaultHasher::new() };
     read_file(file, bytes, from, &mut |batches| digest.add(batches))?;
     Some(digest.hasher.finish())
 }
@@ -107,12 +107,12 @@ pub(super) fn read_file(
 }
 
 /// A hash of the records in a range of offsets. It does not depend on how they are divided into batches.
-struct Digest {
+struct RecordRangeDigest {
     left: Range<Offset>,
     hasher: DefaultHasher,
 }
 
-impl Digest {
+impl RecordRangeDigest {
     fn add(&mut self, batches: Bytes) {
         fn bytes(payload: Option<&Payload>) -> Option<&[u8]> {
             payload.map(|payload| &payload.0[..])

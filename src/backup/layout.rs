@@ -16,7 +16,7 @@ pub(super) const DELETIONS_MAX: usize = 16;
 const NAME: &str = "99999999T999999.999Z-ffffffff";
 const TIME: &str = "%Y%m%dT%H%M%S%.3fZ";
 
-fn fits(text: &str, pattern: &str) -> bool {
+fn matches_pattern(text: &str, pattern: &str) -> bool {
     let fits = |(byte, wanted): (u8, u8)| match wanted {
         b'9' => byte.is_ascii_digit(),
         b'f' => matches!(byte, b'0'..=b'9' | b'a'..=b'f'),
@@ -26,7 +26,7 @@ fn fits(text: &str, pattern: &str) -> bool {
 }
 
 pub(super) fn is_name(name: &str) -> bool {
-    fits(name, NAME)
+    matches_pattern(name, NAME)
 }
 
 /// Returns whether `name` is the name of a cold file with these offsets.
@@ -36,7 +36,7 @@ pub(super) fn is_file_name(name: &str, base: u64, end: u64) -> bool {
     parts.is_some_and(|(newest, crc)| {
         (1..=19).contains(&newest.len())
             && newest.bytes().all(|byte| byte.is_ascii_digit())
-            && fits(crc, "ffffffff")
+            && matches_pattern(crc, "ffffffff")
     })
 }
 
@@ -69,7 +69,7 @@ pub(super) fn name_in<'k>(key: &'k str, prefix: &str) -> Option<&'k str> {
     key.strip_prefix(prefix)?.strip_prefix('/').filter(|name| is_name(name))
 }
 
-pub(super) fn unknown(store: &Store, name: &str) -> BackupError {
+pub(super) fn unknown_backup_error(store: &Store, name: &str) -> BackupError {
     BackupError::Unknown { name: name.into(), place: store.name("") }
 }
 
@@ -113,12 +113,12 @@ pub(super) async fn listed_names(store: &Store) -> Result<Vec<String>, BackupErr
 pub async fn open(store: &Store, name: Option<&str>) -> Result<Manifest, BackupError> {
     let name = match name {
         Some(name) if is_name(name) => name.to_owned(),
-        Some(name) => return Err(unknown(store, name)),
+        Some(name) => return Err(unknown_backup_error(store, name)),
         None => names(store).await?.pop().ok_or(BackupError::NoBackup { place: store.name("") })?,
     };
     let key = manifest_key(&name);
     let bytes = match store.get(&key).await {
-        Err(error) if error.is_not_found() => return Err(unknown(store, &name)),
+        Err(error) if error.is_not_found() => return Err(unknown_backup_error(store, &name)),
         read => read?,
     };
     let object = store.name(&key);

@@ -21,7 +21,7 @@ const GAP_MAX_MS: i64 = 10 * 60 * 1_000;
 /// The timeout for cleanup requests, which do not affect the outcome of a run.
 pub(super) const TIDYING_MAX: Duration = Duration::from_secs(10);
 
-pub(super) struct Lease<'s> {
+pub(super) struct BackupLease<'s> {
     store: &'s Store,
     key: String,
     content: Bytes,
@@ -33,8 +33,8 @@ pub(super) fn now_ms() -> i64 {
     SystemClock::new().wall().0
 }
 
-impl<'s> Lease<'s> {
-    pub async fn take(
+impl<'s> BackupLease<'s> {
+    pub async fn acquire(
         store: &'s Store,
         name: &str,
         mut needed: BTreeSet<&str>,
@@ -64,19 +64,19 @@ impl<'s> Lease<'s> {
     }
 
     /// Runs `work` while renewing the lease, and cancels it if the lease is lost.
-    pub async fn during<T>(
+    pub async fn renew_during<T>(
         &self,
         work: impl Future<Output = Result<T, BackupError>>,
     ) -> Result<T, BackupError> {
         self.check()?;
         tokio::select! {
             done = work => done,
-            lost = self.keep() => Err(lost),
+            lost = self.renew_until_lost() => Err(lost),
         }
     }
 
     /// Renews the lease until it is lost.
-    async fn keep(&self) -> BackupError {
+    async fn renew_until_lost(&self) -> BackupError {
         loop {
             tokio::time::sleep(RENEWAL).await;
             // Ignore a failure, because a later renewal may still be in time.
@@ -87,7 +87,7 @@ impl<'s> Lease<'s> {
         }
     }
 
-    pub async fn end(self) {
+    pub async fn release(self) {
         // If this fails, the lease expires and a later deletion removes it.
         let _ = timeout(TIDYING_MAX, self.store.delete(&self.key)).await;
     }

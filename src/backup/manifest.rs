@@ -120,7 +120,7 @@ impl Partition {
         format!("{DATA}/{}/{}-{}-{}", file.backup, self.topic.0, self.partition, file.name)
     }
 
-    pub(super) fn is_possible(&self) -> bool {
+    pub(super) fn is_valid(&self) -> bool {
         let is_possible = |file: &StoredFile| {
             is_name(&file.backup)
                 && is_file_name(&file.name, file.base.0, file.end.0)
@@ -175,11 +175,11 @@ impl Manifest {
         let mut body = serde_json::to_vec(self).expect("plain values with text keys");
         body.push(b'\n');
         body.extend_from_slice(&self.catalogue);
-        Self::sealed(&body).into()
+        Self::with_header(&body).into()
     }
 
     /// Prepends the header line, which holds the length and the checksum of `body`.
-    pub(crate) fn sealed(body: &[u8]) -> Vec<u8> {
+    pub(crate) fn with_header(body: &[u8]) -> Vec<u8> {
         let (length, crc) = (body.len(), crc32c::crc32c(body));
         let head = format!("{MAGIC} {VERSION} {length} {crc:08x}");
         let line = format!("{head} {:08x}\n", crc32c::crc32c(head.as_bytes()));
@@ -204,7 +204,7 @@ impl Manifest {
         if !has_all || catalogue.cluster_id != manifest.cluster_id {
             return Err(damaged("its partitions are not those of its catalogue"));
         }
-        if !is_name(&manifest.name) || !manifest.partitions.iter().all(Partition::is_possible) {
+        if !is_name(&manifest.name) || !manifest.partitions.iter().all(Partition::is_valid) {
             return Err(damaged("it has impossible names or offsets"));
         }
         Ok(manifest)

@@ -5,20 +5,20 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// Reports the progress of a backup or restore.
 #[derive(Debug, Default)]
-pub struct Meter {
+pub struct ProgressReporter {
     done_bytes: AtomicU64,
     total_bytes: AtomicU64,
     notes: Mutex<Vec<String>>,
 }
 
-impl Meter {
+impl ProgressReporter {
     /// Returns the approximate number of completed bytes and the total. Both are 0 before the cut.
     pub fn bytes(&self) -> (u64, u64) {
         (self.done_bytes.load(Relaxed), self.total_bytes.load(Relaxed))
     }
 
     /// Returns the non-fatal problems that have occurred since the last call.
-    pub fn take_notes(&self) -> Vec<String> {
+    pub fn take_warnings(&self) -> Vec<String> {
         std::mem::take(&mut self.notes.lock())
     }
 
@@ -31,7 +31,7 @@ impl Meter {
         self.done_bytes.fetch_add(bytes, Relaxed);
     }
 
-    pub(super) fn note(&self, note: String) {
+    pub(super) fn add_warning(&self, note: String) {
         self.notes.lock().push(note);
     }
 }

@@ -21,7 +21,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The cluster to back up.
 #[derive(Debug, Clone)]
-pub struct Source {
+pub struct BackupSource {
     /// The addresses of some of the cluster's nodes. The others are discovered through them.
     pub addresses: Vec<String>,
     /// The client options for all connections.
@@ -31,25 +31,25 @@ pub struct Source {
 }
 
 /// A node that retains its records until this value is dropped.
-pub(super) struct HeldNode {
+pub(super) struct NodeRetentionHold {
     pub admin: Admin,
     hold: Hold,
 }
 
 /// The nodes that are held.
-pub(super) struct HeldCluster {
+pub(super) struct ClusterRetentionHold {
     pub cluster_id: String,
-    pub nodes: Vec<HeldNode>,
+    pub nodes: Vec<NodeRetentionHold>,
     /// The reasons why the other nodes are not held.
     pub absent: Vec<String>,
 }
 
-pub(super) fn asking(step: pb::HoldStep) -> pb::HoldRequest {
+pub(super) fn hold_request(step: pb::HoldStep) -> pb::HoldRequest {
     pb::HoldRequest { step: step.into(), cuts_schemas_last: true, ..Default::default() }
 }
 
 /// Classifies a client error as either retriable or requiring an operator's action.
-pub(super) fn judged(address: &str, error: ClientError) -> BackupError {
+pub(super) fn classify_client_error(address: &str, error: ClientError) -> BackupError {
     match &error {
         ClientError::Refused(refusal) => match refusal.code {
             Code::Unimplemented => BackupError::OldNode { address: address.into() },
@@ -75,17 +75,17 @@ pub(super) fn judged(address: &str, error: ClientError) -> BackupError {
     }
 }
 
-pub(super) fn silent(address: &str) -> BackupError {
+pub(super) fn timeout_error(address: &str) -> BackupError {
     interrupted(format!("the node at {address} does not answer"))
 }
 
-impl HeldNode {
+impl NodeRetentionHold {
     /// Starts a hold on a node, and returns it with the node's cluster id.
     async fn of(client: Client) -> Result<(Self, String), BackupError> {
         let (mut admin, address) = (client.admin(), client.address());
-        let hold = timeout(BEGIN_MAX, admin.hold()).await.map_err(|_| silent(address))?;
-        let mut node = Self { admin, hold: hold.map_err(|error| judged(address, error))? };
-        let cluster_id = node.step(asking(pb::HoldStep::Check)).await?.cluster_id;
+        let hold = timeout(BEGIN_MAX, admin.hold()).await.map_err(|_| timeout_error(address))?;
+        let mut node = Self { admin, hold: hold.map_err(|error| classify_client_error(address, error))? };
+        let cluster_id = node.step(hold_request(pb::HoldStep::Check)).await?.cluster_id;
         Ok((node, cluster_id))
     }
 
@@ -93,27 +93,27 @@ impl HeldNode {
     pub async fn step(&mut self, step: pb::HoldRequest) -> Result<pb::HoldResponse, BackupError> {
         let (answer, address) =
             (timeout(STEP_MAX, self.hold.step(step)).await, self.admin.address());
-        answer.map_err(|_| silent(address))?.map_err(|error| judged(address, error))
+        answer.map_err(|_| timeout_error(address))?.map_err(|error| classify_client_error(address, error))
     }
 
     /// Keeps the hold alive until it is lost, and returns the cause.
-    pub async fn keep(&mut self) -> BackupError {
+    pub async fn keep_alive(&mut self) -> BackupError {
         loop {
             sleep(CHECK_INTERVAL).await;
-            if let Err(ended) = self.step(asking(pb::HoldStep::Check)).await {
+            if let Err(ended) = self.step(hold_request(pb::HoldStep::Check)).await {
                 return ended;
             }
         }
     }
 }
 
-impl HeldCluster {
+impl ClusterRetentionHold {
     /// Holds the first reachable node of the given addresses, and then all other nodes in its catalogue.
-    pub async fn hold(source: &Source) -> Result<Self, BackupError> {
+    pub async fn hold(source: &BackupSource) -> Result<Self, BackupError> {
         let mut failure = failed("no address of a node is given");
         for address in &source.addresses {
             let held = match Client::connect(address, source.options.clone()).await {
-                Ok(client) => Self::beginning_at(client, source).await,
+                Ok(client) => Self::hold_starting_from(client, source).await,
                 Err(error) => {
                     failure = error.into();
                     continue;
@@ -127,9 +127,9 @@ impl HeldCluster {
         Err(failure)
     }
 
-    async fn beginning_at(client: Client, source: &Source) -> Result<Self, BackupError> {
-        let (mut first, cluster_id) = HeldNode::of(client).await?;
-        let answer = first.step(asking(pb::HoldStep::Catalogue)).await?;
+    async fn hold_starting_from(client: Client, source: &BackupSource) -> Result<Self, BackupError> {
+        let (mut first, cluster_id) = NodeRetentionHold::of(client).await?;
+        let answer = first.step(hold_request(pb::HoldStep::Catalogue)).await?;
         if !answer.again.is_empty() {
             return Err(interrupted(answer.again));
         }
@@ -139,7 +139,7 @@ impl HeldCluster {
             others.filter(|(id, it)| id.0 != answer.node && it.state != NodeState::Removed);
         let holding = others.map(|(_, node)| async {
             let client = Client::connect(&node.rpc_addr, source.options.clone()).await;
-            HeldNode::of(client.map_err(|error| judged(&node.rpc_addr, error))?).await
+            NodeRetentionHold::of(client.map_err(|error| classify_client_error(&node.rpc_addr, error))?).await
         });
         let mut cluster = Self { cluster_id, nodes: vec![first], absent: Vec::new() };
         for held in join_all(holding).await {

@@ -35,7 +35,7 @@ pub(super) fn reusable(earlier: &Partition, cut: &pb::PartitionCut) -> Vec<Store
 
 /// Returns how many of the newest reusable files must be compared with the partition, record by record. `noted` holds
 /// the cuts that the partition's leader has recorded.
-pub(super) fn doubtful(earlier_cut_id: u64, noted: Option<&pb::NotedCuts>) -> usize {
+pub(super) fn files_to_compare(earlier_cut_id: u64, noted: Option<&pb::NotedCuts>) -> usize {
     match noted {
         // An older node records no cuts, so comparing would make every backup read all records twice.
         None => 0,

@@ -1,12 +1,12 @@
 //! The steps of a backup that do not depend on its source: finding its base, taking a lease, and writing the manifest
 //! last.
 
-use super::base::Base;
+use super::base::IncrementalBase;
 use super::error::failed;
 use super::layout::{manifest_key, names, new_name};
-use super::lease::{Lease, TIDYING_MAX, now_ms};
-use super::unfinished::{self, Notes, Stored};
-use super::{BackupError, Manifest, Meter, Partition, index};
+use super::lease::{BackupLease, TIDYING_MAX, now_ms};
+use super::unfinished::{self, ProgressNoteWriter, StoredPartitions};
+use super::{BackupError, Manifest, ProgressReporter, Partition, index};
 use bytes::Bytes;
 use duramen_store::{READ_BYTES_MAX, Store};
 use std::sync::Arc;
@@ -17,15 +17,15 @@ pub(super) const COPIES_MAX: usize = 4;
 
 /// The state that the copies of all partitions of a backup share.
 #[derive(Clone, Copy)]
-pub(super) struct Destination<'a> {
+pub(super) struct BackupDestination<'a> {
     pub store: &'a Store,
     pub name: &'a str,
-    pub meter: &'a Meter,
-    pub notes: &'a Arc<Notes>,
+    pub meter: &'a ProgressReporter,
+    pub notes: &'a Arc<ProgressNoteWriter>,
     pub is_full: bool,
 }
 
-impl Destination<'_> {
+impl BackupDestination<'_> {
     pub fn manifest(
         self,
         cluster_id: String,
@@ -50,38 +50,38 @@ impl Destination<'_> {
 
 /// Runs a backup under a lease. `copy` receives the partitions that the store already has. `published` is called as
 /// soon as the manifest is stored.
-pub(super) async fn leased<T>(
+pub(super) async fn run_with_lease<T>(
     store: &Store,
     (cluster_id, is_full): (&str, bool),
-    meter: &Meter,
-    copy: impl AsyncFnOnce(Destination<'_>, Stored) -> Result<(Manifest, T), BackupError>,
+    meter: &ProgressReporter,
+    copy: impl AsyncFnOnce(BackupDestination<'_>, StoredPartitions) -> Result<(Manifest, T), BackupError>,
     published: impl AsyncFnOnce(&Manifest, T),
 ) -> Result<Manifest, BackupError> {
     store.create().await?;
     let mut known = names(store).await?;
     let name = new_name(now_ms(), known.last().map(String::as_str));
-    let mut base = Box::pin(Base::find(store, &known, (cluster_id, is_full), meter)).await?;
-    let lease = Lease::take(store, &name, base.writers()).await?;
-    let notes = Arc::new(Notes::new(store, &name, cluster_id, is_full));
-    let to = Destination { store, name: &name, meter, notes: &notes, is_full };
+    let mut base = Box::pin(IncrementalBase::find(store, &known, (cluster_id, is_full), meter)).await?;
+    let lease = BackupLease::acquire(store, &name, base.writers()).await?;
+    let notes = Arc::new(ProgressNoteWriter::new(store, &name, cluster_id, is_full));
+    let to = BackupDestination { store, name: &name, meter, notes: &notes, is_full };
     known.push(name.clone());
     let copying = async {
         index::update(store, &known, &[]).await?;
-        let copied = copy(to, base.take_whole(store, &notes, meter).await?).await?;
+        let copied = copy(to, base.take_complete_partitions(store, &notes, meter).await?).await?;
         // Update the index again, in case a concurrent run has overwritten it.
         index::update(store, std::slice::from_ref(&name), &[]).await?;
         Ok(copied)
     };
-    let copied = lease.during(Box::pin(copying)).await;
+    let copied = lease.renew_during(Box::pin(copying)).await;
     let (manifest, source) = match copied {
         Ok(copied) => copied,
         Err(error) => {
             let _ = timeout(TIDYING_MAX, notes.write(true)).await;
-            lease.end().await;
+            lease.release().await;
             return Err(error);
         }
     };
-    if let Err(error) = lease.during(Box::pin(publish(store, &manifest))).await {
+    if let Err(error) = lease.renew_during(Box::pin(publish(store, &manifest))).await {
         // Keep the lease, because the manifest may still appear.
         let _ = timeout(TIDYING_MAX, notes.write(true)).await;
         return Err(error);
@@ -92,7 +92,7 @@ pub(super) async fn leased<T>(
     if let Some(it) = base.failed {
         let _ = timeout(TIDYING_MAX, unfinished::remove(store, &it.name, 0..it.notes)).await;
     }
-    lease.end().await;
+    lease.release().await;
     Ok(manifest)
 }
 

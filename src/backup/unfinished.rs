@@ -22,53 +22,53 @@ const PROMPT_NOTES_MAX: u32 = 32;
 const NOTE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The partitions that the store already has, from an earlier backup, a failed backup, or an earlier attempt.
-pub(super) type Stored = BTreeMap<(TopicId, u32), Partition>;
+pub(super) type StoredPartitions = BTreeMap<(TopicId, u32), Partition>;
 
 /// A progress note, which lists the uploads since the previous note.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Note {
+pub struct ProgressNote {
     pub cluster_id: String,
     pub is_full: bool,
-    pub changes: Vec<Change>,
+    pub changes: Vec<PartitionUploadDelta>,
 }
 
 /// Newly uploaded files of one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Change {
+pub struct PartitionUploadDelta {
     /// The number of the partition's files from earlier changes that are kept. The files of `partition` follow them.
     pub kept: usize,
     pub partition: Partition,
 }
 
-impl Note {
+impl ProgressNote {
     pub fn encode(&self) -> Bytes {
         let json = serde_json::to_vec(self).expect("plain values with text keys");
-        Self::sealed(&json).into()
+        Self::with_header(&json).into()
     }
 
     /// Prepends the header line, which holds the checksum.
-    pub fn sealed(json: &[u8]) -> Vec<u8> {
+    pub fn with_header(json: &[u8]) -> Vec<u8> {
         [format!("duramen-unfinished 1 {:08x}\n", crc32c::crc32c(json)).as_bytes(), json].concat()
     }
 
     /// Decodes a note, or returns `None` if it is damaged or has a newer format.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let json = &bytes[bytes.iter().position(|byte| *byte == b'\n')? + 1..];
-        serde_json::from_slice(json).ok().filter(|_| Self::sealed(json) == bytes)
+        serde_json::from_slice(json).ok().filter(|_| Self::with_header(json) == bytes)
     }
 
     /// Returns the partitions that result from applying these changes. The names in the result are safe to use as path
     /// components.
-    pub fn replay(changes: Vec<Change>) -> BTreeMap<(TopicId, u32), Partition> {
-        let mut stored = Stored::new();
+    pub fn replay(changes: Vec<PartitionUploadDelta>) -> BTreeMap<(TopicId, u32), Partition> {
+        let mut stored = StoredPartitions::new();
         changes.into_iter().for_each(|change| change.apply(&mut stored));
-        stored.retain(|_, partition| partition.is_possible());
+        stored.retain(|_, partition| partition.is_valid());
         stored
     }
 }
 
-impl Change {
-    fn apply(self, stored: &mut Stored) {
+impl PartitionUploadDelta {
+    fn apply(self, stored: &mut StoredPartitions) {
         let Self { kept, mut partition } = self;
         let place = (partition.topic, partition.partition);
         let mut files = stored.remove(&place).map_or_else(Vec::new, |it| it.files);
@@ -86,7 +86,7 @@ pub(super) fn note_key(backup: &str, number: u32) -> String {
 }
 
 /// Lists the backups that have notes, each with the numbers of its notes.
-pub(super) async fn listed(store: &Store) -> Result<BTreeMap<String, Vec<u32>>, BackupError> {
+pub(super) async fn list_notes(store: &Store) -> Result<BTreeMap<String, Vec<u32>>, BackupError> {
     let mut found = BTreeMap::<String, Vec<u32>>::new();
     for object in store.list(UNFINISHED).await? {
         let mut parts = object.key.split('/').skip(1);
@@ -113,18 +113,18 @@ pub(super) async fn remove(
 }
 
 /// The files uploaded by a backup that has no manifest.
-pub(super) struct Unfinished {
+pub(super) struct UnfinishedBackup {
     pub name: String,
     pub notes: u32,
-    pub partitions: Stored,
+    pub partitions: StoredPartitions,
 }
 
-impl Unfinished {
+impl UnfinishedBackup {
     /// Reads a backup's notes. Returns `None` unless it has notes that `fits` accepts.
     pub async fn read(
         store: &Store,
         name: &str,
-        fits: impl Fn(&Note) -> bool,
+        fits: impl Fn(&ProgressNote) -> bool,
     ) -> Result<Option<Self>, BackupError> {
         let (mut changes, mut notes) = (Vec::new(), 0);
         loop {
@@ -132,7 +132,7 @@ impl Unfinished {
                 Err(error) if error.is_not_found() || error.is_denied() || error.is_archived() => {
                     None
                 }
-                read => Note::decode(&read?),
+                read => ProgressNote::decode(&read?),
             };
             let Some(note) = note.filter(&fits) else { break };
             changes.extend(note.changes);
@@ -141,40 +141,40 @@ impl Unfinished {
         Ok((notes > 0).then(|| Self {
             name: name.into(),
             notes,
-            partitions: Note::replay(changes),
+            partitions: ProgressNote::replay(changes),
         }))
     }
 }
 
 /// Writes the notes of a running backup.
-pub(super) struct Notes {
+pub(super) struct ProgressNoteWriter {
     store: Store,
     name: String,
     /// The next note, and the result of all changes so far.
-    state: Mutex<(Note, Stored)>,
+    state: Mutex<(ProgressNote, StoredPartitions)>,
     /// The number of notes written, and the time of the last write. Locked while a note is written.
     written: tokio::sync::Mutex<(u32, Instant)>,
 }
 
-impl Notes {
+impl ProgressNoteWriter {
     pub fn new(store: &Store, name: &str, cluster_id: &str, is_full: bool) -> Self {
-        let note = Note { cluster_id: cluster_id.into(), is_full, changes: Vec::new() };
+        let note = ProgressNote { cluster_id: cluster_id.into(), is_full, changes: Vec::new() };
         Self {
             store: store.clone(),
             name: name.into(),
-            state: Mutex::new((note, Stored::new())),
+            state: Mutex::new((note, StoredPartitions::new())),
             written: tokio::sync::Mutex::new((0, Instant::now())),
         }
     }
 
     /// Adds a change to the next note.
-    pub fn add(&self, change: Change) {
+    pub fn add(&self, change: PartitionUploadDelta) {
         let (note, stored) = &mut *self.state.lock();
         note.changes.push(change.clone());
         change.apply(stored);
     }
 
-    pub fn stored(&self) -> Stored {
+    pub fn stored(&self) -> StoredPartitions {
         self.state.lock().1.clone()
     }
 

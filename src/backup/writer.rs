@@ -4,8 +4,8 @@ use super::error::failed;
 use super::history::checksum_at;
 use super::lease::now_ms;
 use super::reuse::FILE_BYTES;
-use super::run::Destination;
-use super::unfinished::Change;
+use super::run::BackupDestination;
+use super::unfinished::PartitionUploadDelta;
 use super::{BackupError, Partition, StoredFile};
 use crate::log::batch;
 use crate::log::cold::ColdEncoder;
@@ -20,7 +20,7 @@ const SLACK_BYTES: u64 = 2 << 20;
 
 /// Writes a partition's cold files, filling one while the previous one is uploaded.
 pub(super) struct Writer<'a> {
-    to: Destination<'a>,
+    to: BackupDestination<'a>,
     done: Partition,
     /// The file that is being filled, with its first offset and its last batch.
     open: Option<(ColdEncoder, Offset, Bytes)>,
@@ -33,7 +33,7 @@ pub(super) struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     /// Creates a writer that continues after the files that `done` already has.
-    pub fn new(to: Destination<'a>, done: Partition) -> Self {
+    pub fn new(to: BackupDestination<'a>, done: Partition) -> Self {
         Self { to, done, open: None, upload: JoinSet::new(), spare: None, noted: 0 }
     }
 
@@ -96,7 +96,7 @@ impl<'a> Writer<'a> {
         let notes = Arc::clone(self.to.notes);
         self.upload.spawn(async move {
             store.put(&key, bytes.clone()).await?;
-            notes.add(Change { kept, partition });
+            notes.add(PartitionUploadDelta { kept, partition });
             notes.write(false).await.map(|()| bytes)
         });
         Ok(())

@@ -233,7 +233,7 @@ impl Measure for NodeMetrics {
         self.groups.read(&mut snapshot);
         self.queue.read(&mut snapshot);
         self.transactions.read(&mut snapshot);
-        self.backup.read(&mut snapshot);
+        self.backup.collect_metrics(&mut snapshot);
         self.space.read(&mut snapshot);
         self.plugins.read(&mut snapshot);
         cluster::read(&mut snapshot, &self.cluster);

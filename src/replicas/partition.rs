@@ -154,7 +154,7 @@ impl PartitionPlan {
         let (disk, directory) = (&*context.disk, self.directory(&context.settings));
         files::refuse_links(&context.settings.data_dir, &directory)?;
         if self.is_filled_here() {
-            return context.uploads.of(self.group).adopt(self.me, &directory);
+            return context.uploads.lock_partition(self.group).adopt(self.me, &directory);
         }
         let mark = Mark::new(self.group, self.me);
         if Mark::read(disk, &directory)? != Some(mark) {

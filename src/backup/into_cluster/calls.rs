@@ -3,7 +3,7 @@
 use super::ClusterTarget;
 use crate::backup::BackupError;
 use crate::backup::error::{failed, interrupted};
-use crate::backup::nodes::{judged, silent};
+use crate::backup::nodes::{classify_client_error, timeout_error};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Client, ClientError, Restores};
 use futures_util::future::join_all;
@@ -18,25 +18,25 @@ const FIRST_CALL_MAX: Duration = Duration::from_secs(5);
 
 /// A connection to a node.
 #[derive(Clone)]
-pub(super) struct Node {
+pub(super) struct RestoreConnection {
     client: Client,
     /// Set when a call times out, so that the remaining calls of this round fail immediately.
     is_silent: Cell<bool>,
 }
 
 /// The nodes of the cluster.
-pub(super) struct Nodes<'t> {
+pub(super) struct RestoreConnections<'t> {
     target: &'t ClusterTarget,
     /// The addresses that the user gave, and those learned from the nodes.
     addresses: Vec<String>,
     /// The node that responded most recently.
-    asked: Option<Node>,
+    asked: Option<RestoreConnection>,
     has_answered: bool,
 }
 
 /// Makes an error retriable if the catalogue may have rejected the step only temporarily. The next round reads the
 /// catalogue again.
-pub(super) fn again(error: BackupError) -> BackupError {
+pub(super) fn make_retriable(error: BackupError) -> BackupError {
     match &error {
         BackupError::Node(no)
             if matches!(no.code(), Some(Code::FailedPrecondition | Code::NotFound)) =>
@@ -47,7 +47,7 @@ pub(super) fn again(error: BackupError) -> BackupError {
     }
 }
 
-impl Node {
+impl RestoreConnection {
     /// Connects to a node, and returns the connection with the restore state that the node reports.
     async fn connect(
         address: &str,
@@ -57,7 +57,7 @@ impl Node {
         let client = Client::connect(address, target.options.clone()).await;
         let node = Self { client: client?, is_silent: Cell::new(false) };
         let state = timeout(FIRST_CALL_MAX, node.describe(topics)).await;
-        let state = state.map_err(|_| silent(address))??;
+        let state = state.map_err(|_| timeout_error(address))??;
         Ok((node, state))
     }
 
@@ -79,11 +79,11 @@ impl Node {
     ) -> Result<T, BackupError> {
         let address = self.client.address();
         if self.is_silent.get() {
-            return Err(silent(address));
+            return Err(timeout_error(address));
         }
         let Ok(answer) = timeout(CALL_MAX, Box::pin(call(self.client.clone()))).await else {
             self.is_silent.set(true);
-            return Err(silent(address));
+            return Err(timeout_error(address));
         };
         answer.map_err(|error| match &error {
             // Every step is safe to retry, even if its outcome is unknown.
@@ -95,18 +95,18 @@ impl Node {
             {
                 error.into()
             }
-            _ => judged(address, error),
+            _ => classify_client_error(address, error),
         })
     }
 }
 
-impl<'t> Nodes<'t> {
+impl<'t> RestoreConnections<'t> {
     pub fn new(target: &'t ClusterTarget) -> Self {
         Self { target, addresses: target.addresses.clone(), asked: None, has_answered: false }
     }
 
     /// Returns the node that responded to [`Nodes::describe`].
-    pub fn asked(&self) -> Result<&Node, BackupError> {
+    pub fn current_node(&self) -> Result<&RestoreConnection, BackupError> {
         self.asked.as_ref().ok_or_else(|| interrupted("no node answers"))
     }
 
@@ -123,7 +123,7 @@ impl<'t> Nodes<'t> {
         for _ in 0..self.addresses.len() {
             let address = self.addresses[0].clone();
             self.addresses.rotate_left(1);
-            match Node::connect(&address, self.target, topics.clone()).await {
+            match RestoreConnection::connect(&address, self.target, topics.clone()).await {
                 Ok((node, state)) => {
                     let new = state.rpc_addrs.iter().filter(|it| !self.addresses.contains(it));
                     self.addresses.extend(new.cloned().collect::<Vec<_>>());
@@ -132,7 +132,7 @@ impl<'t> Nodes<'t> {
                 }
                 Err(BackupError::Node(error @ ClientError::Unavailable { .. })) => {
                     failure =
-                        if self.has_answered { judged(&address, error) } else { error.into() };
+                        if self.has_answered { classify_client_error(&address, error) } else { error.into() };
                 }
                 Err(error @ BackupError::Interrupted { .. }) => {
                     (failure, self.has_answered) = (error, true)
@@ -145,9 +145,9 @@ impl<'t> Nodes<'t> {
 
     /// Returns the nodes that accept replicas and are in contact with a majority. If none of them is reachable from
     /// this machine at its advertised address, returns the node that responded last.
-    pub async fn reachable(&self, state: &pb::RestoreState) -> Vec<Node> {
+    pub async fn reachable(&self, state: &pb::RestoreState) -> Vec<RestoreConnection> {
         let all =
-            state.rpc_addrs.iter().map(|address| Node::connect(address, self.target, Vec::new()));
+            state.rpc_addrs.iter().map(|address| RestoreConnection::connect(address, self.target, Vec::new()));
         let nodes: Vec<_> =
             join_all(all).await.into_iter().flatten().map(|(node, _)| node).collect();
         if nodes.is_empty() { self.asked.iter().cloned().collect() } else { nodes }

@@ -1,7 +1,7 @@
 //! Transfers the files of one partition from the store to a node.
 
-use super::Run;
-use super::calls::Node;
+use super::ClusterRestoreRun;
+use super::calls::RestoreConnection;
 use crate::backup::error::interrupted;
 use crate::backup::{BackupError, Partition, StoredFile, load};
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -13,9 +13,9 @@ use tokio::time::Instant;
 const PART_BYTES: usize = 1 << 20;
 
 /// Uploads the files that the node lacks, and makes the node start the partition. `topic_id` is the topic's new id.
-pub(super) async fn fill(
-    run: &Run<'_>,
-    node: &Node,
+pub(super) async fn upload_partition(
+    run: &ClusterRestoreRun<'_>,
+    node: &RestoreConnection,
     (old, topic_id): (&Topic, u32),
     partition: &Partition,
 ) -> Result<(), BackupError> {
@@ -54,8 +54,8 @@ pub(super) async fn fill(
 }
 
 async fn upload(
-    run: &Run<'_>,
-    node: &Node,
+    run: &ClusterRestoreRun<'_>,
+    node: &RestoreConnection,
     topic_id: u32,
     of: &Partition,
     file: &StoredFile,

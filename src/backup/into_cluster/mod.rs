@@ -9,15 +9,15 @@ mod schemas;
 
 use super::error::{failed, interrupted};
 use super::run::COPIES_MAX;
-use super::{BackupError, Depth, LoweredPosition, Manifest, Meter, Partition, check};
-use calls::{Nodes, again};
+use super::{BackupError, VerifyDepth, LoweredPosition, Manifest, ProgressReporter, Partition, check};
+use calls::{RestoreConnections, make_retriable};
 use duramen_client::ClientOptions;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::cluster::{Catalogue, Topic};
 use duramen_model::{Term, TopicName};
 use duramen_store::Store;
 use futures_util::{StreamExt, stream};
-use positions::Positions;
+use positions::OffsetsToRestore;
 use schemas::{BackupSchemas, SchemaSelection};
 use serde::Serialize;
 use std::cell::Cell;
@@ -80,24 +80,24 @@ pub struct RestoredTopic {
 }
 
 /// A topic of the backup that is to be restored.
-struct Wanted<'m> {
+struct TopicToRestore<'m> {
     from: &'m TopicName,
     name: &'m TopicName,
     old: &'m Topic,
     partitions: &'m [Partition],
 }
 
-struct Run<'r> {
+struct ClusterRestoreRun<'r> {
     store: &'r Store,
-    meter: &'r Meter,
+    meter: &'r ProgressReporter,
     target: &'r ClusterTarget,
     backup: &'r str,
-    wanted: Vec<Wanted<'r>>,
-    nodes: Nodes<'r>,
+    wanted: Vec<TopicToRestore<'r>>,
+    nodes: RestoreConnections<'r>,
     has_begun: bool,
     /// The new ids of the topics, once they are known.
     ids: Vec<u32>,
-    positions: Positions,
+    positions: OffsetsToRestore,
     /// The backup's schemas, or `None` if it has none or they were not requested.
     schemas: Option<&'r BackupSchemas>,
     schema_selection: Option<SchemaSelection>,
@@ -116,20 +116,20 @@ pub async fn restore_into_cluster(
     store: &Store,
     manifest: &Manifest,
     target: &ClusterTarget,
-    meter: &Meter,
+    meter: &ProgressReporter,
 ) -> Result<RestoredTopics, BackupError> {
     let (catalogue, _) = manifest.snapshot().map_err(failed)?;
     let wanted =
-        target.topics.iter().map(|(from, name)| Wanted::of(manifest, &catalogue, from, name));
+        target.topics.iter().map(|(from, name)| TopicToRestore::of(manifest, &catalogue, from, name));
     let wanted: Vec<_> = wanted.collect::<Result<_, _>>()?;
     let partitions = wanted.iter().flat_map(|it| it.partitions).cloned().collect();
     let needed = Manifest { partitions, ..manifest.clone() };
-    if let Some(fault) = check(store, &needed, Depth::Sizes, &mut |_| {}).await?.pop() {
+    if let Some(fault) = check(store, &needed, VerifyDepth::Sizes, &mut |_| {}).await?.pop() {
         return Err(fault);
     }
     let positions = match target.has_positions {
-        true => Positions::read(store, manifest, &catalogue, &wanted).await?,
-        false => Positions::of(std::iter::empty(), &wanted),
+        true => OffsetsToRestore::read(store, manifest, &catalogue, &wanted).await?,
+        false => OffsetsToRestore::of(std::iter::empty(), &wanted),
     };
     let schemas = if target.has_schemas {
         BackupSchemas::read(store, manifest, &catalogue).await?
@@ -137,9 +137,9 @@ pub async fn restore_into_cluster(
         None
     };
     let (nodes, backup, advanced_at) =
-        (Nodes::new(target), &*manifest.name, Cell::new(Instant::now()));
+        (RestoreConnections::new(target), &*manifest.name, Cell::new(Instant::now()));
     let (ids, failed_rounds, has_begun) = (Vec::new(), 0, false);
-    let mut run = Run {
+    let mut run = ClusterRestoreRun {
         store,
         meter,
         target,
@@ -167,7 +167,7 @@ pub async fn restore_into_cluster(
             groups: *groups,
         }
     });
-    let (topics, Positions { lowered, omitted, .. }) = (topics.collect(), run.positions);
+    let (topics, OffsetsToRestore { lowered, omitted, .. }) = (topics.collect(), run.positions);
     let schemas = run.restored_schemas;
     Ok(RestoredTopics { topics, lowered_positions: lowered, omitted_groups: omitted, schemas })
 }
@@ -177,7 +177,7 @@ fn partitions_of<'m>(manifest: &'m Manifest, topic: &Topic) -> &'m [Partition] {
     &manifest.partitions[first..first + topic.partitions.len()]
 }
 
-impl<'m> Wanted<'m> {
+impl<'m> TopicToRestore<'m> {
     fn of(
         manifest: &'m Manifest,
         catalogue: &'m Catalogue,
@@ -196,7 +196,7 @@ impl<'m> Wanted<'m> {
         Err(BackupError::NotRestorable { topic: from.clone(), why })
     }
 
-    fn beginning(&self, backup: &str, target: &ClusterTarget) -> pb::BeginRestoreRequest {
+    fn begin_request(&self, backup: &str, target: &ClusterTarget) -> pb::BeginRestoreRequest {
         let (mut settings, mut origin) =
             (self.old.settings.clone(), format!("--backup {backup} --topic {}", self.from));
         if target.ends_retention {
@@ -218,11 +218,11 @@ impl<'m> Wanted<'m> {
     }
 }
 
-impl Run<'_> {
+impl ClusterRestoreRun<'_> {
     async fn until_visible(&mut self) -> Result<(), BackupError> {
         let mut noted_at = Instant::now();
         loop {
-            let (waits_for, pause) = match self.round().await {
+            let (waits_for, pause) = match self.run_round().await {
                 Ok(None) => return Ok(()),
                 Ok(Some(waits_for)) => {
                     self.advanced_at.set(Instant::now());
@@ -239,18 +239,18 @@ impl Run<'_> {
             };
             if noted_at.elapsed() >= NOTE_INTERVAL {
                 noted_at = Instant::now();
-                self.meter.note(format!("the restore waits: {waits_for}"));
+                self.meter.add_warning(format!("the restore waits: {waits_for}"));
             }
             sleep(pause).await;
         }
     }
 
     /// Performs the next step. Returns a description of what the restore is waiting for, or `None` if it is complete.
-    async fn round(&mut self) -> Result<Option<String>, BackupError> {
+    async fn run_round(&mut self) -> Result<Option<String>, BackupError> {
         let names = self.wanted.iter().map(|it| it.name.to_string()).collect();
         let state = self.nodes.describe(names).await?;
         let find =
-            |it: &Wanted<'_>| state.topics.iter().find(|topic| topic.name == it.name.as_str());
+            |it: &TopicToRestore<'_>| state.topics.iter().find(|topic| topic.name == it.name.as_str());
         let found: Vec<_> = self.wanted.iter().map(find).collect();
         if !self.has_begun {
             self.begin(&found).await?;
@@ -271,7 +271,7 @@ impl Run<'_> {
             return Ok(None);
         }
         if topics.iter().any(|topic| !topic.unfilled.is_empty()) {
-            self.fill(&state, &topics).await?;
+            self.upload_partitions(&state, &topics).await?;
             return Ok(Some("the partitions start".into()));
         }
         let lacking = topics.iter().find_map(|it| Some((&it.name, it.unreplicated.first()?)));
@@ -283,8 +283,8 @@ impl Run<'_> {
         let nodes = self.nodes.reachable(&state).await;
         self.positions.store(&nodes, &self.ids, &self.advanced_at).await?;
         let finish = pb::FinishRestoreRequest { topic_ids: self.ids.clone() };
-        let node = self.nodes.asked()?;
-        node.call(async |mut it| it.finish_restore(finish).await).await.map_err(again)?;
+        let node = self.nodes.current_node()?;
+        node.call(async |mut it| it.finish_restore(finish).await).await.map_err(make_retriable)?;
         Ok(None)
     }
 
@@ -293,7 +293,7 @@ impl Run<'_> {
     async fn begin(&mut self, found: &[Option<&pb::RestoringTopic>]) -> Result<(), BackupError> {
         let (mut beginnings, mut taken) = (Vec::new(), Vec::new());
         for (wanted, found) in self.wanted.iter().zip(found) {
-            let beginning = wanted.beginning(self.backup, self.target);
+            let beginning = wanted.begin_request(self.backup, self.target);
             match found {
                 None => beginnings.push(beginning),
                 Some(topic) if topic.origin == beginning.origin => {}
@@ -313,14 +313,14 @@ impl Run<'_> {
             Box::pin(self.restore_schemas()).await?;
         }
         for beginning in beginnings {
-            self.nodes.asked()?.call(async |mut it| it.begin_restore(beginning).await).await?;
+            self.nodes.current_node()?.call(async |mut it| it.begin_restore(beginning).await).await?;
         }
         Ok(())
     }
 
     /// Uploads each partition that no node has yet. The assignment is deterministic, so a later run sends the same
     /// partitions to the same nodes.
-    async fn fill(
+    async fn upload_partitions(
         &self,
         state: &pb::RestoreState,
         topics: &[&pb::RestoringTopic],
@@ -341,7 +341,7 @@ impl Run<'_> {
             let node = nodes.get(choice % nodes.len().max(1));
             async move {
                 let node = node.ok_or_else(|| interrupted("no node answers"))?;
-                files::fill(self, node, (wanted.old, id), partition).await.map_err(again)
+                files::upload_partition(self, node, (wanted.old, id), partition).await.map_err(make_retriable)
             }
         });
         // A node that fails does not hold up the partitions of the others.

@@ -1,8 +1,8 @@
 //! Reads the groups' committed offsets from a backup, and sends them to the group coordinators.
 
-use super::calls::Node;
+use super::calls::RestoreConnection;
 use super::records::visit_records;
-use super::{Wanted, partitions_of};
+use super::{TopicToRestore, partitions_of};
 use crate::backup::error::interrupted;
 use crate::backup::{BackupError, LoweredPosition, Manifest};
 use bytes::Bytes;
@@ -24,7 +24,7 @@ const POSITIONS_MAX: usize = 500;
 
 /// The committed offsets for the topics that are being restored.
 #[derive(Default)]
-pub(super) struct Positions {
+pub(super) struct OffsetsToRestore {
     /// The requests that have not completed yet, each with the index of its topic among the restored topics.
     left: Vec<(usize, pb::RestorePositionsRequest)>,
     /// The number of groups with committed offsets, for each restored topic.
@@ -33,12 +33,12 @@ pub(super) struct Positions {
     pub omitted: Vec<String>,
 }
 
-impl Positions {
+impl OffsetsToRestore {
     pub async fn read(
         store: &Store,
         manifest: &Manifest,
         catalogue: &Catalogue,
-        wanted: &[Wanted<'_>],
+        wanted: &[TopicToRestore<'_>],
     ) -> Result<Self, BackupError> {
         let places: BTreeMap<_, _> =
             wanted.iter().enumerate().map(|(at, it)| (it.from, at)).collect();
@@ -77,7 +77,7 @@ impl Positions {
         Ok(all)
     }
 
-    pub fn of(found: impl Iterator<Item = (usize, StoredPosition)>, wanted: &[Wanted<'_>]) -> Self {
+    pub fn of(found: impl Iterator<Item = (usize, StoredPosition)>, wanted: &[TopicToRestore<'_>]) -> Self {
         let mut all = Self { groups: vec![0; wanted.len()], ..Self::default() };
         let mut by_group = BTreeMap::<_, Vec<_>>::new();
         for (place, StoredPosition { group, is_share, at, position, .. }) in found {
@@ -118,7 +118,7 @@ impl Positions {
     /// Sends each pending request, trying one node after another. `ids` holds the new ids of the restored topics.
     pub async fn store(
         &mut self,
-        nodes: &[Node],
+        nodes: &[RestoreConnection],
         ids: &[u32],
         advanced_at: &Cell<Instant>,
     ) -> Result<(), BackupError> {

@@ -4,9 +4,9 @@
 //! shows which of the backup's ids are missing from the cluster or assigned to other schemas. The records are searched
 //! only if there are such ids.
 
-use super::calls::Node;
+use super::calls::RestoreConnection;
 use super::records::visit_records;
-use super::{Run, partitions_of};
+use super::{ClusterRestoreRun, partitions_of};
 use crate::backup::error::{failed, interrupted};
 use crate::backup::run::COPIES_MAX;
 use crate::backup::{BackupError, Manifest};
@@ -122,7 +122,7 @@ impl BackupSchemas {
     }
 }
 
-impl Run<'_> {
+impl ClusterRestoreRun<'_> {
     /// Adds the topics' schemas to the registry. Fails without changing anything if records would end up referring to
     /// different schemas.
     pub(super) async fn restore_schemas(&mut self) -> Result<(), BackupError> {
@@ -135,14 +135,14 @@ impl Run<'_> {
         check_conflicts(&response, &selection.required_ids)?;
         for (id, reason) in response.conflicts.iter().take(NAMED_MAX) {
             let reason = one_line(reason);
-            self.meter.note(format!("schema {id}, which no record needs, is left out: {reason}"));
+            self.meter.add_warning(format!("schema {id}, which no record needs, is left out: {reason}"));
         }
         self.restored_schemas += response.new_ids.len();
         Ok(())
     }
 
     async fn select_schemas(&self, backup: &BackupSchemas) -> Result<SchemaSelection, BackupError> {
-        let is_same_cluster = cluster_id(self.nodes.asked()?).await? == backup.cluster_id;
+        let is_same_cluster = cluster_id(self.nodes.current_node()?).await? == backup.cluster_id;
         let nothing =
             || SchemaSelection { is_same_cluster, versions: Vec::new(), required_ids: [].into() };
         let versions = backup.registry.all_ids().filter_map(|id| backup.version_with(id)).collect();
@@ -155,7 +155,7 @@ impl Run<'_> {
             if is_same_cluster {
                 let note =
                     "the nodes are too old to restore schemas, so any that were deleted stay so";
-                self.meter.note(note.into());
+                self.meter.add_warning(note.into());
                 return Ok(nothing());
             }
             return Err(too_old());
@@ -275,7 +275,7 @@ impl Run<'_> {
                 is_dry_run,
                 versions: keys.into_iter().filter_map(describe).collect(),
             };
-            let Some(response) = send(self.nodes.asked()?, &request).await? else {
+            let Some(response) = send(self.nodes.current_node()?, &request).await? else {
                 return Ok(None);
             };
             self.advanced_at.set(Instant::now());
@@ -294,7 +294,7 @@ fn schema_id_in(part: &[u8], has_subject: bool) -> Option<u32> {
     schema_id(part)
 }
 
-async fn cluster_id(node: &Node) -> Result<String, BackupError> {
+async fn cluster_id(node: &RestoreConnection) -> Result<String, BackupError> {
     let metadata = node.call_client(async |mut client| client.metadata(Vec::new()).await).await?;
     if metadata.cluster_id.is_empty() {
         return Err(interrupted("the node does not know its cluster yet"));
@@ -303,7 +303,7 @@ async fn cluster_id(node: &Node) -> Result<String, BackupError> {
 }
 
 async fn send(
-    node: &Node,
+    node: &RestoreConnection,
     request: &RestoreRequest,
 ) -> Result<Option<RestoreResponse>, BackupError> {
     let body = json!(request).to_string().into();

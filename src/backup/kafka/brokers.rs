@@ -6,7 +6,7 @@ use super::error::check;
 use super::selection::unmatched;
 use super::throttle::{FetchSize, ThrottleTime};
 use super::{KafkaError, KafkaFault, KafkaSource};
-use crate::backup::Meter;
+use crate::backup::ProgressReporter;
 use duramen_model::TopicName;
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -31,12 +31,12 @@ const THROTTLE_MAX: Duration = Duration::from_secs(60);
 const QUOTA_NOTE_INTERVAL: Duration = Duration::from_secs(60);
 const GROUPS_TOPIC: &str = "__consumer_offsets";
 
-pub(super) struct Brokers<'s> {
+pub(super) struct SourceBrokers<'s> {
     pub source: &'s KafkaSource,
     /// The cluster id under which backups of this Kafka cluster are stored.
     pub cluster_id: String,
     pub fetch_size: FetchSize,
-    meter: &'s Meter,
+    meter: &'s ProgressReporter,
     /// The addresses that the user gave, and those learned from the brokers, in the order in which they are tried.
     addresses: RefCell<Vec<String>>,
     idle: RefCell<Vec<Connection>>,
@@ -45,13 +45,13 @@ pub(super) struct Brokers<'s> {
 }
 
 /// The selected topics, as reported by one broker.
-pub(super) struct Listing {
+pub(super) struct SourceTopicListing {
     /// The addresses of all live brokers.
     pub brokers: Vec<String>,
     pub topics: BTreeMap<TopicName, SourceTopic>,
     /// The partition leaders of `__consumer_offsets`. Empty if that topic does not exist or the client may not describe
     /// it.
-    pub coordinators: Vec<Leader>,
+    pub coordinators: Vec<SourceLeader>,
     pub not_copied: Vec<String>,
     /// The patterns of the selection that match no topic.
     pub unmatched_inclusions: Vec<String>,
@@ -64,11 +64,11 @@ pub(super) struct SourceTopic {
     pub uuid: u128,
     pub replicas: usize,
     /// The leaders, indexed by partition.
-    pub leaders: Vec<Leader>,
+    pub leaders: Vec<SourceLeader>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Leader {
+pub(super) struct SourceLeader {
     pub address: String,
     /// The leader epoch, or -1 before Kafka 2.1.
     pub epoch: i32,
@@ -123,13 +123,13 @@ impl SourceTopic {
             topic.partitions.iter().map(|it| (it.partition_index, it)).collect();
         let leaders = (0..topic.partitions.len().max(1) as i32).map(|number| {
             let leader = by_number.get(&number).and_then(|it| {
-                Some(Leader {
+                Some(SourceLeader {
                     address: brokers.get(&it.leader_id.0)?.clone(),
                     epoch: it.leader_epoch,
                 })
             });
             leader.ok_or_else(|| {
-                KafkaFault::Unavailable.because(format!("{name}/{number} has no leader"))
+                KafkaFault::Unavailable.with_reason(format!("{name}/{number} has no leader"))
             })
         });
         // Take the minimum, because a partition temporarily has extra replicas while it is reassigned.
@@ -142,9 +142,9 @@ impl SourceTopic {
     }
 }
 
-impl<'s> Brokers<'s> {
+impl<'s> SourceBrokers<'s> {
     /// Connects to the cluster and fetches its id. Each of the given brokers is tried at most once.
-    pub async fn find(source: &'s KafkaSource, meter: &'s Meter) -> Result<Self, KafkaError> {
+    pub async fn connect(source: &'s KafkaSource, meter: &'s ProgressReporter) -> Result<Self, KafkaError> {
         let mut brokers = Self {
             source,
             cluster_id: String::new(),
@@ -161,7 +161,7 @@ impl<'s> Brokers<'s> {
 
     /// Retries an operation while brokers are unavailable. The retry timeout counts from the first failure, because a
     /// quota can make an attempt take arbitrarily long.
-    pub async fn patiently<T>(
+    pub async fn with_retries<T>(
         &self,
         mut attempt: impl AsyncFnMut() -> Result<T, KafkaError>,
     ) -> Result<T, KafkaError> {
@@ -175,7 +175,7 @@ impl<'s> Brokers<'s> {
                 return Err(error);
             }
             if is_due(&self.noted_at, NOTE_INTERVAL) {
-                self.meter.note(format!("the backup waits: {error}"));
+                self.meter.add_warning(format!("the backup waits: {error}"));
             }
             sleep(PAUSE).await;
         }
@@ -183,17 +183,17 @@ impl<'s> Brokers<'s> {
 
     /// Sends a request in the newest of `versions` that the broker supports, and waits for the response's throttle time
     /// before returning.
-    pub async fn ask<R: Request<Response: ThrottleTime>>(
+    pub async fn send_request<R: Request<Response: ThrottleTime>>(
         &self,
         address: &str,
         versions: RangeInclusive<i16>,
         request: &R,
     ) -> Result<R::Response, KafkaError> {
-        self.ask_within(address, versions, request, ANSWER_BYTES_MAX).await
+        self.send_request_with_limit(address, versions, request, ANSWER_BYTES_MAX).await
     }
 
     /// Sends a request like `ask`, with `bytes_max` as the maximum response size.
-    pub async fn ask_within<R: Request<Response: ThrottleTime>>(
+    pub async fn send_request_with_limit<R: Request<Response: ThrottleTime>>(
         &self,
         address: &str,
         versions: RangeInclusive<i16>,
@@ -202,7 +202,7 @@ impl<'s> Brokers<'s> {
     ) -> Result<R::Response, KafkaError> {
         let mut connection = self.connection(address).await?;
         let version = connection.version(R::KEY, versions)?;
-        let response = match connection.ask(request, version, bytes_max).await {
+        let response = match connection.send_request(request, version, bytes_max).await {
             Ok(response) => response,
             Err(error) => {
                 self.idle.borrow_mut().retain(|it| it.address != address);
@@ -212,7 +212,7 @@ impl<'s> Brokers<'s> {
         let throttle_time = response.throttle_time();
         if !throttle_time.is_zero() {
             if is_due(&self.quota_noted_at, QUOTA_NOTE_INTERVAL) {
-                self.meter.note(format!(
+                self.meter.add_warning(format!(
                     "a quota at the broker {address} slows the copy: to speed it up, raise \
                      consumer_byte_rate or request_percentage for this user, or for the client id \
                      {CLIENT_ID}"
@@ -253,7 +253,7 @@ impl<'s> Brokers<'s> {
         let request = metadata_request(topics);
         let (addresses, mut failure) = (self.addresses.borrow().clone(), None);
         for address in addresses {
-            match self.ask(&address, 4..=12, &request).await {
+            match self.send_request(&address, 4..=12, &request).await {
                 Ok(answer)
                     if self.cluster_id.is_empty() || self.cluster_id == cluster_id_in(&answer) =>
                 {
@@ -266,7 +266,7 @@ impl<'s> Brokers<'s> {
                 }
                 Ok(_) => {
                     return Err(KafkaFault::Changed
-                        .because(format!("another cluster answers at {address}")));
+                        .with_reason(format!("another cluster answers at {address}")));
                 }
                 Err(error) if error.fault == KafkaFault::Unavailable => {
                     failure = failure.or(Some(error))
@@ -275,7 +275,7 @@ impl<'s> Brokers<'s> {
             }
         }
         Err(failure.unwrap_or_else(|| {
-            KafkaFault::Misconfigured.because("no address of a broker is given")
+            KafkaFault::Misconfigured.with_reason("no address of a broker is given")
         }))
     }
 
@@ -284,16 +284,16 @@ impl<'s> Brokers<'s> {
         let response = self.metadata(Some(&[name])).await?;
         let addresses = addresses_in(&response);
         let missing =
-            || KafkaFault::Unavailable.because(format!("a broker leaves out the topic {name}"));
+            || KafkaFault::Unavailable.with_reason(format!("a broker leaves out the topic {name}"));
         let topic = response.topics.iter().find(|it| name_of(it) == name).ok_or_else(missing)?;
         if topic.error_code == Code::UnknownTopicOrPartition.code() {
             self.confirm_deleted(&Vec::from_iter(addresses.into_values()), &[name]).await?;
-            return Err(KafkaFault::Replaced.because(format!("the topic {name} was deleted")));
+            return Err(KafkaFault::Replaced.with_reason(format!("the topic {name} was deleted")));
         }
         let topic = SourceTopic::of(name, topic, &addresses)?;
         if topic.uuid != known.uuid {
             return Err(KafkaFault::Replaced
-                .because(format!("the topic {name} was deleted and created again")));
+                .with_reason(format!("the topic {name} was deleted and created again")));
         }
         if topic.leaders.len() < known.leaders.len() { Err(missing()) } else { Ok(topic) }
     }
@@ -309,11 +309,11 @@ impl<'s> Brokers<'s> {
             return Ok(());
         }
         if brokers.is_empty() {
-            return Err(KafkaFault::Unavailable.because("Kafka lists no broker"));
+            return Err(KafkaFault::Unavailable.with_reason("Kafka lists no broker"));
         }
         let request = metadata_request(Some(topics));
         for address in brokers {
-            let response = self.ask(address, 4..=12, &request).await?;
+            let response = self.send_request(address, 4..=12, &request).await?;
             let codes: BTreeMap<&str, i16> =
                 response.topics.iter().map(|it| (name_of(it), it.error_code)).collect();
             for name in topics {
@@ -322,26 +322,26 @@ impl<'s> Brokers<'s> {
                     Some(Some(Code::TopicAuthorizationFailed)) => "the user may not describe it",
                     None => "Kafka neither shows it nor reports it as deleted",
                     Some(_) => {
-                        return Err(KafkaFault::Unavailable.because(format!(
+                        return Err(KafkaFault::Unavailable.with_reason(format!(
                             "the brokers disagree on whether the topic {name} exists"
                         )));
                     }
                 };
                 return Err(KafkaFault::Hidden
-                    .because(format!("the topic {name} was copied before, but now {why}")));
+                    .with_reason(format!("the topic {name} was copied before, but now {why}")));
             }
         }
         Ok(())
     }
 
     /// Lists the selected topics.
-    pub async fn listing(&self) -> Result<Listing, KafkaError> {
+    pub async fn listing(&self) -> Result<SourceTopicListing, KafkaError> {
         let response = self.metadata(None).await?;
         let addresses = addresses_in(&response);
         let selection = &self.source.topics;
         let of_users = response.topics.iter().filter(|topic| !topic.is_internal);
         let names: Vec<&str> = of_users.map(name_of).collect();
-        let mut listing = Listing {
+        let mut listing = SourceTopicListing {
             brokers: addresses.values().cloned().collect(),
             topics: BTreeMap::new(),
             coordinators: Vec::new(),

@@ -1,14 +1,14 @@
 //! Builds the catalogue for a backup of Kafka by applying ordinary catalogue commands, and writes the records of its
 //! groups topic.
 
-use super::brokers::{Brokers, SourceTopic};
+use super::brokers::{SourceBrokers, SourceTopic};
 use super::error::check;
-use super::survey::Survey;
+use super::survey::SourceSnapshot;
 use super::{KafkaError, KafkaFault};
 use crate::backup::error::failed;
 use crate::backup::lease::now_ms;
-use crate::backup::run::Destination;
-use crate::backup::unfinished::Stored;
+use crate::backup::run::BackupDestination;
+use crate::backup::unfinished::StoredPartitions;
 use crate::backup::writer::Writer;
 use crate::backup::{BackupError, Manifest, Partition};
 use crate::log::batch::BatchBuilder;
@@ -62,7 +62,7 @@ impl CopyKind {
     }
 }
 
-pub(super) struct Layout<'s> {
+pub(super) struct KafkaCopyLayout<'s> {
     catalogue: Catalogue,
     pub topics: Vec<CopiedTopic<'s>>,
 }
@@ -87,13 +87,13 @@ fn identity(name: &TopicName, source: &SourceTopic, is_compacted: bool) -> u64 {
     digest.as_ref()[..8].iter().fold(0, |all, byte| all << 8 | u64::from(*byte))
 }
 
-impl<'s> Layout<'s> {
+impl<'s> KafkaCopyLayout<'s> {
     /// Assigns ids to the topics and builds the catalogue. `stored` holds the partitions of earlier backups of this
     /// Kafka cluster.
     pub async fn of(
-        brokers: &Brokers<'_>,
-        survey: &'s Survey,
-        stored: &Stored,
+        brokers: &SourceBrokers<'_>,
+        survey: &'s SourceSnapshot,
+        stored: &StoredPartitions,
         not_copied: &mut Vec<String>,
     ) -> Result<Self, KafkaError> {
         let known: BTreeMap<_, _> = stored
@@ -107,7 +107,7 @@ impl<'s> Layout<'s> {
         let (all, mut topics) = (Vec::from_iter(&survey.topics), Vec::new());
         let mut left_out = BTreeMap::<String, Vec<&str>>::new();
         for some in all.chunks(TOPICS_MAX) {
-            let described = brokers.patiently(async || settings(brokers, some).await).await?;
+            let described = brokers.with_retries(async || settings(brokers, some).await).await?;
             for (&(name, source), (settings, others)) in some.iter().zip(described) {
                 others
                     .into_iter()
@@ -135,7 +135,7 @@ impl<'s> Layout<'s> {
         }));
         topics.sort_unstable_by_key(|topic| topic.id);
         let catalogue = catalogue(&brokers.cluster_id, brokers.source.is_final, &topics)
-            .map_err(|why| KafkaFault::Unsupported.because(why))?;
+            .map_err(|why| KafkaFault::Unsupported.with_reason(why))?;
         Ok(Self { catalogue, topics })
     }
 
@@ -149,10 +149,10 @@ impl<'s> Layout<'s> {
     }
 
     /// Writes the partitions that are not copied from Kafka: those of the groups topic, and an empty `log` topic.
-    pub async fn other_partitions(
+    pub async fn write_other_partitions(
         &self,
-        to: Destination<'_>,
-        survey: &Survey,
+        to: BackupDestination<'_>,
+        survey: &SourceSnapshot,
     ) -> Result<Vec<Partition>, BackupError> {
         let empty = |topic, partition| {
             let (start, end, stable, files) = Default::default();
@@ -191,7 +191,7 @@ impl<'s> Layout<'s> {
 
 /// Returns each topic's settings, and the names of the settings that are not copied.
 async fn settings(
-    brokers: &Brokers<'_>,
+    brokers: &SourceBrokers<'_>,
     topics: &[(&TopicName, &SourceTopic)],
 ) -> Result<Vec<(TopicSettings, Vec<String>)>, KafkaError> {
     let resources = topics.iter().map(|(name, _)| {
@@ -204,7 +204,7 @@ async fn settings(
     let request = DescribeConfigsRequest::default().with_resources(resources.collect());
     // Look up a broker that is live now, because the leaders found by the survey may be gone.
     let leader = brokers.topic(topics[0].0.as_str(), topics[0].1).await?.leaders.swap_remove(0);
-    let answer = brokers.ask(&leader.address, 1..=4, &request).await?;
+    let answer = brokers.send_request(&leader.address, 1..=4, &request).await?;
     for (name, source) in topics {
         let result = answer.results.iter().find(|it| &*it.resource_name == name.as_str());
         if result.is_some_and(|it| it.error_code == Code::UnknownTopicOrPartition.code()) {
@@ -215,7 +215,7 @@ async fn settings(
     let of_topic = |(name, _): &(&TopicName, _)| {
         let found = answer.results.iter().find(|it| &*it.resource_name == name.as_str());
         let found = found.ok_or_else(|| {
-            KafkaFault::Unavailable.because(format!("a broker leaves out the settings of {name}"))
+            KafkaFault::Unavailable.with_reason(format!("a broker leaves out the settings of {name}"))
         })?;
         check(found.error_code, || format!("the settings of {name} (DescribeConfigs)"))?;
         let values = found
@@ -225,7 +225,7 @@ async fn settings(
         imported_settings(&values.collect::<Vec<_>>(), brokers.source.limits.batch_bytes_max as u64)
             .map_err(|why| {
                 KafkaFault::Unsupported
-                    .because(format!("the settings of {name} cannot be copied: {why}"))
+                    .with_reason(format!("the settings of {name} cannot be copied: {why}"))
             })
     };
     topics.iter().map(of_topic).collect()

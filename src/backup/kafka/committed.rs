@@ -11,7 +11,7 @@ const MAGIC_AT: usize = 16;
 const MAGIC: u8 = 2;
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Committed {
+pub(crate) struct CommittedBatches {
     /// The committed batches, in the form in which a node stores them.
     pub batches: Vec<Bytes>,
     pub records: u64,
@@ -26,15 +26,15 @@ pub(crate) struct Committed {
 /// Returns the batches of `records` that start before the end of `wanted`. Transaction markers, empty batches and the
 /// batches of `aborted` transactions are omitted. Each aborted transaction is given by its first offset and its
 /// producer id. An error includes the offset at which it occurred.
-pub(crate) fn committed(
+pub(crate) fn extract_committed(
     mut records: Bytes,
     mut aborted: Vec<(i64, i64)>,
     wanted: Range<Offset>,
     limits: &BatchLimits,
-) -> Result<Committed, (Offset, BatchError)> {
+) -> Result<CommittedBatches, (Offset, BatchError)> {
     aborted.sort_unstable_by(|one, other| other.cmp(one));
     let mut found =
-        Committed { batches: Vec::new(), records: 0, next: wanted.start, first: None, last: None };
+        CommittedBatches { batches: Vec::new(), records: 0, next: wanted.start, first: None, last: None };
     let mut aborting = BTreeSet::new();
     while let Some(&magic) = records.get(MAGIC_AT).filter(|_| found.next < wanted.end) {
         let header = match BatchHeader::parse(&records) {

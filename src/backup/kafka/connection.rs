@@ -1,7 +1,7 @@
 //! One connection to a broker, with one request at a time.
 
 use super::error::check;
-use super::security::{Login, Security};
+use super::security::{SaslCredentials, Security};
 use super::{KafkaError, KafkaFault};
 use bytes::{BufMut, Bytes, BytesMut};
 use duramen_guards::tls::{failed_handshake, in_words, is_final};
@@ -43,14 +43,14 @@ pub(super) struct Connection {
 }
 
 /// Converts an I/O error on a connection. `hint` names another possible cause of a closed connection at this step.
-fn lost(address: &str, error: &io::Error, hint: &str) -> KafkaError {
+fn connection_error(address: &str, error: &io::Error, hint: &str) -> KafkaError {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
         Some(tls) if is_final(tls) || matches!(tls, rustls::Error::InvalidMessage(_)) => {
             KafkaFault::Misconfigured
-                .because(format!("TLS with the broker at {address} fails: {}", in_words(tls)))
+                .with_reason(format!("TLS with the broker at {address} fails: {}", in_words(tls)))
         }
         _ => KafkaFault::Unavailable
-            .because(format!("the broker at {address} does not answer: {error}{hint}")),
+            .with_reason(format!("the broker at {address} does not answer: {error}{hint}")),
     }
 }
 
@@ -61,9 +61,9 @@ impl Connection {
             let mut connection =
                 Self { address: address.into(), stream, versions: BTreeMap::new(), correlation: 0 };
             let greeting =
-                connection.ask(&ApiVersionsRequest::default(), 0, GREETING_BYTES_MAX).await;
+                connection.send_request(&ApiVersionsRequest::default(), 0, GREETING_BYTES_MAX).await;
             let greeting = greeting.map_err(|error| match error.fault {
-                KafkaFault::TooLarge | KafkaFault::Unsupported => KafkaFault::Misconfigured.because(format!(
+                KafkaFault::TooLarge | KafkaFault::Unsupported => KafkaFault::Misconfigured.with_reason(format!(
                     "{address} does not answer in Kafka's protocol; if it expects TLS, set security.protocol"
                 )),
                 _ => error,
@@ -76,7 +76,7 @@ impl Connection {
             }
             Ok(connection)
         };
-        let late = |_| Err(lost(address, &io::ErrorKind::TimedOut.into(), ""));
+        let late = |_| Err(connection_error(address, &io::ErrorKind::TimedOut.into(), ""));
         timeout(OPEN_MAX, Box::pin(opening)).await.unwrap_or_else(late)
     }
 
@@ -85,7 +85,7 @@ impl Connection {
         let newest =
             self.versions.get(&key).and_then(|theirs| ours.rev().find(|it| theirs.contains(it)));
         newest.ok_or_else(|| {
-            KafkaFault::Unsupported.because(format!(
+            KafkaFault::Unsupported.with_reason(format!(
                 "the broker at {} lacks the request {key} as Apache Kafka 1.1 to 4 have it",
                 self.address
             ))
@@ -93,7 +93,7 @@ impl Connection {
     }
 
     /// Sends a request and returns its response. The connection must not be used after an error.
-    pub async fn ask<R: Request>(
+    pub async fn send_request<R: Request>(
         &mut self,
         request: &R,
         version: i16,
@@ -109,14 +109,14 @@ impl Connection {
         let encoded = header.encode(&mut frame, R::header_version(version));
         let encoded = encoded.and_then(|()| request.encode(&mut frame, version));
         encoded.map_err(|error| {
-            KafkaFault::Unsupported.because(format!("a request cannot be written: {error}"))
+            KafkaFault::Unsupported.with_reason(format!("a request cannot be written: {error}"))
         })?;
         let mut answer = self.exchange(frame, bytes_max).await?;
         let header = ResponseHeader::decode(&mut answer, R::Response::header_version(version));
         let is_ours = header.is_ok_and(|header| header.correlation_id == self.correlation);
         is_ours.then(|| R::Response::decode(&mut answer, version).ok()).flatten().ok_or_else(|| {
             KafkaFault::Unsupported
-                .because(format!("an answer of the broker at {} cannot be read", self.address))
+                .with_reason(format!("an answer of the broker at {} cannot be read", self.address))
         })
     }
 
@@ -135,27 +135,27 @@ impl Connection {
             stream.flush().await?;
             stream.read_u32().await
         };
-        let length = in_time(sending).await.map_err(|error| lost(address, &error, hint))? as usize;
+        let length = with_timeout(sending).await.map_err(|error| connection_error(address, &error, hint))? as usize;
         if length > bytes_max {
             return Err(KafkaFault::TooLarge
-                .because(format!("an answer of the broker at {address} has {length} bytes")));
+                .with_reason(format!("an answer of the broker at {address} has {length} bytes")));
         }
         let mut answer = BytesMut::with_capacity(length).limit(length);
         while answer.has_remaining_mut() {
-            match in_time(stream.read_buf(&mut answer)).await {
-                Ok(0) => return Err(lost(address, &io::ErrorKind::UnexpectedEof.into(), "")),
-                read => read.map_err(|error| lost(address, &error, ""))?,
+            match with_timeout(stream.read_buf(&mut answer)).await {
+                Ok(0) => return Err(connection_error(address, &io::ErrorKind::UnexpectedEof.into(), "")),
+                read => read.map_err(|error| connection_error(address, &error, ""))?,
             };
         }
         Ok(answer.into_inner().freeze())
     }
 
-    async fn sign_in(&mut self, Login { scram, name, password }: &Login) -> Result<(), KafkaError> {
+    async fn sign_in(&mut self, SaslCredentials { scram, name, password }: &SaslCredentials) -> Result<(), KafkaError> {
         let mechanism = scram.map_or("PLAIN", |scram| scram.name());
         let request =
             SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism));
         let version = self.version(SaslHandshakeRequest::KEY, 1..=1)?;
-        let answer = self.ask(&request, version, GREETING_BYTES_MAX).await?;
+        let answer = self.send_request(&request, version, GREETING_BYTES_MAX).await?;
         if answer.error_code != 0 {
             let offered: Vec<&str> = answer.mechanisms.iter().map(|it| &**it).collect();
             let why = match offered.is_empty() {
@@ -163,7 +163,7 @@ impl Connection {
                 false => format!("offers {}, and not {mechanism}", offered.join(", ")),
             };
             let reason = format!("the broker at {} {why}", self.address);
-            return Err(KafkaFault::Misconfigured.because(reason));
+            return Err(KafkaFault::Misconfigured.with_reason(reason));
         }
         let Some(scram) = scram else {
             return self.authenticate(format!("\0{name}\0{password}")).await.map(drop);
@@ -172,10 +172,10 @@ impl Connection {
             ScramClient::begin(*scram, name, uuid::Uuid::new_v4().simple().to_string());
         let proof = client.prove(password, &self.authenticate(first).await?);
         let (last, expected) =
-            proof.map_err(|error| KafkaFault::Unsupported.because(error.to_string()))?;
+            proof.map_err(|error| KafkaFault::Unsupported.with_reason(error.to_string()))?;
         if self.authenticate(last).await?.split(',').next() != Some(&expected) {
             return Err(KafkaFault::Denied
-                .because(format!("the broker at {} does not know the password", self.address)));
+                .with_reason(format!("the broker at {} does not know the password", self.address)));
         }
         Ok(())
     }
@@ -183,9 +183,9 @@ impl Connection {
     async fn authenticate(&mut self, message: String) -> Result<String, KafkaError> {
         let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
         let version = self.version(SaslAuthenticateRequest::KEY, 0..=2)?;
-        let answer = self.ask(&request, version, GREETING_BYTES_MAX).await?;
+        let answer = self.send_request(&request, version, GREETING_BYTES_MAX).await?;
         check(answer.error_code, || "signing in".into()).map_err(|error| match error.fault {
-            KafkaFault::Denied => KafkaFault::Denied.because(format!(
+            KafkaFault::Denied => KafkaFault::Denied.with_reason(format!(
                 "the broker at {} rejects the name or the password",
                 self.address
             )),
@@ -195,7 +195,7 @@ impl Connection {
     }
 }
 
-async fn in_time<T>(step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+async fn with_timeout<T>(step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     timeout(SILENCE_MAX, step).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 
@@ -204,10 +204,10 @@ async fn dial(address: &str, security: &Security) -> Result<Box<dyn Stream>, Kaf
     let name = host
         .and_then(|(host, _)| ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).ok());
     let name = name.ok_or_else(|| {
-        KafkaFault::Misconfigured.because(format!("{address:?} is not HOST:PORT"))
+        KafkaFault::Misconfigured.with_reason(format!("{address:?} is not HOST:PORT"))
     })?;
     let stream = TcpStream::connect(address).await.and_then(|it| it.set_nodelay(true).map(|()| it));
-    let stream = stream.map_err(|error| lost(address, &error, ""))?;
+    let stream = stream.map_err(|error| connection_error(address, &error, ""))?;
     let Some(config) = security.tls.clone() else { return Ok(Box::new(stream)) };
     match TlsConnector::from(config).connect(name, stream).await {
         Ok(stream) => Ok(Box::new(stream)),
@@ -217,14 +217,14 @@ async fn dial(address: &str, security: &Security) -> Result<Box<dyn Stream>, Kaf
 
 fn handshake_error(address: &str, error: &io::Error) -> KafkaError {
     let Some(tls) = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) else {
-        return lost(address, error, "; does its listener speak TLS?");
+        return connection_error(address, error, "; does its listener speak TLS?");
     };
     if let rustls::Error::InvalidCertificate(invalid) = tls
         && let Some(defect) = outdated_certificate(invalid)
     {
         return KafkaFault::OutdatedCertificate
-            .because(format!("the certificate of the broker at {address} {defect}"));
+            .with_reason(format!("the certificate of the broker at {address} {defect}"));
     }
     let reason = format!("TLS with the broker at {address} fails: {}", failed_handshake(error));
-    KafkaError { reason, ..lost(address, error, "") }
+    KafkaError { reason, ..connection_error(address, error, "") }
 }

@@ -1,15 +1,15 @@
 //! Copies one partition of Kafka into files.
 
-use super::brokers::Brokers;
+use super::brokers::SourceBrokers;
 use super::catalogue::CopiedTopic;
 use super::reader::{FetchAmount, FetchOutcome, PartitionReader};
-use super::survey::Ends;
+use super::survey::SourceOffsetBounds;
 use super::{KafkaError, KafkaFault};
 use crate::backup::history::checksum_at;
 use crate::backup::reuse::reusable;
-use crate::backup::run::Destination;
+use crate::backup::run::BackupDestination;
 use crate::backup::writer::Writer;
-use crate::backup::{BackupError, Meter, Partition, StoredFile};
+use crate::backup::{BackupError, ProgressReporter, Partition, StoredFile};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::Offset;
 use std::cell::Cell;
@@ -23,14 +23,14 @@ const EXTENSIONS_MAX: usize = 8;
 
 /// The progress of a copy. Kafka does not report how many bytes are left, so they are estimated from the offsets.
 pub(super) struct Progress<'m> {
-    meter: &'m Meter,
+    meter: &'m ProgressReporter,
     offsets_left: Cell<u64>,
     /// The number of offsets and bytes read so far.
     read: Cell<(u64, u64)>,
 }
 
 impl<'m> Progress<'m> {
-    pub fn new(meter: &'m Meter, offsets: u64) -> Self {
+    pub fn new(meter: &'m ProgressReporter, offsets: u64) -> Self {
         Self { meter, offsets_left: Cell::new(offsets), read: Cell::default() }
     }
 
@@ -49,7 +49,7 @@ impl<'m> Progress<'m> {
 }
 
 pub(super) struct Copier<'c> {
-    to: Destination<'c>,
+    to: BackupDestination<'c>,
     topic: &'c CopiedTopic<'c>,
     number: usize,
     progress: &'c Progress<'c>,
@@ -58,8 +58,8 @@ pub(super) struct Copier<'c> {
 
 impl<'c> Copier<'c> {
     pub fn new(
-        to: Destination<'c>,
-        brokers: &'c Brokers<'c>,
+        to: BackupDestination<'c>,
+        brokers: &'c SourceBrokers<'c>,
         topic: &'c CopiedTopic<'c>,
         number: usize,
         progress: &'c Progress<'c>,
@@ -69,23 +69,23 @@ impl<'c> Copier<'c> {
 
     pub async fn copy(
         mut self,
-        ends: Ends,
+        ends: SourceOffsetBounds,
         earlier: Option<&Partition>,
     ) -> Result<Partition, BackupError> {
         let mut offsets = ends.start..ends.stable;
-        let mut files = self.shared(&offsets, earlier).await?;
+        let mut files = self.matching_files(&offsets, earlier).await?;
         for _ in 0..ATTEMPTS_MAX {
             match self.attempt(offsets.clone(), std::mem::take(&mut files)).await? {
                 Ok(partition) => return Ok(partition),
                 Err(start) => offsets = start..offsets.end.max(start),
             }
-            self.to.meter.note(format!(
+            self.to.meter.add_warning(format!(
                 "Kafka has removed records of {} meanwhile, so it starts over",
                 self.reader.name()
             ));
         }
         Err(KafkaFault::Changed
-            .because(format!(
+            .with_reason(format!(
                 "Kafka removes records of {} faster than they are copied",
                 self.reader.name()
             ))
@@ -93,7 +93,7 @@ impl<'c> Copier<'c> {
     }
 
     /// Returns the files of the earlier backup that match the beginning of the partition.
-    async fn shared(
+    async fn matching_files(
         &mut self,
         offsets: &Range<Offset>,
         earlier: Option<&Partition>,
@@ -118,7 +118,7 @@ impl<'c> Copier<'c> {
         };
         if found.batches.into_iter().find_map(|it| checksum_at(it, last.end)) != Some(last.last_crc)
         {
-            self.to.meter.note(format!(
+            self.to.meter.add_warning(format!(
                 "{} does not have the records of the earlier backup, and is stored anew",
                 self.reader.name()
             ));

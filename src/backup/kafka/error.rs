@@ -38,7 +38,7 @@ pub enum KafkaFault {
 }
 
 impl KafkaFault {
-    pub(super) fn because(self, reason: impl Into<String>) -> KafkaError {
+    pub(super) fn with_reason(self, reason: impl Into<String>) -> KafkaError {
         KafkaError { fault: self, reason: reason.into() }
     }
 }
@@ -56,5 +56,5 @@ pub(super) fn check(code: i16, what: impl FnOnce() -> String) -> Result<(), Kafk
         _ if code.is_retriable() => KafkaFault::Unavailable,
         _ => KafkaFault::Unsupported,
     };
-    Err(fault.because(format!("Kafka answers {code:?} for {}", what())))
+    Err(fault.with_reason(format!("Kafka answers {code:?} for {}", what())))
 }

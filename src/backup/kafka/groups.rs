@@ -1,6 +1,6 @@
 //! Reads the committed offsets of Kafka's groups for the selected topics.
 
-use super::brokers::{Brokers, Listing, kafka_name};
+use super::brokers::{SourceBrokers, SourceTopicListing, kafka_name};
 use super::earlier::EarlierCopies;
 use super::error::check;
 use super::{KafkaError, KafkaFault};
@@ -25,25 +25,25 @@ const TRANSACTIONS_UNCHECKED: &str = "offsets that an open transaction holds, if
 const DESCRIBE_OPERATION: i32 = 1 << 8;
 
 #[derive(Default)]
-pub(super) struct Groups {
+pub(super) struct SourceGroupOffsets {
     pub positions: BTreeMap<(String, TopicPartition), Position>,
     /// The groups that have committed offsets for the selected topics and still have members.
     pub busy: BTreeSet<String>,
     pub not_copied: BTreeSet<String>,
 }
 
-impl Groups {
+impl SourceGroupOffsets {
     /// Fetches from every broker the groups that it coordinates. Groups of `earlier` copies that no broker lists are
     /// requested by name. Fails if coordinators have moved in the meantime.
     pub async fn read(
-        brokers: &Brokers<'_>,
-        listing: &Listing,
+        brokers: &SourceBrokers<'_>,
+        listing: &SourceTopicListing,
         earlier: &EarlierCopies,
     ) -> Result<Self, KafkaError> {
         let mut groups = Self::default();
         let mut unlisted: BTreeSet<&str> = earlier.groups.iter().map(String::as_str).collect();
         for address in &listing.brokers {
-            let response = brokers.ask(address, 0..=5, &ListGroupsRequest::default()).await?;
+            let response = brokers.send_request(address, 0..=5, &ListGroupsRequest::default()).await?;
             check(response.error_code, || format!("the list of groups at {address}"))?;
             for group in &response.groups {
                 let name: &str = &group.group_id.0;
@@ -68,7 +68,7 @@ impl Groups {
         let after = brokers.listing().await?;
         // The coordinators also change when the first use of a group creates `__consumer_offsets`.
         if after.coordinators != listing.coordinators || after.brokers != listing.brokers {
-            return Err(KafkaFault::Unavailable.because("the coordinators of groups are moving"));
+            return Err(KafkaFault::Unavailable.with_reason("the coordinators of groups are moving"));
         }
         // Kafka hides a group from a client that may not describe it, without an error.
         if groups.positions.is_empty() {
@@ -83,9 +83,9 @@ impl Groups {
     /// still exists.
     async fn add_unlisted(
         &mut self,
-        brokers: &Brokers<'_>,
+        brokers: &SourceBrokers<'_>,
         name: &str,
-        listing: &Listing,
+        listing: &SourceTopicListing,
         earlier: &EarlierCopies,
     ) -> Result<(), KafkaError> {
         for address in &listing.brokers {
@@ -98,17 +98,17 @@ impl Groups {
             }
         }
         Err(KafkaFault::Unavailable
-            .because(format!("no broker coordinates the group {}", one_line(name))))
+            .with_reason(format!("no broker coordinates the group {}", one_line(name))))
     }
 
     /// Fetches a group's committed offsets. For a final copy, the response marks the partitions in which an open
     /// transaction holds an offset.
     async fn fetch_offsets(
         &mut self,
-        brokers: &Brokers<'_>,
+        brokers: &SourceBrokers<'_>,
         address: &str,
         name: &str,
-        listing: &Listing,
+        listing: &SourceTopicListing,
     ) -> Result<OffsetFetchResponse, KafkaError> {
         let group_id = GroupId(StrBytes::from_string(name.into()));
         let mut request = OffsetFetchRequest::default().with_group_id(group_id).with_topics(None);
@@ -125,7 +125,7 @@ impl Groups {
                 self.not_copied.insert(TRANSACTIONS_UNCHECKED.into());
             }
         }
-        brokers.ask(address, 2..=7, &request).await
+        brokers.send_request(address, 2..=7, &request).await
     }
 
     fn add(
@@ -133,7 +133,7 @@ impl Groups {
         name: &str,
         has_members: bool,
         offsets: &OffsetFetchResponse,
-        listing: &Listing,
+        listing: &SourceTopicListing,
     ) -> Result<(), KafkaError> {
         let shown = one_line(name);
         match check(offsets.error_code, || format!("the positions of the group {shown}")) {
@@ -147,7 +147,7 @@ impl Groups {
             let Some((own, known)) = listing.topics.get_key_value(&*topic.name.0) else { continue };
             for one in &topic.partitions {
                 if one.error_code == Code::UnstableOffsetCommit.code() {
-                    return Err(KafkaFault::Changed.because(format!(
+                    return Err(KafkaFault::Changed.with_reason(format!(
                         "an open transaction holds an offset of the group {shown} in {own}/{}",
                         one.partition_index
                     )));
@@ -199,7 +199,7 @@ fn check_not_hidden(
     }
     match check(offsets.error_code, || "its offsets".into()) {
         Err(error) if error.fault == KafkaFault::Denied => {
-            Err(KafkaFault::Hidden.because(format!(
+            Err(KafkaFault::Hidden.with_reason(format!(
                 "the group {} was copied before, but now the user may not describe it",
                 one_line(name)
             )))
@@ -210,8 +210,8 @@ fn check_not_hidden(
 
 /// Returns whether the user is known to have `Describe` on the cluster. Brokers before Kafka 2.8 cannot report this.
 async fn may_describe_cluster(
-    brokers: &Brokers<'_>,
-    listing: &Listing,
+    brokers: &SourceBrokers<'_>,
+    listing: &SourceTopicListing,
 ) -> Result<bool, KafkaError> {
     let Some(address) = listing.brokers.first() else { return Ok(false) };
     if !brokers.supports::<DescribeClusterRequest>(address, 0..=0).await? {
@@ -219,6 +219,6 @@ async fn may_describe_cluster(
     }
     let request =
         DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
-    let response = brokers.ask(address, 0..=0, &request).await?;
+    let response = brokers.send_request(address, 0..=0, &request).await?;
     Ok(response.error_code == 0 && response.cluster_authorized_operations & DESCRIBE_OPERATION != 0)
 }

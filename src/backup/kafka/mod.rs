@@ -28,18 +28,18 @@ pub use selection::TopicSelection;
 pub use survey::SCHEMAS_TOPIC;
 
 use super::lease::now_ms;
-use super::run::{COPIES_MAX, Destination, leased};
-use super::unfinished::Stored;
-use super::{BackupError, Manifest, Meter, SettingsAccess};
+use super::run::{COPIES_MAX, BackupDestination, run_with_lease};
+use super::unfinished::StoredPartitions;
+use super::{BackupError, Manifest, ProgressReporter, SettingsAccess};
 use crate::log::batch::BatchLimits;
-use brokers::Brokers;
-use catalogue::Layout;
+use brokers::SourceBrokers;
+use catalogue::KafkaCopyLayout;
 use copy::{Copier, Progress};
 use duramen_store::Store;
 use earlier::EarlierCopies;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::time::Duration;
-use survey::Survey;
+use survey::SourceSnapshot;
 use tokio::time::{Instant, sleep_until};
 
 /// The minimum time for which the source must stay unchanged during a final copy.
@@ -78,14 +78,14 @@ pub struct KafkaSource {
 pub async fn create(
     store: &Store,
     source: &KafkaSource,
-    meter: &Meter,
+    meter: &ProgressReporter,
 ) -> Result<(Manifest, Vec<String>), BackupError> {
-    let brokers = Brokers::find(source, meter).await?;
+    let brokers = SourceBrokers::connect(source, meter).await?;
     let mut not_copied = Vec::new();
-    let copy = async |to: Destination<'_>, stored| {
+    let copy = async |to: BackupDestination<'_>, stored| {
         Ok((Box::pin(copy_all(to, &brokers, stored, &mut not_copied)).await?, ()))
     };
-    let run = leased(store, (&brokers.cluster_id, source.is_full), meter, copy, async |_, ()| {});
+    let run = run_with_lease(store, (&brokers.cluster_id, source.is_full), meter, copy, async |_, ()| {});
     let manifest = Box::pin(run).await?;
     Ok((manifest, not_copied))
 }
@@ -93,16 +93,16 @@ pub async fn create(
 /// Copies all selected topics. Starts over if records are replaced during the copy, because the end offsets and
 /// committed offsets are then outdated too.
 async fn copy_all(
-    to: Destination<'_>,
-    brokers: &Brokers<'_>,
-    mut stored: Stored,
+    to: BackupDestination<'_>,
+    brokers: &SourceBrokers<'_>,
+    mut stored: StoredPartitions,
     not_copied: &mut Vec<String>,
 ) -> Result<Manifest, BackupError> {
     let source = brokers.source;
     let earlier = EarlierCopies::read(to.store, &brokers.cluster_id, &source.topics, source.keep);
     let earlier = Box::pin(earlier).await?;
     for topic in &earlier.abandoned_topics {
-        to.meter.note(format!(
+        to.meter.add_warning(format!(
             "the topic {topic} is no longer copied, and --keep deletes earlier copies that have it"
         ));
     }
@@ -114,7 +114,7 @@ async fn copy_all(
             Err(BackupError::Kafka(error))
                 if error.fault == KafkaFault::Replaced && attempts_left > 0 =>
             {
-                to.meter.note(format!("the backup starts over: {error}"));
+                to.meter.add_warning(format!("the backup starts over: {error}"));
                 stored.extend(to.notes.stored());
             }
             outcome => return outcome,
@@ -123,25 +123,25 @@ async fn copy_all(
 }
 
 async fn attempt(
-    to: Destination<'_>,
-    brokers: &Brokers<'_>,
+    to: BackupDestination<'_>,
+    brokers: &SourceBrokers<'_>,
     earlier: &EarlierCopies,
-    stored: &Stored,
+    stored: &StoredPartitions,
     not_copied: &mut Vec<String>,
 ) -> Result<Manifest, BackupError> {
     let source = brokers.source;
     let taken_ms = now_ms();
-    let survey = Survey::take(brokers, earlier).await?;
+    let survey = SourceSnapshot::take(brokers, earlier).await?;
     for pattern in &survey.unmatched_exclusions {
-        to.meter.note(format!("--exclude-topic {pattern} matches no topic that Kafka shows"));
+        to.meter.add_warning(format!("--exclude-topic {pattern} matches no topic that Kafka shows"));
     }
     let surveyed_at = Instant::now();
     if source.is_final {
         survey.check_no_transaction()?;
     }
-    let layout = Layout::of(brokers, &survey, stored, not_copied).await?;
+    let layout = KafkaCopyLayout::of(brokers, &survey, stored, not_copied).await?;
     not_copied.extend(survey.not_copied.iter().cloned());
-    let progress = Progress::new(to.meter, survey.offsets());
+    let progress = Progress::new(to.meter, survey.offset_count());
     let all = layout
         .topics
         .iter()
@@ -154,18 +154,18 @@ async fn attempt(
         )
     });
     let mut partitions: Vec<_> = copies.buffer_unordered(COPIES_MAX).try_collect().await?;
-    partitions.extend(layout.other_partitions(to, &survey).await?);
+    partitions.extend(layout.write_other_partitions(to, &survey).await?);
     if source.is_final {
         sleep_until(surveyed_at + STILL_MIN).await;
-        let after = Survey::take(brokers, earlier).await?;
+        let after = SourceSnapshot::take(brokers, earlier).await?;
         after.check_no_transaction()?;
         survey.check_same(&after)?;
         for group in &after.busy_groups {
             to.meter
-                .note(format!("the group {group} still has members, which will go on with Kafka"));
+                .add_warning(format!("the group {group} still has members, which will go on with Kafka"));
         }
     } else {
-        survey.check_same_topics(&brokers.patiently(async || brokers.listing().await).await?)?;
+        survey.check_same_topics(&brokers.with_retries(async || brokers.listing().await).await?)?;
     }
     let manifest = to.manifest(brokers.cluster_id.clone(), taken_ms, partitions, layout.encode());
     Ok(Manifest { settings_access: Some(SettingsAccess::Off), ..manifest })

@@ -4,9 +4,9 @@
 //! leader epoch, a log only grows. Whenever the epoch changes between two fetches, or a request fails, the reader
 //! therefore checks that the leader still has the batch that was read last. This works with every version of `Fetch`.
 
-use super::brokers::{Brokers, kafka_name};
+use super::brokers::{SourceBrokers, kafka_name};
 use super::catalogue::CopiedTopic;
-use super::committed::{Committed, committed};
+use super::committed::{CommittedBatches, extract_committed};
 use super::error::check;
 use super::survey::{stable_end_of, start_of};
 use super::throttle::ThrottleTime;
@@ -25,7 +25,7 @@ const SLACK_BYTES: usize = 8 << 20;
 const FETCH_WAIT_MS: i32 = 500;
 
 pub(super) struct PartitionReader<'r> {
-    brokers: &'r Brokers<'r>,
+    brokers: &'r SourceBrokers<'r>,
     topic: &'r CopiedTopic<'r>,
     number: usize,
     /// The leader's address, or `None` after a failure.
@@ -38,7 +38,7 @@ pub(super) struct PartitionReader<'r> {
 
 pub(super) enum FetchOutcome {
     /// The fetched batches, and the last stable offset at the time of the fetch.
-    Batches(Committed, Offset),
+    Batches(CommittedBatches, Offset),
     /// Retention has removed the records, and the partition now starts at this offset.
     Removed(Offset),
 }
@@ -51,7 +51,7 @@ pub(super) enum FetchAmount {
 }
 
 impl<'r> PartitionReader<'r> {
-    pub fn new(brokers: &'r Brokers<'r>, topic: &'r CopiedTopic<'r>, number: usize) -> Self {
+    pub fn new(brokers: &'r SourceBrokers<'r>, topic: &'r CopiedTopic<'r>, number: usize) -> Self {
         let leader = Some(topic.source.leaders[number].address.clone());
         Self { brokers, topic, number, leader, last_batch: None, was_interrupted: false }
     }
@@ -77,7 +77,7 @@ impl<'r> PartitionReader<'r> {
             && let Ok(header) = BatchHeader::parse(&previous)
             && header.next_offset() == from
             && (self.was_interrupted || found.first.is_some_and(|next| !follows(&header, &next)))
-            && let Some(start) = self.check_still_there(previous, from).await?
+            && let Some(start) = self.check_batch_retained(previous, from).await?
         {
             return Ok(FetchOutcome::Removed(start));
         }
@@ -88,7 +88,7 @@ impl<'r> PartitionReader<'r> {
 
     /// Fails unless the leader still has `batch`, which ends at `end`. If retention has removed the batch, so that it
     /// cannot be compared, returns the partition's start offset.
-    async fn check_still_there(
+    async fn check_batch_retained(
         &mut self,
         batch: Bytes,
         end: Offset,
@@ -101,7 +101,7 @@ impl<'r> PartitionReader<'r> {
         if current.is_some_and(|current| has_same_end(batch, current, end)) {
             return Ok(None);
         }
-        Err(KafkaFault::Replaced.because(format!(
+        Err(KafkaFault::Replaced.with_reason(format!(
             "{} no longer has the record that was read at offset {last_offset}, as after an \
              unclean leader election",
             self.name()
@@ -131,7 +131,7 @@ impl<'r> PartitionReader<'r> {
                 self.leader = Some(leader);
                 Ok(outcome)
             };
-            if let Some(outcome) = Box::pin(brokers.patiently(attempt)).await? {
+            if let Some(outcome) = Box::pin(brokers.with_retries(attempt)).await? {
                 return Ok(outcome);
             }
         }
@@ -151,7 +151,7 @@ impl<'r> PartitionReader<'r> {
         check(response.error_code, what)?;
         let partition = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
         let Some(partition) = partition else {
-            return if is_throttled { Ok(None) } else { Err(self.nothing_sent(leader, from)) };
+            return if is_throttled { Ok(None) } else { Err(self.empty_fetch_error(leader, from)) };
         };
         let place = (self.topic.name, self.number);
         if partition.error_code == Code::OffsetOutOfRange.code() {
@@ -160,20 +160,20 @@ impl<'r> PartitionReader<'r> {
                 return Ok(Some(FetchOutcome::Removed(start)));
             }
             self.check_not_truncated(leader, offsets.end).await?;
-            return Err(self.nothing_sent(leader, from));
+            return Err(self.empty_fetch_error(leader, from));
         }
         check(partition.error_code, what)?;
         let aborted = partition.aborted_transactions.iter().flatten();
         let aborted = aborted.map(|it| (it.first_offset, it.producer_id.0)).collect();
         let records = partition.records.unwrap_or_default();
-        let found = committed(records, aborted, offsets.clone(), &self.brokers.source.limits)
-            .map_err(|(offset, error)| self.rejected(offset, &error))?;
+        let found = extract_committed(records, aborted, offsets.clone(), &self.brokers.source.limits)
+            .map_err(|(offset, error)| self.invalid_batch_error(offset, &error))?;
         if found.next > from {
             let stable = Offset(partition.last_stable_offset.try_into().unwrap_or(0));
             return Ok(Some(FetchOutcome::Batches(found, stable)));
         }
         self.check_not_truncated(leader, offsets.end).await?;
-        if is_throttled { Ok(None) } else { Err(self.nothing_sent(leader, from)) }
+        if is_throttled { Ok(None) } else { Err(self.empty_fetch_error(leader, from)) }
     }
 
     async fn request(
@@ -201,9 +201,9 @@ impl<'r> PartitionReader<'r> {
             .with_max_wait_ms(FETCH_WAIT_MS);
         let batch_bytes_max = self.brokers.source.limits.batch_bytes_max;
         let bytes_max = batch_bytes_max.saturating_add(SLACK_BYTES);
-        let response = self.brokers.ask_within(leader, 4..=12, &request, bytes_max).await;
+        let response = self.brokers.send_request_with_limit(leader, 4..=12, &request, bytes_max).await;
         let response = response.map_err(|error| match error.fault {
-            KafkaFault::TooLarge => error.fault.because(format!(
+            KafkaFault::TooLarge => error.fault.with_reason(format!(
                 "{} has a batch of more than {batch_bytes_max} bytes at offset {from}",
                 self.name()
             )),
@@ -220,20 +220,20 @@ impl<'r> PartitionReader<'r> {
         if now >= end {
             return Ok(());
         }
-        Err(KafkaFault::Replaced.because(format!(
+        Err(KafkaFault::Replaced.with_reason(format!(
             "the end of {} has gone back to offset {now}, as after an unclean leader election",
             self.name()
         )))
     }
 
-    fn nothing_sent(&self, leader: &str, from: Offset) -> KafkaError {
-        KafkaFault::Unavailable.because(format!(
+    fn empty_fetch_error(&self, leader: &str, from: Offset) -> KafkaError {
+        KafkaFault::Unavailable.with_reason(format!(
             "the broker at {leader} does not send the records of {} at offset {from}",
             self.name()
         ))
     }
 
-    fn rejected(&self, offset: Offset, error: &BatchError) -> KafkaError {
+    fn invalid_batch_error(&self, offset: Offset, error: &BatchError) -> KafkaError {
         let (fault, why) = match error {
             BatchError::BatchTooLarge { batch_bytes, batch_bytes_max } => (
                 KafkaFault::TooLarge,
@@ -247,7 +247,7 @@ impl<'r> PartitionReader<'r> {
             }
             _ => (KafkaFault::Unsupported, error.to_string()),
         };
-        fault.because(format!("{} cannot be copied at offset {offset}: {why}", self.name()))
+        fault.with_reason(format!("{} cannot be copied at offset {offset}: {why}", self.name()))
     }
 }
 

@@ -25,11 +25,11 @@ const JAVA_STORE_MAGICS: [[u8; 4]; 2] = [[0xfe, 0xed, 0xfe, 0xed], [0xce; 4]];
 #[derive(Clone, Default)]
 pub struct Security {
     pub(super) tls: Option<Arc<ClientConfig>>,
-    pub(super) login: Option<Login>,
+    pub(super) login: Option<SaslCredentials>,
 }
 
 #[derive(Clone)]
-pub(super) struct Login {
+pub(super) struct SaslCredentials {
     /// The SCRAM mechanism, or `None` for `PLAIN`.
     pub scram: Option<Scram>,
     pub name: String,
@@ -53,7 +53,7 @@ impl Security {
             let properties = properties::parse(&bytes).and_then(Self::of);
             properties.map_err(|why| format!("{}: {why}", file.display()))
         });
-        read.map_err(|why| KafkaFault::Misconfigured.because(why))
+        read.map_err(|why| KafkaFault::Misconfigured.with_reason(why))
     }
 
     pub(super) fn of(mut properties: Properties) -> Result<(Self, Vec<String>), String> {
@@ -94,7 +94,7 @@ fn read(file: &Path) -> Result<Vec<u8>, String> {
     }
 }
 
-fn login(properties: &mut Properties) -> Result<Login, String> {
+fn login(properties: &mut Properties) -> Result<SaslCredentials, String> {
     // The plural spelling is used by librdkafka.
     let mechanism =
         properties.remove("sasl.mechanism").or_else(|| properties.remove("sasl.mechanisms"));
@@ -112,7 +112,7 @@ fn login(properties: &mut Properties) -> Result<Login, String> {
     let mut take =
         |name: &str| options.remove(name).or_else(|| properties.remove(&format!("sasl.{name}")));
     match (take("username"), take("password")) {
-        (Some(name), Some(password)) => Ok(Login { scram, name, password }),
+        (Some(name), Some(password)) => Ok(SaslCredentials { scram, name, password }),
         _ => Err(r#"sasl.jaas.config must have the form MODULE required username="NAME" password="PASSWORD";"#.into()),
     }
 }

@@ -1,10 +1,10 @@
 //! Reads the state of the source cluster: first its topics, then the groups' committed offsets, and then the
 //! partitions' offsets.
 
-use super::brokers::{Brokers, Listing, SourceTopic, kafka_name};
+use super::brokers::{SourceBrokers, SourceTopicListing, SourceTopic, kafka_name};
 use super::earlier::EarlierCopies;
 use super::error::check;
-use super::groups::Groups;
+use super::groups::SourceGroupOffsets;
 use super::{KafkaError, KafkaFault};
 use duramen_api::groups::{Position, TopicPartition};
 use duramen_model::escape::one_line;
@@ -19,10 +19,10 @@ const LATEST: i64 = -1;
 /// The topic in which Confluent's Schema Registry stores its schemas.
 pub const SCHEMAS_TOPIC: &str = "_schemas";
 
-pub(super) struct Survey {
+pub(super) struct SourceSnapshot {
     pub topics: BTreeMap<TopicName, SourceTopic>,
     pub positions: BTreeMap<(String, TopicPartition), Position>,
-    pub ends: BTreeMap<TopicName, Vec<Ends>>,
+    pub ends: BTreeMap<TopicName, Vec<SourceOffsetBounds>>,
     pub busy_groups: BTreeSet<String>,
     pub not_copied: Vec<String>,
     pub unmatched_exclusions: Vec<String>,
@@ -30,27 +30,27 @@ pub(super) struct Survey {
 
 /// The offsets of a partition.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Ends {
+pub(super) struct SourceOffsetBounds {
     pub start: Offset,
     /// The first offset of the oldest open transaction, or `end` if there is none.
     pub stable: Offset,
     pub end: Offset,
 }
 
-fn changed(what: String) -> Result<(), KafkaError> {
-    Err(KafkaFault::Changed.because(what))
+fn fail_as_changed(what: String) -> Result<(), KafkaError> {
+    Err(KafkaFault::Changed.with_reason(what))
 }
 
-impl Survey {
+impl SourceSnapshot {
     /// Reads the state of the source. Fails unless each topic and group of the `earlier` copies is either in the survey
     /// or known to be deleted.
-    pub async fn take(brokers: &Brokers<'_>, earlier: &EarlierCopies) -> Result<Self, KafkaError> {
+    pub async fn take(brokers: &SourceBrokers<'_>, earlier: &EarlierCopies) -> Result<Self, KafkaError> {
         let attempt = async || {
             let listing = brokers.listing().await?;
             check_complete(brokers, &listing, earlier).await?;
-            let groups = Groups::read(brokers, &listing, earlier).await?;
-            let ends = ends(brokers, &listing.topics).await?;
-            let Listing { topics, mut not_copied, unmatched_exclusions, .. } = listing;
+            let groups = SourceGroupOffsets::read(brokers, &listing, earlier).await?;
+            let ends = fetch_offset_bounds(brokers, &listing.topics).await?;
+            let SourceTopicListing { topics, mut not_copied, unmatched_exclusions, .. } = listing;
             not_copied.extend(groups.not_copied);
             if topics.contains_key(SCHEMAS_TOPIC) {
                 not_copied.push(format!("schemas, other than as the records of {SCHEMAS_TOPIC}: `duramen schema import` takes them"));
@@ -64,15 +64,15 @@ impl Survey {
                 unmatched_exclusions,
             })
         };
-        Box::pin(brokers.patiently(attempt)).await
+        Box::pin(brokers.with_retries(attempt)).await
     }
 
     /// Returns the number of offsets to copy.
-    pub fn offsets(&self) -> u64 {
+    pub fn offset_count(&self) -> u64 {
         self.ends.values().flatten().map(|it| it.stable.0 - it.start.0).sum()
     }
 
-    fn partitions(&self) -> impl Iterator<Item = (&TopicName, usize, &Ends)> {
+    fn partitions(&self) -> impl Iterator<Item = (&TopicName, usize, &SourceOffsetBounds)> {
         self.ends.iter().flat_map(|(name, all)| {
             all.iter().enumerate().map(move |(number, it)| (name, number, it))
         })
@@ -80,7 +80,7 @@ impl Survey {
 
     pub fn check_no_transaction(&self) -> Result<(), KafkaError> {
         match self.partitions().find(|(.., it)| it.stable < it.end) {
-            Some((name, number, it)) => changed(format!(
+            Some((name, number, it)) => fail_as_changed(format!(
                 "{name}/{number} has an open transaction or a running producer, from offset {} on",
                 it.stable
             )),
@@ -90,12 +90,12 @@ impl Survey {
 
     /// Checks that no topic was recreated since the survey, in which case records of a different topic may have been
     /// read.
-    pub fn check_same_topics(&self, now: &Listing) -> Result<(), KafkaError> {
+    pub fn check_same_topics(&self, now: &SourceTopicListing) -> Result<(), KafkaError> {
         let is_other =
             |name, was: &SourceTopic| now.topics.get(name).is_some_and(|it| it.uuid != was.uuid);
         match self.topics.iter().find(|(name, was)| is_other(*name, was)) {
             Some((name, _)) => Err(KafkaFault::Replaced
-                .because(format!("the topic {name} was deleted and created again"))),
+                .with_reason(format!("the topic {name} was deleted and created again"))),
             None => Ok(()),
         }
     }
@@ -107,13 +107,13 @@ impl Survey {
         };
         let mut names = self.topics.keys().chain(after.topics.keys());
         if let Some(name) = names.find(|name| shape(self, *name) != shape(after, *name)) {
-            return changed(format!("the topic {name} was created, deleted or enlarged"));
+            return fail_as_changed(format!("the topic {name} was created, deleted or enlarged"));
         }
         let mut pairs = self.partitions().zip(after.partitions());
         if let Some(((name, number, was), (.., now))) =
             pairs.find(|(was, now)| was.2.end != now.2.end)
         {
-            return changed(format!(
+            return fail_as_changed(format!(
                 "the end of {name}/{number} has moved from {} to {}",
                 was.end, now.end
             ));
@@ -121,7 +121,7 @@ impl Survey {
         let offset = |of: &Self, key| of.positions.get(key).map(|it: &Position| it.offset);
         let mut keys = self.positions.keys().chain(after.positions.keys());
         match keys.find(|key| offset(self, *key) != offset(after, *key)) {
-            Some((group, at)) => changed(format!(
+            Some((group, at)) => fail_as_changed(format!(
                 "the position of the group {} in {}/{} has moved",
                 one_line(group),
                 at.topic,
@@ -134,28 +134,28 @@ impl Survey {
 
 /// Checks for signs that Kafka has left topics out of the listing.
 async fn check_complete(
-    brokers: &Brokers<'_>,
-    listing: &Listing,
+    brokers: &SourceBrokers<'_>,
+    listing: &SourceTopicListing,
     earlier: &EarlierCopies,
 ) -> Result<(), KafkaError> {
     if let Some(pattern) = listing.unmatched_inclusions.first() {
         return Err(
-            KafkaFault::UnknownTopic.because(format!("Kafka shows this client no topic {pattern}"))
+            KafkaFault::UnknownTopic.with_reason(format!("Kafka shows this client no topic {pattern}"))
         );
     }
     let missing = earlier.topics.iter().filter(|name| !listing.topics.contains_key(*name));
     let missing: Vec<&str> = missing.map(TopicName::as_str).collect();
     brokers.confirm_deleted(&listing.brokers, &missing).await?;
     if listing.topics.is_empty() {
-        return Err(KafkaFault::UnknownTopic.because("Kafka shows this client no topic to copy"));
+        return Err(KafkaFault::UnknownTopic.with_reason("Kafka shows this client no topic to copy"));
     }
     Ok(())
 }
 
-async fn ends(
-    brokers: &Brokers<'_>,
+async fn fetch_offset_bounds(
+    brokers: &SourceBrokers<'_>,
     topics: &BTreeMap<TopicName, SourceTopic>,
-) -> Result<BTreeMap<TopicName, Vec<Ends>>, KafkaError> {
+) -> Result<BTreeMap<TopicName, Vec<SourceOffsetBounds>>, KafkaError> {
     let mut led = BTreeMap::<&str, Vec<(&TopicName, usize)>>::new();
     for (name, topic) in topics {
         for (number, leader) in topic.leaders.iter().enumerate() {
@@ -164,13 +164,13 @@ async fn ends(
     }
     let mut found = BTreeMap::new();
     for (address, partitions) in led {
-        let starts = offsets(brokers, address, &partitions, (EARLIEST, false)).await?;
-        let stables = offsets(brokers, address, &partitions, (LATEST, true)).await?;
-        let ends = offsets(brokers, address, &partitions, (LATEST, false)).await?;
+        let starts = list_offsets(brokers, address, &partitions, (EARLIEST, false)).await?;
+        let stables = list_offsets(brokers, address, &partitions, (LATEST, true)).await?;
+        let ends = list_offsets(brokers, address, &partitions, (LATEST, false)).await?;
         for (at, partition) in partitions.into_iter().enumerate() {
             found.insert(
                 partition,
-                Ends { start: starts[at], stable: stables[at].max(starts[at]), end: ends[at] },
+                SourceOffsetBounds { start: starts[at], stable: stables[at].max(starts[at]), end: ends[at] },
             );
         }
     }
@@ -183,25 +183,25 @@ async fn ends(
 
 /// Returns the current start offset of a partition.
 pub(super) async fn start_of(
-    brokers: &Brokers<'_>,
+    brokers: &SourceBrokers<'_>,
     leader: &str,
     partition: (&TopicName, usize),
 ) -> Result<Offset, KafkaError> {
-    Ok(offsets(brokers, leader, &[partition], (EARLIEST, false)).await?[0])
+    Ok(list_offsets(brokers, leader, &[partition], (EARLIEST, false)).await?[0])
 }
 
 /// Returns the current last stable offset of a partition.
 pub(super) async fn stable_end_of(
-    brokers: &Brokers<'_>,
+    brokers: &SourceBrokers<'_>,
     leader: &str,
     partition: (&TopicName, usize),
 ) -> Result<Offset, KafkaError> {
-    Ok(offsets(brokers, leader, &[partition], (LATEST, true)).await?[0])
+    Ok(list_offsets(brokers, leader, &[partition], (LATEST, true)).await?[0])
 }
 
 /// Returns one offset for each of the partitions, which must be sorted by topic.
-async fn offsets(
-    brokers: &Brokers<'_>,
+async fn list_offsets(
+    brokers: &SourceBrokers<'_>,
     address: &str,
     partitions: &[(&TopicName, usize)],
     (timestamp, is_committed): (i64, bool),
@@ -219,7 +219,7 @@ async fn offsets(
     let request = ListOffsetsRequest::default()
         .with_replica_id(BrokerId(-1))
         .with_isolation_level(is_committed.into());
-    let answer = brokers.ask(address, 2..=7, &request.with_topics(topics.collect())).await?;
+    let answer = brokers.send_request(address, 2..=7, &request.with_topics(topics.collect())).await?;
     let mut found = BTreeMap::new();
     for topic in &answer.topics {
         for one in &topic.partitions {
@@ -234,7 +234,7 @@ async fn offsets(
             found.get(&(name.as_str(), *number as i32)).and_then(|it| u64::try_from(*it).ok());
         offset.map(Offset).ok_or_else(|| {
             KafkaFault::Unavailable
-                .because(format!("the broker at {address} has no offsets of {name}/{number}"))
+                .with_reason(format!("the broker at {address} has no offsets of {name}/{number}"))
         })
     });
     offsets.collect()

@@ -1,4 +1,4 @@
-use super::committed::committed;
+use super::committed::extract_committed;
 use super::properties::{jaas_options, parse};
 use super::security::Security;
 use crate::log::batch::{self, BatchBuilder, BatchError, BatchLimits, Marker};
@@ -97,7 +97,7 @@ fn exactly_the_committed_records_are_kept_wherever_fetches_begin_and_end() {
         while next.0 < log.end {
             let (bytes, aborted) = log.fetch(next.0, chance.below(600) as usize);
             let kept =
-                committed(bytes, aborted, next..Offset(log.end), &BatchLimits::default()).unwrap();
+                extract_committed(bytes, aborted, next..Offset(log.end), &BatchLimits::default()).unwrap();
             assert!(kept.next > next, "seed {seed}");
             next = kept.next;
             for one in kept.batches {
@@ -138,7 +138,7 @@ fn old_formats_damage_and_large_batches_are_rejected_with_their_offset() {
             BatchLimits { batch_bytes_max, ..BatchLimits::default() },
         );
         let (offset, error) =
-            committed(bytes.into(), Vec::new(), Offset(5)..Offset(99), &limits).unwrap_err();
+            extract_committed(bytes.into(), Vec::new(), Offset(5)..Offset(99), &limits).unwrap_err();
         assert_eq!(offset, Offset(7));
         error
     };

@@ -36,7 +36,7 @@ impl LastBackup {
     }
 
     /// Records that a backup was taken at this time. This function blocks.
-    pub(super) fn note(&self, taken: Timestamp) -> Result<(), LogError> {
+    pub(super) fn record(&self, taken: Timestamp) -> Result<(), LogError> {
         let _writing = self.writing.lock();
         // Clamp the time, so that a client whose clock is ahead cannot hide the failure of later backups.
         let taken = taken.min(self.clock.wall());
@@ -50,7 +50,7 @@ impl LastBackup {
         Some(self.clock.wall().0.saturating_sub(at.0).max(0).unsigned_abs())
     }
 
-    pub fn read(&self, snapshot: &mut Snapshot) {
+    pub fn collect_metrics(&self, snapshot: &mut Snapshot) {
         snapshot.number(&of::BACKUP_HOLDS, &[], self.holds.count() as f64);
         if let Some(age_ms) = self.age_ms() {
             snapshot.number(&of::BACKUP_AGE, &[], age_ms as f64 / 1000.0);

@@ -28,7 +28,7 @@ use duramen_metadata::cluster::{Catalogue, CatalogueRecord, Users};
 use duramen_model::{GroupId, Offset, Timestamp, TopicId, with_causes};
 use futures_util::future::{BoxFuture, join};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use noted::NotedCuts;
+use noted::CutHistory;
 use slog::{Logger, warn};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -54,7 +54,7 @@ struct Inner {
     transactions: NodeTransactions,
     holds: Holds,
     last: Arc<LastBackup>,
-    noted: NotedCuts,
+    noted: CutHistory,
     access: pb::AccessSetting,
     disk: Arc<dyn Disk>,
     directory: PathBuf,
@@ -82,7 +82,7 @@ impl NodeBackups {
             transactions,
             holds: history.holds.clone(),
             last,
-            noted: NotedCuts::default(),
+            noted: CutHistory::default(),
             access: match settings.access.policy_file {
                 _ if crate::security::is_enabled(settings) => pb::AccessSetting::Enabled,
                 Some(_) => pb::AccessSetting::Files,
@@ -145,10 +145,10 @@ impl NodeBackups {
         cuts
     }
 
-    async fn note_cut(&self, cut_id: u64) -> pb::NotedCuts {
+    async fn record_cut(&self, cut_id: u64) -> pb::NotedCuts {
         let node = Arc::clone(&self.0);
         let (cuts, saved) =
-            blocking(move || node.noted.note(&*node.disk, &node.directory, cut_id)).await;
+            blocking(move || node.noted.record(&*node.disk, &node.directory, cut_id)).await;
         if let Err(error) = saved {
             warn!(self.0.logger, "the cut of a backup was not saved: after the next start, a backup \
                 compares all records"; "error" => with_causes(&error));
@@ -158,7 +158,7 @@ impl NodeBackups {
 
     async fn finish(&self, taken: Timestamp) {
         let last = Arc::clone(&self.0.last);
-        if let Err(error) = blocking(move || last.note(taken)).await {
+        if let Err(error) = blocking(move || last.record(taken)).await {
             warn!(self.0.logger, "the time of the last backup is lost at the next start";
                 "error" => with_causes(&error));
         }
@@ -231,7 +231,7 @@ async fn cut_of(
 
 impl BackupApi for NodeBackups {
     fn hold(&self) -> Box<dyn HeldNode> {
-        Box::new(Held { node: self.clone(), _records: self.0.holds.take(), pause: None })
+        Box::new(BackupHoldSession { node: self.clone(), _records: self.0.holds.take(), pause: None })
     }
 
     fn age_ms(&self) -> Option<u64> {
@@ -246,15 +246,15 @@ impl BackupApi for NodeBackups {
     }
 }
 
-struct Held {
+struct BackupHoldSession {
     node: NodeBackups,
     _records: RecordsHold,
     pause: Option<Pause>,
 }
 
-impl Held {
+impl BackupHoldSession {
     /// Performs one step of a cut. The error says why the cut must be taken again.
-    async fn cut(
+    async fn run_cut_step(
         &mut self,
         step: pb::HoldStep,
         asked: &pb::HoldRequest,
@@ -274,7 +274,7 @@ impl Held {
             }
             pb::HoldStep::Ends => answer.cuts = self.node.cuts(&asked.topics).await,
             pb::HoldStep::Check if asked.cut_id != 0 => {
-                answer.noted_cuts = Some(self.node.note_cut(asked.cut_id).await);
+                answer.noted_cuts = Some(self.node.record_cut(asked.cut_id).await);
             }
             pb::HoldStep::Resume => {
                 self.pause.take().ok_or("commits were not paused")?.end().await?
@@ -285,7 +285,7 @@ impl Held {
     }
 }
 
-impl HeldNode for Held {
+impl HeldNode for BackupHoldSession {
     fn step(&mut self, asked: pb::HoldRequest) -> BoxFuture<'_, Result<pb::HoldResponse, Refusal>> {
         Box::pin(async move {
             let step = pb::HoldStep::try_from(asked.step);
@@ -301,7 +301,7 @@ impl HeldNode for Held {
                 _ => {}
             }
             let again = |why: &str| pb::HoldResponse { again: why.into(), ..Default::default() };
-            let mut answer = self.cut(step, &asked).await.unwrap_or_else(again);
+            let mut answer = self.run_cut_step(step, &asked).await.unwrap_or_else(again);
             let control = self.node.0.topics.control();
             answer.cluster_id.clone_from(&control.catalogue().cluster_id);
             answer.node = control.node().map_or(0, |node| node.0);

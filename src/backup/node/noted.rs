@@ -15,12 +15,12 @@ const CUTS_MAX: usize = 1024;
 
 /// The recorded cuts, which are loaded from disk at the first cut.
 #[derive(Default)]
-pub(super) struct NotedCuts(Mutex<Option<pb::NotedCuts>>);
+pub(super) struct CutHistory(Mutex<Option<pb::NotedCuts>>);
 
-impl NotedCuts {
+impl CutHistory {
     /// Records a cut. Returns all recorded cuts, and the result of saving them. An unreadable file counts as empty.
     /// This function blocks.
-    pub fn note(
+    pub fn record(
         &self,
         disk: &dyn Disk,
         directory: &Path,

@@ -27,7 +27,7 @@ impl NodeRestores {
     ) -> Result<T, Refusal> {
         let unknown = || Refusal::unavailable("this node knows of no restore of the partition");
         let group = (topic > 0).then(|| GroupId::partition_of(TopicId(topic), partition));
-        let uploads = self.uploads.of(group.ok_or_else(unknown)?);
+        let uploads = self.uploads.lock_partition(group.ok_or_else(unknown)?);
         let catalogue = self.control.catalogue_with_restoring();
         let found = catalogue.restoring().find(|(_, it, _)| it.id.0 == topic);
         let (name, topic, _) = found.filter(|_| self.control.is_current()).ok_or_else(unknown)?;

@@ -33,7 +33,7 @@ pub(super) fn first_term(old: &Catalogue, seen: Term) -> Term {
 
 /// Returns a catalogue with a single new node that keeps the old ACLs and the old topics, including their ids, settings
 /// and replication factors.
-pub(super) fn renewed(
+pub(super) fn build_new_catalogue(
     old: &Catalogue,
     chosen: &[TopicName],
     (cluster_id, node_uuid): (&str, &str),

@@ -1,12 +1,12 @@
 //! Builds a new node's data directory from a backup.
 
 use super::catalogue::keeps_records;
-use super::node::{NewNode, Origin};
+use super::node::{DataDirBuilder, OldClusterState};
 use super::parallel::in_parallel;
-use super::replica::NewReplica;
+use super::replica::ReplicaBuilder;
 use super::{OnProgress, RestoreError, Restored, check_target};
 use crate::backup::kafka::CopyKind;
-use crate::backup::{self, BackupError, Depth, Manifest, StoredFile};
+use crate::backup::{self, BackupError, VerifyDepth, Manifest, StoredFile};
 use crate::log::cold::{ColdFile, ColdReader};
 use crate::log::disk::RealDisk;
 use duramen_metadata::access::AUDIT_TOPIC;
@@ -71,13 +71,13 @@ pub(super) fn build(
     let kept = catalogue.topics.iter().filter(|(name, topic)| keeps_records(name, topic, chosen));
     let kept: BTreeSet<_> = kept.map(|(_, topic)| topic.id).collect();
     manifest.partitions.retain(|partition| kept.contains(&partition.topic));
-    let faults = runtime.block_on(backup::check(store, &manifest, Depth::Sizes, &mut |_| {}))?;
+    let faults = runtime.block_on(backup::check(store, &manifest, VerifyDepth::Sizes, &mut |_| {}))?;
     if let Some(fault) = faults.into_iter().next() {
         return Err(fault.into());
     }
     fix_tiered_starts(&mut catalogue, &manifest);
     let (bytes, settings_access) = (manifest.bytes(), manifest.settings_access);
-    let origin = Origin {
+    let origin = OldClusterState {
         catalogue: &catalogue,
         users: &users,
         chosen,
@@ -85,11 +85,11 @@ pub(super) fn build(
         bytes,
         settings_access,
     };
-    let node = NewNode::begin((path, standby.is_some()), origin, on_progress)?;
+    let node = DataDirBuilder::begin((path, standby.is_some()), origin, on_progress)?;
     let mut files = Vec::new();
     for partition in &manifest.partitions {
         let replica = node.replica(GroupId::partition_of(partition.topic, partition.partition));
-        replica.cover(partition.start..partition.end);
+        replica.extend_offsets(partition.start..partition.end);
         let needed = partition.files.iter().filter(|file| file.end > replica.offsets().start);
         files.extend(needed.map(|file| (replica, partition, file)));
     }
@@ -119,12 +119,12 @@ fn describes(stored: &StoredFile, file: &ColdFile) -> bool {
 
 /// Hard-links a file, which was verified and synced when it was downloaded, into the replica. Returns whether that
 /// succeeded.
-fn link(replica: &NewReplica, from: &Path, stored: &StoredFile) -> bool {
+fn link(replica: &ReplicaBuilder, from: &Path, stored: &StoredFile) -> bool {
     let file = ColdReader::open(&RealDisk, from, None).map(|reader| *reader.file());
     let is_linked = |file: &ColdFile| {
         describes(stored, file) && std::fs::hard_link(from, replica.path_of(file)).is_ok()
     };
-    file.ok().filter(is_linked).map(|file| replica.list(&file)).is_some()
+    file.ok().filter(is_linked).map(|file| replica.add_to_list(&file)).is_some()
 }
 
 /// Advances the start offsets of tiered topics to their first restored record. Otherwise a node without a store would

@@ -2,13 +2,13 @@
 //! survivor's files are never modified.
 
 use super::catalogue::keeps_records;
-use super::node::{NewNode, Origin};
-use super::old_log::OldLog;
-use super::overlay::Overlay;
+use super::node::{DataDirBuilder, OldClusterState};
+use super::old_log::SurvivorLog;
+use super::overlay::OverlayDisk;
 use super::parallel::{WAITING_THREADS, in_parallel};
-use super::positions::{Corrections, Ends};
-use super::replica::NewReplica;
-use super::target::{LOCK, at};
+use super::positions::{OffsetCorrections, TopicEndOffsets};
+use super::replica::ReplicaBuilder;
+use super::target::{LOCK, io_error_at};
 use super::{LoweredPosition, OnProgress, RestoreError, Restored, RestoredAccess};
 use crate::backup::SettingsAccess;
 use crate::log::LogError;
@@ -105,8 +105,8 @@ impl<'s> Survivor<'s> {
     pub fn open(path: &Path, without: &[String], tier: Tier<'s>) -> Result<Self, RestoreError> {
         let cluster = data_dir::inspect(path)?;
         let node = cluster.ok_or_else(|| RestoreError::NoMember { path: path.to_owned() })?.node;
-        let _lock = keep_stopped(path)?;
-        let journal = JournalFiles::read(&Overlay::default(), path);
+        let _lock = lock_against_start(path)?;
+        let journal = JournalFiles::read(&OverlayDisk::default(), path);
         let journal = journal.map_err(|source| unreadable("the journal", source))?;
         let (catalogue, users, term) = read_catalogue(path, &journal, node)?;
         let is_known = |name: &&String| {
@@ -124,7 +124,7 @@ impl<'s> Survivor<'s> {
                 continue;
             }
             let directory = path.join(PARTITIONS).join(name);
-            let mark = Mark::read(&Overlay::default(), &directory).map_err(at(&directory))?;
+            let mark = Mark::read(&OverlayDisk::default(), &directory).map_err(io_error_at(&directory))?;
             if mark == Some(Mark::new(known.group, known.replica)) {
                 replicas.insert(known.group, known.replica);
             }
@@ -140,7 +140,7 @@ impl<'s> Survivor<'s> {
     /// Returns the access control that the survivor's marker file indicates. The file exists even if only the node's
     /// settings enabled access control.
     fn settings_access(&self) -> Result<SettingsAccess, RestoreError> {
-        let is_marked = self.path.join(MARK).try_exists().map_err(at(&self.path))?;
+        let is_marked = self.path.join(MARK).try_exists().map_err(io_error_at(&self.path))?;
         Ok(if is_marked { SettingsAccess::Enabled } else { SettingsAccess::Off })
     }
 
@@ -170,7 +170,7 @@ impl<'s> Survivor<'s> {
     /// # Errors
     /// [`RestoreError::InsideSurvivor`].
     pub fn check_apart(old: &Path, new: &Path) -> Result<(), RestoreError> {
-        let absolute = std::path::absolute(new).map_err(at(new))?;
+        let absolute = std::path::absolute(new).map_err(io_error_at(new))?;
         let existing = absolute.ancestors().find_map(|above| above.canonicalize().ok());
         match (old.canonicalize(), existing) {
             (Ok(old), Some(existing)) if existing.starts_with(&old) => {
@@ -189,8 +189,8 @@ impl<'s> Survivor<'s> {
         let (Self { catalogue, users, .. }, found) = (self, &self.findings.partitions);
         let (term, bytes) = (*self.highest_term.lock(), found.iter().map(|it| it.bytes).sum());
         let settings_access = Some(self.settings_access()?);
-        let origin = Origin { catalogue, users, chosen: &[], term, bytes, settings_access };
-        let node = NewNode::begin((path, false), origin, progress)?;
+        let origin = OldClusterState { catalogue, users, chosen: &[], term, bytes, settings_access };
+        let node = DataDirBuilder::begin((path, false), origin, progress)?;
         in_parallel(COPIED_AT_ONCE, found.len(), &|number| self.copy(&found[number], &node))?;
         node.finish()
     }
@@ -207,15 +207,15 @@ impl<'s> Survivor<'s> {
             Ok(())
         })?;
         let partitions: Vec<_> = found.into_inner().into_values().collect();
-        let mut ends = Ends::new();
+        let mut ends = TopicEndOffsets::new();
         for (one, (_, name, topic, _)) in partitions.iter().zip(kept) {
             ends.entry(name.clone()).or_insert((topic.id, Vec::new())).1.push(Offset(one.end));
         }
         let mut lowered_positions = Vec::new();
         for one in partitions.iter().filter(|it| it.service.as_deref() == Some(groups::SERVICE)) {
             let Some(log) = self.log(one.group, &one.topic, one.partition)? else { continue };
-            let mut corrections = Corrections::default();
-            let read = log.read_all(&mut |batches| corrections.note(batches, &ends));
+            let mut corrections = OffsetCorrections::default();
+            let read = log.read_all(&mut |batches| corrections.scan_batches(batches, &ends));
             read.map_err(|source| unreadable(&self.catalogue.name_of(one.group), source))?;
             lowered_positions.extend(corrections.finish().1);
         }
@@ -255,8 +255,8 @@ impl<'s> Survivor<'s> {
             start: offsets.start.0,
             end: offsets.end.max(tiered_end.unwrap_or_default()).0,
             tiered_end: tiered_end.map(|end| end.0),
-            open_transactions: log.as_ref().map_or(0, OldLog::open_transactions),
-            bytes: log.as_ref().map_or(0, OldLog::size_bytes),
+            open_transactions: log.as_ref().map_or(0, SurvivorLog::open_transactions),
+            bytes: log.as_ref().map_or(0, SurvivorLog::size_bytes),
             group,
         })
     }
@@ -272,20 +272,20 @@ impl<'s> Survivor<'s> {
         group: GroupId,
         topic: &TopicName,
         partition: u32,
-    ) -> Result<Option<OldLog>, RestoreError> {
+    ) -> Result<Option<SurvivorLog>, RestoreError> {
         let Some(replica) = self.replicas.get(&group) else { return Ok(None) };
         let name = format!("{topic}/{partition}");
         let deleted = self.catalogue.topics[topic].partitions[partition as usize].start;
         let (directory, key) =
             (self.path.join(PARTITIONS).join(&name), LogKey::new(group, *replica));
-        let log = OldLog::open(&directory, (&self.journal, key), deleted);
+        let log = SurvivorLog::open(&directory, (&self.journal, key), deleted);
         let log = log.map_err(|source| unreadable(&name, source))?;
         let mut highest = self.highest_term.lock();
         *highest = log.last_term.max(*highest);
         Ok(Some(log))
     }
 
-    fn copy(&self, found: &FoundPartition, node: &NewNode<'_>) -> Result<(), RestoreError> {
+    fn copy(&self, found: &FoundPartition, node: &DataDirBuilder<'_>) -> Result<(), RestoreError> {
         let (replica, mut tiered_end) = (node.replica(found.group), Offset(0));
         if let Some((store, runtime)) = self.tier.filter(|_| found.tiered_end.is_some()) {
             let (old, new) = (&self.catalogue.cluster_id, &node.catalogue.cluster_id);
@@ -301,7 +301,7 @@ impl<'s> Survivor<'s> {
         match self.log(found.group, &found.topic, found.partition)? {
             Some(log) if log.offsets.end >= tiered_end => copy_records(&log, replica, node),
             _ => {
-                replica.cover(tiered_end..tiered_end);
+                replica.extend_offsets(tiered_end..tiered_end);
                 Ok(())
             }
         }
@@ -309,11 +309,11 @@ impl<'s> Survivor<'s> {
 }
 
 fn copy_records(
-    log: &OldLog,
-    replica: &NewReplica,
-    node: &NewNode<'_>,
+    log: &SurvivorLog,
+    replica: &ReplicaBuilder,
+    node: &DataDirBuilder<'_>,
 ) -> Result<(), RestoreError> {
-    replica.cover(log.offsets.clone());
+    replica.extend_offsets(log.offsets.clone());
     for file in log.cold_files() {
         replica.copy(&log.cold, &file)?;
         node.advance(file.bytes);
@@ -343,7 +343,7 @@ fn read_catalogue(
     let key = LogKey::new(GroupId::CONTROLLER, ReplicaId::new(node, 1));
     let failed = |source| unreadable("the catalogue", source);
     let invalid = |reason: &dyn ToString| RestoreError::Catalogue { reason: reason.to_string() };
-    let log = OldLog::open(&path.join(CONTROLLER), (journal, key), Offset(0)).map_err(failed)?;
+    let log = SurvivorLog::open(&path.join(CONTROLLER), (journal, key), Offset(0)).map_err(failed)?;
     let (mut from, mut replay) = (log.offsets.start, Replay::from(log.offsets.start));
     let most = usize::MAX;
     let limits =
@@ -363,7 +363,7 @@ fn read_catalogue(
 /// Takes a shared lock, which keeps nodes from starting and needs no write access. A copy of a directory may lack the
 /// lock file.
 #[allow(clippy::disallowed_methods, reason = "the lock of a data directory")]
-fn keep_stopped(path: &Path) -> Result<Option<File>, RestoreError> {
+fn lock_against_start(path: &Path) -> Result<Option<File>, RestoreError> {
     let Ok(lock) = File::open(path.join(LOCK)) else { return Ok(None) };
     match flock(&lock, FlockOperation::NonBlockingLockShared) {
         Ok(()) => Ok(Some(lock)),

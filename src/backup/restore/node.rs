@@ -1,11 +1,11 @@
 //! The steps that both sources share: creating the new node's catalogue and replicas, and writing its directory in the
 //! right order.
 
-use super::catalogue::{NODE, first_term, renewed};
+use super::catalogue::{NODE, first_term, build_new_catalogue};
 use super::parallel::{WAITING_THREADS, in_parallel};
-use super::positions::{Corrections, Ends};
-use super::replica::{NewReplica, new_log, write_log};
-use super::target::{Target, at};
+use super::positions::{OffsetCorrections, TopicEndOffsets};
+use super::replica::{ReplicaBuilder, new_log, write_log};
+use super::target::{TargetDirectory, io_error_at};
 use super::{
     LoweredPosition, OnProgress, RestoreError, Restored, RestoredAccess, RestoredPartition,
 };
@@ -27,7 +27,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const CATALOGUE_AT: Offset = Offset(1);
 
 /// The information that a source provides about the old cluster.
-pub(super) struct Origin<'o> {
+pub(super) struct OldClusterState<'o> {
     pub catalogue: &'o Catalogue,
     pub users: &'o Users,
     /// The topics to restore. An empty list selects all topics.
@@ -41,31 +41,31 @@ pub(super) struct Origin<'o> {
 }
 
 /// A data directory that is being built.
-pub(super) struct NewNode<'n> {
-    origin: Origin<'n>,
+pub(super) struct DataDirBuilder<'n> {
+    origin: OldClusterState<'n>,
     pub catalogue: Catalogue,
     term: Term,
-    replicas: BTreeMap<GroupId, NewReplica>,
+    replicas: BTreeMap<GroupId, ReplicaBuilder>,
     done_bytes: AtomicU64,
     on_progress: OnProgress<'n>,
     data_dir: DataDir,
-    target: Target,
+    target: TargetDirectory,
 }
 
-impl<'n> NewNode<'n> {
+impl<'n> DataDirBuilder<'n> {
     /// Claims the directory, and creates an empty replica of each partition. A standby's directory already contains the
     /// records, so it needs no space for them.
     pub fn begin(
         (path, is_standby): (&Path, bool),
-        origin: Origin<'n>,
+        origin: OldClusterState<'n>,
         on_progress: OnProgress<'n>,
     ) -> Result<Self, RestoreError> {
-        let target = Target::begin(path, if is_standby { 0 } else { origin.bytes }, is_standby)?;
+        let target = TargetDirectory::begin(path, if is_standby { 0 } else { origin.bytes }, is_standby)?;
         let data_dir = DataDir::open(&target.staging())?;
         let (cluster_id, term) =
             (uuid::Uuid::new_v4().to_string(), first_term(origin.catalogue, origin.term));
         let ids = (&*cluster_id, data_dir.node_id());
-        let mut catalogue = renewed(origin.catalogue, origin.chosen, ids, term)?;
+        let mut catalogue = build_new_catalogue(origin.catalogue, origin.chosen, ids, term)?;
         let access = RestoredAccess::of(origin.catalogue, origin.users, origin.settings_access);
         catalogue.access.is_on |= access == RestoredAccess::TurnedOn;
         let all: Vec<_> = catalogue.hosted_by(NODE).zip(catalogue.partitions()).collect();
@@ -83,7 +83,7 @@ impl<'n> NewNode<'n> {
             let directory = data_dir.path().join(PARTITIONS).join(topic.as_str());
             let directory = directory.join(hosted.partition.to_string());
             let replica =
-                NewReplica::create((Arc::new(RealDisk), directory), record, placement.start)?;
+                ReplicaBuilder::create((Arc::new(RealDisk), directory), record, placement.start)?;
             replicas.lock().insert(*group, replica);
             Ok(())
         })?;
@@ -93,7 +93,7 @@ impl<'n> NewNode<'n> {
     }
 
     /// Returns the replica of a partition whose records are restored.
-    pub fn replica(&self, group: GroupId) -> &NewReplica {
+    pub fn replica(&self, group: GroupId) -> &ReplicaBuilder {
         &self.replicas[&group]
     }
 
@@ -111,7 +111,7 @@ impl<'n> NewNode<'n> {
         let replicas = self.replicas.values().map(|replica| replica.record.clone()).collect();
         let seen_incarnation = self.catalogue.last_incarnation;
         let directory = self.data_dir.path();
-        set_mark(directory, self.catalogue.access.is_on).map_err(at(directory))?;
+        set_mark(directory, self.catalogue.access.is_on).map_err(io_error_at(directory))?;
         self.data_dir.raise_format(FORMAT_VERSION)?;
         self.data_dir.set_replicas(&Replicas { seen_incarnation, replicas })?;
         self.data_dir.set_cluster(&Cluster { cluster_id: cluster_id.clone(), node: NODE })?;
@@ -126,7 +126,7 @@ impl<'n> NewNode<'n> {
         let restored = Restored {
             cluster_id,
             old_cluster_id: self.origin.catalogue.cluster_id.clone(),
-            bytes: self.replicas.values().map(NewReplica::size_bytes).sum(),
+            bytes: self.replicas.values().map(ReplicaBuilder::size_bytes).sum(),
             partitions: partitions.collect(),
             omitted_topics: omitted.cloned().collect(),
             lowered_positions,
@@ -137,7 +137,7 @@ impl<'n> NewNode<'n> {
     }
 
     fn finish_replicas(&self) -> Result<Vec<LoweredPosition>, RestoreError> {
-        let mut ends = Ends::new();
+        let mut ends = TopicEndOffsets::new();
         for (group, name, topic, _) in self.catalogue.partitions() {
             let known = ends.entry(name.clone()).or_insert((topic.id, Vec::new()));
             known.1.push(self.replica(group).offsets().end);
@@ -145,10 +145,10 @@ impl<'n> NewNode<'n> {
         let (all, lowered): (Vec<_>, _) =
             (self.replicas.values().collect(), Mutex::new(Vec::new()));
         in_parallel(WAITING_THREADS, all.len(), &|number| {
-            let (replica, mut corrections) = (all[number], Corrections::default());
+            let (replica, mut corrections) = (all[number], OffsetCorrections::default());
             let service = replica.record.settings.get(INTERNAL);
             if service.is_some_and(|service| service == groups::SERVICE) {
-                replica.read(&mut |batches| corrections.note(batches, &ends))?;
+                replica.read(&mut |batches| corrections.scan_batches(batches, &ends))?;
             }
             let (records, positions) = corrections.finish();
             lowered.lock().extend(positions);

@@ -1,7 +1,7 @@
 //! Reads one log of a survivor as recovery would find it, treating all its entries as committed.
 
-use super::overlay::Overlay;
-use super::replica::{STEP_BYTES, TakeBatches};
+use super::overlay::OverlayDisk;
+use super::replica::{STEP_BYTES, BatchCallback};
 use crate::log::batch::{BatchHeader, producer_batches};
 use crate::log::cold::{ColdFile, ColdStore};
 use crate::log::journal::{JournalFiles, LogKey};
@@ -19,7 +19,7 @@ const FRAME_BYTES_MAX: u64 = 1 << 30;
 const ENTRIES_MAX: u64 = 4096;
 
 #[derive(Debug)]
-pub(super) struct OldLog {
+pub(super) struct SurvivorLog {
     pub cold: ColdStore,
     /// The offset range of the records that are not deleted.
     pub offsets: Range<Offset>,
@@ -28,14 +28,14 @@ pub(super) struct OldLog {
     transactions: TransactionView,
 }
 
-impl OldLog {
+impl SurvivorLog {
     /// Recovers the log in memory. Records before `deleted` are ignored.
     pub fn open(
         directory: &Path,
         (journal, key): (&JournalFiles, LogKey),
         deleted: Offset,
     ) -> Result<Self, LogError> {
-        let (disk, clock) = (Arc::new(Overlay::default()), Arc::new(SystemClock::new()));
+        let (disk, clock) = (Arc::new(OverlayDisk::default()), Arc::new(SystemClock::new()));
         let options = LogOptions {
             segment_bytes_max: FRAME_BYTES_MAX,
             frame_bytes_max: FRAME_BYTES_MAX,
@@ -82,7 +82,7 @@ impl OldLog {
     }
 
     /// Passes all records to `take`, starting with those in cold files.
-    pub fn read_all(&self, take: TakeBatches<'_>) -> Result<(), LogError> {
+    pub fn read_all(&self, take: BatchCallback<'_>) -> Result<(), LogError> {
         let (mut from, end) = (self.offsets.start, self.cold.view().end());
         while from < end
             && let Some(batches) = self.local().reader().read(from, STEP_BYTES)?

@@ -14,19 +14,19 @@ use std::sync::{Arc, Weak};
 const PAGE_BYTES: u64 = 16 << 10;
 
 #[derive(Debug, Default)]
-pub(super) struct Overlay {
-    names: Mutex<BTreeMap<PathBuf, Name>>,
+pub(super) struct OverlayDisk {
+    names: Mutex<BTreeMap<PathBuf, OverlayEntry>>,
 }
 
 #[derive(Debug)]
-enum Name {
+enum OverlayEntry {
     Removed,
-    Present { changes: Arc<Mutex<Changes>>, real: Option<(PathBuf, Weak<File>)> },
+    Present { changes: Arc<Mutex<OverlayFileChanges>>, real: Option<(PathBuf, Weak<File>)> },
 }
 
 /// The differences between an overlay file and the real file.
 #[derive(Debug, Default)]
-struct Changes {
+struct OverlayFileChanges {
     len_bytes: u64,
     /// The length of the real file's prefix that has not been truncated away.
     real_bytes: u64,
@@ -38,31 +38,31 @@ struct Changes {
 #[derive(Debug, Clone)]
 struct OverlayFile {
     real: Option<Arc<File>>,
-    changes: Arc<Mutex<Changes>>,
+    changes: Arc<Mutex<OverlayFileChanges>>,
     mapped_bytes: usize,
 }
 
-impl Overlay {
+impl OverlayDisk {
     /// Registers a real file, unless its path is already known to the overlay.
-    fn enter(names: &mut BTreeMap<PathBuf, Name>, path: &Path) -> io::Result<()> {
+    fn register_real_file(names: &mut BTreeMap<PathBuf, OverlayEntry>, path: &Path) -> io::Result<()> {
         if let Entry::Vacant(vacant) = names.entry(path.to_owned()) {
             let len_bytes = path.metadata()?.len();
-            let changes = Changes { len_bytes, real_bytes: len_bytes, pages: BTreeMap::new() };
+            let changes = OverlayFileChanges { len_bytes, real_bytes: len_bytes, pages: BTreeMap::new() };
             let real = Some((path.to_owned(), Weak::new()));
-            vacant.insert(Name::Present { changes: Arc::new(Mutex::new(changes)), real });
+            vacant.insert(OverlayEntry::Present { changes: Arc::new(Mutex::new(changes)), real });
         }
         Ok(())
     }
 
-    fn take(&self, path: &Path) -> io::Result<Name> {
+    fn take(&self, path: &Path) -> io::Result<OverlayEntry> {
         let mut names = self.names.lock();
-        Self::enter(&mut names, path)?;
-        let old = names.insert(path.to_owned(), Name::Removed);
-        old.filter(|old| !matches!(old, Name::Removed)).ok_or(io::ErrorKind::NotFound.into())
+        Self::register_real_file(&mut names, path)?;
+        let old = names.insert(path.to_owned(), OverlayEntry::Removed);
+        old.filter(|old| !matches!(old, OverlayEntry::Removed)).ok_or(io::ErrorKind::NotFound.into())
     }
 }
 
-impl Disk for Overlay {
+impl Disk for OverlayDisk {
     fn create_dir_all(&self, _path: &Path) -> io::Result<()> {
         Ok(())
     }
@@ -74,8 +74,8 @@ impl Disk for Overlay {
                 continue;
             };
             match name {
-                Name::Removed => listed.remove(&*own.to_string_lossy()),
-                Name::Present { .. } => listed.insert(own.to_string_lossy().into_owned()),
+                OverlayEntry::Removed => listed.remove(&*own.to_string_lossy()),
+                OverlayEntry::Present { .. } => listed.insert(own.to_string_lossy().into_owned()),
             };
         }
         Ok(listed.into_iter().collect())
@@ -84,8 +84,8 @@ impl Disk for Overlay {
     #[allow(clippy::disallowed_methods, reason = "a disk, which opens files for reading only")]
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let mut names = self.names.lock();
-        Self::enter(&mut names, path)?;
-        let Some(Name::Present { changes, real }) = names.get_mut(path) else {
+        Self::register_real_file(&mut names, path)?;
+        let Some(OverlayEntry::Present { changes, real }) = names.get_mut(path) else {
             return Err(io::ErrorKind::NotFound.into());
         };
         let mut opened = None;
@@ -101,14 +101,14 @@ impl Disk for Overlay {
         if self.exists(path)? {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
-        let empty = Name::Present { changes: Arc::default(), real: None };
+        let empty = OverlayEntry::Present { changes: Arc::default(), real: None };
         self.names.lock().insert(path.to_owned(), empty);
         self.open(path)
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
         let names = self.names.lock();
-        names.get(path).map_or_else(|| path.try_exists(), |it| Ok(!matches!(it, Name::Removed)))
+        names.get(path).map_or_else(|| path.try_exists(), |it| Ok(!matches!(it, OverlayEntry::Removed)))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -132,7 +132,7 @@ impl Disk for Overlay {
 
 impl OverlayFile {
     /// Fills `buffer` from `position`. Bytes beyond the end of the file read as zeros.
-    fn fill(&self, changes: &Changes, buffer: &mut [u8], position: u64) -> io::Result<()> {
+    fn fill(&self, changes: &OverlayFileChanges, buffer: &mut [u8], position: u64) -> io::Result<()> {
         let end = position + buffer.len() as u64;
         let (real, rest) =
             buffer.split_at_mut((changes.real_bytes.clamp(position, end) - position) as usize);
@@ -251,7 +251,7 @@ mod tests {
         std::fs::write(&old, &original).unwrap();
         for seed in 0..20 {
             let (disk, mut chance, mut model) =
-                (Overlay::default(), Chance::new(seed), original.clone());
+                (OverlayDisk::default(), Chance::new(seed), original.clone());
             disk.rename(&old, &new).unwrap();
             assert_eq!(disk.list(directory.path()).unwrap(), ["new"]);
             for _ in 0..10 {

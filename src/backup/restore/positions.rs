@@ -11,15 +11,15 @@ use duramen_services::groups::{Correction, correction};
 use std::collections::BTreeMap;
 
 /// The id of each topic, and the end offsets of its partitions.
-pub(super) type Ends = BTreeMap<TopicName, (TopicId, Vec<Offset>)>;
+pub(super) type TopicEndOffsets = BTreeMap<TopicName, (TopicId, Vec<Offset>)>;
 
 /// The corrections for the keys whose newest record needs one.
 #[derive(Debug, Default)]
-pub(super) struct Corrections(BTreeMap<Bytes, Correction>);
+pub(super) struct OffsetCorrections(BTreeMap<Bytes, Correction>);
 
-impl Corrections {
+impl OffsetCorrections {
     /// Processes the next batches of the partition.
-    pub fn note(&mut self, batches: &Bytes, ends: &Ends) -> Result<(), LogError> {
+    pub fn scan_batches(&mut self, batches: &Bytes, ends: &TopicEndOffsets) -> Result<(), LogError> {
         let end_of = |topic: &TopicName, partition: u32| {
             let (id, ends) = ends.get(topic)?;
             Some((*id, *ends.get(partition as usize)?))

@@ -1,7 +1,7 @@
 //! Builds one replica of the new node: its cold files, and a log that starts after them.
 
 use super::RestoreError;
-use super::target::at;
+use super::target::io_error_at;
 use crate::log::batch::{BatchBuilder, Marker, ValidBatches};
 use crate::log::cold::{ColdEncoder, ColdFile, ColdList, ColdReader, ColdStore};
 use crate::log::disk::Disk;
@@ -26,11 +26,11 @@ const ENTRY_BYTES: usize = 256 << 10;
 const SNAPSHOT_INDEX: RaftIndex = RaftIndex(1);
 
 /// A callback that receives whole batches in offset order.
-pub(super) type TakeBatches<'t> = &'t mut dyn FnMut(&Bytes) -> Result<(), LogError>;
+pub(super) type BatchCallback<'t> = &'t mut dyn FnMut(&Bytes) -> Result<(), LogError>;
 
 /// A replica that is being filled, possibly by several threads at once.
 #[derive(Debug)]
-pub(super) struct NewReplica {
+pub(super) struct ReplicaBuilder {
     pub record: ReplicaRecord,
     disk: Arc<dyn Disk>,
     directory: PathBuf,
@@ -38,7 +38,7 @@ pub(super) struct NewReplica {
     list: Mutex<ColdList>,
 }
 
-impl NewReplica {
+impl ReplicaBuilder {
     /// Creates the replica's directory and writes its mark. Records before `start` count as deleted.
     pub fn create(
         (disk, directory): (Arc<dyn Disk>, PathBuf),
@@ -46,15 +46,15 @@ impl NewReplica {
         start: Offset,
     ) -> Result<Self, RestoreError> {
         let mark = Mark::new(record.group, record.replica);
-        mark.write(&*disk, &directory).map_err(at(&directory))?;
+        mark.write(&*disk, &directory).map_err(io_error_at(&directory))?;
         let store = Arc::new(ColdStore::open(Arc::clone(&disk), &directory)?);
         let replica = Self { record, disk, directory, store, list: Mutex::default() };
-        replica.cover(start..start);
+        replica.extend_offsets(start..start);
         Ok(replica)
     }
 
     /// Raises the start and end offsets to at least those of `offsets`.
-    pub fn cover(&self, offsets: Range<Offset>) {
+    pub fn extend_offsets(&self, offsets: Range<Offset>) {
         let mut list = self.list.lock();
         list.start = list.start.max(offsets.start);
         list.end = list.end.max(offsets.end).max(list.start);
@@ -74,14 +74,14 @@ impl NewReplica {
     /// yet.
     pub fn put(&self, file: &ColdFile, bytes: &[u8]) -> Result<(), RestoreError> {
         let path = self.path_of(file);
-        let handle = self.disk.create_new(&path).map_err(at(&path))?;
-        handle.write_at(&[bytes], 0).and_then(|()| handle.sync_data()).map_err(at(&path))?;
-        self.list(file);
+        let handle = self.disk.create_new(&path).map_err(io_error_at(&path))?;
+        handle.write_at(&[bytes], 0).and_then(|()| handle.sync_data()).map_err(io_error_at(&path))?;
+        self.add_to_list(file);
         Ok(())
     }
 
     /// Adds a file to the list. The file must already be in the directory under its final name, and synced.
-    pub fn list(&self, file: &ColdFile) {
+    pub fn add_to_list(&self, file: &ColdFile) {
         let mut list = self.list.lock();
         let place = list.files.partition_point(|other| other.base < file.base);
         list.files.insert(place, *file);
@@ -129,7 +129,7 @@ impl NewReplica {
     }
 
     /// Reads all files that were added.
-    pub fn read(&self, take: TakeBatches<'_>) -> Result<(), LogError> {
+    pub fn read(&self, take: BatchCallback<'_>) -> Result<(), LogError> {
         let list = self.list.lock().clone();
         list.files.iter().try_for_each(|file| self.read_file(file, take))
     }
@@ -177,7 +177,7 @@ impl NewReplica {
         ColdReader::open(&*self.disk, &self.path_of(file), Some(file))
     }
 
-    fn read_file(&self, file: &ColdFile, take: TakeBatches<'_>) -> Result<(), LogError> {
+    fn read_file(&self, file: &ColdFile, take: BatchCallback<'_>) -> Result<(), LogError> {
         let (reader, mut from) = (self.open(file)?, file.base);
         while let Some(ReadOutcome::Chunk(chunk)) =
             reader.read(from, file.end, STEP_BYTES, ReadMode::Blocking)?

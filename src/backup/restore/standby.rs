@@ -5,7 +5,7 @@
 #![allow(clippy::disallowed_methods, reason = "the edge that owns the new data directory")]
 
 use super::from_backup::build;
-use super::target::{LOCK, VERSION, at, check_entries, create_own, create_target};
+use super::target::{LOCK, VERSION, io_error_at, check_entries, create_own, create_target};
 use super::{OnProgress, RestoreError, Restored};
 use crate::backup::Manifest;
 use crate::log::disk::{Disk, RealDisk};
@@ -39,7 +39,7 @@ fn try_lock(file: &File) -> bool {
     flock(file, FlockOperation::NonBlockingLockExclusive).is_ok()
 }
 
-fn waits_for_lock(file: &File) -> bool {
+fn lock_with_retries(file: &File) -> bool {
     (0..LOOKS_MAX).any(|_| {
         try_lock(file) || {
             std::thread::sleep(PAUSE);
@@ -57,7 +57,7 @@ impl Standby {
         check_entries(path, true)?;
         let path = create_target(path)?;
         if !path.join(STANDBY).exists() {
-            create_own(&path.join(STANDBY)).map_err(at(&path))?;
+            create_own(&path.join(STANDBY)).map_err(io_error_at(&path))?;
         }
         Self::locked(path, |_, lock| try_lock(lock))
     }
@@ -67,7 +67,7 @@ impl Standby {
     /// # Errors
     /// [`RestoreError::NoStandby`], or [`RestoreError::InUse`] if the follower does not exit.
     pub fn stop_following(path: &Path) -> Result<Self, RestoreError> {
-        let path = std::path::absolute(path).map_err(at(path))?;
+        let path = std::path::absolute(path).map_err(io_error_at(path))?;
         let own = path.join(STANDBY);
         let why = if path.join(VERSION).exists() {
             // An earlier run may have been killed before it removed this subdirectory.
@@ -79,7 +79,7 @@ impl Standby {
             "it has no whole backup yet"
         } else {
             return Self::locked(path, |finish, lock| {
-                waits_for_lock(finish) && waits_for_lock(lock)
+                lock_with_retries(finish) && lock_with_retries(lock)
             });
         };
         Err(RestoreError::NoStandby { path, why })
@@ -89,7 +89,7 @@ impl Standby {
         let own = path.join(STANDBY);
         let open = |name| {
             let mut options = OpenOptions::new();
-            options.write(true).create(true).truncate(false).open(own.join(name)).map_err(at(&own))
+            options.write(true).create(true).truncate(false).open(own.join(name)).map_err(io_error_at(&own))
         };
         let (finish, lock) = (open(FINISH)?, open(LOCK)?);
         if !take(&finish, &lock) {
@@ -130,7 +130,7 @@ impl Standby {
         let own = self.path.join(STANDBY);
         let source = (&self.store, runtime, Some(&*own));
         let restored = build(source, manifest, chosen, &self.path, on_progress)?;
-        fs::remove_dir_all(&own).map_err(at(&own))?;
+        fs::remove_dir_all(&own).map_err(io_error_at(&own))?;
         Ok(restored)
     }
 }

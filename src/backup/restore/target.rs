@@ -25,7 +25,7 @@ const OWN_MODE: u32 = 0o700;
 /// A locked directory without data. If it is dropped before [`Target::publish`], everything that was written is
 /// removed.
 #[derive(Debug)]
-pub(super) struct Target {
+pub(super) struct TargetDirectory {
     path: PathBuf,
     lock: File,
 }
@@ -42,11 +42,11 @@ pub fn check_target(path: &Path) -> Result<(), RestoreError> {
 pub(super) fn check_entries(path: &Path, is_standby: bool) -> Result<(), RestoreError> {
     let entries = match fs::read_dir(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        entries => entries.map_err(at(path))?,
+        entries => entries.map_err(io_error_at(path))?,
     };
     let was_begun = fs::symlink_metadata(path.join(UNFINISHED)).is_ok_and(|it| it.is_dir());
     for entry in entries {
-        let name = entry.map_err(at(path))?.file_name().to_string_lossy().into_owned();
+        let name = entry.map_err(io_error_at(path))?.file_name().to_string_lossy().into_owned();
         let is_leftover = was_begun && (name == UNFINISHED || PARTS.contains(&&*name));
         if !(is_leftover || name == LOCK || name == "lost+found" || is_standby && name == STANDBY) {
             return Err(RestoreError::NotEmpty { path: path.to_owned(), example: name });
@@ -55,14 +55,14 @@ pub(super) fn check_entries(path: &Path, is_standby: bool) -> Result<(), Restore
     Ok(())
 }
 
-impl Target {
+impl TargetDirectory {
     /// Creates the directory if it is missing, locks it, and removes the leftovers of an interrupted run.
     pub fn begin(path: &Path, needed_bytes: u64, is_standby: bool) -> Result<Self, RestoreError> {
         check_entries(path, is_standby)?;
         let path = create_target(path)?;
         let mut options = OpenOptions::new();
         let lock = options.write(true).create(true).truncate(false).open(path.join(LOCK));
-        let lock = lock.map_err(at(&path))?;
+        let lock = lock.map_err(io_error_at(&path))?;
         if flock(&lock, FlockOperation::NonBlockingLockExclusive).is_err() {
             return Err(RestoreError::InUse { path });
         }
@@ -70,10 +70,10 @@ impl Target {
         check_entries(&path, is_standby)?;
         let target = Self { path, lock };
         if !target.staging().exists() {
-            create_own(&target.staging()).map_err(at(&target.path))?;
+            create_own(&target.staging()).map_err(io_error_at(&target.path))?;
         }
-        target.clear().map_err(at(&target.path))?;
-        let free_bytes = RealDisk.free_bytes(&target.path).map_err(at(&target.path))?;
+        target.clear().map_err(io_error_at(&target.path))?;
+        let free_bytes = RealDisk.free_bytes(&target.path).map_err(io_error_at(&target.path))?;
         if free_bytes < needed_bytes {
             let path = target.path.clone();
             return Err(RestoreError::NoRoom { path, needed_bytes, free_bytes });
@@ -90,12 +90,12 @@ impl Target {
     pub fn publish(self, after_step: &dyn Fn()) -> Result<(), RestoreError> {
         let staging = self.staging();
         for name in PARTS.into_iter().chain([VERSION]) {
-            if name == MARK && !staging.join(name).try_exists().map_err(at(&staging))? {
+            if name == MARK && !staging.join(name).try_exists().map_err(io_error_at(&staging))? {
                 continue;
             }
             after_step();
             let moved = fs::rename(staging.join(name), self.path.join(name));
-            moved.and_then(|()| sync_directory(&self.path)).map_err(at(&self.path))?;
+            moved.and_then(|()| sync_directory(&self.path)).map_err(io_error_at(&self.path))?;
         }
         // The staging directory now holds only its own lock file, and nodes ignore it.
         let _ = fs::remove_dir_all(staging);
@@ -118,7 +118,7 @@ impl Target {
     }
 }
 
-impl Drop for Target {
+impl Drop for TargetDirectory {
     fn drop(&mut self) {
         if matches!(self.path.join(VERSION).try_exists(), Ok(false)) {
             let _ = self.clear(); // else the next run does it
@@ -130,10 +130,10 @@ impl Drop for Target {
 
 /// Creates the directory if it is missing, and returns its absolute path.
 pub(super) fn create_target(path: &Path) -> Result<PathBuf, RestoreError> {
-    let path = std::path::absolute(path).map_err(at(path))?;
+    let path = std::path::absolute(path).map_err(io_error_at(path))?;
     if let Some(parent) = path.parent().filter(|_| !path.exists()) {
-        RealDisk.create_dir_all(parent).map_err(at(parent))?;
-        create_own(&path).map_err(at(&path))?;
+        RealDisk.create_dir_all(parent).map_err(io_error_at(parent))?;
+        create_own(&path).map_err(io_error_at(&path))?;
     }
     Ok(path)
 }
@@ -143,7 +143,7 @@ pub(super) fn create_own(path: &Path) -> io::Result<()> {
     path.parent().map_or(Ok(()), sync_directory)
 }
 
-pub(super) fn at(path: &Path) -> impl Fn(io::Error) -> RestoreError + use<> {
+pub(super) fn io_error_at(path: &Path) -> impl Fn(io::Error) -> RestoreError + use<> {
     let path = path.to_owned();
     move |source| DataDirError::at(path.clone(), source).into()
 }

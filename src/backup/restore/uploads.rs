@@ -6,8 +6,8 @@
 //! then moves the directory into place.
 
 use super::RestoreError;
-use super::replica::{NewReplica, write_vote};
-use super::target::at;
+use super::replica::{ReplicaBuilder, write_vote};
+use super::target::io_error_at;
 use crate::log::cold::{ColdFile, ColdReader};
 use crate::log::disk::Disk;
 use crate::log::{LogError, SpaceAccount, stable};
@@ -99,7 +99,7 @@ impl Uploads {
 
     /// Locks a partition's directory. The caller must read the catalogue only afterwards, so that no file arrives after
     /// the directory was swept.
-    pub fn of(&self, group: GroupId) -> PartitionUploads<'_> {
+    pub fn lock_partition(&self, group: GroupId) -> PartitionUploads<'_> {
         let (topic, partition) = group.partition().unwrap_or((TopicId(0), 0));
         let directory = self.root.join(format!("{}-{partition}", topic.0));
         let _changing = self.changing.lock();
@@ -203,7 +203,7 @@ impl PartitionUploads<'_> {
     ) -> Result<Vec<String>, UploadError> {
         if self.is_sealed()? {
             // The partition may have lost another node's replica in the meantime, which raised its term.
-            if let Some(vote) = self.vote()?.filter(|vote| vote.term < term) {
+            if let Some(vote) = self.read_hard_state()?.filter(|vote| vote.term < term) {
                 write_vote((self.disk(), &self.directory), ReplicaId::FIRST, term, vote.commit)
                     .map_err(RestoreError::from)?;
             }
@@ -213,7 +213,7 @@ impl PartitionUploads<'_> {
         if !names.iter().all(|name| is_file_name(name)) {
             return Err(UploadError::Invalid("that is not the name of a cold file"));
         }
-        let present = self.only_uploads(&names.iter().map(String::as_str).collect())?;
+        let present = self.reset_to_uploads(&names.iter().map(String::as_str).collect())?;
         let missing: Vec<_> = names.iter().filter(|it| !present.contains(*it)).cloned().collect();
         if !missing.is_empty() {
             return Ok(missing);
@@ -235,7 +235,7 @@ impl PartitionUploads<'_> {
     }
 
     /// Rolls back an interrupted sealing, and removes unwanted files. Returns the names of the files that are present.
-    fn only_uploads(&self, wanted: &BTreeSet<&str>) -> io::Result<BTreeSet<String>> {
+    fn reset_to_uploads(&self, wanted: &BTreeSet<&str>) -> io::Result<BTreeSet<String>> {
         let (disk, mut present) = (self.disk(), BTreeSet::new());
         for found in files::names(disk, &self.directory)? {
             let (path, name) = (self.directory.join(&found), found.trim_end_matches(UPLOAD));
@@ -267,12 +267,12 @@ impl PartitionUploads<'_> {
             settings: Default::default(),
         };
         let place = (Arc::clone(&self.uploads.disk), self.directory.clone());
-        let replica = NewReplica::create(place, record, offsets.start)?;
-        replica.cover(offsets);
+        let replica = ReplicaBuilder::create(place, record, offsets.start)?;
+        replica.extend_offsets(offsets);
         for file in cold {
             let (from, to) = (self.path(&file.name(), UPLOAD), replica.path_of(file));
-            self.disk().rename(&from, &to).map_err(at(&to))?;
-            replica.list(file);
+            self.disk().rename(&from, &to).map_err(io_error_at(&to))?;
+            replica.add_to_list(file);
         }
         replica.finish(term, &[])
     }
@@ -285,7 +285,7 @@ impl PartitionUploads<'_> {
         if Mark::read(disk, target)? != Some(mark) {
             files::wipe(disk, target)?;
             remove_empty(target);
-            let Some(vote) = self.vote()? else { return Ok(()) };
+            let Some(vote) = self.read_hard_state()? else { return Ok(()) };
             write_vote((disk, &self.directory), me, vote.term, vote.commit)
                 .map_err(io::Error::other)?;
             mark.write(disk, &self.directory)?;
@@ -299,7 +299,7 @@ impl PartitionUploads<'_> {
     }
 
     /// Reads the hard state, or returns `None` if it is missing or damaged.
-    fn vote(&self) -> io::Result<Option<HardState>> {
+    fn read_hard_state(&self) -> io::Result<Option<HardState>> {
         let path = self.directory.join(HARD_STATE_FILE);
         match stable::read(self.disk(), &path, HARD_STATE_MAGIC, HARD_STATE_VERSION) {
             Ok((version, bytes)) => Ok(HardState::decode(version, ReplicaId::FIRST, &bytes).ok()),
@@ -338,10 +338,10 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let settings = Settings { data_dir: directory.path().into(), ..Settings::default() };
         let uploads = uploads(&settings);
-        let (partition, topic) = (uploads.of(GroupId::LOG), TopicName::new("orders").unwrap());
+        let (partition, topic) = (uploads.lock_partition(GroupId::LOG), TopicName::new("orders").unwrap());
         for (asked, stored) in [(5, 5), (1_005, 1_005), (5, 1_005)] {
             partition.seal(&topic, &[], Offset(0)..Offset(0), Term(asked)).unwrap();
-            assert_eq!(partition.vote().unwrap().unwrap().term, Term(stored));
+            assert_eq!(partition.read_hard_state().unwrap().unwrap().term, Term(stored));
         }
     }
 }

@@ -5,7 +5,7 @@ use super::{Place, delete, failure, interval, metered};
 use crate::cli::store_flags::note;
 use clap::{Args, value_parser};
 use duramen::backup::kafka::{self, KafkaSource, Security, TopicSelection};
-use duramen::backup::{self, BackupError, Manifest, Meter, Source};
+use duramen::backup::{self, BackupError, Manifest, ProgressReporter, BackupSource};
 use duramen::log::batch::BatchLimits;
 use duramen_client::wire::notes::two_replicas_warning;
 use duramen_commands::support::path;
@@ -76,7 +76,7 @@ fn limit(text: &str) -> Result<usize, String> {
 }
 
 enum Origin {
-    Cluster(Source),
+    Cluster(BackupSource),
     Kafka(KafkaSource),
 }
 
@@ -85,7 +85,7 @@ impl CreateArgs {
         let (Self { kafka, full: is_full, .. }, defaults) = (self, BatchLimits::default());
         if kafka.from_kafka.is_empty() {
             let (addresses, options) = self.cluster.nodes().await?;
-            return Ok(Origin::Cluster(Source { addresses, options, is_full: *is_full }));
+            return Ok(Origin::Cluster(BackupSource { addresses, options, is_full: *is_full }));
         }
         let read = kafka.command_config.as_deref().map(Security::read).transpose();
         let (security, unused) =
@@ -162,7 +162,7 @@ impl Runs<'_> {
     }
 
     async fn one(&mut self) -> Result<(), Failure> {
-        let (meter, store) = (Meter::default(), &self.store);
+        let (meter, store) = (ProgressReporter::default(), &self.store);
         if self.taken_ms.is_some()
             && backup::names(store).await.map_err(failure::not_created)?.is_empty()
         {
@@ -226,5 +226,5 @@ fn note_first_copy(manifest: &Manifest, source: &KafkaSource) {
 }
 
 async fn prune(store: &Store, new: &Manifest, keep: u32) -> Result<Deleted, BackupError> {
-    delete(store, backup::surplus(store, keep, Some(&new.cluster_id)).await?).await
+    delete(store, backup::surplus_backups(store, keep, Some(&new.cluster_id)).await?).await
 }

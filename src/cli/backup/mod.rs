@@ -6,7 +6,7 @@ pub(super) mod report;
 
 use super::store_flags::{StoreFlags, note};
 use clap::{ArgGroup, Args, Subcommand, value_parser};
-use duramen::backup::{self, BackupError, Depth, LEASE, Meter};
+use duramen::backup::{self, BackupError, VerifyDepth, LEASE, ProgressReporter};
 use duramen_commands::support::progress::Progress;
 use duramen_commands::support::shape::Shape;
 use duramen_commands::{Failure, block_on};
@@ -96,12 +96,12 @@ pub fn run(args: BackupArgs) -> Result<(), Failure> {
         Act::Create(args) => block_on(create::run(*args)),
         Act::List { place, topic } => block_on(list(&place, topic.as_ref())),
         Act::Verify { place, name, all, quick } => {
-            block_on(verify(&place, name, all, if quick { Depth::Sizes } else { Depth::Contents }))
+            block_on(verify(&place, name, all, if quick { VerifyDepth::Sizes } else { VerifyDepth::Contents }))
         }
         Act::Delete { place, names, keep, leftovers: _ } => block_on(async {
             let store = place.open()?;
             let names = match keep {
-                Some(keep) => backup::surplus(&store, keep, None)
+                Some(keep) => backup::surplus_backups(&store, keep, None)
                     .await
                     .map_err(|error| failure::because("no backup was deleted".into(), error))?,
                 None => names,
@@ -114,11 +114,11 @@ pub fn run(args: BackupArgs) -> Result<(), Failure> {
 }
 
 /// Runs `work`, and shows its progress and warnings. `first` is the label shown until the total size is known.
-pub(super) async fn metered<T>(meter: &Meter, first: &str, work: impl Future<Output = T>) -> T {
+pub(super) async fn metered<T>(meter: &ProgressReporter, first: &str, work: impl Future<Output = T>) -> T {
     let (progress, mut work, mut tick) = (Progress::begin(Some(0)), Box::pin(work), 0_u64);
     loop {
         let outcome = tokio::time::timeout(PROGRESS_INTERVAL, &mut work).await;
-        meter.take_notes().iter().for_each(|note| progress.note(note));
+        meter.take_warnings().iter().for_each(|note| progress.note(note));
         if let Ok(outcome) = outcome {
             progress.end();
             return outcome;
@@ -176,7 +176,7 @@ async fn verify(
     place: &Place,
     name: Option<String>,
     all: bool,
-    depth: Depth,
+    depth: VerifyDepth,
 ) -> Result<(), Failure> {
     let store = place.open()?;
     let mut names = match name {

@@ -5,7 +5,7 @@ use crate::cli::backup::failure::of_backup;
 use crate::cli::backup::metered;
 use crate::cli::backup::report::size;
 use crate::cli::store_flags::note;
-use duramen::backup::{ClusterTarget, Manifest, Meter, RestoredTopic, restore_into_cluster};
+use duramen::backup::{ClusterTarget, Manifest, ProgressReporter, RestoredTopic, restore_into_cluster};
 use duramen_api::schemas;
 use duramen_commands::support::stdout;
 use duramen_commands::{Class, Failure};
@@ -56,7 +56,7 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
         has_schemas: !args.no_schemas,
         patience: PATIENCE,
     };
-    let meter = Meter::default();
+    let meter = ProgressReporter::default();
     let restored = metered(
         &meter,
         "reading positions and schemas",

@@ -6,7 +6,7 @@ use crate::cli::backup::metered;
 use crate::cli::backup::report::{age_ms, behind, size};
 use crate::cli::store_flags::note;
 use duramen::backup::restore::Standby;
-use duramen::backup::{self, BackupError, Follower, Manifest, Meter, serve_metrics};
+use duramen::backup::{self, BackupError, BackupFollower, Manifest, ProgressReporter, serve_metrics};
 use duramen_commands::support::stdout;
 use duramen_commands::{Class, Failure};
 use duramen_guards::Backoff;
@@ -73,8 +73,8 @@ pub(super) async fn follow(
 ) -> Result<(), Failure> {
     let standby = Standby::follow(directory).map_err(of_restore)?;
     let (mut follower, figures) =
-        (Follower::open(standby.store.clone()).await.map_err(of_backup)?, Figures::default());
-    figures.hold(follower.held());
+        (BackupFollower::open(standby.store.clone()).await.map_err(of_backup)?, Figures::default());
+    figures.hold(follower.local_manifest());
     let mut socket = None;
     if let Some(address) = args.metrics_addr {
         let taken = |error: std::io::Error| {
@@ -110,10 +110,10 @@ pub(super) async fn follow(
 async fn keep_current(
     args: &RestoreArgs,
     store: &Store,
-    (standby, follower): (&Standby, &mut Follower),
+    (standby, follower): (&Standby, &mut BackupFollower),
     figures: &Figures,
 ) -> Result<(), Failure> {
-    match (follower.held().cloned(), backup_named(args, store, follower.held().is_some()).await?) {
+    match (follower.local_manifest().cloned(), backup_named(args, store, follower.local_manifest().is_some()).await?) {
         (_, Some(named)) => follower.choose(&named).map_err(of_backup)?,
         (None, None) => {
             if let Ok(newest) = backup::open(store, None).await {
@@ -122,12 +122,12 @@ async fn keep_current(
         }
         (Some(_), None) => {}
     }
-    follower.held().map_or(Ok(()), |held| print(args, held))?;
+    follower.local_manifest().map_or(Ok(()), |held| print(args, held))?;
     let interval = args.every.unwrap_or(LOOK_INTERVAL);
     let mut backoff = Backoff::doubling(interval.saturating_mul(2), PAUSE_MAX);
     loop {
         let outcome = catch_up(store, standby, follower).await;
-        figures.hold(follower.held());
+        figures.hold(follower.local_manifest());
         match follower.verify_next(store).await {
             Ok(mended) => {
                 mended.iter().for_each(|fault| note(&format!("{fault}; it is fetched again")))
@@ -149,7 +149,7 @@ async fn keep_current(
         } else {
             backoff.next_pause().max(interval)
         };
-        match (outcome, follower.held()) {
+        match (outcome, follower.local_manifest()) {
             (Ok(true), Some(held)) => print(args, held)?,
             (Ok(_), _) => {}
             (Err(BackupError::NoBackup { place }), None) => {
@@ -189,9 +189,9 @@ async fn backup_named(
 async fn catch_up(
     store: &Store,
     standby: &Standby,
-    follower: &mut Follower,
+    follower: &mut BackupFollower,
 ) -> Result<bool, BackupError> {
-    let meter = Meter::default();
+    let meter = ProgressReporter::default();
     metered(&meter, "looking", follower.catch_up(store, &|| standby.free_bytes(), &meter)).await
 }
 
@@ -216,7 +216,7 @@ pub(super) fn finish(
     let standby = Standby::stop_following(&directory).map_err(of_restore)?;
     beside_runtime(Box::new(move |runtime| {
         let mut follower =
-            runtime.block_on(Follower::open(standby.store.clone())).map_err(of_backup)?;
+            runtime.block_on(BackupFollower::open(standby.store.clone())).map_err(of_backup)?;
         if let Some(store) = &store {
             runtime.block_on(catch_up(store, &standby, &mut follower)).map_err(|error| {
                 because("the newest backup was not fetched".into(), error)
@@ -224,7 +224,7 @@ pub(super) fn finish(
             })?;
         }
         let none = || of_backup(BackupError::NoBackup { place: standby.store.name("") });
-        let manifest = follower.held().cloned().ok_or_else(none)?;
+        let manifest = follower.local_manifest().cloned().ok_or_else(none)?;
         args.build(manifest, &directory, |manifest, show| {
             standby.finish(runtime, manifest, &args.topic, show)
         })

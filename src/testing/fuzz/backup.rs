@@ -1,9 +1,9 @@
 //! The manifest and the notes of a backup, and the pages of a listing. They come from a store that others can write to.
 
 use super::{choice, of_kind};
-use crate::backup::kafka::committed::committed;
+use crate::backup::kafka::committed::extract_committed;
 use crate::backup::kafka::properties;
-use crate::backup::unfinished::{Change, Note};
+use crate::backup::unfinished::{PartitionUploadDelta, ProgressNote};
 use crate::backup::{Manifest, Partition, StoredFile};
 use crate::log::batch::{self, BatchBuilder, BatchHeader, BatchLimits};
 use duramen_metadata::cluster::{
@@ -17,8 +17,8 @@ use std::path::{Component, Path};
 pub(super) fn run(bytes: &[u8]) {
     match choice(bytes, 6) {
         Some((0, rest)) => manifest(rest),
-        Some((1, rest)) => manifest(&Manifest::sealed(rest)),
-        Some((2, rest)) => note(&Note::sealed(rest)),
+        Some((1, rest)) => manifest(&Manifest::with_header(rest)),
+        Some((2, rest)) => note(&ProgressNote::with_header(rest)),
         Some((3, rest)) => page(&String::from_utf8_lossy(rest)),
         Some((4, rest)) => kafka_properties(rest),
         Some((_, rest)) => kafka_records(rest),
@@ -48,7 +48,7 @@ fn kafka_records(bytes: &[u8]) {
         bytes[17..21].copy_from_slice(&crc.to_be_bytes());
     }
     let (wanted, limits) = (Offset(1)..Offset(1 << 40), BatchLimits::default());
-    let Ok(found) = committed(bytes.into(), vec![(0, 7)], wanted.clone(), &limits) else { return };
+    let Ok(found) = extract_committed(bytes.into(), vec![(0, 7)], wanted.clone(), &limits) else { return };
     let mut next = wanted.start;
     for one in found.batches {
         batch::verify_crc(&one).expect("a kept batch has its checksum");
@@ -61,9 +61,9 @@ fn kafka_records(bytes: &[u8]) {
 }
 
 fn note(bytes: &[u8]) {
-    let Some(note) = Note::decode(bytes) else { return };
-    assert_eq!(Note::decode(&note.encode()).as_ref(), Some(&note), "written and read");
-    Note::replay(note.changes).values().for_each(has_plain_keys);
+    let Some(note) = ProgressNote::decode(bytes) else { return };
+    assert_eq!(ProgressNote::decode(&note.encode()).as_ref(), Some(&note), "written and read");
+    ProgressNote::replay(note.changes).values().for_each(has_plain_keys);
 }
 
 fn page(text: &str) {
@@ -89,8 +89,8 @@ fn has_plain_keys(of: &Partition) {
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let whole = sample().encode();
     let body = whole.splitn(2, |byte| *byte == b'\n').last().unwrap_or_default();
-    let changes = sample().partitions.into_iter().map(|partition| Change { kept: 0, partition });
-    let note = Note { cluster_id: "c".into(), is_full: false, changes: changes.collect() }.encode();
+    let changes = sample().partitions.into_iter().map(|partition| PartitionUploadDelta { kept: 0, partition });
+    let note = ProgressNote { cluster_id: "c".into(), is_full: false, changes: changes.collect() }.encode();
     let note = note.splitn(2, |byte| *byte == b'\n').last().unwrap_or_default();
     let page = "<?xml?><ListBucketResult><Contents><Key>a/&#x1;&amp;</Key></Contents>\
         <CommonPrefixes><Prefix>b/</Prefix></CommonPrefixes></ListBucketResult>";

@@ -4,7 +4,7 @@ use super::load::position;
 use super::{append, partitions, source, values};
 use crate::frontends::kafka::Client as Kafka;
 use crate::frontends::kafka_transactions::Producer;
-use duramen::backup::{self, Meter};
+use duramen::backup::{self, ProgressReporter};
 use duramen::testing::{Cluster, block_on, until_ok};
 use duramen::wire::pb::duramen::v1 as pb;
 use duramen_store::Store;
@@ -36,7 +36,7 @@ fn a_commit_or_a_position_between_any_two_steps_of_a_cut_leaves_it_consistent() 
     for step in 0.. {
         until_ok("it is sent", || producer.send(kafka, "to", 0, &step.to_string()));
         until_ok("it is set", || producer.set_position(kafka, step));
-        let (meter, mut left) = (Meter::default(), step);
+        let (meter, mut left) = (ProgressReporter::default(), step);
         let mut creating = pin!(backup::create(&store, &source, &meter));
         let is_cut = block_on(poll_fn(|context| {
             if left > 0 {

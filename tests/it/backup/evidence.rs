@@ -4,7 +4,7 @@ use super::{all_whole, append, create, source, values};
 use crate::harness::binary::run;
 use crate::harness::bucket::{Bucket, Fault};
 use bytes::Bytes;
-use duramen::backup::{self, BackupError, Follower, LEASE, Manifest, Meter, Source};
+use duramen::backup::{self, BackupError, BackupFollower, LEASE, Manifest, ProgressReporter, BackupSource};
 use duramen::testing::{Cluster, block_on};
 use duramen_store::{Location, Store, StoreOptions};
 use std::time::Duration;
@@ -14,8 +14,8 @@ fn two_backups(store: &Store) -> (Manifest, Manifest) {
     let cluster = Cluster::start(1);
     append(&cluster, "log", &["a"]);
     let first = create(store, &cluster);
-    let full = Source { is_full: true, ..source(&cluster) };
-    (first, block_on(backup::create(store, &full, &Meter::default())).unwrap())
+    let full = BackupSource { is_full: true, ..source(&cluster) };
+    (first, block_on(backup::create(store, &full, &ProgressReporter::default())).unwrap())
 }
 
 fn lose_a_file(store: &Store, manifest: &Manifest) {
@@ -39,7 +39,7 @@ fn keep_deletes_nothing_unless_the_newest_backup_is_whole() {
     assert_eq!(output.status.code(), Some(74), "{output:?}");
     assert_eq!(keys(&store), before);
     // As `create --keep` calls it.
-    let surplus = block_on(backup::surplus(&store, 1, Some(&newest.cluster_id)));
+    let surplus = block_on(backup::surplus_backups(&store, 1, Some(&newest.cluster_id)));
     assert!(matches!(surplus, Err(BackupError::Missing { .. })), "{surplus:?}");
 }
 
@@ -58,7 +58,7 @@ fn no_file_is_removed_while_a_manifest_cannot_be_read() {
     let (first, _) = two_backups(&store);
     block_on(store.put(&format!("backups/{}", first.name), Bytes::from("damaged"))).unwrap();
     let before = keys(&store);
-    block_on(backup::surplus(&store, 1, None)).unwrap_err();
+    block_on(backup::surplus_backups(&store, 1, None)).unwrap_err();
     block_on(backup::collect(&store, LEASE)).unwrap_err();
     assert_eq!(keys(&store), before);
 }
@@ -73,7 +73,7 @@ fn an_unfinished_backup_keeps_its_uploads_while_its_lease_is_not_listed() {
         let is_manifest = request.method == "PUT" && request.key.starts_with("p/backups/");
         is_manifest.then_some(Fault::Reject(400, "QuotaExceeded"))
     });
-    block_on(backup::create(&store, &source(&cluster), &Meter::default())).unwrap_err();
+    block_on(backup::create(&store, &source(&cluster), &ProgressReporter::default())).unwrap_err();
     let before = bucket.keys("p/");
     assert!(!bucket.keys("p/unfinished/").is_empty() && !bucket.keys("p/data/").is_empty());
 
@@ -91,14 +91,14 @@ fn a_standby_keeps_its_backup_until_a_newer_one_is_whole() {
     let (remote, _) = Store::in_memory();
     let (local, _) = Store::in_memory();
     let cluster = Cluster::start(1);
-    let mut follower = block_on(Follower::open(local.clone())).unwrap();
-    let mut catch_up = || block_on(follower.catch_up(&remote, &|| u64::MAX, &Meter::default()));
+    let mut follower = block_on(BackupFollower::open(local.clone())).unwrap();
+    let mut catch_up = || block_on(follower.catch_up(&remote, &|| u64::MAX, &ProgressReporter::default()));
     append(&cluster, "log", &["a"]);
     let first = create(&remote, &cluster);
     assert!(catch_up().unwrap());
 
-    let full = Source { is_full: true, ..source(&cluster) };
-    let second = block_on(backup::create(&remote, &full, &Meter::default())).unwrap();
+    let full = BackupSource { is_full: true, ..source(&cluster) };
+    let second = block_on(backup::create(&remote, &full, &ProgressReporter::default())).unwrap();
     lose_a_file(&remote, &second);
     catch_up().unwrap_err();
     block_on(backup::delete(&remote, &[first.name.clone(), second.name])).unwrap();

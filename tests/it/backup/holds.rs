@@ -4,7 +4,7 @@ use super::{append, create, create_around, create_compacted, source, try_create,
 use crate::frontends::kafka::Client as Kafka;
 use crate::frontends::kafka_transactions::Producer;
 use duramen::api::partition::PartitionApi;
-use duramen::backup::{self, Meter};
+use duramen::backup::{self, ProgressReporter};
 use duramen::cluster::Command;
 use duramen::model::{Offset, Record, Timestamp, TopicName};
 use duramen::ops::settings::Value;
@@ -123,7 +123,7 @@ fn a_backup_goes_on_through_a_change_of_leaders_and_starts_over_without_a_dead_n
 fn a_stuck_commit_and_a_missing_leader_are_named_before_any_commit_is_paused() {
     simulate(|| {
         let (cluster, (store, _)) = (Cluster::start(1), Store::in_memory());
-        let (node, source, meter) = (cluster.node(1), source(&cluster), Meter::default());
+        let (node, source, meter) = (cluster.node(1), source(&cluster), ProgressReporter::default());
         cluster.create_topic("down", 1, 1);
         let producer = Producer::start(node.kafka_addr(), "stuck", 600_000);
         let kafka = &mut block_on(Kafka::connect(node.kafka_addr()));
@@ -133,7 +133,7 @@ fn a_stuck_commit_and_a_missing_leader_are_named_before_any_commit_is_paused() {
         let mut creating = pin!(backup::create(&store, &source, &meter));
         let note = block_on(poll_fn(|context| {
             assert!(creating.as_mut().poll(context).is_pending());
-            meter.take_notes().pop().map_or(Poll::Pending, Poll::Ready)
+            meter.take_warnings().pop().map_or(Poll::Pending, Poll::Ready)
         }));
         // A pause that runs out names neither.
         assert!(note.contains("no leader answers for down/0"), "{note}");

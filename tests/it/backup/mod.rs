@@ -15,7 +15,7 @@ mod store;
 
 use crate::harness::PATIENCE;
 use duramen::api::partition::PartitionApi;
-use duramen::backup::{self, BackupError, Depth, Manifest, Meter, Source};
+use duramen::backup::{self, BackupError, VerifyDepth, Manifest, ProgressReporter, BackupSource};
 use duramen::log::batch::{self, BatchLimits};
 use duramen::model::{Offset, Record, Timestamp, TopicName};
 use duramen::testing::{Cluster, block_on, until_ok};
@@ -26,13 +26,13 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
 
-fn source(cluster: &Cluster) -> Source {
+fn source(cluster: &Cluster) -> BackupSource {
     let addresses = cluster.nodes().map(|(_, node)| node.rpc_addr().to_string()).collect();
-    Source { addresses, options: ClientOptions::default(), is_full: false }
+    BackupSource { addresses, options: ClientOptions::default(), is_full: false }
 }
 
 fn try_create(store: &Store, cluster: &Cluster) -> Result<Manifest, BackupError> {
-    block_on(backup::create(store, &source(cluster), &Meter::default()))
+    block_on(backup::create(store, &source(cluster), &ProgressReporter::default()))
 }
 
 fn create(store: &Store, cluster: &Cluster) -> Manifest {
@@ -40,8 +40,8 @@ fn create(store: &Store, cluster: &Cluster) -> Manifest {
 }
 
 /// A backup that stands still after its cut while `meanwhile` runs, and its notes.
-fn create_around(store: &Store, source: &Source, meanwhile: impl FnOnce()) -> (Manifest, String) {
-    let meter = Meter::default();
+fn create_around(store: &Store, source: &BackupSource, meanwhile: impl FnOnce()) -> (Manifest, String) {
+    let meter = ProgressReporter::default();
     let mut creating = pin!(backup::create(store, source, &meter));
     block_on(poll_fn(|context| {
         let polled = creating.as_mut().poll(context);
@@ -49,7 +49,7 @@ fn create_around(store: &Store, source: &Source, meanwhile: impl FnOnce()) -> (M
         if meter.bytes().1 > 0 { Poll::Ready(()) } else { Poll::Pending }
     }));
     meanwhile();
-    (block_on(creating).unwrap(), meter.take_notes().join("\n"))
+    (block_on(creating).unwrap(), meter.take_warnings().join("\n"))
 }
 
 /// Checks all backups, and returns their names.
@@ -57,7 +57,7 @@ pub fn all_whole(store: &Store) -> Vec<String> {
     let names = block_on(backup::names(store)).unwrap();
     for name in &names {
         let manifest = block_on(backup::open(store, Some(name))).unwrap();
-        let faults = block_on(backup::check(store, &manifest, Depth::Contents, &mut |_| {}));
+        let faults = block_on(backup::check(store, &manifest, VerifyDepth::Contents, &mut |_| {}));
         assert!(faults.as_ref().is_ok_and(Vec::is_empty), "{name}: {faults:?}");
     }
     names

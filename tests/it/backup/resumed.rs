@@ -2,18 +2,18 @@
 
 use super::{all_whole, append, create, source, values};
 use crate::harness::bucket::{Bucket, Fault};
-use duramen::backup::{self, LEASE, Manifest, Meter, Source};
+use duramen::backup::{self, LEASE, Manifest, ProgressReporter, BackupSource};
 use duramen::testing::{Cluster, block_on};
 use std::time::Duration;
 
 /// Makes a backup fail when it would store its manifest. Returns the keys of its files.
-fn fail_at_the_end(bucket: &Bucket, source: &Source) -> Vec<String> {
+fn fail_at_the_end(bucket: &Bucket, source: &BackupSource) -> Vec<String> {
     let before = bucket.keys("p/data/");
     bucket.disturb(|request| {
         let is_manifest = request.method == "PUT" && request.key.starts_with("p/backups/");
         is_manifest.then_some(Fault::Reject(400, "QuotaExceeded"))
     });
-    block_on(backup::create(&bucket.store("p"), source, &Meter::default())).unwrap_err();
+    block_on(backup::create(&bucket.store("p"), source, &ProgressReporter::default())).unwrap_err();
     bucket.calm();
     bucket.keys("p/data/").into_iter().filter(|key| !before.contains(key)).collect()
 }
@@ -37,7 +37,7 @@ fn a_backup_that_is_killed_within_a_partition_is_continued_after_its_last_file()
         })
     });
     block_on(async {
-        let (source, meter) = (source(&cluster), Meter::default());
+        let (source, meter) = (source(&cluster), ProgressReporter::default());
         tokio::select! {
             ended = backup::create(&store, &source, &meter) => panic!("{ended:?}"),
             _ = is_stuck => {}
@@ -59,8 +59,8 @@ fn a_backup_that_is_killed_within_a_partition_is_continued_after_its_last_file()
 fn the_files_of_failed_backups_are_judged_like_any_that_are_shared() {
     let (cluster, bucket) = (Cluster::start(1), Bucket::start());
     let (store, plain) = (bucket.store("p"), source(&cluster));
-    let full = Source { is_full: true, ..plain.clone() };
-    let create_full = || block_on(backup::create(&store, &full, &Meter::default())).unwrap();
+    let full = BackupSource { is_full: true, ..plain.clone() };
+    let create_full = || block_on(backup::create(&store, &full, &ProgressReporter::default())).unwrap();
     let fail_after = |value, source| {
         append(&cluster, "log", &[value]);
         fail_at_the_end(&bucket, source).remove(0)

@@ -7,7 +7,7 @@ use crate::harness::binary::run;
 use crate::harness::bucket::{Bucket, Fault, Request};
 use duramen::api::partition::PartitionApi;
 use duramen::backup::restore::restore;
-use duramen::backup::{self, BackupError, Depth, LEASE, Meter, Source};
+use duramen::backup::{self, BackupError, VerifyDepth, LEASE, ProgressReporter, BackupSource};
 use duramen::model::Chance;
 use duramen::ops::settings::Value;
 use duramen::testing::{Cluster, block_on, runtime};
@@ -74,8 +74,8 @@ fn consumed(cluster: &Cluster) -> Vec<String> {
 /// What `create --keep` does after the backup.
 async fn prune(store: &Store) -> Result<(), BackupError> {
     let newest = backup::open(store, None).await?;
-    assert!(backup::check(store, &newest, Depth::Sizes, &mut |_| {}).await?.is_empty());
-    backup::delete(store, &backup::surplus(store, KEPT as u32, None).await?).await?;
+    assert!(backup::check(store, &newest, VerifyDepth::Sizes, &mut |_| {}).await?.is_empty());
+    backup::delete(store, &backup::surplus_backups(store, KEPT as u32, None).await?).await?;
     backup::collect(store, LEASE).await.map(drop)
 }
 
@@ -93,8 +93,8 @@ fn run_seed(seed: u64) {
         cluster.until("records have left the node", |cluster| {
             cluster.node(1).partition("t", 0).tiering().is_some_and(|it| it.local_start.0 > 0)
         });
-        let source = Source { is_full: chance.below(3) == 0, ..source(&cluster) };
-        let created = block_on(backup::create(&store, &source, &Meter::default()));
+        let source = BackupSource { is_full: chance.below(3) == 0, ..source(&cluster) };
+        let created = block_on(backup::create(&store, &source, &ProgressReporter::default()));
         backups.push((created.unwrap(), records.len()));
         if let Err(error) = block_on(prune(&store)) {
             let error = error.to_string();

@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Deletes all but the newest backup.
-fn prune(store: &Store, lease: Duration) -> Result<backup::Collected, BackupError> {
+fn prune(store: &Store, lease: Duration) -> Result<backup::GarbageCollectionStats, BackupError> {
     block_on(async {
-        backup::delete(store, &backup::surplus(store, 1, None).await?).await?;
+        backup::delete(store, &backup::surplus_backups(store, 1, None).await?).await?;
         backup::collect(store, lease).await
     })
 }

@@ -7,7 +7,7 @@ use crate::plan::up_to;
 use crate::rights::client_options;
 use crate::story::{self, Waiting};
 use duramen::backup::restore::restore;
-use duramen::backup::{self, Depth, Meter, Source};
+use duramen::backup::{self, VerifyDepth, ProgressReporter, BackupSource};
 use duramen::testing::Chance;
 use duramen_sim::{Machine, PowerCut, elapsed};
 use std::cell::RefCell;
@@ -78,7 +78,7 @@ impl Workload for Backups {
             let (store, mut taken) = (&self.cluster.backups.0, self.taken.borrow().clone());
             for (name, _) in &taken {
                 let manifest = backup::open(store, Some(name)).await.unwrap();
-                let faults = backup::check(store, &manifest, Depth::Contents, &mut |_| {}).await;
+                let faults = backup::check(store, &manifest, VerifyDepth::Contents, &mut |_| {}).await;
                 if let Some(fault) = faults.unwrap().first() {
                     return story::broken("a backup is whole", format!("{name}: {fault}"));
                 }
@@ -96,9 +96,9 @@ impl Workload for Backups {
 
 impl Backups {
     async fn take(&self) -> Result<(), String> {
-        let (cluster, began, meter) = (&self.cluster, elapsed(), Meter::default());
+        let (cluster, began, meter) = (&self.cluster, elapsed(), ProgressReporter::default());
         let addresses = cluster.nodes().into_iter().map(rpc_address).collect();
-        let source = Source { addresses, options: client_options(), is_full: false };
+        let source = BackupSource { addresses, options: client_options(), is_full: false };
         story::say("a backup begins");
         cluster.beginnings.send_replace(cluster.any_node());
         cluster.hurry();

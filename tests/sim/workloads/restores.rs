@@ -7,7 +7,7 @@ use crate::plan::up_to;
 use crate::rights::client_options;
 use crate::{kafka, read, story};
 use bytes::Bytes;
-use duramen::backup::{self, BackupError, ClusterTarget, Manifest, Meter, Source};
+use duramen::backup::{self, BackupError, ClusterTarget, Manifest, ProgressReporter, BackupSource};
 use duramen::log::batch::{self, BatchBuilder, BatchLimits};
 use duramen::model::{Clock, Record, SystemClock, TopicName};
 use duramen::testing::Chance;
@@ -79,12 +79,12 @@ impl Workload for Restores {
             let mut client = kafka::Client::new(cluster);
             client.commit(GROUP, (-1, ""), (TOPIC, 1), POSITION).await.unwrap();
             while self.backup.get().is_none() {
-                let source = Source {
+                let source = BackupSource {
                     addresses: self.addresses(),
                     options: client_options(),
                     is_full: false,
                 };
-                match Box::pin(backup::create(&cluster.backups.0, &source, &Meter::default())).await
+                match Box::pin(backup::create(&cluster.backups.0, &source, &ProgressReporter::default())).await
                 {
                     Ok(manifest) => drop(self.backup.set(manifest)),
                     Err(_) => sleep(Duration::from_secs(1)).await,
@@ -203,7 +203,7 @@ impl Restores {
             let time = if is_abandoned { up_to(chance, ABANDON_AFTER_MAX) } else { Duration::MAX };
             story::say(format!("a restore of {name} begins"));
             self.cluster.beginnings.send_replace(self.cluster.any_node());
-            let meter = Meter::default();
+            let meter = ProgressReporter::default();
             let restoring =
                 Box::pin(backup::restore_into_cluster(store, manifest, &target, &meter));
             let error = match timeout(time, restoring).await {

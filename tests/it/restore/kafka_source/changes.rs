@@ -1,7 +1,7 @@
 //! The source changes, or enforces a quota, while it is copied.
 
 use super::{Migration, ends, succeeds};
-use duramen::backup::Meter;
+use duramen::backup::ProgressReporter;
 use duramen::backup::kafka::{self, KafkaSource, Security, TopicSelection};
 use duramen::log::batch::BatchLimits;
 use duramen::testing::block_on;
@@ -39,10 +39,10 @@ fn a_quota_slows_the_copy_and_does_not_end_it() {
         limits: BatchLimits::default(),
         patience: Duration::ZERO,
     };
-    let meter = Meter::default();
+    let meter = ProgressReporter::default();
     block_on(kafka::create(&migration.store(), &source, &meter)).unwrap();
     assert_eq!(migration.values("orders"), ["a", "b", "c"]);
-    let notes = meter.take_notes().join("\n");
+    let notes = meter.take_warnings().join("\n");
     assert!(notes.contains("consumer_byte_rate"), "{notes}");
 }
 
