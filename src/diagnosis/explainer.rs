@@ -5,8 +5,8 @@ use crate::actors::tiering::StoreAccess;
 use crate::backup::node::LastBackup;
 use crate::clustering::advertise::is_loopback;
 use crate::diagnosis::explain::{
-    ClusterFacts, ElsewhereFacts, Explanation, Facts, Outlook, PartitionFacts, PortFacts,
-    SlowedFacts, Subject, explain, symptoms,
+    ClusterObservations, RemotePartitionInfo, Explanation, NodeObservations, EarlyWarningInputs, PartitionFacts, PortConnectionUsage,
+    ThrottledClientInfo, Subject, explain, symptoms,
 };
 use crate::history::runner::HistoryContext;
 use crate::hosting::groups::metrics::GroupMetrics;
@@ -38,9 +38,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Control of the node's own log levels.
-pub(crate) struct OwnLogger(pub LogControl);
+pub(crate) struct NodeLogLevelControl(pub LogControl);
 
-impl LogLevelControl for OwnLogger {
+impl LogLevelControl for NodeLogLevelControl {
     fn spec(&self) -> String {
         self.0.spec().to_string()
     }
@@ -84,7 +84,7 @@ pub(crate) struct NodeExplainer {
 
 impl NodeExplainer {
     /// Returns the facts of the local partitions and of the controller's group.
-    fn here(&self) -> Vec<PartitionFacts> {
+    fn local_partition_facts(&self) -> Vec<PartitionFacts> {
         let mut all = self.partitions.all();
         // No client waits for a topic that is being restored, and the restore command reports its own progress.
         all.retain(|(_, _, local)| !local.is_hidden());
@@ -118,7 +118,7 @@ impl NodeExplainer {
         down.map(|local| local.plan.name()).collect()
     }
 
-    fn cluster(&self) -> ClusterFacts {
+    fn cluster(&self) -> ClusterObservations {
         let view = &self.groups.view;
         let (catalogue, me) = (view.control.catalogue(), view.control.node());
         let state = me.and_then(|me| Some(catalogue.nodes.get(&me)?.state));
@@ -126,7 +126,7 @@ impl NodeExplainer {
         let elsewhere = catalogue.partitions().filter_map(|(group, name, _, placement)| {
             let (_, number) = group.partition()?;
             let is_here = self.partitions.local(name.as_str(), number).is_some();
-            (!is_here).then(|| ElsewhereFacts {
+            (!is_here).then(|| RemotePartitionInfo {
                 name: format!("{name}/{number}"),
                 leader: view.leader(group).0,
                 nodes: placement.replicas.iter().map(|replica| replica.id.node()).collect(),
@@ -139,7 +139,7 @@ impl NodeExplainer {
             (is_loopback(address) && !is_loopback(&own.rpc_addr)).then(|| address.clone())
         });
         let names = catalogue.nodes.keys().map(|node| (*node, name_of(&catalogue, *node)));
-        ClusterFacts {
+        ClusterObservations {
             nodes: names.collect(),
             is_behind: !(view.control.is_current() && catalogue.is_founded()),
             is_removed: state == Some(NodeState::Removed),
@@ -149,7 +149,7 @@ impl NodeExplainer {
             waits_for_policy: view.gate.waits_for().is_some(),
             hidden_kafka: kafka,
             missing_listeners: missing_listeners(&catalogue),
-            slowed: self.quotas.slowed().into_iter().map(slowed).collect(),
+            slowed: self.quotas.slowed().into_iter().map(slowed_client_facts).collect(),
             duplicates: view.presence.duplicates(),
             elsewhere: elsewhere.collect(),
             results: self.results.list(),
@@ -162,12 +162,12 @@ impl NodeExplainer {
     }
 }
 
-fn slowed(SlowedClient { client, quota, per_second, lasts }: SlowedClient) -> SlowedFacts {
+fn slowed_client_facts(SlowedClient { client, quota, per_second, lasts }: SlowedClient) -> ThrottledClientInfo {
     let client = match client {
         QuotaClient::Subject(name) => format!("the user {name}"),
         QuotaClient::Address(address) => format!("the client at {address}"),
     };
-    SlowedFacts { client, quota: format!("{per_second} {}", quota.unit()), lasts }
+    ThrottledClientInfo { client, quota: format!("{per_second} {}", quota.unit()), lasts }
 }
 
 /// Returns the Kafka listeners that only some members have, each with the names of the members that lack it.
@@ -194,10 +194,10 @@ impl NodeExplainer {
         [view.troubles(&view.control.catalogue()), symptoms(&self.facts())].concat()
     }
 
-    fn outlook(&self) -> Outlook {
+    fn outlook(&self) -> EarlyWarningInputs {
         let ((free_bytes, trend), now) = (self.space.known(), self.groups.clock.monotonic());
         let certificate = self.certificates.as_ref().and_then(|all| all.served());
-        Outlook {
+        EarlyWarningInputs {
             free_bytes,
             full_for: trend.full_since().map(|since| now.saturating_sub(since)),
             full_in: trend.full_in(),
@@ -208,22 +208,22 @@ impl NodeExplainer {
         }
     }
 
-    fn facts(&self) -> Facts {
+    fn facts(&self) -> NodeObservations {
         let recorders = self.hub.recorders();
         let readings =
             recorders.iter().map(|known| (known.path_text().to_string(), known.reading()));
         let ports = self.ports.0.iter().filter_map(|PortState { port, counters, .. }| {
             let connections_max =
                 (port.connections_max)(&self.settings)? as usize + counters.extra();
-            Some(PortFacts { name: port.section, connections: counters.open(), connections_max })
+            Some(PortConnectionUsage { name: port.section, connections: counters.open(), connections_max })
         });
         let clock = &self.groups.clock;
-        Facts {
+        NodeObservations {
             now: clock.monotonic(),
             wall: clock.wall(),
             tree: self.tree.status(),
             readings: readings.collect(),
-            partitions: self.here(),
+            partitions: self.local_partition_facts(),
             joining: self.groups.view.control.joining(),
             cluster: self.cluster(),
             ports: ports.collect(),

@@ -35,7 +35,7 @@ impl ServiceFailures {
 
     pub fn add(&self, reason: &str, now: Duration, logger: &Logger) {
         let (series, last_logged) = &mut *self.lock();
-        let before = series.take().filter(|series| series.goes_on(now));
+        let before = series.take().filter(|series| series.is_ongoing(now));
         let (count, since) = before.map_or((1, now), |series| (series.count + 1, series.since));
         *series = Some(FailureSeries { count, since, last: now, reason: reason.into() });
         if count >= REPORTED_FROM && last_logged.take(now, LOG_INTERVAL) {
@@ -50,12 +50,12 @@ impl ServiceFailures {
 
     /// Returns the series if it is long and recent enough to be reported.
     pub fn current(&self, now: Duration) -> Option<FailureSeries> {
-        self.lock().0.clone().filter(|series| series.count >= REPORTED_FROM && series.goes_on(now))
+        self.lock().0.clone().filter(|series| series.count >= REPORTED_FROM && series.is_ongoing(now))
     }
 }
 
 impl FailureSeries {
-    fn goes_on(&self, now: Duration) -> bool {
+    fn is_ongoing(&self, now: Duration) -> bool {
         now.saturating_sub(self.last) < SERIES_GAP
     }
 }

@@ -1,7 +1,7 @@
 //! Reports the known damage for `explain`, alerts, metrics and leader selection, without reading any file.
 
 use super::{Checker, Target};
-use crate::diagnosis::explain::DamageFacts;
+use crate::diagnosis::explain::DamagedReplicaInfo;
 use duramen_api::partition::PartitionState;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::cluster::{Catalogue, Placement, damaged_label};
@@ -47,7 +47,7 @@ impl Checker {
     }
 
     /// Returns the facts of each damaged replica.
-    pub fn facts(&self) -> Vec<DamageFacts> {
+    pub fn facts(&self) -> Vec<DamagedReplicaInfo> {
         let facts = |(target, damage): (Target, Vec<pb::DamagedFile>)| {
             let partition = target.name();
             let advice = match target.local {
@@ -61,7 +61,7 @@ impl Checker {
                 }
             };
             let is_out_of_service = damage[0].file.is_empty();
-            DamageFacts {
+            DamagedReplicaInfo {
                 sentence: sentence(&partition, &damage),
                 partition,
                 advice,
@@ -72,7 +72,7 @@ impl Checker {
     }
 
     pub fn conditions(&self) -> Vec<Condition> {
-        let condition = |DamageFacts { partition, sentence, advice, .. }| Condition {
+        let condition = |DamagedReplicaInfo { partition, sentence, advice, .. }| Condition {
             kind: DAMAGE,
             culprits: Culprit::topic_of(&partition).into_iter().collect(),
             subject: partition,

@@ -1,7 +1,7 @@
 //! The health of the groups that have a replica on this node: which nodes vote, which of them are reachable, and how
 //! long there has been no leader. Sends no message to any actor.
 
-use crate::diagnosis::explain::{GroupFacts, GroupTrouble, group_trouble};
+use crate::diagnosis::explain::{GroupFacts, RaftGroupProblem, group_problem};
 use crate::partition::handle::PartitionHandle;
 use crate::replicas::LocalReplica;
 use duramen_frontends::cluster::ClusterView;
@@ -39,7 +39,7 @@ impl GroupHealth {
     }
 
     /// Returns the reason why a group with a replica on this node cannot store records now, or `None` if it can.
-    pub fn trouble(&self, group: GroupId, replica: &PartitionHandle) -> Option<GroupTrouble> {
+    pub fn trouble(&self, group: GroupId, replica: &PartitionHandle) -> Option<RaftGroupProblem> {
         let known = replica.published().replica();
         // A group with one voter does not depend on other nodes.
         if known.members.voters.len() + known.members.outgoing.len() < 2 {
@@ -48,11 +48,11 @@ impl GroupHealth {
         let leader = known.leader.map(ReplicaId::node);
         let name_of = |node| name_of(&self.view.control.catalogue(), node);
         let facts = self.facts(group, replica);
-        group_trouble(known.role, leader, &facts, &name_of, self.clock.monotonic())
+        group_problem(known.role, leader, &facts, &name_of, self.clock.monotonic())
     }
 
     /// Like `trouble`, for the group of a replica in the registry.
-    pub fn trouble_of(&self, local: &LocalReplica) -> Option<GroupTrouble> {
+    pub fn trouble_of(&self, local: &LocalReplica) -> Option<RaftGroupProblem> {
         self.trouble(local.plan.group, &local.started()?.handle)
     }
 }

@@ -1,7 +1,7 @@
 //! Explains why the old records of a tiered partition cannot be read, or do not leave the disk.
 
-use crate::diagnosis::explain::wording::blank;
-use crate::diagnosis::explain::{Explanation, Facts, PartitionFacts, Reason};
+use crate::diagnosis::explain::wording::blank_explanation;
+use crate::diagnosis::explain::{Explanation, NodeObservations, PartitionFacts, Reason};
 use duramen_api::tiering::TieringState as State;
 use duramen_supervision::State as ActorState;
 
@@ -10,7 +10,7 @@ const MEANWHILE: &str = "appends and reads of local records go on, and no local 
 
 /// Explains a tiered partition while the node's tiering actor is quarantined. Readers of old records wait for that
 /// actor, even if the replica has no request of its own.
-pub(crate) fn quarantined(known: &PartitionFacts, facts: &Facts) -> Option<Explanation> {
+pub(crate) fn quarantined(known: &PartitionFacts, facts: &NodeObservations) -> Option<Explanation> {
     known.tiering.as_ref()?;
     let path = facts.tree.path.child("tiering");
     let actor = facts.tree.children.iter().find(|child| child.path == path)?;
@@ -19,7 +19,7 @@ pub(crate) fn quarantined(known: &PartitionFacts, facts: &Facts) -> Option<Expla
         sentence: format!("tiering: {path} is quarantined: {reason}"),
         next: MEANWHILE.into(),
         advice: format!("fix the cause, then run `duramen actor release {path}`"),
-        ..blank(known.path(), Reason::ServiceFailing)
+        ..blank_explanation(known.path(), Reason::ServiceFailing)
     })
 }
 
@@ -38,5 +38,5 @@ pub(crate) fn tiering(known: &PartitionFacts) -> Option<Explanation> {
     let is_trouble = status.state.is_trouble();
     let reason = if is_trouble { Reason::ServiceFailing } else { Reason::Housekeeping };
     let (sentence, next) = (format!("tiering: {}", status.reason), next.into());
-    Some(Explanation { sentence, next, advice: advice.into(), ..blank(known.path(), reason) })
+    Some(Explanation { sentence, next, advice: advice.into(), ..blank_explanation(known.path(), reason) })
 }

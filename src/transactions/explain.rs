@@ -1,8 +1,8 @@
 //! Explains which transaction is blocking a partition's readers.
 
 use crate::diagnosis::explain::rules::ALSO_MAX;
-use crate::diagnosis::explain::wording::{blank, plural, time};
-use crate::diagnosis::explain::{Explanation, Facts, MarkerFacts, PartitionFacts, Reason};
+use crate::diagnosis::explain::wording::{blank_explanation, plural, format_duration};
+use crate::diagnosis::explain::{Explanation, NodeObservations, StuckTransactionMarker, PartitionFacts, Reason};
 use std::time::Duration;
 
 /// The age at which an open transaction counts as a problem. This is the default transaction timeout of Kafka's
@@ -10,7 +10,7 @@ use std::time::Duration;
 const OPEN_LONG: Duration = Duration::from_secs(60);
 
 /// Returns a description of the oldest open transaction, and its age.
-fn oldest(known: &PartitionFacts, facts: &Facts) -> Option<(String, Duration)> {
+fn oldest(known: &PartitionFacts, facts: &NodeObservations) -> Option<(String, Duration)> {
     let open = known.oldest_transaction?;
     let age = Duration::from_millis(facts.wall.0.saturating_sub(open.since.0).max(0) as u64);
     let behind = known.status.high_watermark.0.saturating_sub(open.first_offset.0);
@@ -23,13 +23,13 @@ fn oldest(known: &PartitionFacts, facts: &Facts) -> Option<(String, Duration)> {
          {whose} begins there, and has been open for {}",
         open.first_offset,
         plural(behind as usize, "offset"),
-        time(age)
+        format_duration(age)
     );
     Some((sentence, age))
 }
 
 /// Returns the explanation for the oldest open transaction. A young transaction is not reported as a problem.
-pub(crate) fn holds_back(known: &PartitionFacts, facts: &Facts) -> Option<Explanation> {
+pub(crate) fn holds_back(known: &PartitionFacts, facts: &NodeObservations) -> Option<Explanation> {
     let (sentence, age) = oldest(known, facts)?;
     let reason = if age >= OPEN_LONG { Reason::BadClient } else { Reason::Serving };
     Some(Explanation {
@@ -37,13 +37,13 @@ pub(crate) fn holds_back(known: &PartitionFacts, facts: &Facts) -> Option<Explan
         since: Some(age),
         next: "readers and retention go on when it commits, aborts or reaches its timeout".into(),
         advice: "`duramen transaction list` shows its id and client; `duramen transaction abort` ends it, and discards its records".into(),
-        ..blank(known.path(), reason)
+        ..blank_explanation(known.path(), reason)
     })
 }
 
 /// Returns explanations for the first few transactions whose markers this node cannot deliver.
-pub(crate) fn unmarked(facts: &Facts) -> impl Iterator<Item = Explanation> {
-    facts.cluster.markers.iter().take(ALSO_MAX).map(|MarkerFacts { id, participant, error, lasts }| {
+pub(crate) fn unmarked(facts: &NodeObservations) -> impl Iterator<Item = Explanation> {
+    facts.cluster.markers.iter().take(ALSO_MAX).map(|StuckTransactionMarker { id, participant, error, lasts }| {
         let advice = match participant.starts_with("partition ") {
             true => format!("duramen explain {participant}"),
             false => "duramen cluster health".into(),
@@ -55,7 +55,7 @@ pub(crate) fn unmarked(facts: &Facts) -> impl Iterator<Item = Explanation> {
             since: Some(*lasts),
             next: "its outcome is decided; the marker is sent again, and the producer waits".into(),
             advice,
-            ..blank(&format!("{}/transactions", facts.tree.path), Reason::ServiceFailing)
+            ..blank_explanation(&format!("{}/transactions", facts.tree.path), Reason::ServiceFailing)
         }
     })
 }

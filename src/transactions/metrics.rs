@@ -1,7 +1,7 @@
 //! The state that metrics and `explain` report for the transactions that this node coordinates. The node's transaction
 //! task keeps it up to date.
 
-use crate::diagnosis::explain::{MarkerFacts, TransactionNames};
+use crate::diagnosis::explain::{StuckTransactionMarker, TransactionNames};
 use duramen_observe::metrics::Snapshot;
 use duramen_observe::metrics::catalogue as of;
 use duramen_services::transactions::{Outcomes, Summary};
@@ -14,7 +14,7 @@ pub(crate) struct TransactionMetrics {
     pub outcomes: Arc<Outcomes>,
     pub summary: Mutex<Summary>,
     /// The markers that keep failing, by transactional id.
-    pub failures: Mutex<BTreeMap<Arc<str>, MarkerFacts>>,
+    pub failures: Mutex<BTreeMap<Arc<str>, StuckTransactionMarker>>,
     /// The names of the transactions that stay open in local partitions, whichever node coordinates them.
     pub names: Mutex<TransactionNames>,
 }

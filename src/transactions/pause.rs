@@ -2,7 +2,7 @@
 //! and no other transaction has a commit marker in any.
 
 use super::coordinator::{Coordinator, NodeTransactions, PARTITIONS};
-use crate::diagnosis::explain::MarkerFacts;
+use crate::diagnosis::explain::StuckTransactionMarker;
 use duramen_api::confirm::confirm_leadership;
 use duramen_api::partition::PartitionApi;
 use duramen_api::transactions::{Described, Filter, Phase};
@@ -113,7 +113,7 @@ impl NodeTransactions {
     /// Returns the reason why a commit cannot finish, if its markers keep failing.
     fn failing(&self, commit: &Described) -> Option<String> {
         let failures = self.0.metrics.failures.lock();
-        let MarkerFacts { id, participant, error, .. } = failures.get(commit.id.as_str())?;
+        let StuckTransactionMarker { id, participant, error, .. } = failures.get(commit.id.as_str())?;
         Some(format!(
             "the commit of transaction {id} is stuck: its marker is not stored in {participant} ({error})"
         ))

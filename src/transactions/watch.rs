@@ -3,7 +3,7 @@
 
 use super::coordinator::{Coordinator, NodeTransactions, PARTITIONS};
 use super::markers::Unmarked;
-use crate::diagnosis::explain::MarkerFacts;
+use crate::diagnosis::explain::StuckTransactionMarker;
 use crate::hosting::hosts::Place;
 use crate::tree::task::{self, Step};
 use duramen_api::partition::PartitionApi;
@@ -135,7 +135,7 @@ impl NodeTransactions {
                     warn!(self.0.logger, "a transaction cannot end: a marker is not stored";
                         "id" => &*id, "participant" => &participant, "error" => &error);
                 }
-                let facts = MarkerFacts { id: one_line(&id).into(), participant, error, lasts };
+                let facts = StuckTransactionMarker { id: one_line(&id).into(), participant, error, lasts };
                 self.0.metrics.failures.lock().insert(Arc::clone(&id), facts);
             }
             self.leads(shard)

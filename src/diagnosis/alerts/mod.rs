@@ -71,26 +71,26 @@ impl Alerter {
         let symptoms = RefCell::default();
         tokio::join!(
             self.measure_space(),
-            self.look(&symptoms),
-            self.judge(&symptoms),
+            self.poll_symptoms(&symptoms),
+            self.evaluate_alerts(&symptoms),
             self.health.sample_lag()
         );
     }
 
-    async fn until_next_look(&self) {
+    async fn until_next_check(&self) {
         tokio::time::sleep(LOOK_INTERVAL_MAX.min(self.settings.interval * ROUNDS_PER_LOOK)).await;
     }
 
     async fn measure_space(&self) {
         loop {
-            self.until_next_look().await;
+            self.until_next_check().await;
             self.metrics.space.measure(self.clock.monotonic()).await;
         }
     }
 
-    async fn look(&self, symptoms: &RefCell<Symptoms>) {
+    async fn poll_symptoms(&self, symptoms: &RefCell<Symptoms>) {
         loop {
-            self.until_next_look().await;
+            self.until_next_check().await;
             // With thousands of partitions, this takes too long to run on the actors' thread.
             let (explainer, now) = (Arc::clone(&self.explainer), self.clock.monotonic());
             let mut found = task::blocking(move || explainer.symptoms()).await;
@@ -99,7 +99,7 @@ impl Alerter {
         }
     }
 
-    async fn judge(&self, symptoms: &RefCell<Symptoms>) {
+    async fn evaluate_alerts(&self, symptoms: &RefCell<Symptoms>) {
         let (mut watches, mut reactions) = (BTreeMap::new(), self.reactions());
         let mut stops = PlannedStops::default();
         loop {
@@ -107,7 +107,7 @@ impl Alerter {
             let step = task::Step::named("JudgeAlerts");
             stops.observe(self.explainer.groups.view.stopped(), self.clock.monotonic());
             let mut alerts = Alerts::clone(&self.metrics.alerts.load());
-            let mut changed = alerts.update(self.findings(&mut watches, &stops), self.clock.wall());
+            let mut changed = alerts.update(self.diagnose_partitions(&mut watches, &stops), self.clock.wall());
             for alert in alerts.active.values_mut().chain(&mut changed) {
                 if let Cause::LaggingFollower(node) = alert.worst.cause {
                     alert.client = Some(self.control.catalogue().node_name(node));
@@ -147,7 +147,7 @@ impl Alerter {
         }
     }
 
-    fn findings(
+    fn diagnose_partitions(
         &self,
         watches: &mut BTreeMap<ReplicaId, Box<PartitionWatch>>,
         stops: &PlannedStops,

@@ -18,7 +18,7 @@ use duramen_model::{GroupId, NodeId};
 use duramen_observe::alerts::Cause;
 use duramen_supervision::{ActorPath, State, Supervisor, TreeHandle};
 use slog::{Logger, info, warn};
-use stall::{Probation, StallDetector};
+use stall::{LeadershipProbation, StallDetector};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -41,9 +41,9 @@ pub(crate) struct ConditionMonitor {
 }
 
 /// Withdraws the node's report when the task exits, because nothing would update it afterwards.
-struct Withdrawal<'a>(&'a ConditionMonitor);
+struct ConditionResetGuard<'a>(&'a ConditionMonitor);
 
-impl Drop for Withdrawal<'_> {
+impl Drop for ConditionResetGuard<'_> {
     fn drop(&mut self) {
         self.0.conditions().set_own(self.0.control.node(), NodeCondition::default());
     }
@@ -65,10 +65,10 @@ impl ConditionMonitor {
     }
 
     async fn run(self, ports: PortActors) {
-        let _withdrawal = Withdrawal(&self);
+        let _withdrawal = ConditionResetGuard(&self);
         let stall_after = self.context.settings.cluster.disk_stall_after;
         let mut detector = StallDetector::new(stall_after);
-        let mut probation = Probation::new(stall_after);
+        let mut probation = LeadershipProbation::new(stall_after);
         let mut condition = NodeCondition::default();
         let mut announced = BTreeMap::new();
         let mut now = Duration::ZERO;

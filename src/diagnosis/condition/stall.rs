@@ -48,7 +48,7 @@ impl StallDetector {
 
 /// Tracks the time for which a node must be healthy before it regains leadership.
 #[derive(Debug)]
-pub(super) struct Probation {
+pub(super) struct LeadershipProbation {
     first: Duration,
     /// The last time at which the node was sick.
     sick_at: Option<Duration>,
@@ -56,7 +56,7 @@ pub(super) struct Probation {
     relapses: u32,
 }
 
-impl Probation {
+impl LeadershipProbation {
     pub fn new(stall_after: Duration) -> Self {
         let first = FIRST_PROBATION_MAX.min(stall_after * PROBATION_FACTOR);
         Self { first, sick_at: None, is_sick: false, relapses: 0 }
@@ -90,7 +90,7 @@ mod tests {
 
     /// Returns the seconds at which the node falls sick while it may lead.
     fn outages(seconds: u64, is_sick: impl Fn(u64) -> bool) -> Vec<u64> {
-        let mut probation = Probation::new(STALL_AFTER);
+        let mut probation = LeadershipProbation::new(STALL_AFTER);
         let mut may_lead = true;
         let mut outages = Vec::new();
         for second in 0..seconds {
@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn the_probation_doubles_up_to_a_limit_and_an_hour_of_health_resets_it() {
-        let mut probation = Probation::new(STALL_AFTER);
+        let mut probation = LeadershipProbation::new(STALL_AFTER);
         let mut now = Duration::ZERO;
         let mut lengths = Vec::new();
         for well_seconds in [1, 1, 1, 1, 1, 1, 1, 1, 3600] {

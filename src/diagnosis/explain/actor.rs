@@ -2,20 +2,20 @@
 
 use super::cluster::joining;
 use super::partition::{disk, partition};
-use super::wording::{blank, time, waiting};
-use super::{Explanation, Facts, PartitionFacts, Reason};
+use super::wording::{blank_explanation, format_duration, format_waiting_count};
+use super::{Explanation, NodeObservations, PartitionFacts, Reason};
 use duramen_supervision::{ExitReason, Kind, State, TreeStatus};
 use std::time::Duration;
 
 /// The run time from which a message handler is reported as hung.
 const LONG_HANDLER: Duration = Duration::from_secs(1);
 
-pub(super) fn actor(path: &str, facts: &Facts) -> Explanation {
+pub(super) fn actor(path: &str, facts: &NodeObservations) -> Explanation {
     let place = facts.tree.find(&path.into());
     if let Some(place) = place.filter(|place| place.kind == Kind::Supervisor) {
         return supervisor(place, facts);
     }
-    if let Some(found) = place.and_then(|place| of_state(place, facts)) {
+    if let Some(found) = place.and_then(|place| explain_state(place, facts)) {
         return found;
     }
     if let Some(found) = joining(facts).filter(|found| found.subject == path) {
@@ -33,45 +33,45 @@ pub(super) fn actor(path: &str, facts: &Facts) -> Explanation {
         return Explanation {
             sentence: "it runs, and nothing is recorded of it".into(),
             next: "nothing".into(),
-            ..blank(path, Reason::Idle)
+            ..blank_explanation(path, Reason::Idle)
         };
     };
-    let waiting = waiting("message", reading.mailbox as usize);
+    let waiting = format_waiting_count("message", reading.mailbox as usize);
     match reading.handling {
         Some((message, id, since_ns)) => Explanation {
             sentence: format!("it handles {message} (message {}); {waiting}", id.0),
             since: Some(facts.now.saturating_sub(Duration::from_nanos(since_ns))),
             next: "it takes the next message when it is done".into(),
-            ..blank(path, Reason::Handling)
+            ..blank_explanation(path, Reason::Handling)
         },
         None if reading.mailbox > 0 => Explanation {
             sentence: format!("{waiting} for it: its thread is busy with others"),
             next: "it is run when its thread comes to it".into(),
-            ..blank(path, Reason::Handling)
+            ..blank_explanation(path, Reason::Handling)
         },
         None => Explanation {
             sentence: format!("it waits for messages; it has handled {} so far", reading.handled),
             next: "nothing, until a message comes".into(),
-            ..blank(path, Reason::Idle)
+            ..blank_explanation(path, Reason::Idle)
         },
     }
 }
 
-fn supervisor(place: &TreeStatus, facts: &Facts) -> Explanation {
+fn supervisor(place: &TreeStatus, facts: &NodeObservations) -> Explanation {
     let path = place.path.as_str();
     if let Some(known) = facts.partitions.iter().find(|known| known.path() == path) {
         return partition(known, facts);
     }
     let mut below: Vec<Explanation> = Vec::new();
-    visit_tree(place, &mut |inner| below.extend(of_state(inner, facts)));
+    visit_tree(place, &mut |inner| below.extend(explain_state(inner, facts)));
     below.sort_by_key(|explanation| explanation.reason);
-    match of_state(place, facts) {
+    match explain_state(place, facts) {
         Some(found) => Explanation { also: below, ..found },
         None if below.is_empty() => Explanation {
             sentence: format!("it runs, and so do all {} below it", place.len() - 1),
             since: place.uptime,
             next: "nothing, until one of them ends".into(),
-            ..blank(path, Reason::Serving)
+            ..blank_explanation(path, Reason::Serving)
         },
         None => {
             let worst = below.remove(0);
@@ -81,7 +81,7 @@ fn supervisor(place: &TreeStatus, facts: &Facts) -> Explanation {
 }
 
 /// Explains an actor or supervisor by its state alone; `None` if it is running.
-pub(super) fn of_state(place: &TreeStatus, facts: &Facts) -> Option<Explanation> {
+pub(super) fn explain_state(place: &TreeStatus, facts: &NodeObservations) -> Option<Explanation> {
     let path = place.path.as_str();
     let last = place.last_exit.as_ref().filter(|exit| exit.is_crash());
     let because = last.map(|exit| format!(": {exit}")).unwrap_or_default();
@@ -98,7 +98,7 @@ pub(super) fn of_state(place: &TreeStatus, facts: &Facts) -> Option<Explanation>
             } else {
                 format!("duramen actor release {path}, once it may serve again")
             },
-            ..blank(path, Reason::Quarantined)
+            ..blank_explanation(path, Reason::Quarantined)
         },
         State::Restarting { until } => {
             let crashed = has_crashed(place);
@@ -108,26 +108,26 @@ pub(super) fn of_state(place: &TreeStatus, facts: &Facts) -> Option<Explanation>
                 } else {
                     "it was stopped, and waits for its next life".to_owned()
                 },
-                next: format!("it starts again in {}", time(until.saturating_sub(facts.now))),
+                next: format!("it starts again in {}", format_duration(until.saturating_sub(facts.now))),
                 advice: if crashed { "duramen crash show latest" } else { "" }.into(),
-                ..blank(path, Reason::Restarting)
+                ..blank_explanation(path, Reason::Restarting)
             }
         }
         State::Stopping => Explanation {
             sentence: "it lets what is under way finish, and ends".into(),
             next: "it ends when that is done, or when the grace time is over".into(),
-            ..blank(path, Reason::Stopping)
+            ..blank_explanation(path, Reason::Stopping)
         },
         State::Stopped => Explanation {
             sentence: format!("it has ended{because}"),
             next: "nothing: it does not come back by itself".into(),
             advice: format!("duramen actor restart {path}"),
-            ..blank(path, Reason::Stopped)
+            ..blank_explanation(path, Reason::Stopped)
         },
         State::Starting => Explanation {
             sentence: "it was not started yet, or its parts were not".into(),
             next: "it starts when what it depends on has started".into(),
-            ..blank(path, Reason::Starting)
+            ..blank_explanation(path, Reason::Starting)
         },
     })
 }
@@ -138,15 +138,15 @@ fn has_crashed(place: &TreeStatus) -> bool {
     crashed(place) || place.children.iter().any(crashed)
 }
 
-pub(super) fn long_handler(path: &str, facts: &Facts) -> Option<Explanation> {
+pub(super) fn long_handler(path: &str, facts: &NodeObservations) -> Option<Explanation> {
     let (message, id, since_ns) = facts.reading(path)?.handling?;
     let since = facts.now.saturating_sub(Duration::from_nanos(since_ns));
     (since >= LONG_HANDLER).then(|| Explanation {
         sentence: format!("it is inside one {message} (message {}) and answers nobody", id.0),
         since: Some(since),
-        next: format!("it is replaced after {} without progress", time(facts.hang_after)),
+        next: format!("it is replaced after {} without progress", format_duration(facts.hang_after)),
         advice: "wait, or: duramen actor restart ".to_owned() + path,
-        ..blank(path, Reason::Hung)
+        ..blank_explanation(path, Reason::Hung)
     })
 }
 

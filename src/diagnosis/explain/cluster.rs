@@ -1,7 +1,7 @@
 //! Problems between a node and its cluster: it has not joined, lacks the catalogue or policy, or its ports are full.
 
-use super::wording::blank;
-use super::{ElsewhereFacts, Explanation, Facts, PortFacts, Reason, ResultFacts};
+use super::wording::blank_explanation;
+use super::{RemotePartitionInfo, Explanation, NodeObservations, PortConnectionUsage, Reason, ResultAppendFailure};
 use duramen_api::control::Joining;
 use duramen_api::presence::Duplicate;
 
@@ -11,7 +11,7 @@ const FORMATION: &str = "/controller/formation";
 const RESULTS_NAMED_MAX: usize = 5;
 
 /// Returns all problems between this node and its cluster or its clients.
-pub(super) fn of_cluster(facts: &Facts) -> Vec<Explanation> {
+pub(super) fn cluster_problems(facts: &NodeObservations) -> Vec<Explanation> {
     let cluster = &facts.cluster;
     let mut found: Vec<Explanation> = joining(facts).into_iter().collect();
     let path = |below: &str| format!("{}{below}", facts.tree.path);
@@ -24,7 +24,7 @@ pub(super) fn of_cluster(facts: &Facts) -> Vec<Explanation> {
                 .into(),
             next: "it goes on as soon as the controller has a leader that it can reach".into(),
             advice: "duramen explain partition controller".into(),
-            ..blank(&path("/controller/catalogue"), Reason::CatalogueBehind)
+            ..blank_explanation(&path("/controller/catalogue"), Reason::CatalogueBehind)
         });
     }
     if let Some(progress) = &cluster.leaving {
@@ -32,7 +32,7 @@ pub(super) fn of_cluster(facts: &Facts) -> Vec<Explanation> {
             sentence: format!("this node leaves its cluster: {progress}"),
             next: "it is taken out when all is handed over".into(),
             advice: "if there is no progress: duramen cluster health".into(),
-            ..blank(&path(""), Reason::Leaving)
+            ..blank_explanation(&path(""), Reason::Leaving)
         });
     }
     if let Some(reason) = &cluster.policy {
@@ -40,7 +40,7 @@ pub(super) fn of_cluster(facts: &Facts) -> Vec<Explanation> {
             sentence: format!("it does not know the access policy, and rejects requests: {reason}"),
             next: "it goes on as soon as it knows".into(),
             advice: "duramen explain partition controller".into(),
-            ..blank(&path("/access"), Reason::PolicyUnknown)
+            ..blank_explanation(&path("/access"), Reason::PolicyUnknown)
         });
     }
     found.extend(cluster.hidden_kafka.as_ref().map(|address| Explanation {
@@ -49,39 +49,39 @@ pub(super) fn of_cluster(facts: &Facts) -> Vec<Explanation> {
         ),
         next: "they use the other nodes, and not the partitions that this one leads".into(),
         advice: "set kafka.addr to an address that they reach, or to none".into(),
-        ..blank(&path("/frontends/kafka"), Reason::Serving)
+        ..blank_explanation(&path("/frontends/kafka"), Reason::Serving)
     }));
     found.extend(cluster.missing_listeners.iter().map(|(name, nodes)| Explanation {
         sentence: format!("the listener {name} is missing on {}", nodes.join(", ")),
         next: "its clients cannot use the partitions and groups that those nodes lead".into(),
         advice: "give every node the same names in kafka.listeners, and restart it".into(),
-        ..blank(&path("/frontends/kafka"), Reason::Serving)
+        ..blank_explanation(&path("/frontends/kafka"), Reason::Serving)
     }));
     found.extend(cluster.duplicates.iter().map(|duplicate| Explanation {
         sentence: duplicate.to_string(),
         next: "both can vote as the same node, so acknowledged records can be lost".into(),
         advice: Duplicate::ADVICE.into(),
-        ..blank(&path("/membership/gossip"), Reason::DuplicateNode)
+        ..blank_explanation(&path("/membership/gossip"), Reason::DuplicateNode)
     }));
-    found.extend(facts.ports.iter().filter_map(|port| full(port, facts)));
-    found.extend(cluster.results.iter().take(RESULTS_NAMED_MAX).map(|one| results(one, facts)));
+    found.extend(facts.ports.iter().filter_map(|port| explain_full_port(port, facts)));
+    found.extend(cluster.results.iter().take(RESULTS_NAMED_MAX).map(|one| explain_result_failure(one, facts)));
     found.extend(crate::transactions::explain::unmarked(facts));
     let leaderless = cluster.elsewhere.iter().filter(|there| there.leader.is_none());
-    found.extend(leaderless.map(|there| elsewhere(there, facts)));
+    found.extend(leaderless.map(|there| explain_remote_partition(there, facts)));
     found
 }
 
 /// Explains a node that was removed from its cluster.
-pub(super) fn removed(facts: &Facts) -> Explanation {
+pub(super) fn removed(facts: &NodeObservations) -> Explanation {
     Explanation {
         sentence: "this node was removed from its cluster, and what it shows is old".into(),
         next: "nothing: a node that was removed does not come back".into(),
         advice: "stop it; to join as a new node, start it with an empty --data-dir".into(),
-        ..blank(facts.tree.path.as_str(), Reason::Removed)
+        ..blank_explanation(facts.tree.path.as_str(), Reason::Removed)
     }
 }
 
-fn results(ResultFacts { partition, error, lasts }: &ResultFacts, facts: &Facts) -> Explanation {
+fn explain_result_failure(ResultAppendFailure { partition, error, lasts }: &ResultAppendFailure, facts: &NodeObservations) -> Explanation {
     Explanation {
         sentence: format!("results of the work queue cannot be appended to {partition}: {error}"),
         since: Some(*lasts),
@@ -90,17 +90,17 @@ fn results(ResultFacts { partition, error, lasts }: &ResultFacts, facts: &Facts)
                messages with results"
                 .into(),
         advice: format!("duramen explain partition {partition}"),
-        ..blank(&format!("{}/queues", facts.tree.path), Reason::ServiceFailing)
+        ..blank_explanation(&format!("{}/queues", facts.tree.path), Reason::ServiceFailing)
     }
 }
 
-fn full(port: &PortFacts, facts: &Facts) -> Option<Explanation> {
-    let PortFacts { name, connections, connections_max } = port;
+fn explain_full_port(port: &PortConnectionUsage, facts: &NodeObservations) -> Option<Explanation> {
+    let PortConnectionUsage { name, connections, connections_max } = port;
     (connections >= connections_max).then(|| Explanation {
         sentence: format!("it has {connections} connections, as many as it may"),
         next: "each new connection closes an old one, or is refused".into(),
         advice: format!("let clients keep and share connections; or raise {name}.connections_max"),
-        ..blank(
+        ..blank_explanation(
             &format!(
                 "{}/frontends/{}",
                 facts.tree.path,
@@ -112,7 +112,7 @@ fn full(port: &PortFacts, facts: &Facts) -> Option<Explanation> {
 }
 
 /// Explains a partition that this node has no replica of.
-pub(super) fn elsewhere(there: &ElsewhereFacts, facts: &Facts) -> Explanation {
+pub(super) fn explain_remote_partition(there: &RemotePartitionInfo, facts: &NodeObservations) -> Explanation {
     let cluster = &facts.cluster;
     let path = format!("{}/partitions/{}", facts.tree.path, there.name);
     match there.leader {
@@ -125,7 +125,7 @@ pub(super) fn elsewhere(there: &ElsewhereFacts, facts: &Facts) -> Explanation {
                     "ask there: duramen explain partition {} --addr ADDRESS",
                     there.name
                 ),
-                ..blank(&path, Reason::Elsewhere)
+                ..blank_explanation(&path, Reason::Elsewhere)
             }
         }
         None => {
@@ -137,14 +137,14 @@ pub(super) fn elsewhere(there: &ElsewhereFacts, facts: &Facts) -> Explanation {
                 ),
                 next: "requests are refused until a leader is known; clients try again".into(),
                 advice: "see whether those nodes run: duramen cluster status".into(),
-                ..blank(&path, Reason::NoLeader)
+                ..blank_explanation(&path, Reason::NoLeader)
             }
         }
     }
 }
 
 /// Explains a node that has not joined a cluster yet.
-pub(super) fn joining(facts: &Facts) -> Option<Explanation> {
+pub(super) fn joining(facts: &NodeObservations) -> Option<Explanation> {
     let Joining { asks, since, answer } = facts.joining.as_ref()?;
     let (asked, advice) = match &asks[..] {
         [] => (
@@ -163,6 +163,6 @@ pub(super) fn joining(facts: &Facts) -> Option<Explanation> {
         since: Some(facts.now.saturating_sub(*since)),
         next: "it asks again within a second, and when gossip has news".into(),
         advice,
-        ..blank(&format!("{}{FORMATION}", facts.tree.path), Reason::Joining)
+        ..blank_explanation(&format!("{}{FORMATION}", facts.tree.path), Reason::Joining)
     })
 }

@@ -1,6 +1,6 @@
 //! Explains why a compacted partition does not shrink.
 
-use super::wording::blank;
+use super::wording::blank_explanation;
 use super::{Explanation, PartitionFacts, Reason};
 use duramen_api::compaction::CompactionState as State;
 
@@ -32,5 +32,5 @@ pub(super) fn compaction(known: &PartitionFacts) -> Option<Explanation> {
         _ => (Reason::Housekeeping, "compaction continues by itself", String::new()),
     };
     let sentence = format!("compaction: {}", status.reason);
-    Some(Explanation { sentence, next: next.into(), advice, ..blank(known.path(), reason) })
+    Some(Explanation { sentence, next: next.into(), advice, ..blank_explanation(known.path(), reason) })
 }

@@ -1,14 +1,14 @@
 //! Explains a replica whose files are damaged.
 
-use super::wording::blank;
-use super::{DamageFacts, Explanation, Facts, Reason};
+use super::wording::blank_explanation;
+use super::{DamagedReplicaInfo, Explanation, NodeObservations, Reason};
 
 /// Returns the known damage of the named partition, if any.
-pub(super) fn of<'f>(name: &str, facts: &'f Facts) -> Option<&'f DamageFacts> {
+pub(super) fn find_damage<'f>(name: &str, facts: &'f NodeObservations) -> Option<&'f DamagedReplicaInfo> {
     facts.cluster.damage.iter().find(|damage| damage.partition == name)
 }
 
-pub(super) fn explained(damage: &DamageFacts, path: &str) -> Explanation {
+pub(super) fn explain_damage(damage: &DamagedReplicaInfo, path: &str) -> Explanation {
     let (reason, next) = match damage.is_out_of_service {
         true => {
             (Reason::Quarantined, "nothing, until it is repaired; other replicas go on without it")
@@ -19,13 +19,13 @@ pub(super) fn explained(damage: &DamageFacts, path: &str) -> Explanation {
         ),
     };
     let (sentence, advice) = (damage.sentence.clone(), damage.advice.clone());
-    Explanation { sentence, next: next.into(), advice, ..blank(path, reason) }
+    Explanation { sentence, next: next.into(), advice, ..blank_explanation(path, reason) }
 }
 
 /// Combines a partition's damage with the explanation of why it is down. Either may be absent.
 pub(super) fn with_damage(
     down: Option<Explanation>,
-    damage: Option<&DamageFacts>,
+    damage: Option<&DamagedReplicaInfo>,
     path: &str,
 ) -> Vec<Explanation> {
     match (down, damage) {
@@ -33,6 +33,6 @@ pub(super) fn with_damage(
             let advice = format!("{}; or mend the files, then: {}", damage.advice, down.advice);
             vec![Explanation { advice, ..down }]
         }
-        (down, damage) => down.into_iter().chain(damage.map(|it| explained(it, path))).collect(),
+        (down, damage) => down.into_iter().chain(damage.map(|it| explain_damage(it, path))).collect(),
     }
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// A snapshot of everything that is known about the node.
 #[derive(Debug, Clone)]
-pub struct Facts {
+pub struct NodeObservations {
     /// The time of the snapshot, on the monotonic clock.
     pub now: Duration,
     /// The time of the snapshot, on the wall clock.
@@ -28,14 +28,14 @@ pub struct Facts {
     /// The attempt to join a cluster, while there is one.
     pub joining: Option<Joining>,
     /// The node's view of its cluster.
-    pub cluster: ClusterFacts,
+    pub cluster: ClusterObservations,
     /// The ports, and how many connections each has.
-    pub ports: Vec<PortFacts>,
+    pub ports: Vec<PortConnectionUsage>,
     pub shards: ShardsReport,
     pub journal: JournalStatus,
     /// The slowest flush of the last minute, if any was slow.
     pub slowest_flush: Option<crate::actors::log::SlowFlush>,
-    pub outlook: super::Outlook,
+    pub outlook: super::EarlyWarningInputs,
     /// Clients that sent invalid requests.
     pub invalid_requests: Vec<InvalidRequests>,
     /// The time without progress after which an actor is replaced.
@@ -44,7 +44,7 @@ pub struct Facts {
 
 /// A node's view of its cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct ClusterFacts {
+pub struct ClusterObservations {
     /// The human-readable name of each node, such as `b (node 2, 10.0.0.2:8400)`.
     pub nodes: BTreeMap<NodeId, String>,
     /// Whether the catalogue may be older than the start of this node.
@@ -63,18 +63,18 @@ pub struct ClusterFacts {
     /// The Kafka listeners that only some members have, each with the names of the members that lack it.
     pub missing_listeners: BTreeMap<String, Vec<String>>,
     /// The clients that quotas are throttling.
-    pub slowed: Vec<super::SlowedFacts>,
+    pub slowed: Vec<super::ThrottledClientInfo>,
     /// The nodes that are running more than once under the same identity.
     pub duplicates: Vec<Duplicate>,
     /// Partitions that this node has no replica of.
-    pub elsewhere: Vec<ElsewhereFacts>,
+    pub elsewhere: Vec<RemotePartitionInfo>,
     /// Partitions to which this node keeps failing to append results of the work queue.
-    pub results: Vec<ResultFacts>,
+    pub results: Vec<ResultAppendFailure>,
     /// Transactions that this node coordinates, and whose markers keep failing.
-    pub markers: Vec<MarkerFacts>,
+    pub markers: Vec<StuckTransactionMarker>,
     pub transactions: TransactionNames,
     /// The replicas on this node that are damaged.
-    pub damage: Vec<DamageFacts>,
+    pub damage: Vec<DamagedReplicaInfo>,
     /// The replicas that exceed their size limit, by partition name.
     pub excess: BTreeMap<String, crate::actors::log::Excess>,
     /// The out-of-service partitions that prevent a journal file from being erased.
@@ -86,7 +86,7 @@ pub type TransactionNames = BTreeMap<i64, (String, String)>;
 
 /// A transaction that cannot complete because one of its markers has not been stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MarkerFacts {
+pub struct StuckTransactionMarker {
     /// The transactional id.
     pub id: String,
     /// The participant that lacks the marker, for example `partition orders/3`.
@@ -99,7 +99,7 @@ pub struct MarkerFacts {
 
 /// A replica whose files are damaged.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DamageFacts {
+pub struct DamagedReplicaInfo {
     /// The partition's name, for example `orders/3`.
     pub partition: String,
     /// A description of the damaged files and offsets.
@@ -112,7 +112,7 @@ pub struct DamageFacts {
 
 /// A partition to which results of the work queue cannot be appended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ResultFacts {
+pub struct ResultAppendFailure {
     /// The partition's name, for example `orders/3`.
     pub partition: String,
     /// The last error.
@@ -123,7 +123,7 @@ pub struct ResultFacts {
 
 /// A partition that this node has no replica of.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ElsewhereFacts {
+pub struct RemotePartitionInfo {
     /// The partition's name, for example `orders/3`.
     pub name: String,
     /// The node that leads it, if one is known and can be reached.
@@ -134,7 +134,7 @@ pub struct ElsewhereFacts {
 
 /// A port of the node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PortFacts {
+pub struct PortConnectionUsage {
     /// The port's settings section, such as `rpc` or `http`.
     pub name: &'static str,
     /// The number of open connections.
@@ -236,14 +236,14 @@ impl PartitionFacts {
     }
 }
 
-impl ClusterFacts {
+impl ClusterObservations {
     /// Returns the human-readable name of a node.
     pub fn name_of(&self, node: NodeId) -> String {
         self.nodes.get(&node).cloned().unwrap_or_else(|| node.named(""))
     }
 }
 
-impl Facts {
+impl NodeObservations {
     /// Returns the current activity of the actor or worker at `path`.
     pub fn reading(&self, path: &str) -> Option<&Reading> {
         self.readings.get(path)

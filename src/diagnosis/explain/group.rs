@@ -1,8 +1,8 @@
 //! Problems of a partition's group: no majority, no leader, or a replica that does not keep up.
 
 use super::partition::SLOW_FLUSH;
-use super::wording::{blank, plural, waiting};
-use super::{Explanation, Facts, GroupFacts, PartitionFacts, Reason};
+use super::wording::{blank_explanation, plural, format_waiting_count};
+use super::{Explanation, NodeObservations, GroupFacts, PartitionFacts, Reason};
 use duramen_api::partition::{ReplicaProgress, ReplicaRole};
 use duramen_model::NodeId;
 use duramen_observe::Wait;
@@ -14,7 +14,7 @@ const ELECTION_USUAL: Duration = Duration::from_secs(5);
 
 /// The reason that a Raft group currently cannot commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GroupTrouble {
+pub struct RaftGroupProblem {
     /// No majority, no leader, or an election.
     pub reason: Reason,
     /// A one-sentence description of the problem.
@@ -29,13 +29,13 @@ pub struct GroupTrouble {
 
 /// Explains why a group currently cannot commit. Returns `None` if it can, or if the replica's own state is the
 /// explanation.
-pub fn group_trouble(
+pub fn group_problem(
     role: ReplicaRole,
     leader: Option<NodeId>,
     group: &GroupFacts,
     name_of: &dyn Fn(NodeId) -> String,
     now: Duration,
-) -> Option<GroupTrouble> {
+) -> Option<RaftGroupProblem> {
     if role == ReplicaRole::Starting || group.voters.is_empty() {
         return None;
     }
@@ -57,7 +57,7 @@ pub fn group_trouble(
         missing.sort_unstable();
         missing.dedup();
         let names: Vec<_> = missing.iter().map(|(node, _)| name_of(**node)).collect();
-        return Some(GroupTrouble {
+        return Some(RaftGroupProblem {
             reason: Reason::NoMajority,
             sentence: format!(
                 "it has no majority, so nothing can be stored: of its {all} {} cannot be reached \
@@ -74,7 +74,7 @@ pub fn group_trouble(
     }
     let lost = leader.map(|leader| format!(" ({} is lost)", name_of(leader))).unwrap_or_default();
     Some(match since {
-        Some(since) if since >= ELECTION_USUAL => GroupTrouble {
+        Some(since) if since >= ELECTION_USUAL => RaftGroupProblem {
             reason: Reason::NoLeader,
             sentence: format!(
                 "it has no leader{lost}, although a majority of its {all} can be reached from here"
@@ -85,7 +85,7 @@ pub fn group_trouble(
                      `duramen cluster status` shows where they are"
                 .into(),
         },
-        since => GroupTrouble {
+        since => RaftGroupProblem {
             reason: Reason::Electing,
             sentence: format!("it has no leader{lost}; its {all} elect one"),
             since,
@@ -101,7 +101,7 @@ fn has_majority(voters: &BTreeMap<NodeId, bool>) -> bool {
 }
 
 /// Explains requests that the leader has stored and that wait for another replica.
-pub(super) fn slow_replica(known: &PartitionFacts, facts: &Facts) -> Option<Explanation> {
+pub(super) fn slow_replica(known: &PartitionFacts, facts: &NodeObservations) -> Option<Explanation> {
     let (wait, since) = known.flush;
     let waited = facts.now.saturating_sub(since);
     let is_held_up = known.status.role == ReplicaRole::Leader
@@ -110,11 +110,11 @@ pub(super) fn slow_replica(known: &PartitionFacts, facts: &Facts) -> Option<Expl
         && wait == Wait::Work
         && waited >= SLOW_FLUSH;
     let behind = known.status.replicas.iter().filter(|one| !one.is_learner && one.lag > 0);
-    let behind: Vec<_> = behind.map(|one| lacks(one, known, facts)).collect();
+    let behind: Vec<_> = behind.map(|one| describe_replica_lag(one, known, facts)).collect();
     (is_held_up && !behind.is_empty()).then(|| Explanation {
         sentence: format!(
             "{} for a majority of its {}: {}",
-            waiting("request", known.in_flight),
+            format_waiting_count("request", known.in_flight),
             plural(known.group.voters.len(), "replica"),
             behind.join(", ")
         ),
@@ -122,18 +122,18 @@ pub(super) fn slow_replica(known: &PartitionFacts, facts: &Facts) -> Option<Expl
         next: "they are acknowledged when a majority has stored them".into(),
         advice: "look at those nodes and the network to them: duramen explain node --addr ADDRESS"
             .into(),
-        ..blank(known.path(), Reason::SlowReplica)
+        ..blank_explanation(known.path(), Reason::SlowReplica)
     })
 }
 
 /// Returns findings about replicas that currently do not contribute to the majority: learners and unreachable voters.
-pub(super) fn spare_replicas(known: &PartitionFacts, facts: &Facts) -> Vec<Explanation> {
+pub(super) fn spare_replicas(known: &PartitionFacts, facts: &NodeObservations) -> Vec<Explanation> {
     let mut found = Vec::new();
     if known.status.role == ReplicaRole::Learner {
         found.push(Explanation {
             sentence: "this replica is new: it is catching up, and does not vote yet".into(),
             next: "it votes when it has everything".into(),
-            ..blank(known.path(), Reason::CatchingUp)
+            ..blank_explanation(known.path(), Reason::CatchingUp)
         });
     }
     if known.status.role != ReplicaRole::Leader {
@@ -141,9 +141,9 @@ pub(super) fn spare_replicas(known: &PartitionFacts, facts: &Facts) -> Vec<Expla
     }
     for new in known.status.replicas.iter().filter(|one| one.is_learner) {
         found.push(Explanation {
-            sentence: format!("a new replica is catching up: {}", lacks(new, known, facts)),
+            sentence: format!("a new replica is catching up: {}", describe_replica_lag(new, known, facts)),
             next: "it votes when it has everything; no other replica is moved before".into(),
-            ..blank(known.path(), Reason::CatchingUp)
+            ..blank_explanation(known.path(), Reason::CatchingUp)
         });
     }
     let lost = known.group.voters.iter().filter(|(_, there)| !**there);
@@ -161,13 +161,13 @@ pub(super) fn spare_replicas(known: &PartitionFacts, facts: &Facts) -> Vec<Expla
                 "start it again; if it is lost for good, `duramen node remove NODE` removes it and \
                      gives up its data"
                     .into(),
-            ..blank(known.path(), Reason::ReplicaMissing)
+            ..blank_explanation(known.path(), Reason::ReplicaMissing)
         });
     }
     found
 }
 
-fn lacks(one: &ReplicaProgress, known: &PartitionFacts, facts: &Facts) -> String {
+fn describe_replica_lag(one: &ReplicaProgress, known: &PartitionFacts, facts: &NodeObservations) -> String {
     let node = one.replica.node();
     let name = facts.cluster.name_of(node);
     if one.is_active && known.group.voters.get(&node).is_none_or(|there| *there) {

@@ -1,17 +1,17 @@
 //! Explains the journal: why logs sync their own segments, why an old file stays, or what it does.
 
 use super::rules::ALSO_MAX;
-use super::wording::{blank, plural};
-use super::{Explanation, Facts, Reason};
+use super::wording::{blank_explanation, plural};
+use super::{Explanation, NodeObservations, Reason};
 use crate::log::journal::JournalTrouble;
 
 /// Returns the path of the journal's actor.
-pub(super) fn path(facts: &Facts) -> String {
+pub(super) fn path(facts: &NodeObservations) -> String {
     format!("{}/journal", facts.tree.path)
 }
 
 /// Explains why the journal is not in use, if something prevents its use.
-pub(super) fn trouble(facts: &Facts) -> Option<Explanation> {
+pub(super) fn journal_problem(facts: &NodeObservations) -> Option<Explanation> {
     let trouble = facts.journal.trouble.as_ref()?;
     let (reason, next, advice) = match trouble {
         JournalTrouble::Failed(_) => (
@@ -39,12 +39,12 @@ pub(super) fn trouble(facts: &Facts) -> Option<Explanation> {
         sentence: format!("{trouble}; each log syncs by itself, which is slower and loses nothing"),
         next: next.into(),
         advice: advice.into(),
-        ..blank(&path(facts), reason)
+        ..blank_explanation(&path(facts), reason)
     })
 }
 
 /// Adds the journal's state to the explanation of its actor.
-pub(super) fn with_journal(mut actor: Explanation, facts: &Facts) -> Explanation {
+pub(super) fn with_journal(mut actor: Explanation, facts: &NodeObservations) -> Explanation {
     if actor.subject != path(facts) || !actor.reason.is_well() {
         return actor;
     }
@@ -55,11 +55,11 @@ pub(super) fn with_journal(mut actor: Explanation, facts: &Facts) -> Explanation
         plural(status.appends as usize, "append"),
         if status.logs == 1 { "1 log has".into() } else { format!("{} logs have", status.logs) },
     );
-    kept(facts).next().or_else(|| trouble(facts)).unwrap_or(actor)
+    explain_retained_files(facts).next().or_else(|| journal_problem(facts)).unwrap_or(actor)
 }
 
 /// Returns a finding if an old journal file is being kept for this partition.
-pub(super) fn kept_for(partition: &str, facts: &Facts) -> Option<Explanation> {
+pub(super) fn explain_retained_file(partition: &str, facts: &NodeObservations) -> Option<Explanation> {
     facts.cluster.journal_holders.iter().any(|holder| holder == partition).then(|| Explanation {
         sentence: format!(
             "a file of the journal stays beyond log.journal_age_max, because {partition} is out of \
@@ -69,12 +69,12 @@ pub(super) fn kept_for(partition: &str, facts: &Facts) -> Option<Explanation> {
         advice: format!(
             "bring it back, repair it, or delete its topic: duramen explain partition {partition}"
         ),
-        ..blank(&path(facts), Reason::ServiceFailing)
+        ..blank_explanation(&path(facts), Reason::ServiceFailing)
     })
 }
 
 /// Returns the `kept_for` findings of the first few partitions that hold on to a journal file.
-pub(super) fn kept(facts: &Facts) -> impl Iterator<Item = Explanation> {
+pub(super) fn explain_retained_files(facts: &NodeObservations) -> impl Iterator<Item = Explanation> {
     let holders = facts.cluster.journal_holders.iter().take(ALSO_MAX);
-    holders.filter_map(|holder| kept_for(holder, facts))
+    holders.filter_map(|holder| explain_retained_file(holder, facts))
 }

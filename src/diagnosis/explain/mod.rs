@@ -25,12 +25,12 @@ pub(crate) mod wording;
 
 pub use duramen_api::observe::{Explanation, Reason, Subject};
 pub use facts::{
-    ClusterFacts, DamageFacts, ElsewhereFacts, Facts, GroupFacts, MarkerFacts, OverloadFacts,
-    PartitionFacts, PortFacts, ResultFacts, TransactionNames,
+    ClusterObservations, DamagedReplicaInfo, RemotePartitionInfo, NodeObservations, GroupFacts, StuckTransactionMarker, OverloadFacts,
+    PartitionFacts, PortConnectionUsage, ResultAppendFailure, TransactionNames,
 };
-pub use group::{GroupTrouble, group_trouble};
-pub use outlook::{CERTIFICATE_NOTICE, Outlook};
+pub use group::{RaftGroupProblem, group_problem};
+pub use outlook::{CERTIFICATE_NOTICE, EarlyWarningInputs};
 pub use partition::{CLIENT_STUCK, SLOW_FLUSH};
-pub use quotas::SlowedFacts;
+pub use quotas::ThrottledClientInfo;
 pub use rules::explain;
 pub use symptoms::symptoms;

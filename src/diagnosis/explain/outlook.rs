@@ -2,8 +2,8 @@
 //! backups.
 
 use super::partition::FULL_DISK_ADVICE;
-use super::wording::{blank, size, time};
-use super::{Explanation, Facts, Reason};
+use super::wording::{blank_explanation, format_size, format_duration};
+use super::{Explanation, NodeObservations, Reason};
 use duramen_model::Timestamp;
 use duramen_observe::alerts::kinds::{
     BACKUPS_STOPPED, CERTIFICATE_DUE, CERTIFICATE_EXPIRING, CERTIFICATE_REJECTED, DISK_FILLING,
@@ -24,7 +24,7 @@ const FULL_MIN: Duration = Duration::from_secs(20);
 
 /// The facts that this module's rules use.
 #[derive(Debug, Clone, Default)]
-pub struct Outlook {
+pub struct EarlyWarningInputs {
     /// The free disk space, including the reserve.
     pub free_bytes: u64,
     /// The time for which the disk has been too full for appends.
@@ -41,7 +41,7 @@ pub struct Outlook {
 }
 
 /// Returns each finding with its alert kind. The `Reason` is a healthy one as long as the node still serves.
-pub(super) fn findings(facts: &Facts) -> Vec<(&'static Kind, Explanation)> {
+pub(super) fn early_warnings(facts: &NodeObservations) -> Vec<(&'static Kind, Explanation)> {
     [disk(facts), certificate(facts), tls_files(facts), backup(facts)]
         .into_iter()
         .flatten()
@@ -52,9 +52,9 @@ fn between(earlier: Timestamp, later: Timestamp) -> Duration {
     Duration::from_millis(later.0.saturating_sub(earlier.0).max(0) as u64)
 }
 
-fn disk(facts: &Facts) -> Option<(&'static Kind, Explanation)> {
+fn disk(facts: &NodeObservations) -> Option<(&'static Kind, Explanation)> {
     let (outlook, path) = (&facts.outlook, facts.tree.path.as_str());
-    let (free, advice) = (size(outlook.free_bytes), FULL_DISK_ADVICE.into());
+    let (free, advice) = (format_size(outlook.free_bytes), FULL_DISK_ADVICE.into());
     if let Some(since) = outlook.full_for {
         let full = Explanation {
             sentence: format!(
@@ -63,7 +63,7 @@ fn disk(facts: &Facts) -> Option<(&'static Kind, Explanation)> {
             since: Some(since),
             next: "appends are refused until there is room".into(),
             advice,
-            ..blank(path, Reason::DiskFull)
+            ..blank_explanation(path, Reason::DiskFull)
         };
         let is_reported = facts.partitions.iter().any(|known| known.is_full);
         return (since >= FULL_MIN && !is_reported).then_some((&DISK_FULL, full));
@@ -72,51 +72,51 @@ fn disk(facts: &Facts) -> Option<(&'static Kind, Explanation)> {
     let filling = Explanation {
         sentence: format!(
             "the disk will be full in {} at the present rate: {free} are free",
-            time(left)
+            format_duration(left)
         ),
         next: "appends are refused from then on".into(),
         advice,
-        ..blank(path, Reason::Serving)
+        ..blank_explanation(path, Reason::Serving)
     };
     Some((&DISK_FILLING, filling))
 }
 
-fn certificate(facts: &Facts) -> Option<(&'static Kind, Explanation)> {
+fn certificate(facts: &NodeObservations) -> Option<(&'static Kind, Explanation)> {
     let Range { start, end } = facts.outlook.certificate.clone()?;
     let left = between(facts.wall, end);
     let is_urgent = left <= DAY.min(between(start, end) / LAST_SHARE_OF_VALIDITY);
-    let when = if left.is_zero() { "has ended".into() } else { format!("ends in {}", time(left)) };
+    let when = if left.is_zero() { "has ended".into() } else { format!("ends in {}", format_duration(left)) };
     let finding = Explanation {
         sentence: format!("the certificate of this node {when}, at {}", end.rfc3339()),
         next: "from then on, clients and other nodes do not connect".into(),
         advice: "replace it: duramen tls node NAME".into(),
-        ..blank(facts.tree.path.as_str(), Reason::Serving)
+        ..blank_explanation(facts.tree.path.as_str(), Reason::Serving)
     };
     let kind = if is_urgent { &CERTIFICATE_EXPIRING } else { &CERTIFICATE_DUE };
     (left < CERTIFICATE_NOTICE).then_some((kind, finding))
 }
 
-fn tls_files(facts: &Facts) -> Option<(&'static Kind, Explanation)> {
+fn tls_files(facts: &NodeObservations) -> Option<(&'static Kind, Explanation)> {
     let problem = facts.outlook.tls_problem.as_ref()?;
     let finding = Explanation {
         sentence: format!("this node has not applied its changed TLS files: {problem}"),
         next: "the previous ones stay in force, but a restart uses the files as they are".into(),
         advice: "correct the files; `duramen serve --dry-run` checks them".into(),
-        ..blank(facts.tree.path.as_str(), Reason::Serving)
+        ..blank_explanation(facts.tree.path.as_str(), Reason::Serving)
     };
     Some((&CERTIFICATE_REJECTED, finding))
 }
 
-fn backup(facts: &Facts) -> Option<(&'static Kind, Explanation)> {
+fn backup(facts: &NodeObservations) -> Option<(&'static Kind, Explanation)> {
     let age = facts.outlook.backup_age?;
     let finding = Explanation {
-        sentence: format!("the last backup that this node took part in is {} old", time(age)),
+        sentence: format!("the last backup that this node took part in is {} old", format_duration(age)),
         since: Some(age),
         next: "newer records are in no backup".into(),
         advice: "look at the job that runs `duramen backup create`; for rarer backups, raise \
                  alerts.backup_age_max"
             .into(),
-        ..blank(facts.tree.path.as_str(), Reason::Serving)
+        ..blank_explanation(facts.tree.path.as_str(), Reason::Serving)
     };
     (age > facts.outlook.backup_age_max).then_some((&BACKUPS_STOPPED, finding))
 }

@@ -1,10 +1,10 @@
 //! The rules that explain a partition. The first rule that applies determines the reason.
 
-use super::actor::{long_handler, of_state};
-use super::group::{GroupTrouble, group_trouble, slow_replica, spare_replicas};
+use super::actor::{long_handler, explain_state};
+use super::group::{RaftGroupProblem, group_problem, slow_replica, spare_replicas};
 use super::rules::ALSO_MAX;
-use super::wording::{blank, plural, time, waiting};
-use super::{Explanation, Facts, PartitionFacts, Reason};
+use super::wording::{blank_explanation, plural, format_duration, format_waiting_count};
+use super::{Explanation, NodeObservations, PartitionFacts, Reason};
 use duramen_api::partition::PartitionState;
 use duramen_api::readers::ReaderWait;
 use duramen_observe::Wait;
@@ -25,7 +25,7 @@ pub(super) const FULL_DISK_ADVICE: &str = "free some space, or lower log.reserve
 const FILES_ADVICE: &str = "raise the limit of open files (ulimit -n; with systemd LimitNOFILE=), close \
                             connections, or delete topics";
 
-pub(super) fn partition(known: &PartitionFacts, facts: &Facts) -> Explanation {
+pub(super) fn partition(known: &PartitionFacts, facts: &NodeObservations) -> Explanation {
     partition_at(known, facts.tree.find(&known.path().into()), facts)
 }
 
@@ -33,19 +33,19 @@ pub(super) fn partition(known: &PartitionFacts, facts: &Facts) -> Explanation {
 pub(super) fn partition_at(
     known: &PartitionFacts,
     place: Option<&TreeStatus>,
-    facts: &Facts,
+    facts: &NodeObservations,
 ) -> Explanation {
     let path = known.path();
     // Causes come before effects: a crash explains a flush that does not finish, which in turn explains an overload.
-    let down = place.and_then(|place| of_state(place, facts).or_else(|| of_children(place, facts)));
-    let group = group_trouble(
+    let down = place.and_then(|place| explain_state(place, facts).or_else(|| explain_children(place, facts)));
+    let group = group_problem(
         known.status.role,
         known.status.leader.map(|leader| leader.node()),
         &known.group,
         &|node| facts.cluster.name_of(node),
         facts.now,
     );
-    let group = group.map(|trouble| of_group(known, trouble, facts));
+    let group = group.map(|trouble| explain_group_problem(known, trouble, facts));
     let trouble = [
         // While this replica is down, its own state is the reason and not the group.
         group.filter(|_| down.is_none()),
@@ -56,10 +56,10 @@ pub(super) fn partition_at(
         service(known),
         overload(known, facts),
     ];
-    let mut found = super::damage::with_damage(down, super::damage::of(known.name(), facts), path);
+    let mut found = super::damage::with_damage(down, super::damage::find_damage(known.name(), facts), path);
     found.extend(trouble.into_iter().flatten());
     if found.iter().all(|other| other.reason != Reason::SlowFlush) {
-        found.extend(slow_lately(known, facts));
+        found.extend(explain_recent_slowness(known, facts));
     }
     found.extend(readers_stuck(known, facts));
     if found.iter().all(|other| other.reason != Reason::NoMajority) {
@@ -67,19 +67,19 @@ pub(super) fn partition_at(
     }
     let mut transaction = crate::transactions::explain::holds_back(known, facts);
     found.extend(transaction.take_if(|finding| !finding.reason.is_well()));
-    found.extend(super::retention::held_back(known));
-    found.extend(super::journal::kept_for(known.name(), facts));
+    found.extend(super::retention::explain_future_timestamp(known));
+    found.extend(super::journal::explain_retained_file(known.name(), facts));
     let too_large = super::retention::too_large(known, facts);
     let mut tiering = crate::tiering::explain::quarantined(known, facts)
         .or_else(|| crate::tiering::explain::tiering(known));
     found.extend(tiering.take_if(|finding| !finding.reason.is_well()));
-    let mut index = super::table::index(known);
+    let mut index = super::table::explain_missing_index(known);
     found.extend(index.take_if(|finding| !finding.reason.is_well()));
     let mut compaction = super::compaction::compaction(known);
     let has_trouble = !found.is_empty();
     found.extend(compaction.take_if(|one| has_trouble || !one.reason.is_well()));
     if found.is_empty() {
-        let mut working = working(known, facts);
+        let mut working = explain_healthy(known, facts);
         for Explanation { sentence, advice, .. } in compaction.into_iter().chain(too_large) {
             working.sentence += &format!("; {sentence}");
             if !advice.is_empty() {
@@ -100,8 +100,8 @@ pub(super) fn partition_at(
     Explanation { also: found, ..first }
 }
 
-fn of_group(known: &PartitionFacts, trouble: GroupTrouble, facts: &Facts) -> Explanation {
-    let GroupTrouble { reason, sentence, since, next, advice } = trouble;
+fn explain_group_problem(known: &PartitionFacts, trouble: RaftGroupProblem, facts: &NodeObservations) -> Explanation {
+    let RaftGroupProblem { reason, sentence, since, next, advice } = trouble;
     let next = if known.is_controller() {
         format!("{next}; until then topics, nodes and access cannot be changed")
     } else if facts.cluster.policy.is_some() {
@@ -109,24 +109,24 @@ fn of_group(known: &PartitionFacts, trouble: GroupTrouble, facts: &Facts) -> Exp
     } else {
         format!("{next}; committed records can be read meanwhile")
     };
-    Explanation { sentence, since, next, advice, ..blank(known.path(), reason) }
+    Explanation { sentence, since, next, advice, ..blank_explanation(known.path(), reason) }
 }
 
 /// Explains a partition by the states of its actors, if its supervisor is running.
-fn of_children(place: &TreeStatus, facts: &Facts) -> Option<Explanation> {
-    let worst = place.children.iter().filter_map(|child| of_state(child, facts));
+fn explain_children(place: &TreeStatus, facts: &NodeObservations) -> Option<Explanation> {
+    let worst = place.children.iter().filter_map(|child| explain_state(child, facts));
     worst.min_by_key(|explanation| explanation.reason)
 }
 
-fn handlers(place: &TreeStatus, facts: &Facts) -> Option<Explanation> {
+fn handlers(place: &TreeStatus, facts: &NodeObservations) -> Option<Explanation> {
     place.children.iter().find_map(|child| long_handler(child.path.as_str(), facts))
 }
 
-pub(super) fn disk(known: &PartitionFacts, facts: &Facts) -> Option<Explanation> {
+pub(super) fn disk(known: &PartitionFacts, facts: &NodeObservations) -> Option<Explanation> {
     let path = known.path();
     let (wait, since) = known.flush;
     let waited = facts.now.saturating_sub(since);
-    let waiting = waiting("request", known.in_flight);
+    let waiting = format_waiting_count("request", known.in_flight);
     if known.is_full {
         return Some(full_disk(known, waited));
     }
@@ -135,7 +135,7 @@ pub(super) fn disk(known: &PartitionFacts, facts: &Facts) -> Option<Explanation>
         since: Some(waited),
         next: next.into(),
         advice: advice.into(),
-        ..blank(path, reason)
+        ..blank_explanation(path, reason)
     };
     match wait {
         Wait::Fence => Some(Explanation {
@@ -144,13 +144,13 @@ pub(super) fn disk(known: &PartitionFacts, facts: &Facts) -> Option<Explanation>
             next: "it begins when that thread's disk call returns, or fails after five seconds"
                 .into(),
             advice: "look at the disk: iostat -x 1".into(),
-            ..blank(path, Reason::Fenced)
+            ..blank_explanation(path, Reason::Fenced)
         }),
         Wait::Recovery => Some(Explanation {
             sentence: format!("it reads its files after a start: {}", known.status.reason),
             since: Some(waited),
             next: "it serves when all of it is read".into(),
-            ..blank(path, Reason::Recovering)
+            ..blank_explanation(path, Reason::Recovering)
         }),
         Wait::Space { .. } if known.status.state == PartitionState::Recovering => Some(unopened(
             "it looks for free space by itself four times a second",
@@ -173,7 +173,7 @@ pub(super) fn disk(known: &PartitionFacts, facts: &Facts) -> Option<Explanation>
             Some(Explanation {
                 sentence: format!(
                     "the disk has not finished {what} for {}; {waiting} for it",
-                    time(waited)
+                    format_duration(waited)
                 ),
                 since: Some(waited),
                 next: "they are acknowledged when the disk answers, and not before".into(),
@@ -182,7 +182,7 @@ pub(super) fn disk(known: &PartitionFacts, facts: &Facts) -> Option<Explanation>
                  duramen tap '{}/log/flush' --slower-than 100ms",
                     known.name()
                 ),
-                ..blank(path, Reason::SlowFlush)
+                ..blank_explanation(path, Reason::SlowFlush)
             })
         }
         _ => None,
@@ -204,7 +204,7 @@ fn full_disk(known: &PartitionFacts, waited: Duration) -> Explanation {
             needs.unwrap_or_default()
         ),
         advice: FULL_DISK_ADVICE.into(),
-        ..blank(known.path(), Reason::DiskFull)
+        ..blank_explanation(known.path(), Reason::DiskFull)
     }
 }
 
@@ -213,7 +213,7 @@ fn plugins(known: &PartitionFacts) -> Option<Explanation> {
         sentence: known.plugins.clone()?,
         next: "the plugin is called again for the next request".into(),
         advice: "duramen plugin list; the node's log has the plugin's output".into(),
-        ..blank(known.path(), Reason::PluginUnavailable)
+        ..blank_explanation(known.path(), Reason::PluginUnavailable)
     })
 }
 
@@ -227,11 +227,11 @@ pub(super) fn service(known: &PartitionFacts) -> Option<Explanation> {
         since: Some(series.since),
         next: "it reads its log again, and tries again at the next request".into(),
         advice: "remove the cause; until then, its clients are asked to try again".into(),
-        ..blank(known.path(), Reason::ServiceFailing)
+        ..blank_explanation(known.path(), Reason::ServiceFailing)
     })
 }
 
-fn overload(known: &PartitionFacts, facts: &Facts) -> Option<Explanation> {
+fn overload(known: &PartitionFacts, facts: &NodeObservations) -> Option<Explanation> {
     let streak = known.overload.filter(|streak| streak.is_recent(facts.now))?;
     let PartitionFacts { in_flight, in_flight_max, .. } = known;
     let PartitionFacts { in_flight_bytes, in_flight_bytes_max, .. } = known;
@@ -257,36 +257,36 @@ fn overload(known: &PartitionFacts, facts: &Facts) -> Option<Explanation> {
             to try again"
             .into(),
         advice: format!("send from fewer clients or in larger batches; or raise {key}"),
-        ..blank(known.path(), Reason::Overloaded)
+        ..blank_explanation(known.path(), Reason::Overloaded)
     })
 }
 
 /// Returns the partition's slowest recent disk job and its duration.
 pub(super) fn longest_job(
     known: &PartitionFacts,
-    facts: &Facts,
+    facts: &NodeObservations,
 ) -> Option<(&'static str, Duration)> {
     let (message, took_ns) = facts.reading(&format!("{}/log/flush", known.path()))?.slowest?;
     let (_, job) = DISK_JOBS.into_iter().find(|(name, _)| *name == message)?;
     Some((job, Duration::from_nanos(took_ns)))
 }
 
-fn slow_lately(known: &PartitionFacts, facts: &Facts) -> Option<Explanation> {
+fn explain_recent_slowness(known: &PartitionFacts, facts: &NodeObservations) -> Option<Explanation> {
     let (job, took) = longest_job(known, facts)?;
     let is_repeated = facts.slowest_flush.is_some_and(|flush| flush.is_repeated);
     let slow_from = if is_repeated { SLOW_FLUSH } else { SLOW_EVEN_ONCE };
     (took >= slow_from).then(|| Explanation {
-        sentence: format!("the disk is slow: {job} in the last minute took {}", time(took)),
+        sentence: format!("the disk is slow: {job} in the last minute took {}", format_duration(took)),
         next: "each flush that takes long holds up the requests behind it".into(),
         advice: format!(
             "look at the disk: iostat -x 1; duramen tap '{}/log/flush' --slower-than 100ms",
             known.name()
         ),
-        ..blank(known.path(), Reason::SlowFlush)
+        ..blank_explanation(known.path(), Reason::SlowFlush)
     })
 }
 
-fn readers_stuck(known: &PartitionFacts, facts: &Facts) -> Vec<Explanation> {
+fn readers_stuck(known: &PartitionFacts, facts: &NodeObservations) -> Vec<Explanation> {
     let stuck = known.readers.iter().filter(|reader| reader.wait == ReaderWait::Client);
     let stuck = stuck.map(|reader| (reader, facts.now.saturating_sub(reader.since)));
     let stuck = stuck.filter(|(_, waited)| *waited >= CLIENT_STUCK).take(ALSO_MAX);
@@ -299,7 +299,7 @@ fn readers_stuck(known: &PartitionFacts, facts: &Facts) -> Vec<Explanation> {
                 sentence: format!(
                     "the consumer {peer} has read nothing for {}: it is at offset {}, {} behind \
                      the end",
-                    time(waited),
+                    format_duration(waited),
                     reader.next,
                     plural(behind as usize, "record")
                 ),
@@ -309,29 +309,29 @@ fn readers_stuck(known: &PartitionFacts, facts: &Facts) -> Vec<Explanation> {
                 advice: format!(
                     "look at the client at {peer}: it holds the stream and does not read"
                 ),
-                ..blank(known.path(), Reason::ConsumerStuck)
+                ..blank_explanation(known.path(), Reason::ConsumerStuck)
             }
         })
         .collect()
 }
 
 /// Explains what a healthy partition is doing.
-fn working(known: &PartitionFacts, facts: &Facts) -> Explanation {
+fn explain_healthy(known: &PartitionFacts, facts: &NodeObservations) -> Explanation {
     let path = known.path();
     let since = |at: Duration| Some(facts.now.saturating_sub(at));
-    let requests = waiting("request", known.in_flight);
+    let requests = format_waiting_count("request", known.in_flight);
     match (known.flush, known.entry) {
         ((Wait::Write | Wait::Sync, at), _) => Explanation {
             sentence: format!("a flush is under way; {requests} for it or the next"),
             since: since(at),
             next: "they are acknowledged when the disk has stored them".into(),
-            ..blank(path, Reason::Flushing)
+            ..blank_explanation(path, Reason::Flushing)
         },
         (_, (Wait::Gather, at)) if known.in_flight > 0 => Explanation {
             sentence: format!("{requests} a moment for others to share their flush"),
             since: since(at),
             next: "a flush begins within a millisecond".into(),
-            ..blank(path, Reason::Gathering)
+            ..blank_explanation(path, Reason::Gathering)
         },
         ((wait @ (Wait::Tend | Wait::Prepare), at), _) => Explanation {
             sentence: match wait {
@@ -340,18 +340,18 @@ fn working(known: &PartitionFacts, facts: &Facts) -> Explanation {
             },
             since: since(at),
             next: "it takes the next entry when that is done".into(),
-            ..blank(path, Reason::Housekeeping)
+            ..blank_explanation(path, Reason::Housekeeping)
         },
         ((_, at), _) if known.in_flight == 0 => Explanation {
             sentence: "it serves, and waits for requests".into(),
             since: since(at),
             next: "nothing, until a request comes".into(),
-            ..blank(path, Reason::Idle)
+            ..blank_explanation(path, Reason::Idle)
         },
         _ => Explanation {
             sentence: format!("it serves; {requests} to become part of a flush"),
             next: "they are acknowledged when the disk has stored them".into(),
-            ..blank(path, Reason::Serving)
+            ..blank_explanation(path, Reason::Serving)
         },
     }
 }

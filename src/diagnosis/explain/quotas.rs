@@ -2,13 +2,13 @@
 //! addition to any other finding.
 
 use super::rules::ALSO_MAX;
-use super::wording::blank;
-use super::{Explanation, Facts, Reason};
+use super::wording::blank_explanation;
+use super::{Explanation, NodeObservations, Reason};
 use std::time::Duration;
 
 /// A client that is being throttled.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SlowedFacts {
+pub struct ThrottledClientInfo {
     /// A description of the client, for example `the user ada`.
     pub client: String,
     /// The client's quota, with its unit and where it is set.
@@ -18,9 +18,9 @@ pub struct SlowedFacts {
 }
 
 /// Adds the throttled clients to the node's explanation.
-pub(super) fn with_slowed_clients(mut node: Explanation, facts: &Facts) -> Explanation {
+pub(super) fn with_throttled_clients(mut node: Explanation, facts: &NodeObservations) -> Explanation {
     let slowed = &facts.cluster.slowed;
-    node.also.extend(slowed.iter().take(ALSO_MAX).map(|one| explained(one, facts)));
+    node.also.extend(slowed.iter().take(ALSO_MAX).map(|one| explain_throttling(one, facts)));
     if slowed.len() > ALSO_MAX
         && let Some(last) = node.also.last_mut()
     {
@@ -30,13 +30,13 @@ pub(super) fn with_slowed_clients(mut node: Explanation, facts: &Facts) -> Expla
     node
 }
 
-fn explained(SlowedFacts { client, quota, lasts }: &SlowedFacts, facts: &Facts) -> Explanation {
+fn explain_throttling(ThrottledClientInfo { client, quota, lasts }: &ThrottledClientInfo, facts: &NodeObservations) -> Explanation {
     Explanation {
         sentence: format!("{client} is slowed down by its quota of {quota}"),
         since: Some(*lasts),
         next: "its requests wait, or are rejected with the time to wait; other clients go on"
             .into(),
         advice: "only if it should be faster: raise that quota; see duramen quota --help".into(),
-        ..blank(&format!("{}/frontends", facts.tree.path), Reason::Serving)
+        ..blank_explanation(&format!("{}/frontends", facts.tree.path), Reason::Serving)
     }
 }

@@ -1,10 +1,10 @@
 //! Explains why a partition keeps older or more records than its retention says.
 
-use super::wording::{blank, size};
-use super::{Explanation, Facts, PartitionFacts, Reason};
+use super::wording::{blank_explanation, format_size};
+use super::{Explanation, NodeObservations, PartitionFacts, Reason};
 
 /// Reports a record with a future timestamp, which keeps its segment and all later ones from expiring.
-pub(super) fn held_back(known: &PartitionFacts) -> Option<Explanation> {
+pub(super) fn explain_future_timestamp(known: &PartitionFacts) -> Option<Explanation> {
     let (offsets, timestamp) = known.future_timestamp.clone()?;
     let (first, end) = (offsets.start, offsets.end);
     Some(Explanation {
@@ -18,16 +18,16 @@ pub(super) fn held_back(known: &PartitionFacts) -> Option<Explanation> {
             "delete the records before offset {end} (kafka-delete-records), or set retention_bytes; \
              the topic setting message.timestamp.after.max.ms rejects such records"
         ),
-        ..blank(known.path(), Reason::BadClient)
+        ..blank_explanation(known.path(), Reason::BadClient)
     })
 }
 
 /// Explains when a replica that exceeds its size limit will free space, and how to free it sooner.
-pub(super) fn too_large(known: &PartitionFacts, facts: &Facts) -> Option<Explanation> {
+pub(super) fn too_large(known: &PartitionFacts, facts: &NodeObservations) -> Option<Explanation> {
     let excess = facts.cluster.excess.get(known.name())?;
     let topic = known.name().split('/').next().unwrap_or_default();
     let setting = if excess.is_local_limit { "local_retention_bytes" } else { "retention_bytes" };
-    let (open, closes_at) = (size(excess.open_bytes), size(excess.open_bytes_max));
+    let (open, closes_at) = (format_size(excess.open_bytes), format_size(excess.open_bytes_max));
     let mut advice = String::new();
     let next = if let Some(file_bytes) = excess.kept_file_bytes {
         advice = format!(
@@ -37,7 +37,7 @@ pub(super) fn too_large(known: &PartitionFacts, facts: &Facts) -> Option<Explana
         format!(
             "its oldest file of restored or compacted records has {}, and stays until the newer \
              records alone reach the limit",
-            size(file_bytes)
+            format_size(file_bytes)
         )
     } else if excess.open_bytes > excess.limit_bytes && !excess.closes_for_store {
         advice = format!(
@@ -61,7 +61,7 @@ pub(super) fn too_large(known: &PartitionFacts, facts: &Facts) -> Option<Explana
          follower needs them, or the node is cut off from its cluster"
             .into()
     };
-    let (has, limit) = (size(excess.size_bytes), size(excess.limit_bytes));
+    let (has, limit) = (format_size(excess.size_bytes), format_size(excess.limit_bytes));
     let sentence = format!("it has {has}, more than {setting} ({limit}): {next}");
-    Some(Explanation { sentence, next, advice, ..blank(known.path(), Reason::Housekeeping) })
+    Some(Explanation { sentence, next, advice, ..blank_explanation(known.path(), Reason::Housekeeping) })
 }

@@ -1,11 +1,11 @@
 //! Selects the rules for a subject. The node as a whole is explained by the worst finding among its components.
 
-use super::actor::{actor, of_state, visit_tree};
-use super::cluster::{elsewhere, of_cluster, removed};
+use super::actor::{actor, explain_state, visit_tree};
+use super::cluster::{explain_remote_partition, cluster_problems, removed};
 use super::partition::{longest_job, partition, partition_at};
-use super::shards::{silent_shards, with_shard};
-use super::wording::{blank, plural, time};
-use super::{Explanation, Facts, Reason, Subject, damage, journal, outlook};
+use super::shards::{unresponsive_shards, with_shard};
+use super::wording::{blank_explanation, plural, format_duration};
+use super::{Explanation, NodeObservations, Reason, Subject, damage, journal, outlook};
 use crate::actors::log::{SlowFlush, Work};
 use duramen_observe::InvalidRequests;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,42 +17,42 @@ const COMPLAINT_RECENT: Duration = Duration::from_secs(60);
 pub(crate) const ALSO_MAX: usize = 5;
 
 /// Explains a subject; `None` if it does not exist.
-pub fn explain(subject: &Subject, facts: &Facts) -> Option<Explanation> {
-    let mut whole = of_subject(subject, facts)?;
+pub fn explain(subject: &Subject, facts: &NodeObservations) -> Option<Explanation> {
+    let mut whole = explain_subject(subject, facts)?;
     with_background(&mut whole, facts);
     whole.also.iter_mut().for_each(|finding| with_background(finding, facts));
     Some(whole)
 }
 
 /// Extends a slow-disk finding with the background work that was using the disk at the time.
-fn with_background(finding: &mut Explanation, facts: &Facts) {
+fn with_background(finding: &mut Explanation, facts: &NodeObservations) {
     let is_slow = finding.reason == Reason::SlowFlush && finding.subject != journal::path(facts);
     if let Some(SlowFlush { took, behind, .. }) = facts.slowest_flush.filter(|_| is_slow) {
         finding.sentence += &format!(
             "; background work during the node's slowest flush of the last minute ({}): {}",
-            time(took),
+            format_duration(took),
             behind.map_or("none", Work::words)
         );
     }
 }
 
-fn of_subject(subject: &Subject, facts: &Facts) -> Option<Explanation> {
+fn explain_subject(subject: &Subject, facts: &NodeObservations) -> Option<Explanation> {
     match subject {
         Subject::Partition(name) if facts.cluster.is_removed && is_known(name, facts) => {
             Some(removed(facts))
         }
-        Subject::Node => Some(super::quotas::with_slowed_clients(node(facts), facts)),
+        Subject::Node => Some(super::quotas::with_throttled_clients(node(facts), facts)),
         Subject::Partition(name) => {
             let here = facts.partitions.iter().find(|known| known.name() == name);
             let unstarted = || {
                 let path = format!("{}/partitions/{name}", facts.tree.path);
-                let mut damage = damage::explained(damage::of(name, facts)?, &path);
-                damage.also.extend(journal::kept_for(name, facts));
+                let mut damage = damage::explain_damage(damage::find_damage(name, facts)?, &path);
+                damage.also.extend(journal::explain_retained_file(name, facts));
                 Some(damage)
             };
             here.map(|known| partition(known, facts)).or_else(unstarted).or_else(|| {
                 let there = facts.cluster.elsewhere.iter().find(|known| known.name == *name)?;
-                Some(elsewhere(there, facts))
+                Some(explain_remote_partition(there, facts))
             })
         }
         Subject::Actor(path) => {
@@ -63,13 +63,13 @@ fn of_subject(subject: &Subject, facts: &Facts) -> Option<Explanation> {
     }
 }
 
-fn is_known(partition: &str, facts: &Facts) -> bool {
+fn is_known(partition: &str, facts: &NodeObservations) -> bool {
     facts.partitions.iter().any(|known| known.name() == partition)
         || facts.cluster.elsewhere.iter().any(|known| known.name == partition)
 }
 
 /// Returns the findings of all the node's components, in no particular order.
-pub(super) fn findings(facts: &Facts) -> Vec<Explanation> {
+pub(super) fn diagnose_components(facts: &NodeObservations) -> Vec<Explanation> {
     let mut places = BTreeMap::new();
     visit_tree(&facts.tree, &mut |place| {
         places.insert(place.path.as_str(), place);
@@ -82,37 +82,37 @@ pub(super) fn findings(facts: &Facts) -> Vec<Explanation> {
         found.append(&mut whole.also);
         found.push(whole);
         partitions.insert(known.path());
-        above.extend(upwards(known.path()).filter(|_| !known.is_controller()));
+        above.extend(path_and_ancestors(known.path()).filter(|_| !known.is_controller()));
     }
     visit_tree(&facts.tree, &mut |place| {
         let path = place.path.as_str();
-        if !above.contains(path) && !upwards(path).any(|path| partitions.contains(path)) {
-            found.extend(of_state(place, facts));
+        if !above.contains(path) && !path_and_ancestors(path).any(|path| partitions.contains(path)) {
+            found.extend(explain_state(place, facts));
         }
     });
-    found.extend(of_cluster(facts));
+    found.extend(cluster_problems(facts));
     // Replace the per-partition journal findings with one list, which also covers partitions that have not started.
     found.retain(|one| one.subject != journal::path(facts) || one.reason != Reason::ServiceFailing);
-    found.extend(journal::trouble(facts).into_iter().chain(journal::kept(facts)));
-    found.extend(silent_shards(facts));
+    found.extend(journal::journal_problem(facts).into_iter().chain(journal::explain_retained_files(facts)));
+    found.extend(unresponsive_shards(facts));
     found.extend(
-        facts.invalid_requests.iter().filter_map(|known| complaint(known, facts)).take(ALSO_MAX),
+        facts.invalid_requests.iter().filter_map(|known| explain_invalid_requests(known, facts)).take(ALSO_MAX),
     );
     found
 }
 
 /// Iterates over a path and its ancestors.
-fn upwards(path: &str) -> impl Iterator<Item = &str> {
+fn path_and_ancestors(path: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(Some(path), |path| Some(path.rsplit_once('/')?.0))
 }
 
-fn node(facts: &Facts) -> Explanation {
+fn node(facts: &NodeObservations) -> Explanation {
     // The replicas of a removed node cannot reach their peers, but advice about that would not help.
     if facts.cluster.is_removed {
         return removed(facts);
     }
-    let (path, mut found) = (facts.tree.path.to_string(), findings(facts));
-    found.extend(outlook::findings(facts).into_iter().map(|(_, finding)| finding));
+    let (path, mut found) = (facts.tree.path.to_string(), diagnose_components(facts));
+    found.extend(outlook::early_warnings(facts).into_iter().map(|(_, finding)| finding));
     if found.iter().all(|other| other.reason != Reason::SlowFlush) {
         found.extend(super::stall::stalled_disk(facts));
     }
@@ -125,18 +125,18 @@ fn node(facts: &Facts) -> Explanation {
             since: facts.tree.uptime,
             next: "nothing, until a request comes or a part fails".into(),
             also: found,
-            ..blank(&path, Reason::Serving)
+            ..blank_explanation(&path, Reason::Serving)
         };
     }
     found.retain(|other| !other.reason.is_well());
-    one_disk(&mut found, facts);
-    name_a_few(&mut found);
+    keep_worst_slow_disk(&mut found, facts);
+    limit_replication_problems(&mut found);
     let worst = found.remove(0);
     Explanation { also: found, ..worst }
 }
 
 /// Keeps only the worst slow-disk finding, because all partitions of a node share one disk.
-fn one_disk(found: &mut Vec<Explanation>, facts: &Facts) {
+fn keep_worst_slow_disk(found: &mut Vec<Explanation>, facts: &NodeObservations) {
     let journal = journal::path(facts);
     let is_slow = |one: &Explanation| one.reason == Reason::SlowFlush && one.subject != journal;
     let Some(place) = found.iter().position(is_slow) else { return };
@@ -158,7 +158,7 @@ fn one_disk(found: &mut Vec<Explanation>, facts: &Facts) {
 
 /// Keeps only a few findings of each replication problem, which can affect a thousand partitions after the loss of a
 /// node.
-fn name_a_few(found: &mut Vec<Explanation>) {
+fn limit_replication_problems(found: &mut Vec<Explanation>) {
     const MANY: [Reason; 5] = [
         Reason::NoMajority,
         Reason::NoLeader,
@@ -181,7 +181,7 @@ fn name_a_few(found: &mut Vec<Explanation>) {
     }
 }
 
-fn complaint(known: &InvalidRequests, facts: &Facts) -> Option<Explanation> {
+fn explain_invalid_requests(known: &InvalidRequests, facts: &NodeObservations) -> Option<Explanation> {
     let InvalidRequests { peer, requests, since, last, reason } = known;
     (facts.now.saturating_sub(*last) < COMPLAINT_RECENT).then(|| Explanation {
         sentence: format!(
@@ -191,6 +191,6 @@ fn complaint(known: &InvalidRequests, facts: &Facts) -> Option<Explanation> {
         since: Some(facts.now.saturating_sub(*since)),
         next: "each is refused; nothing else suffers".into(),
         advice: format!("look at the client at {peer}"),
-        ..blank(&format!("{}/frontends", facts.tree.path), Reason::BadClient)
+        ..blank_explanation(&format!("{}/frontends", facts.tree.path), Reason::BadClient)
     })
 }

@@ -1,14 +1,14 @@
 //! The rules for shard threads.
 
-use super::wording::{blank, plural, time};
-use super::{Explanation, Facts, Reason};
+use super::wording::{blank_explanation, plural, format_duration};
+use super::{Explanation, NodeObservations, Reason};
 use std::time::Duration;
 
 /// The time after which an unresponsive shard is reported. Before that, it may just be busy.
 const LONG_SILENCE: Duration = Duration::from_secs(1);
 
 /// Returns a finding for each shard that has been unresponsive for too long.
-pub(super) fn silent_shards(facts: &Facts) -> Vec<Explanation> {
+pub(super) fn unresponsive_shards(facts: &NodeObservations) -> Vec<Explanation> {
     let silent = facts.shards.each.iter().enumerate().filter_map(|(number, shard)| {
         let since = shard.silent_for.filter(|since| *since >= LONG_SILENCE)?;
         let path = format!("{}/shards/shard-{number}", facts.tree.path);
@@ -20,22 +20,22 @@ pub(super) fn silent_shards(facts: &Facts) -> Vec<Explanation> {
                 plural(shard.connections, "connection")
             ),
             since: Some(since),
-            next: format!("it is replaced after {} without progress", time(facts.hang_after)),
+            next: format!("it is replaced after {} without progress", format_duration(facts.hang_after)),
             advice: "duramen ps shows what runs on it, and which message is being handled".into(),
-            ..blank(&path, Reason::Hung)
+            ..blank_explanation(&path, Reason::Hung)
         })
     });
     silent.collect()
 }
 
 /// Adds the actor's shard to its explanation, if the node has several shards.
-pub(super) fn with_shard(mut found: Explanation, facts: &Facts) -> Explanation {
+pub(super) fn with_shard(mut found: Explanation, facts: &NodeObservations) -> Explanation {
     let Some(number) = facts.shards.actors.get(&found.subject) else { return found };
     if facts.shards.each.len() > 1 {
         found.sentence += &format!(" (on shard {number})");
         let path = format!("/shard-{number}");
         let is_its = |silent: &Explanation| silent.subject.ends_with(&path);
-        if let Some(silent) = silent_shards(facts).into_iter().find(is_its) {
+        if let Some(silent) = unresponsive_shards(facts).into_iter().find(is_its) {
             return Explanation { also: vec![found], ..silent };
         }
     }

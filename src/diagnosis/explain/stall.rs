@@ -3,15 +3,15 @@
 //! A partition only knows that its own writes wait. The call that hangs may instead belong to the journal or to a vote.
 
 use super::partition;
-use super::wording::blank;
-use super::{Explanation, Facts, Reason};
+use super::wording::blank_explanation;
+use super::{Explanation, NodeObservations, Reason};
 use std::time::Duration;
 
 /// The wait from which a request counts as stalled, because clients with default timeouts give up soon after.
 pub(super) const STALL_MIN: Duration = Duration::from_secs(10);
 
 /// Returns a finding if the node's disk has stalled, unless a partition already pages for it.
-pub(super) fn stalled_disk(facts: &Facts) -> Option<Explanation> {
+pub(super) fn stalled_disk(facts: &NodeObservations) -> Option<Explanation> {
     if !facts.cluster.is_disk_stalled {
         return None;
     }
@@ -26,6 +26,6 @@ pub(super) fn stalled_disk(facts: &Facts) -> Option<Explanation> {
         next: "other nodes take the leaders that they can, and other requests wait for the disk"
             .into(),
         advice: "look at the disk: iostat -x 1".into(),
-        ..blank(facts.tree.path.as_str(), Reason::SlowFlush)
+        ..blank_explanation(facts.tree.path.as_str(), Reason::SlowFlush)
     })
 }

@@ -1,8 +1,8 @@
 //! Maps each problem that `explain node` reports to a kind of alert.
 
-use super::rules::findings;
+use super::rules::diagnose_components;
 use super::stall::{STALL_MIN, stalled_disk};
-use super::{Explanation, Facts, PartitionFacts, Reason, outlook, partition};
+use super::{Explanation, NodeObservations, PartitionFacts, Reason, outlook, partition};
 use crate::tiering;
 use crate::transactions;
 use duramen_observe::alerts::kinds::{self, Kind};
@@ -10,12 +10,12 @@ use duramen_observe::alerts::{Part, Symptom};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the node's current problems.
-pub fn symptoms(facts: &Facts) -> Vec<Symptom> {
+pub fn symptoms(facts: &NodeObservations) -> Vec<Symptom> {
     let partitions: BTreeMap<&str, &PartitionFacts> =
         facts.partitions.iter().map(|known| (known.path(), known)).collect();
-    let mut found = outlook::findings(facts);
+    let mut found = outlook::early_warnings(facts);
     found.extend(stalled_disk(facts).map(|finding| (&kinds::STALLED, finding)));
-    let all = findings(facts);
+    let all = diagnose_components(facts);
     let is_leaderless = |one: &&Explanation| {
         matches!(one.reason, Reason::NoMajority | Reason::NoLeader | Reason::Electing)
     };
@@ -37,7 +37,7 @@ pub fn symptoms(facts: &Facts) -> Vec<Symptom> {
         if is_consequence {
             continue;
         }
-        found.extend(kind_of(&finding, known, facts).map(|kind| (kind, finding)));
+        found.extend(alert_kind_of(&finding, known, facts).map(|kind| (kind, finding)));
     }
     // The replicas of a removed node serve no clients, so their findings are dropped.
     found.retain(|(_, finding)| !facts.cluster.is_removed || finding.reason == Reason::Removed);
@@ -63,10 +63,10 @@ fn partition_in(path: &str) -> Option<&str> {
 
 /// Returns the alert kind of a finding. Returns `None` for healthy findings, and for damage, which already has its own
 /// alert.
-fn kind_of(
+fn alert_kind_of(
     finding: &Explanation,
     known: Option<&PartitionFacts>,
-    facts: &Facts,
+    facts: &NodeObservations,
 ) -> Option<&'static Kind> {
     let is_from = |rule: &dyn Fn(&PartitionFacts) -> Option<Explanation>| {
         known.and_then(rule).is_some_and(|found| found.sentence == finding.sentence)

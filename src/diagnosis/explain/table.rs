@@ -1,6 +1,6 @@
 //! Explains why reads of a table are slow, and its conditional writes rejected.
 
-use super::wording::blank;
+use super::wording::blank_explanation;
 use super::{Explanation, PartitionFacts, Reason};
 use crate::partition::table::IndexState;
 
@@ -8,7 +8,7 @@ const MEANWHILE: &str = "appends go on; reads by key search the records, and con
                          this replica leads";
 
 /// Returns a finding if a table's replica lacks its index. The `Reason` is a healthy one unless an operator must act.
-pub(super) fn index(known: &PartitionFacts) -> Option<Explanation> {
+pub(super) fn explain_missing_index(known: &PartitionFacts) -> Option<Explanation> {
     let status = known.key_index.as_ref().filter(|status| status.state != IndexState::Ready)?;
     let (reason, (sentence, advice)) = match status.state.trouble() {
         Some(trouble) => (Reason::ServiceFailing, trouble),
@@ -23,5 +23,5 @@ pub(super) fn index(known: &PartitionFacts) -> Option<Explanation> {
             )
         }
     };
-    Some(Explanation { sentence, next: MEANWHILE.into(), advice, ..blank(known.path(), reason) })
+    Some(Explanation { sentence, next: MEANWHILE.into(), advice, ..blank_explanation(known.path(), reason) })
 }

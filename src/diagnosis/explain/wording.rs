@@ -4,7 +4,7 @@ use super::{Explanation, Reason};
 use std::time::Duration;
 
 /// Returns an explanation with empty texts, for a rule to fill in.
-pub(crate) fn blank(subject: &str, reason: Reason) -> Explanation {
+pub(crate) fn blank_explanation(subject: &str, reason: Reason) -> Explanation {
     Explanation {
         subject: subject.to_owned(),
         reason,
@@ -21,12 +21,12 @@ pub(crate) fn plural(count: usize, noun: &str) -> String {
 }
 
 /// Formats a count of waiting items, such as "1 request waits" or "7 requests wait".
-pub(super) fn waiting(noun: &str, count: usize) -> String {
+pub(super) fn format_waiting_count(noun: &str, count: usize) -> String {
     format!("{} wait{}", plural(count, noun), if count == 1 { "s" } else { "" })
 }
 
 /// Formats a duration in human-readable form.
-pub(crate) fn time(time: Duration) -> String {
+pub(crate) fn format_duration(time: Duration) -> String {
     match time.as_millis() {
         ms @ 0..1_000 => format!("{ms} ms"),
         ms @ 1_000..120_000 => format!("{:.1} s", ms as f64 / 1000.0),
@@ -37,7 +37,7 @@ pub(crate) fn time(time: Duration) -> String {
 }
 
 /// Formats a size in human-readable form.
-pub(super) fn size(bytes: u64) -> String {
+pub(super) fn format_size(bytes: u64) -> String {
     match bytes {
         0..0x10_0000 => format!("{:.1} KiB", bytes as f64 / 1024.0),
         0x10_0000..0x4000_0000 => format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20)),

@@ -17,9 +17,9 @@ use duramen_frontends::cluster::health::HealthApi;
 use duramen_metadata::cluster::NodeState;
 use duramen_model::{GroupId, NodeId, RaftIndex};
 use duramen_supervision::{State, TreeHandle, TreeStatus};
-use lag::LogEnds;
+use lag::LogEndSamples;
 use parking_lot::Mutex;
-use problems::Sickness;
+use problems::NodeHealthProblems;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -53,7 +53,7 @@ pub(crate) struct HealthCheck {
     checker: Arc<Checker>,
     space: Arc<SpaceAccount>,
     /// The log end samples of the groups that this node leads.
-    log_ends: Mutex<BTreeMap<GroupId, LogEnds>>,
+    log_ends: Mutex<BTreeMap<GroupId, LogEndSamples>>,
 }
 
 impl fmt::Debug for HealthCheck {
@@ -117,15 +117,15 @@ impl HealthCheck {
         behind
     }
 
-    fn own_sickness(&self) -> Sickness {
+    fn local_problems(&self) -> NodeHealthProblems {
         let view = &self.groups.view;
-        let mut sickness = Sickness {
+        let mut sickness = NodeHealthProblems {
             is_disk_full: self.space.is_full(),
             is_disk_stalled: view.leadership.conditions().own().is_disk_stalled,
             // A policy that is not known yet is already reported as a cluster problem.
             is_policy_broken: view.gate.rejects_all().is_some() && view.gate.waits_for().is_none(),
             damaged: self.checker.facts().into_iter().map(|damage| damage.partition).collect(),
-            ..Sickness::default()
+            ..NodeHealthProblems::default()
         };
         for (_, _, local) in self.partitions.all() {
             sickness.is_disk_full |= local.started().is_some_and(|started| {
@@ -165,13 +165,13 @@ impl HealthCheck {
     }
 
     /// Returns the problems that another member last reported about itself.
-    fn sickness_of(&self, node: NodeId) -> Sickness {
+    fn reported_problems_of(&self, node: NodeId) -> NodeHealthProblems {
         let condition = self.groups.view.leadership.conditions().of(node);
-        Sickness {
+        NodeHealthProblems {
             is_disk_full: condition.is_disk_full,
             is_disk_stalled: condition.is_disk_stalled,
             ports_out_of_service: condition.ports_out_of_service.iter().cloned().collect(),
-            ..Sickness::default()
+            ..NodeHealthProblems::default()
         }
     }
 }
@@ -189,7 +189,7 @@ impl HealthApi for HealthCheck {
                 continue;
             }
             let mut sickness =
-                if Some(node) == me { self.own_sickness() } else { self.sickness_of(node) };
+                if Some(node) == me { self.local_problems() } else { self.reported_problems_of(node) };
             sickness.behind = behind.remove(&node).unwrap_or_default();
             problems.extend(sickness.problems(node, &catalogue.node_name(node)));
         }

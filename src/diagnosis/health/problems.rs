@@ -7,7 +7,7 @@ use duramen_model::NodeId;
 
 /// The problems of a running node. Replicas are identified by names such as `orders/0` or `controller`.
 #[derive(Debug, Default)]
-pub(super) struct Sickness {
+pub(super) struct NodeHealthProblems {
     pub is_disk_full: bool,
     pub is_disk_stalled: bool,
     /// Whether the node's access policy is unusable, so that it rejects all clients except administrators.
@@ -22,7 +22,7 @@ pub(super) struct Sickness {
     pub actors_out_of_service: Vec<String>,
 }
 
-impl Sickness {
+impl NodeHealthProblems {
     /// Returns the problems of the node with this id and name.
     pub fn problems(mut self, node: NodeId, name: &str) -> Vec<pb::NodeProblem> {
         // Report only root causes. Damage explains a quarantine, and a full or stalled disk explains replicas that do
@@ -79,19 +79,19 @@ impl Sickness {
 mod tests {
     use super::*;
 
-    fn causes(sickness: Sickness) -> Vec<String> {
+    fn causes(sickness: NodeHealthProblems) -> Vec<String> {
         sickness.problems(NodeId(3), "n3").into_iter().map(|problem| problem.cause).collect()
     }
 
     #[test]
     fn a_cause_is_listed_once_and_without_its_effects() {
         let replicas = || (0..1000).map(|number| format!("orders/{number}")).collect();
-        let full = Sickness { is_disk_full: true, not_running: replicas(), ..Sickness::default() };
+        let full = NodeHealthProblems { is_disk_full: true, not_running: replicas(), ..NodeHealthProblems::default() };
         assert_eq!(causes(full), ["disk_full"]);
         let damaged =
-            Sickness { damaged: replicas(), quarantined: replicas(), ..Sickness::default() };
+            NodeHealthProblems { damaged: replicas(), quarantined: replicas(), ..NodeHealthProblems::default() };
         assert_eq!(causes(damaged), ["damaged"]);
-        assert_eq!(causes(Sickness { behind: replicas(), ..Sickness::default() }), ["behind"]);
-        assert!(causes(Sickness::default()).is_empty());
+        assert_eq!(causes(NodeHealthProblems { behind: replicas(), ..NodeHealthProblems::default() }), ["behind"]);
+        assert!(causes(NodeHealthProblems::default()).is_empty());
     }
 }

@@ -30,7 +30,7 @@ const NAME_BYTES_MAX: usize = 4096;
 const PARTITIONS: &str = "partitions/";
 
 /// The node's implementation of [`ObserveApi`].
-pub struct Observer {
+pub struct NodeObserver {
     pub tree: TreeHandle,
     /// The recorders, and taps on them.
     pub hub: Arc<Hub>,
@@ -49,20 +49,20 @@ pub struct Observer {
     pub logger: Logger,
 }
 
-impl fmt::Debug for Observer {
+impl fmt::Debug for NodeObserver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Observer")
+        f.write_str("NodeObserver")
     }
 }
 
-impl Observer {
-    fn places(&self) -> Vec<PartReport> {
+impl NodeObserver {
+    fn component_reports(&self) -> Vec<PartReport> {
         let now = self.clock.monotonic();
         report(&self.tree.status(), &self.hub.recorders(), now)
     }
 
     fn paths(&self) -> Vec<String> {
-        self.places().into_iter().map(|place| place.path).collect()
+        self.component_reports().into_iter().map(|place| place.path).collect()
     }
 
     /// Explains the partition at this path.
@@ -86,7 +86,7 @@ impl Observer {
 }
 
 /// Returns a warning for each message type in the filter that no matching actor has handled so far.
-fn doubts(filter: &TapFilter, hub: &Hub) -> Vec<String> {
+fn tap_filter_warnings(filter: &TapFilter, hub: &Hub) -> Vec<String> {
     let recorders = hub.recorders();
     let covered = recorders.iter().filter(|recorder| filter.pattern.covers(recorder.path_text()));
     let mut known: Vec<&str> =
@@ -103,10 +103,10 @@ fn doubts(filter: &TapFilter, hub: &Hub) -> Vec<String> {
         .collect()
 }
 
-impl ObserveApi for Observer {
+impl ObserveApi for NodeObserver {
     fn tree(&self, pattern: Option<&Pattern>) -> Result<TreeReport, ObserveError> {
         self.hub.tell_of_unlogged();
-        let mut places = self.places();
+        let mut places = self.component_reports();
         if let Some(pattern) = pattern {
             check_len(&pattern.to_string())?;
             let paths: Vec<String> = places.iter().map(|place| place.path.clone()).collect();
@@ -132,7 +132,7 @@ impl ObserveApi for Observer {
         check_len(&filter.pattern.to_string())?;
         filter.messages.iter().try_for_each(|name| check_len(name))?;
         resolve::check_pattern(&filter.pattern, &self.paths())?;
-        let warnings = doubts(&filter, &self.hub);
+        let warnings = tap_filter_warnings(&filter, &self.hub);
         Ok(OpenTap { tap: self.hub.tap(filter)?, warnings })
     }
 
@@ -147,12 +147,12 @@ impl ObserveApi for Observer {
                 {
                     return Ok(explanation);
                 }
-                let path = resolve::place(&self.paths(), &format!("{PARTITIONS}{name}"))?;
+                let path = resolve::resolve_path(&self.paths(), &format!("{PARTITIONS}{name}"))?;
                 return self.explain_partition(&path);
             }
             Subject::Actor(path) => {
                 check_len(&path)?;
-                Subject::Actor(resolve::place(&self.paths(), &path)?)
+                Subject::Actor(resolve::resolve_path(&self.paths(), &path)?)
             }
         };
         let unknown = |path: String| ObserveError::UnknownPlace { path, nearest: None };
@@ -180,11 +180,11 @@ impl ObserveApi for Observer {
 
     fn act(&self, action: Action, place: String, reason: String) -> Acting {
         let (tree, logger) = (self.tree.clone(), self.logger.clone());
-        let (places, entrance) = (self.places(), self.entrance.clone());
+        let (places, entrance) = (self.component_reports(), self.entrance.clone());
         Box::pin(async move {
             let paths: Vec<String> = places.iter().map(|place| place.path.clone()).collect();
             check_len(&place)?;
-            let path = resolve::place(&paths, &place)?;
+            let path = resolve::resolve_path(&paths, &place)?;
             let is_worker = |place: &&PartReport| place.kind == PartKind::Worker;
             if places.iter().filter(is_worker).any(|worker| worker.path == path) {
                 let message = format!("{path} is a worker: act on the actor that it belongs to");
@@ -204,9 +204,9 @@ impl ObserveApi for Observer {
                 Action::Quarantine => tree.quarantine(&at, reason).await,
                 Action::Release => tree.release(&at).await,
             }
-            .map_err(|error| refused(error, action, tree.state(&at)))?;
-            let affected = affected(&tree.status(), &at, &tree.fault_domain(&at));
-            let next = what_next(action, &path, &affected);
+            .map_err(|error| to_observe_error(error, action, tree.state(&at)))?;
+            let affected = affected_members(&tree.status(), &at, &tree.fault_domain(&at));
+            let next = next_step_advice(action, &path, &affected);
             Ok(Acted { path, affected, next })
         })
     }
@@ -241,7 +241,7 @@ fn check_len(text: &str) -> Result<(), ObserveError> {
 }
 
 /// Converts the error of an action on an actor or supervisor that is now in `current_state`.
-fn refused(error: TreeError, action: Action, current_state: Option<State>) -> ObserveError {
+fn to_observe_error(error: TreeError, action: Action, current_state: Option<State>) -> ObserveError {
     match error {
         TreeError::Unknown { path } => {
             ObserveError::UnknownPlace { path: path.to_string(), nearest: None }
@@ -261,7 +261,7 @@ fn refused(error: TreeError, action: Action, current_state: Option<State>) -> Ob
 
 /// Returns the path and state of the member at `path`, and of the other members of its fault domain that are not
 /// running.
-fn affected(
+fn affected_members(
     root: &TreeStatus,
     path: &ActorPath,
     domain: &ActorPath,
@@ -279,7 +279,7 @@ fn affected(
     found
 }
 
-fn what_next(action: Action, path: &str, affected: &[(String, &'static str)]) -> String {
+fn next_step_advice(action: Action, path: &str, affected: &[(String, &'static str)]) -> String {
     let others = affected.iter().filter(|(place, _)| place != path).count();
     let with = match others {
         0 => String::new(),
@@ -330,15 +330,15 @@ mod tests {
         let partition = status("node/p", Kind::Supervisor, State::Running, pair);
         let other = actor("node/other", State::Stopping);
         let root = status("node", Kind::Supervisor, State::Running, vec![partition, other]);
-        let found = affected(&root, &"node/p/raft".into(), &"node/p".into());
+        let found = affected_members(&root, &"node/p/raft".into(), &"node/p".into());
         assert_eq!(
             found,
             [("node/p/log".to_owned(), "stopping"), ("node/p/raft".to_owned(), "stopping")]
         );
-        assert!(what_next(Action::Restart, "node/p/raft", &found).contains("one other place"));
-        let found = affected(&root, &"node/p".into(), &"node/p".into());
+        assert!(next_step_advice(Action::Restart, "node/p/raft", &found).contains("one other place"));
+        let found = affected_members(&root, &"node/p".into(), &"node/p".into());
         assert_eq!(found.len(), 3, "{found:?}");
-        let alone = affected(&root, &"node/other".into(), &"node/other".into());
+        let alone = affected_members(&root, &"node/other".into(), &"node/other".into());
         assert_eq!(alone, [("node/other".to_owned(), "stopping")], "of itself alone");
     }
 
@@ -348,7 +348,7 @@ mod tests {
         let error = TreeError::NotNow { path, verb: "restart", state };
         let since = duramen_model::Timestamp(7);
         let quarantined = State::Quarantined { reason: "fsync failed".into(), since };
-        let text = refused(error, Action::Restart, Some(quarantined)).to_string();
+        let text = to_observe_error(error, Action::Restart, Some(quarantined)).to_string();
         assert!(text.contains("fsync failed; `duramen actor release node/p`"), "{text}");
     }
 }

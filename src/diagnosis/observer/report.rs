@@ -25,7 +25,7 @@ pub fn report(root: &TreeStatus, recorders: &[Arc<Recorder>], now: Duration) -> 
     let mut readings: BTreeMap<&str, Reading> =
         recorders.iter().map(|recorder| (&**recorder.path_text(), recorder.reading())).collect();
     let mut places = Vec::new();
-    of_tree(root, &mut readings, now, &mut places);
+    collect_tree_reports(root, &mut readings, now, &mut places);
     // The remaining recorders belong to workers. Each worker belongs to its nearest ancestor in the tree.
     let at: HashMap<&str, usize> =
         places.iter().enumerate().map(|(number, place)| (place.path.as_str(), number)).collect();
@@ -33,7 +33,7 @@ pub fn report(root: &TreeStatus, recorders: &[Arc<Recorder>], now: Duration) -> 
     for (path, reading) in &readings {
         let mut above = path.rmatch_indices('/').map(|(end, _)| &path[..end]);
         if let Some(owner) = above.find_map(|above| at.get(above).copied()) {
-            workers.entry(owner).or_default().push(worker(path, &places[owner], reading, now));
+            workers.entry(owner).or_default().push(worker_report(path, &places[owner], reading, now));
         }
     }
     let with_workers = |(number, place)| {
@@ -42,7 +42,7 @@ pub fn report(root: &TreeStatus, recorders: &[Arc<Recorder>], now: Duration) -> 
     places.into_iter().enumerate().flat_map(with_workers).collect()
 }
 
-fn of_tree(
+fn collect_tree_reports(
     status: &TreeStatus,
     readings: &mut BTreeMap<&str, Reading>,
     now: Duration,
@@ -78,11 +78,11 @@ fn of_tree(
         content: None,
     });
     for child in &status.children {
-        of_tree(child, readings, now, places);
+        collect_tree_reports(child, readings, now, places);
     }
 }
 
-fn worker(path: &str, owner: &PartReport, reading: &Reading, now: Duration) -> PartReport {
+fn worker_report(path: &str, owner: &PartReport, reading: &Reading, now: Duration) -> PartReport {
     PartReport {
         path: path.into(),
         kind: PartKind::Worker,

@@ -8,7 +8,7 @@ use duramen_ops::suggest::nearest;
 pub const LIKENESS_MIN: f64 = 0.75;
 
 /// Resolves a full path or an unambiguous path suffix.
-pub fn place(paths: &[String], text: &str) -> Result<String, ObserveError> {
+pub fn resolve_path(paths: &[String], text: &str) -> Result<String, ObserveError> {
     let wanted = text.trim_matches('/');
     if let Some(exact) = paths.iter().find(|path| path.as_str() == wanted) {
         return Ok(exact.clone());
@@ -24,7 +24,7 @@ pub fn place(paths: &[String], text: &str) -> Result<String, ObserveError> {
     let found = if own.is_empty() { found } else { own };
     match found[..] {
         [one] => Ok(one.clone()),
-        [] => Err(unknown(paths, text)),
+        [] => Err(unknown_path_error(paths, text)),
         _ => Err(ObserveError::AmbiguousPlace {
             path: text.into(),
             candidates: found.into_iter().cloned().collect(),
@@ -37,10 +37,10 @@ pub fn check_pattern(pattern: &Pattern, paths: &[String]) -> Result<(), ObserveE
     if paths.iter().any(|path| pattern.covers(path)) {
         return Ok(());
     }
-    Err(unknown(paths, &pattern.to_string()))
+    Err(unknown_path_error(paths, &pattern.to_string()))
 }
 
-fn unknown(paths: &[String], text: &str) -> ObserveError {
+fn unknown_path_error(paths: &[String], text: &str) -> ObserveError {
     // Compare with every suffix of every path, because users type only the part that they remember.
     let tails = paths.iter().flat_map(|path| {
         let starts = path.match_indices('/').map(|(at, _)| at + 1);
@@ -80,19 +80,19 @@ mod tests {
             ("log", "node/partitions/log/0/log"),
             ("group/raft", "node/controller/group/raft"),
         ] {
-            assert_eq!(place(&paths(), text).as_deref(), Ok(found));
+            assert_eq!(resolve_path(&paths(), text).as_deref(), Ok(found));
         }
-        let Err(ObserveError::AmbiguousPlace { candidates, .. }) = place(&paths(), "raft") else {
+        let Err(ObserveError::AmbiguousPlace { candidates, .. }) = resolve_path(&paths(), "raft") else {
             panic!("two places end in raft");
         };
         assert_eq!(candidates.len(), 2);
-        assert!(place(&paths(), "aft").is_err(), "only whole steps count");
-        assert!(place(&paths(), "").is_err());
+        assert!(resolve_path(&paths(), "aft").is_err(), "only whole steps count");
+        assert!(resolve_path(&paths(), "").is_err());
     }
 
     #[test]
     fn a_name_misspelt_is_answered_with_the_nearest_and_nonsense_with_none() {
-        let error_for = |text| place(&paths(), text).unwrap_err().to_string();
+        let error_for = |text| resolve_path(&paths(), text).unwrap_err().to_string();
         assert!(error_for("log/0/rapt").contains("did you mean node/partitions/log/0/raft?"));
         assert!(!error_for("zzz").contains("did you mean"), "{}", error_for("zzz"));
     }

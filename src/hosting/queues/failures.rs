@@ -1,6 +1,6 @@
 //! Tracks the partitions to which the work queue repeatedly fails to append results, for the log and for `explain`.
 
-use crate::diagnosis::explain::ResultFacts;
+use crate::diagnosis::explain::ResultAppendFailure;
 use duramen_model::LogThrottle;
 use duramen_services::queue::Target;
 use parking_lot::{Mutex, MutexGuard};
@@ -19,15 +19,15 @@ const LOG_INTERVAL: Duration = Duration::from_secs(30);
 type Key = (u32, Target);
 
 #[derive(Debug, Default)]
-pub(crate) struct ResultFailures(Mutex<BTreeMap<Key, ResultFacts>>);
+pub(crate) struct ResultFailures(Mutex<BTreeMap<Key, ResultAppendFailure>>);
 
 impl ResultFailures {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, ResultFacts>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, ResultAppendFailure>> {
         self.0.lock()
     }
 
     /// Returns the failure series that are currently reported.
-    pub fn list(&self) -> Vec<ResultFacts> {
+    pub fn list(&self) -> Vec<ResultAppendFailure> {
         self.lock().values().cloned().collect()
     }
 
@@ -55,7 +55,7 @@ impl Series {
             warn!(logger, "results of the work queue cannot be appended, and wait";
                 "partition" => &partition, "seconds" => lasts.as_secs(), "error" => &error);
         }
-        self.all.lock().insert(self.key, ResultFacts { partition, error, lasts });
+        self.all.lock().insert(self.key, ResultAppendFailure { partition, error, lasts });
     }
 }
 

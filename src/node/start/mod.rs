@@ -18,9 +18,9 @@ use crate::clustering::membership::advertised_rpc;
 use crate::clustering::{Cluster, advertise, peer_proof};
 use crate::diagnosis::alerts::Alerter;
 use crate::diagnosis::condition::ConditionMonitor;
-use crate::diagnosis::explainer::{NodeExplainer, OwnLogger};
+use crate::diagnosis::explainer::{NodeExplainer, NodeLogLevelControl};
 use crate::diagnosis::health::HealthCheck;
-use crate::diagnosis::observer::Observer;
+use crate::diagnosis::observer::NodeObserver;
 use crate::history::runner::HistoryContext;
 use crate::hosting::groups::metrics::GroupMetrics;
 use crate::integrity::Checker;
@@ -525,8 +525,8 @@ impl Base {
         explainer: Arc<NodeExplainer>,
         metrics: &NodeMetrics,
     ) -> Arc<dyn ObserveApi> {
-        let own_logger = self.log_control.clone().map(OwnLogger);
-        Arc::new(Observer {
+        let own_logger = self.log_control.clone().map(NodeLogLevelControl);
+        Arc::new(NodeObserver {
             tree: self.root.handle(),
             hub: Arc::clone(&self.hub),
             clock: Arc::clone(&self.clock),

@@ -9,7 +9,7 @@ fn replica(node: u32) -> ReplicaId {
 }
 
 /// A partition with three replicas, seen from node 1, which reaches the nodes in `reached`.
-fn of_three(role: ReplicaRole, leader: Option<u32>, reached: &[u32]) -> Facts {
+fn of_three(role: ReplicaRole, leader: Option<u32>, reached: &[u32]) -> NodeObservations {
     let mut facts = calm();
     let nodes = (1..=3).map(NodeId);
     facts.cluster.nodes = nodes
@@ -180,7 +180,7 @@ fn a_node_that_leaves_says_what_holds_it_up_and_one_that_was_removed_that_it_was
     let explanation = of_node(&facts);
     assert_eq!(explanation.reason, Reason::Leaving);
     assert!(explanation.sentence.ends_with("3 replicas to hand over: log/0"), "{explanation:?}");
-    facts.cluster = ClusterFacts { is_removed: true, is_behind: true, ..ClusterFacts::default() };
+    facts.cluster = ClusterObservations { is_removed: true, is_behind: true, ..ClusterObservations::default() };
     let explanation = of_node(&facts);
     assert_eq!(
         (explanation.reason, explanation.also.len()),
@@ -193,7 +193,7 @@ fn a_node_that_leaves_says_what_holds_it_up_and_one_that_was_removed_that_it_was
 #[test]
 fn a_port_without_room_names_the_setting() {
     let mut facts = calm();
-    facts.ports = vec![PortFacts { name: "rpc", connections: 1023, connections_max: 1024 }];
+    facts.ports = vec![PortConnectionUsage { name: "rpc", connections: 1023, connections_max: 1024 }];
     assert_eq!(of_node(&facts).reason, Reason::Serving);
     facts.ports[0].connections = 1024;
     let explanation = of_node(&facts);
@@ -208,7 +208,7 @@ fn a_port_without_room_names_the_setting() {
 fn a_partition_of_other_nodes_is_explained_and_counts_if_it_has_no_leader() {
     let mut facts = of_three(ReplicaRole::Follower, Some(2), &[2, 3]);
     let nodes = vec![NodeId(2), NodeId(3)];
-    let there = ElsewhereFacts { name: "orders/3".into(), leader: Some(NodeId(2)), nodes };
+    let there = RemotePartitionInfo { name: "orders/3".into(), leader: Some(NodeId(2)), nodes };
     facts.cluster.elsewhere = vec![there];
     let subject = Subject::Partition("orders/3".into());
     let explanation = explain(&subject, &facts).unwrap();
@@ -240,7 +240,7 @@ fn a_slowed_client_is_no_fault_and_is_named_beside_one() {
     let mut facts = calm();
     let (client, quota) = ("the user ada".into(), "5 bytes per second for reading".into());
     let lasts = std::time::Duration::from_secs(3);
-    facts.cluster.slowed = vec![crate::diagnosis::explain::SlowedFacts { client, quota, lasts }];
+    facts.cluster.slowed = vec![crate::diagnosis::explain::ThrottledClientInfo { client, quota, lasts }];
     for (is_removed, reason) in [(false, Reason::Serving), (true, Reason::Removed)] {
         facts.cluster.is_removed = is_removed;
         let mut explanation = of_node(&facts);

@@ -35,7 +35,7 @@ fn place(path: &str, kind: Kind, children: Vec<TreeStatus>) -> TreeStatus {
 }
 
 /// A node without problems and without work.
-fn calm() -> Facts {
+fn calm() -> NodeObservations {
     let leaf = |path: &str| place(path, Kind::Actor, Vec::new());
     let partition = place(
         "node/partitions/log/0",
@@ -46,7 +46,7 @@ fn calm() -> Facts {
     let front = vec![leaf("node/frontends/grpc"), leaf("node/frontends/http")];
     let front = place("node/frontends", Kind::Supervisor, front);
     let workers = [FLUSH, RAFT, "node/partitions/log/0/log"];
-    Facts {
+    NodeObservations {
         journal: Default::default(),
         slowest_flush: None,
         outlook: Default::default(),
@@ -93,7 +93,7 @@ fn calm() -> Facts {
             oldest_transaction: None,
         }],
         joining: None,
-        cluster: ClusterFacts::default(),
+        cluster: ClusterObservations::default(),
         ports: Vec::new(),
         invalid_requests: Vec::new(),
         hang_after: Duration::from_secs(10),
@@ -115,11 +115,11 @@ fn overload(last_ms: u64) -> Option<OverloadFacts> {
     Some(OverloadFacts { what: Load::Messages, since: ago(last_ms + 1000), last: ago(last_ms) })
 }
 
-fn of_partition(facts: &Facts) -> Explanation {
+fn of_partition(facts: &NodeObservations) -> Explanation {
     explain(&Subject::Partition("log/0".into()), facts).unwrap()
 }
 
-fn of_node(facts: &Facts) -> Explanation {
+fn of_node(facts: &NodeObservations) -> Explanation {
     explain(&Subject::Node, facts).unwrap()
 }
 
